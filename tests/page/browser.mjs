@@ -5,13 +5,16 @@
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
+import { audit, everyView } from './accessibility.mjs';
 import { dashboards } from './dashboards.mjs';
+import { figures } from './figures.mjs';
 import { incident } from './incident.mjs';
 import { alerts, freshness } from './on-call.mjs';
 import { workbench } from './workbench.mjs';
 
 const [what, address, screenshots, executablePath, modules] = process.argv.slice(2);
-const { chromium } = createRequire(join(modules, 'x'))('playwright-core');
+const require = createRequire(join(modules, 'x'));
+const { chromium } = require('playwright-core');
 const SECTIONS = ['Overview', 'Jobs', 'Alerts', 'Groups', 'Topics', 'Brokers', 'Query', 'Links'];
 
 const browser = await chromium.launch({
@@ -60,6 +63,9 @@ async function looksWell(page, name) {
   check(found.width <= 0, `${name} is ${found.width} pixels too wide`);
   check(!found.problems.length, `${name}: ${found.problems}`);
 }
+
+/** Reports what axe-core finds in the page as it is now. */
+const isAccessible = async (page, name) => complaints.push(...(await audit(page, name, require('axe-core').source)));
 
 const chartsDrawn = (count) =>
   [...document.querySelectorAll('.panel')].filter((panel) => panel.querySelector('.u-over') && panel.querySelector('.legend li'))
@@ -137,6 +143,7 @@ const checks = {
     await page.goto(`${address}#/links/main`);
     await until(page, says, ['.answer', /^The link is running.*The lag is 0/]);
     await looksWell(page, 'a link');
+    await isAccessible(page, 'a link');
     await page.getByRole('link', { name: 'orders' }).click();
     await until(page, says, ['.figures', /read-only mirror ofmain/]);
 
@@ -195,6 +202,10 @@ const checks = {
   },
 
   dashboards: () => dashboards({ address, complaints, open, shoot, check, until, looksWell, says }),
+
+  figures: (scenario) => figures({ address, open, shoot, until, looksWell, says }, scenario),
+
+  accessibility: (device) => everyView({ address, open, shoot, looksWell, isAccessible }, device),
 
   incident: () => incident({ address, complaints, open, shoot, check, until, looksWell, says }),
 
@@ -286,6 +297,7 @@ async function lostConnection(page) {
   await page.goto(`${address}#/jobs`);
   await until(page, isIn, 'lost');
   await until(page, () => document.querySelector('.notice').textContent.startsWith('No connection'));
+  await isAccessible(page, 'a lost connection');
   await page.unroute(stream);
   await until(page, isIn, 'live');
   // The browser itself writes to the console when a request fails.

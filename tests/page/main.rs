@@ -2,6 +2,7 @@
 //! does.
 
 mod dashboards;
+mod figures;
 #[allow(dead_code, reason = "the suite `alerts` uses the rest")]
 #[path = "../alerts/hook.rs"]
 mod hook;

@@ -6,6 +6,7 @@ import { repaint } from './chart.js';
 import { api, connection, now, onConnection, pause, refresh, retry, watch } from './live.js';
 import { duration, period, second } from './format.js';
 import { RANGES, fillInputs, link, place, range, set, setRange, zoom } from './state.js';
+import { durationText } from './times.js';
 import { finder, keysHelp } from './finder.js';
 import { overview } from './views/overview.js';
 import { jobs } from './views/jobs.js';
@@ -15,6 +16,7 @@ import { topics } from './views/topics.js';
 import { brokers } from './views/brokers.js';
 import { query } from './views/query.js';
 import { acceptDrops } from './views/import.js';
+import { openRangeForm } from './views/range-form.js';
 import { links } from './views/links.js';
 
 const views = { overview, jobs, alerts, groups, topics, brokers, query, links };
@@ -45,11 +47,17 @@ const ranges = RANGES.map(([seconds, name]) =>
     name,
   ),
 );
+const typed = h('button', { onclick: openRangeForm, title: 'Type a time range  R' });
 const clock = h('span', { class: 'clock' });
 const live = h('button', { class: 'live', onclick: toggleLive, title: 'Space' });
 const bar = h(
   'header',
   { class: 'bar' },
+  h(
+    'a',
+    { class: 'skip', href: '#main', onclick: (e) => (e.preventDefault(), main.focus()) },
+    'Skip to content',
+  ),
   h(
     'a',
     { class: 'brand', href: '#/', 'aria-label': 'Streamgauge, overview' },
@@ -60,7 +68,7 @@ const bar = h(
   h(
     'div',
     { class: 'tools' },
-    h('div', { class: 'choices ranges', role: 'group', 'aria-label': 'Time range' }, ranges),
+    h('div', { class: 'choices ranges', role: 'group', 'aria-label': 'Time range' }, ranges, typed),
     live,
     h(
       'button',
@@ -76,16 +84,7 @@ const bar = h(
 );
 const notice = h('div', { class: 'notice', role: 'status', hidden: true });
 const main = h('main', { id: 'main', tabindex: -1 });
-document.body.append(
-  h(
-    'a',
-    { class: 'skip', href: '#main', onclick: (e) => (e.preventDefault(), main.focus()) },
-    'Skip to content',
-  ),
-  bar,
-  notice,
-  main,
-);
+document.body.append(bar, notice, main);
 
 /** A staff gauge, as it stands in a river. */
 function gauge() {
@@ -124,6 +123,9 @@ function mark() {
   }
   for (const button of ranges)
     button.setAttribute('aria-pressed', !fixed && +button.dataset.seconds === seconds);
+  const isOther = !RANGES.some(([listed]) => listed === seconds);
+  typed.ariaPressed = String(isOther);
+  text(typed, isOther && !fixed ? `${durationText(seconds * 1000)}…` : 'Other…');
   document.documentElement.toggleAttribute('data-wall', params.has('wall'));
   fillInputs();
   tick();
@@ -142,8 +144,7 @@ function tick() {
   const state = lost ? 'lost' : fixed ? 'fixed' : paused ? 'paused' : 'live';
   if (live.dataset.state !== state) {
     live.dataset.state = state;
-    live.replaceChildren(icon(state === 'live' ? 'pause' : 'play'), clock);
-    live.setAttribute('aria-label', state === 'live' ? 'Pause' : 'Back to live');
+    live.replaceChildren(state === 'live' ? icon('pause', 'Pause') : icon('play', 'Back to live'), clock);
   }
   text(clock, fixed ? period(from, to) : second(now()));
 }
@@ -199,6 +200,7 @@ addEventListener('keydown', (e) => {
     ' ': () => !e.target.closest('button, a, summary') && toggleLive(),
     '/': () => finder.open(),
     '?': () => keysHelp.open(),
+    r: openRangeForm,
     t: switchTheme,
     w: () => set({ wall: place().params.has('wall') ? null : 1 }),
     Escape: () => (range().fixed ? zoom(null) : set({ wall: null })),
@@ -209,8 +211,9 @@ addEventListener('keydown', (e) => {
   if (act && act() !== false) e.preventDefault();
 });
 function nextRange(by) {
-  const at = RANGES.findIndex(([seconds]) => seconds === (range().seconds ?? 900));
-  setRange(RANGES[Math.max(0, Math.min(RANGES.length - 1, at + by))][0]);
+  const shown = range().seconds ?? 900;
+  const beyond = RANGES.map(([seconds]) => seconds).filter((seconds) => (seconds - shown) * by > 0);
+  setRange(beyond.at(by > 0 ? 0 : -1) ?? shown);
 }
 
 addEventListener('hashchange', () => (show(), mark(), refresh()));

@@ -3,7 +3,8 @@
 import uPlot from './vendor/uPlot.esm.js';
 import { colour, faded, seriesToken } from './colours.js';
 import { h } from './dom.js';
-import { axis, day, duration, isSameDay, minute, moment, second } from './format.js';
+import { axis, day, duration, isSameDay, minute, moment, second, unrounded } from './format.js';
+import { stacked } from './stack.js';
 
 const rem = () => parseFloat(getComputedStyle(document.documentElement).fontSize);
 /** Lines grow with the type, or they vanish on a wall. */
@@ -34,10 +35,14 @@ function timeLabels(times, clock) {
 
 /**
  * Options: format(value), onZoom(from, to), onHover(time | null), onPick(time, group index).
+ * With `zero: false` the axis fits the values, and with `stack` the groups are stacked areas.
  * Then `draw(data, from, to)` with data as `results` gives it: starts, open, groups, threshold, band, firing.
  * If the groups have `previous`, these values of an earlier period are drawn dashed.
  */
-export function windowChart(place, { format, onZoom, onHover = (_start, _time) => {}, onPick, smooth = false }) {
+export function windowChart(
+  place,
+  { format, onZoom, onHover = (_start, _time) => {}, onPick, smooth = false, zero = true, stack = false },
+) {
   let plot = null;
   let shape = '';
   let data = null;
@@ -52,7 +57,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
   };
   const narrow = (u) =>
     smooth || (data.step / 1000 / (range[1] - range[0])) * u.over.clientWidth < STEP_PX_MIN * unit();
-  const path = (u, ...rest) => (narrow(u) ? linear : stepped)(u, ...rest);
+  const path = (u, ...rest) => (narrow(u) && !stack ? linear : stepped)(u, ...rest);
 
   const compared = () => data.groups.filter((group) => group.previous);
 
@@ -89,7 +94,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
             stroke: () => colour('quiet'),
             font: font(small),
             size: (u, values) =>
-              values ? small * (0.9 + 0.58 * Math.max(...values.map((v) => v.length))) : 40,
+              values ? small * (0.9 + 0.62 * Math.max(...values.map((v) => v.length))) : 40,
             gap: small * 0.55,
             space: small * 4,
             grid: { stroke: () => colour('line'), width: 1 },
@@ -146,15 +151,19 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
   }
 
   const allStarts = () => [...data.starts, ...data.open];
+  /** Calendar windows differ in length. */
+  const endOf = (start) => data.periods?.get(start)?.[1] ?? start + data.step;
   function windowAt(t) {
     const starts = allStarts();
     let i = starts.length - 1;
     while (i >= 0 && starts[i] > t) i--;
-    return i >= 0 && t < starts[i] + data.step ? starts[i] : null;
+    return i >= 0 && t < endOf(starts[i]) ? starts[i] : null;
   }
   function nearest(start, value) {
     const i = allStarts().indexOf(start);
-    const at = data.groups.map((g) => Math.abs([...g.values, ...g.open][i] - value));
+    const inside = data.groups.findIndex((g) => (g.bases?.[i] - value) * (g.values[i] - value) < 0);
+    if (inside >= 0) return inside;
+    const at = data.groups.map((g) => Math.abs(([...g.values, ...g.open][i] ?? Infinity) - value));
     return at.indexOf(Math.min(...at));
   }
 
@@ -164,7 +173,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
     if (start != null) {
       const left = plot.valToPos(start / 1000, 'x');
       column.style.left = `${left}px`;
-      column.style.width = `${Math.max(1, plot.valToPos((start + data.step) / 1000, 'x') - left)}px`;
+      column.style.width = `${Math.max(1, plot.valToPos(endOf(start) / 1000, 'x') - left)}px`;
     }
     onHover(smooth ? t : start, t);
   }
@@ -181,10 +190,10 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
 
   /** Closed windows only, and the end of the last one: a step needs it. */
   function columns() {
-    const { starts, groups, step } = data;
+    const { starts, groups } = data;
     const lines = [...groups.map((g) => g.values), ...compared().map((g) => g.previous)];
     if (smooth || !starts.length) return [starts.map((t) => t / 1000), ...lines];
-    return [[...starts, starts.at(-1) + step].map((t) => t / 1000), ...lines.map((line) => [...line, line.at(-1)])];
+    return [[...starts, endOf(starts.at(-1))].map((t) => t / 1000), ...lines.map((line) => [...line, line.at(-1)])];
   }
 
   function yRange(min, max) {
@@ -193,9 +202,17 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
     if (min == null && !open.length) return [0, 1];
     if (min == null) [min, max] = [Math.min(...open), Math.max(...open)];
     const limit = data.threshold?.value;
-    if (limit != null) max = Math.max(max, limit * 1.15);
+    if (!zero) {
+      const marks = [limit, data.band?.lower, data.band?.upper].flat().filter((it) => it != null);
+      [min, max] = [Math.min(min, ...marks), Math.max(max, ...marks)];
+      // Values that differ only by rounding errors are a flat line.
+      const isFlat = max - min <= Math.abs(max) * 1e-12;
+      const margin = isFlat ? Math.abs(max) / 100 || 1 : (max - min) * 0.15;
+      return [min - margin, max + margin];
+    }
+    if (limit != null) [min, max] = [Math.min(min, limit), Math.max(max, limit * 1.15)];
     if (data.band) max = Math.max(max, ...data.band.upper);
-    // Axes always have the zero, or small changes would look large.
+    // By default an axis has the zero, or small changes would look large.
     return [Math.min(0, min * 1.06), Math.max(0, max * 1.06) || (min < 0 ? 0 : 1)];
   }
 
@@ -210,8 +227,8 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
     ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
     ctx.clip();
     const last = data.starts.at(-1) ?? null;
-    if (last != null && !smooth && last + data.step < range[1] * 1000) {
-      const from = px(u, last + data.step);
+    if (last != null && !smooth && endOf(last) < range[1] * 1000) {
+      const from = px(u, endOf(last));
       ctx.fillStyle = colour('open');
       ctx.fillRect(from, bbox.top, bbox.left + bbox.width - from, bbox.height);
       ctx.fillStyle = colour('quiet');
@@ -222,6 +239,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
       ctx.fillStyle = faded(colour('quiet'), cause === 'indirect' ? 0.06 : 0.2);
       ctx.fillRect(px(u, from), bbox.top, Math.max(2, px(u, to) - px(u, from)), bbox.height);
     }
+    if (stack) drawAreas(u);
     const band = data.band;
     if (band) {
       ctx.fillStyle = faded(colour(seriesToken(data.groups[band.group].slot ?? band.group)), 0.13);
@@ -230,12 +248,24 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
         ctx.fillRect(
           x,
           py(u, band.upper[i]),
-          px(u, t + data.step) - x,
+          px(u, endOf(t)) - x,
           py(u, band.lower[i]) - py(u, band.upper[i]),
         );
       });
     }
     ctx.restore();
+  }
+
+  /** @param {uPlot} u */
+  function drawAreas(u) {
+    data.groups.forEach(({ values, bases }, i) => {
+      u.ctx.fillStyle = faded(strokeOf(i)(), focus != null && focus !== i ? 0.08 : 0.35);
+      data.starts.forEach((start, n) => {
+        if (values[n] == null) return;
+        const [x, y] = [px(u, start), py(u, values[n])];
+        u.ctx.fillRect(x, y, px(u, endOf(start)) - x, py(u, bases[n]) - y);
+      });
+    });
   }
 
   /**
@@ -278,7 +308,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
         if (group.open[n] == null) return;
         const y = py(u, group.open[n]);
         ctx.moveTo(px(u, start) + 1, y);
-        ctx.lineTo(Math.min(px(u, start + data.step), bbox.left + bbox.width), y);
+        ctx.lineTo(Math.min(px(u, endOf(start)), bbox.left + bbox.width), y);
       });
       ctx.stroke();
     });
@@ -305,7 +335,7 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
       ctx.stroke();
       label(
         u,
-        `${data.threshold.alert} ${data.threshold.op === '>' ? 'above' : 'below'} ${format(data.threshold.value)}`,
+        `${data.threshold.alert} ${data.threshold.op === '>' ? 'above' : 'below'} ${unrounded(format, data.threshold.value)}`,
         bbox.left + 5 * ratio,
         y - 5 * ratio,
       );
@@ -361,7 +391,9 @@ export function windowChart(place, { format, onZoom, onHover = (_start, _time) =
   const chart = {
     draw(next, from, to) {
       if (held) return; // time does not run away under a hand that selects
-      data = next;
+      data = stack ? { ...next, groups: stacked(next.groups) } : next;
+      // A rule tests each group, so its marks would mislead beside their sum.
+      if (stack && data.groups.length > 1) data.threshold = data.band = null;
       range = [from / 1000, to / 1000];
       const now = `${data.groups.map((g) => g.name)}|${format}`;
       if (!plot || now !== shape) ((shape = now), build());

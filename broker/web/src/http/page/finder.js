@@ -4,7 +4,7 @@ import { flag, h, keyed } from './dom.js';
 import { api, get } from './live.js';
 import { link } from './state.js';
 
-const found = h('ul', { class: 'found', role: 'listbox', id: 'found' });
+const found = h('ul', { class: 'found', role: 'listbox', id: 'found', 'aria-label': 'Found' });
 const input = h('input', {
   type: 'search',
   placeholder: 'Job, topic or group',
@@ -17,7 +17,7 @@ const input = h('input', {
 });
 const dialog = h(
   'dialog',
-  { class: 'finder', onclick: (e) => e.target === dialog && dialog.close() },
+  { class: 'finder', 'aria-label': 'Find by name', onclick: (e) => e.target === dialog && dialog.close() },
   input,
   found,
 );
@@ -50,16 +50,16 @@ function draw() {
     (x) =>
       h(
         'li',
-        { role: 'option' },
+        { role: 'none' },
         h(
           'a',
-          { href: link(x.view, x.name), onclick: () => dialog.close() },
+          { role: 'option', href: link(x.view, x.name), onclick: () => dialog.close() },
           h('span', {}, x.name),
           h('small', {}, x.kind),
         ),
       ),
   );
-  [...found.children].forEach((li, i) => flag(li, 'aria-selected', i === at));
+  [...found.children].forEach((li, i) => flag(li.firstChild, 'aria-selected', i === at));
 }
 
 function keys(e) {
@@ -85,6 +85,7 @@ const KEYS = [
   ['/', 'find a job, topic or group'],
   ['Space', 'pause, or back to live'],
   ['[  ]', 'shorter or longer range'],
+  ['R', 'type a time range'],
   ['← →', 'in a chart: window by window'],
   ['Enter', 'in a chart: the records behind the window'],
   ['Ctrl+Enter', 'in a query: run'],
@@ -95,7 +96,7 @@ const KEYS = [
 ];
 const help = h(
   'dialog',
-  { class: 'keys', onclick: () => help.close() },
+  { class: 'keys', 'aria-label': 'Keys', onclick: () => help.close() },
   h('h2', {}, 'Keys'),
   h(
     'dl',

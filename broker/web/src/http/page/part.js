@@ -42,7 +42,7 @@ export function part(on, question, make, { rows = 3, className = '' } = {}) {
 export const skeleton = (rows) =>
   h(
     'div',
-    { class: 'skeleton', 'aria-label': 'loading' },
+    { class: 'skeleton', role: 'img', 'aria-label': 'loading' },
     Array.from({ length: rows }, (_, i) => h('i', { style: { width: `${[62, 88, 74, 46][i % 4]}%` } })),
   );
 

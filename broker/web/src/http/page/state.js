@@ -7,6 +7,11 @@
 
 import { connection, now } from './live.js';
 
+/**
+ * Parameters to set. Null removes one, and a list repeats it.
+ * @typedef {Record<string, ?(string | number | string[])>} Changes
+ */
+
 export const RANGES = [
   [300, '5 min'],
   [900, '15 min'],
@@ -74,7 +79,7 @@ function decoded(name) {
  * A link to a section or a thing in it, at the same time range.
  * @param {string} view
  * @param {string} [name]
- * @param {Record<string, ?(string | number)>} [changes] Parameters to set; null removes one.
+ * @param {Changes} [changes]
  * @returns {string}
  */
 export function link(view, name, changes = {}) {
@@ -98,22 +103,38 @@ export function set(changes, replace = true) {
 
 /**
  * @param {URLSearchParams} params
- * @param {Record<string, ?(string | number)>} changes
+ * @param {Changes} changes
  */
 function change(params, changes) {
-  for (const [key, value] of Object.entries(changes))
-    value == null ? params.delete(key) : params.set(key, String(value));
+  for (const [key, value] of Object.entries(changes)) {
+    const [first, ...others] = [value ?? []].flat();
+    first == null ? params.delete(key) : params.set(key, String(first));
+    for (const other of others) params.append(key, other);
+  }
 }
 
-export const setRange = (seconds) =>
-  set({ range: seconds === RANGE_DEFAULT ? null : seconds, from: null, to: null });
+export const setRange = (seconds) => set({ range: seconds, from: null, to: null });
+
+/** @type {Changes} The time range of the dashboard that is open. */
+let declared = {};
+
+/** @param {?{ from: number, to: number }} [time] A negative `from` is relative to now. */
+export function declareRange(time) {
+  declared = time?.from < 0 ? { range: Math.ceil(-time.from / 1000) } : (time ?? {});
+}
+
+/** @returns {Changes} The parameters of the time range: the address's, or else the dashboard's. */
+export function timeParameters() {
+  const given = [...place().params].filter(([key]) => ['range', 'from', 'to'].includes(key));
+  return given.length ? Object.fromEntries(given) : declared;
+}
 
 /** The stretch that all charts share. */
 export function range() {
-  const { params } = place();
-  const [from, to] = [Number(params.get('from')), Number(params.get('to'))];
+  const time = timeParameters();
+  const [from, to] = [Number(time.from), Number(time.to)];
   if (from > 0 && to > from) return { from, to, fixed: true };
-  const seconds = Number(params.get('range')) || RANGE_DEFAULT;
+  const seconds = Number(time.range) || RANGE_DEFAULT;
   return { from: now() - seconds * 1000, to: now(), seconds };
 }
 
@@ -124,5 +145,8 @@ export function span() {
   return isLive ? { from: -seconds * 1000 } : { from: Math.round(from), to: Math.round(to) };
 }
 
-export const zoom = (from, to) =>
-  from == null ? set({ from: null, to: null }) : set({ from: Math.round(from), to: Math.round(to) }, false);
+/** With null, returns to the live range. */
+export function zoom(from, to = from) {
+  if (from != null) set({ from: Math.round(from), to: Math.round(to) }, false);
+  else setRange(parameter('range') || (declared.to ? RANGE_DEFAULT : null));
+}

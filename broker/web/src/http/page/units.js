@@ -1,27 +1,46 @@
 // The units of a dashboard's charts.
 
-import { bytes, duration, formatFor, NOTHING, number, percent, short } from './format.js';
+import {
+  bytes,
+  DIGITS,
+  duration,
+  formatted,
+  NOTHING,
+  number,
+  percent,
+  shifted,
+  short,
+} from './format.js';
 
-/** @typedef {(value: ?number) => string} Format */
+/** @typedef {import('./format.js').Format} Format */
 /** @typedef {string | Record<string, string>} Units One for all columns, or one for each. */
 
 /** Where there is room, numbers below this are written in full. */
 const FULL_MAX = 10_000_000;
 const CURRENCIES = new Set(Intl.supportedValuesOf('currency'));
+const DAY_MS = 86_400_000;
 
-/** @type {(ms: number) => string} */
-function time(ms) {
-  if (ms < 0) return `-${time(-ms)}`;
-  if (ms < 1000) return ms ? `${number(ms)}\u00a0ms` : '0';
-  return ms < 60_000 ? `${number(ms / 1000)}\u00a0s` : duration(ms);
+/** @typedef {(value: number, digits: number) => string} Writer */
+
+/** @type {Writer} */
+function time(ms, digits) {
+  if (ms < 0) return `-${time(-ms, digits)}`;
+  if (!ms) return '0';
+  const isRough = digits <= DIGITS && ms >= 60_000;
+  if (isRough) return ms < DAY_MS ? duration(ms) : `${number(ms / DAY_MS)}\u00a0d`;
+  // The unit follows the rounded value, or 999.9 ms would look different from 1 s, as 1,000 ms.
+  const rounded = Number(ms.toPrecision(digits));
+  if (rounded < 1000) return `${number(rounded, digits)}\u00a0ms`;
+  const isRound = rounded < DAY_MS ? rounded % 60_000 === 0 : rounded % DAY_MS === 0;
+  return isRound ? duration(rounded) : `${number(shifted(rounded, -3), digits)}\u00a0s`;
 }
 
-/** @type {Map<string, (value: number) => string>} */
+/** @type {Map<string, Writer>} */
 const SCALED = new Map([
-  ['bytes', bytes],
-  ['seconds', (seconds) => time(seconds * 1000)],
   ['milliseconds', time],
-  ['percent', (value) => percent(value / 100)],
+  ['seconds', (seconds, digits) => time(shifted(seconds, 3), digits)],
+  ['bytes', bytes],
+  ['percent', (value, digits) => `${number(value, digits)}%`],
   ['ratio', percent],
 ]);
 
@@ -29,21 +48,22 @@ const SCALED = new Map([
 export const UNITS = [...SCALED.keys(), 'number', 'EUR', 'USD', 'GBP'];
 
 /**
+ * The chart's unit for a column, or else that of the column's expression. Its name says nothing.
  * @param {string} column
- * @param {?Units} [units]
+ * @param {{ unit?: ?Units, derived?: ?{ units?: Units } }} chart
  * @param {boolean} [hasRoom] Whether thousands are written in full.
  * @returns {Format}
  */
-export function formatOf(column, units, hasRoom = false) {
-  const unit = unitOf(column, units);
-  if (unit == null && (!hasRoom || formatFor(column) !== short)) return formatFor(column);
+export function formatOf(column, chart, hasRoom = false) {
+  const unit = unitOf(column, chart.unit) ?? unitOf(column, chart.derived?.units) ?? 'number';
+  if (unit === 'number' && !hasRoom) return short;
   /** @type {(value: number) => boolean} */
-  const isFull = (value) => Math.abs(value) < (hasRoom ? FULL_MAX : 10_000);
-  const suffix = unit == null || unit === 'number' ? '' : `\u00a0${unit}`;
-  /** @type {(value: number) => string} */
-  const plain = (value) => `${(isFull(value) ? number : short)(value)}${suffix}`;
-  const format = SCALED.get(unit ?? '') ?? (unit && CURRENCIES.has(unit) ? money(unit, isFull) : plain);
-  return (value) => (value == null ? NOTHING : format(value));
+  const isFull = (value) => Math.abs(value) < (hasRoom ? FULL_MAX : 10_000) - 0.5;
+  const suffix = unit === 'number' ? '' : unit.startsWith('/') ? unit : `\u00a0${unit}`;
+  /** @type {Writer} */
+  const plain = (value, digits) => `${(isFull(value) ? number : short)(value, digits)}${suffix}`;
+  const format = SCALED.get(unit) ?? (CURRENCIES.has(unit) ? money(unit, isFull) : plain);
+  return (value, digits = DIGITS) => (value == null ? NOTHING : format(value, digits));
 }
 
 /**
@@ -51,7 +71,7 @@ export function formatOf(column, units, hasRoom = false) {
  * @param {?Units} [units]
  * @returns {?string}
  */
-export function unitOf(column, units) {
+function unitOf(column, units) {
   if (units == null || typeof units === 'string') return units ?? null;
   return Object.hasOwn(units, column) ? units[column] : null;
 }
@@ -59,18 +79,18 @@ export function unitOf(column, units) {
 /**
  * @param {string} currency
  * @param {(value: number) => boolean} isFull
- * @returns {(value: number) => string}
+ * @returns {Writer}
  */
 function money(currency, isFull) {
-  /** @param {Intl.NumberFormatOptions} options */
-  const formatter = (options) =>
-    new Intl.NumberFormat(undefined, { style: 'currency', currency, ...options });
-  const exact = formatter({});
-  const whole = formatter({ maximumFractionDigits: 0 });
-  const compact = formatter({ notation: 'compact', maximumSignificantDigits: 3 });
-  return (value) => {
-    if (!isFull(value)) return compact.format(value);
-    return (Math.abs(value) >= 100 || Number.isInteger(value) ? whole : exact).format(value);
+  return (value, digits) => {
+    /** @param {Intl.NumberFormatOptions} options */
+    const write = (options) => formatted(value, { style: 'currency', currency, ...options });
+    const size = Math.abs(value);
+    if (!isFull(value)) return write({ notation: 'compact', maximumSignificantDigits: digits });
+    if (size >= 10 ** (digits - 1)) return write({ maximumFractionDigits: 0 });
+    const isSmall = Number(size.toPrecision(digits)) < 0.1;
+    if (digits > DIGITS || isSmall) return write({ maximumSignificantDigits: digits });
+    return write({ trailingZeroDisplay: 'stripIfInteger' });
   };
 }
 
@@ -89,5 +109,5 @@ export function change(value, previous, format) {
   const difference = Math.abs(value - previous);
   // A percentage of a percentage misleads, and there is none of zero or of a negative number.
   if (format(1).endsWith('%')) return `${arrow}\u00a0${format(difference).replace('%', '\u00a0pp')}`;
-  return `${arrow}\u00a0${previous > 0 ? percent(difference / previous) : format(difference)}`;
+  return `${arrow}\u00a0${previous > 0 ? percent(difference / previous, 2) : format(difference)}`;
 }

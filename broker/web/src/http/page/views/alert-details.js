@@ -1,5 +1,5 @@
-// What the list of alerts adds to a row: severity, summary, who is notified or why not, and the
-// runbook. Also the list's filter, which is the parameter `filter` of the address.
+// What the list of alerts adds to a row: summary, who is notified or why not, and links to the
+// runbook and the sender. Also the list's filter, which is the parameter `filter` of the address.
 
 import { content, h, text } from '../dom.js';
 import { duration, plural } from '../format.js';
@@ -11,11 +11,11 @@ import { place, set } from '../state.js';
  * @typedef {object} Alert
  * @property {string} alert
  * @property {string} state
- * @property {?string} severity
  * @property {string} summary
  * @property {Record<string, string>} annotations
  * @property {Record<string, string>} all_labels
  * @property {?string} [runbook] An HTTP URL.
+ * @property {?string} [generator_url] An HTTP URL at the sender of a posted alert.
  * @property {Recipient[]} [receivers]
  * @property {?string} [no_receiver]
  */
@@ -38,20 +38,22 @@ function statusOf({ name, status, reason, until }) {
  * @returns {HTMLElement}
  */
 export function withDetails(row) {
-  const severity = h('b', {});
   const summary = h('span', {});
-  const runbook = h('a', { target: '_blank', rel: 'noopener noreferrer' }, 'Runbook');
+  const [runbook, source] = ['Runbook', 'Source'].map((name) =>
+    h('a', { target: '_blank', rel: 'noopener noreferrer' }, name),
+  );
   const receivers = h('span', { class: 'receivers' });
-  row.append(h('p', { class: 'details' }, severity, summary, runbook, receivers));
+  row.append(h('p', { class: 'details' }, summary, runbook, source, receivers));
   const { update } = row;
   row.update = (a) => {
     update(a);
-    text(severity, a.severity ?? '');
     // Without such an annotation, the summary repeats the condition and the value.
     const isWritten = a.annotations.summary || a.annotations.description;
     text(summary, isWritten && !row.querySelector('.value')?.textContent?.includes(a.summary) ? a.summary : '');
     runbook.hidden = !a.runbook;
     if (a.runbook) runbook.href = a.runbook;
+    source.hidden = !a.generator_url;
+    if (a.generator_url) source.href = a.generator_url;
     const parts = a.no_receiver
       ? [[`not sent: ${a.no_receiver}`, false]]
       : (a.receivers ?? []).map((r) => [statusOf(r), ['missing', 'failing'].includes(r.status)]);

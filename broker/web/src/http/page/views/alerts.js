@@ -1,7 +1,19 @@
 // What fires now, what fired when, and what is silenced.
 
 import { flag, h, icon, keyed, live, text } from '../dom.js';
-import { duration, formatFor, minute, moment, period, plural, second } from '../format.js';
+import {
+  against,
+  duration,
+  minute,
+  moment,
+  number,
+  numbersIn,
+  percent,
+  period,
+  plural,
+  second,
+  unrounded,
+} from '../format.js';
 import { api, now, refresh, send } from '../live.js';
 import { command, part } from '../part.js';
 import { link, range, span } from '../state.js';
@@ -13,19 +25,23 @@ import { silences } from './silences.js';
 const CHANGES_SHOWN = 30;
 /** The broker lists no more. */
 const CHANGES_MAX = 500;
+const DIGITS_WITHOUT_LIMIT = 8;
 const LANE_POINTS = 400;
 export const LINK_ALERTS = '__link_alerts';
 export const BUILT_IN = '(built-in)';
 
 /**
  * The broker supplies the link, so it matches notifications. Earlier releases send none.
- * @param {{ view?: string, topic: string }} a
+ * @param {{ alert: string, view?: string, topic: string, is_posted?: boolean }} a
  */
-const viewOf = (a) => a.view ?? link('jobs', a.topic);
+const viewOf = (a) => (a.is_posted ? link('alerts', '', { filter: a.alert }) : (a.view ?? link('jobs', a.topic)));
 
-const labelsOf = (labels) =>
+/** A posted alert may have no `alertname`. */
+const nameOf = (a) => a.alert || '(unnamed)';
+
+const labelsOf = ({ labels }) =>
   Object.entries(labels)
-    .filter(([, value]) => value != null)
+    .filter(([key, value]) => value != null && key !== 'severity')
     .map(([key, value]) => `${key} ${value}`)
     .join(', ');
 
@@ -40,14 +56,24 @@ const isOfLostRecords = (a) => a.aggregate === 'lost_share';
 function limitOf(a) {
   const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
   if (a.is_blind) return past ? 'no longer blind' : isOfLostRecords(a) ? 'unreadable or late' : a.expr;
-  if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : a.severity;
+  if (a.is_posted) return '';
+  if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : '';
   if (a.reason && a.value == null) return a.reason;
   if (a.topic === LINK_ALERTS && a.labels.cause) return past ? 'gap settled' : 'records missed';
   if (a.topic === LINK_ALERTS) return past ? 'running again' : 'records may be missing';
   if (a.limit == null) return past + a.expr;
-  const limit = formatFor(a.aggregate)(a.limit);
-  const side = { '>': 'above', '<': 'below' }[a.op?.[0]] ?? 'limit';
+  const limit = a.anomaly ? against(number, a.limit, a.value_now ?? a.value) : unrounded(number, a.limit);
+  const side = { '>': 'above', '>=': 'at least', '<': 'below', '<=': 'at most' }[a.op] ?? 'limit';
   return a.anomaly ? `usually ${limit}` : `${past}${side} ${limit}`;
+}
+
+/** A value in the terms of its rule, which has no units. */
+function figureOf(a, value) {
+  if (typeof (value ?? 0) !== 'number') return String(value);
+  if (a.is_blind && isOfLostRecords(a)) return percent(value);
+  // The threshold of any other condition may be computed, or be another column.
+  const format = (n, digits) => number(n, a.limit == null ? Math.max(digits, DIGITS_WITHOUT_LIMIT) : digits);
+  return against(format, value, a.limit, ...numbersIn(a.expr));
 }
 
 /**
@@ -56,8 +82,8 @@ function limitOf(a) {
  * @returns {string}
  */
 function valueOf(a) {
-  if (a.topic === BUILT_IN) return a.severity;
-  const value = formatFor(a.aggregate)(a.value_now ?? a.value);
+  if (a.topic === BUILT_IN || a.is_posted) return '';
+  const value = figureOf(a, a.value_now ?? a.value);
   if (a.is_blind) return isOfLostRecords(a) ? `${value} of records` : `job ${a.topic}`;
   return a.limit == null ? value : `${a.aggregate} ${value}`;
 }
@@ -76,16 +102,20 @@ export const keyOf = (a) => `${a.alert_topic}/${a.fingerprint}`;
  */
 export const isLoud = (a) => a.state !== 'pending' && !a.silenced;
 
+/** The name comes first, and replaces a label that is called `alert`. */
+const matchersOf = ({ alert, labels }) => Object.assign({ alert }, labels, { alert });
+
 /** One alert, wherever it is shown: what, whose, how bad, since when, and the way to silence it. */
 export function alertRow() {
   const sign = h('span', {});
   const name = h('b', {});
+  const severity = h('span', { class: 'severity' });
   const whose = h('span', { class: 'whose' });
   const value = h('b', {});
   const limit = h('span', {});
   const since = h('span', { class: 'since' });
-  const button = h('button', { onclick: () => openSilence({ alert: row.alert.alert, ...row.alert.labels }) }, 'Silence');
-  const what = h('a', {}, name, whose);
+  const button = h('button', { onclick: () => openSilence(matchersOf(row.alert)) }, 'Silence');
+  const what = h('a', {}, name, severity, whose);
   const row = h(
     'li',
     { class: 'alert' },
@@ -100,11 +130,12 @@ export function alertRow() {
     const state = a.silenced ? 'silenced' : a.state;
     if (row.dataset.state !== state) ((row.dataset.state = state), sign.replaceChildren(icon(state, state)));
     what.href = viewOf(a);
-    text(name, a.alert);
-    text(whose, labelsOf(a.labels));
+    text(name, nameOf(a));
+    text(severity, a.severity ?? '');
+    text(whose, labelsOf(a));
     what.title = a.summary || a.expr;
     text(value, a.topic === LINK_ALERTS ? (a.labels.cause ?? 'down') : valueOf(a));
-    text(limit, `, ${limitOf(a)}`);
+    text(limit, `${value.textContent && ', '}${limitOf(a)}`);
     // The duration is the alert's age, whatever has happened to it since.
     const note = a.silenced ? `silenced until ${moment(a.silenced.until, minute)}` : a.state === 'recovering' && a.state;
     const age = `for ${duration(now() - a.from)}`;
@@ -247,13 +278,13 @@ function history(node, showMore) {
           { 'data-state': c.state },
           h('td', {}, moment(c.t)),
           h('td', {}, icon(c.state === 'resolved' ? 'fine' : c.state), h('span', {}, c.state)),
-          h('td', {}, h('a', { href: viewOf(c) }, c.alert)),
-          h('td', {}, labelsOf(c.labels)),
+          h('td', {}, h('a', { href: viewOf(c) }, nameOf(c)), h('span', { class: 'severity' }, c.severity)),
+          h('td', {}, labelsOf(c)),
           h(
             'td',
             { class: 'n' },
-            c.value != null && h('b', {}, formatFor(c.aggregate)(c.value)),
-            h('small', { title: c.summary }, `${c.value == null ? '' : ', '}${limitOf(c)}`),
+            c.value != null && h('b', {}, figureOf(c, c.value)),
+            h('small', { title: c.summary }, `${c.value == null || !limitOf(c) ? '' : ', '}${limitOf(c)}`),
           ),
         ),
     );

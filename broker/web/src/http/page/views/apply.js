@@ -36,7 +36,7 @@ export function openApplication({ title, action, isNew, onApplied, onEdit, above
   /** The text whose dry run the user has seen. */
   let reviewed = '';
   const editor = codeEditor({ label: 'Declaration in YAML', onInput: () => (reset(), onEdit?.()) });
-  const effects = h('ul', { class: 'warnings', role: 'status' });
+  const effects = h('ul', { class: 'warnings', 'aria-live': 'polite' });
   const hint = h(
     'p',
     { class: 'quiet' },

@@ -6,7 +6,7 @@ import { h, text } from '../dom.js';
 import { codeEditor, diagnosticOf } from '../editor.js';
 import { api, get, post, Refusal, send } from '../live.js';
 import { debounced } from '../request.js';
-import { boardText, withCharts, withField } from './board-text.js';
+import { boardText, rangeText, withCharts, withField } from './board-text.js';
 import { openChartForm } from './chart-form.js';
 import { showBoard } from './dashboard.js';
 import { panelGrid } from './grid.js';
@@ -38,11 +38,18 @@ export function openBoardEditor(opened) {
   const title = field('title', (value) => ({ title: value }));
   const variables = field('variables', (value) => ({ variables: value.split(/[\s,]+/).filter(Boolean) }));
   variables.placeholder = 'Group columns, such as shop';
+  const range = field('range', (value) => ({ range: value }));
+  range.placeholder = 'Such as 6h';
   const add = button('Add a chart', () => edit(board.charts.length));
   const copy = h('button', { type: 'button', class: 'plain', onclick: copyText }, 'Copy');
   const remove = h('button', { type: 'button', class: 'plain', onclick: deleteBoard }, 'Delete');
 
-  const fields = [labelled('Name', name), labelled('Title', title), labelled('Variables', variables)];
+  const fields = [
+    labelled('Name', name),
+    labelled('Title', title),
+    labelled('Variables', variables),
+    labelled('Time range', range),
+  ];
   const hint = ['A file with this text does the same: ', h('code', {}, 'streamgauge apply -f FILE')];
   const body = h(
     'div',
@@ -70,7 +77,7 @@ export function openBoardEditor(opened) {
   if (!board.charts.length) edit(0);
 
   /**
-   * @param {'dashboard' | 'title' | 'variables'} key
+   * @param {'dashboard' | 'title' | 'range' | 'variables'} key
    * @param {(value: string) => Partial<Board>} read
    * @returns {HTMLInputElement}
    */
@@ -181,7 +188,12 @@ export function openBoardEditor(opened) {
 
   function draw() {
     /** @type {[HTMLInputElement, string][]} */
-    const values = [[name, board.name], [title, board.title ?? ''], [variables, board.variables.join(', ')]];
+    const values = [
+      [name, board.name],
+      [title, board.title ?? ''],
+      [variables, board.variables.join(', ')],
+      [range, rangeText(board.range)],
+    ];
     // The spaces and commas that the user is typing must stay.
     for (const [input, value] of values)
       if (input !== document.activeElement || !input.value) input.value = value;

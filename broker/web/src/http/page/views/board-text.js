@@ -1,6 +1,8 @@
 // Edits the YAML of a dashboard line by line, so that comments and spelling survive. Only the
 // broker parses it. A text in another style than one field or chart per block is written anew.
 
+import { durationText } from '../times.js';
+
 /**
  * @typedef {object} Chart As the broker describes it.
  * @property {string} topic
@@ -15,6 +17,8 @@
  * @property {?string} [groups]
  * @property {?number} [largest]
  * @property {string} [size]
+ * @property {boolean} [zero]
+ * @property {boolean} [stack]
  */
 
 /**
@@ -22,6 +26,7 @@
  * @property {string} name
  * @property {?string} [title]
  * @property {?string} [description]
+ * @property {?(string | { from: number, to: number })} [range] As typed, or from the broker.
  * @property {string[]} variables
  * @property {Chart[]} charts
  */
@@ -39,6 +44,8 @@ const FIELDS = {
   unit: null,
   compare: null,
   reduce: 'auto',
+  zero: 'true',
+  stack: 'false',
   groups: null,
   largest: null,
   size: 'normal',
@@ -81,12 +88,32 @@ function chartText(chart) {
 }
 
 /**
+ * @param {Board['range']} range
+ * @returns {string} A duration, or two times with `to` between them.
+ */
+export function rangeText(range) {
+  if (range == null || typeof range === 'string') return range ?? '';
+  if (range.from < 0) return durationText(-range.from);
+  return [range.from, range.to].map((time) => new Date(time).toJSON()).join(' to ');
+}
+
+/**
+ * @param {Board} board
+ * @returns {Record<string, unknown>} Its optional fields as YAML has them; falsy if not set.
+ */
+function optionalFields({ title, description, range, variables }) {
+  const [from, to] = rangeText(range).split(/ +to +/);
+  const time = to ? { from, to } : from;
+  return { title, description, range: time, variables: variables.length && variables };
+}
+
+/**
  * @param {Board} board
  * @returns {string}
  */
-export function boardText({ name, title, description, variables, charts }) {
-  const fields = { title, description, variables: variables.length ? variables : null };
-  const given = Object.entries(fields).filter(([, value]) => value);
+export function boardText(board) {
+  const { name, charts } = board;
+  const given = Object.entries(optionalFields(board)).filter(([, value]) => value);
   return textOf([
     `dashboard: ${flow(name)}`,
     ...given.map(([field, value]) => `${field}: ${flow(value)}`),
@@ -114,16 +141,16 @@ function blockOf(lines, field) {
  * Sets or removes a top-level field.
  * @param {string} text
  * @param {Board} board With the new value.
- * @param {'dashboard' | 'title' | 'variables'} field
+ * @param {'dashboard' | 'title' | 'range' | 'variables'} field
  * @returns {string}
  */
 export function withField(text, board, field) {
   const lines = linesOf(text);
   const charts = blockOf(lines, 'charts');
   if (!charts) return boardText(board);
-  const value = field === 'dashboard' ? board.name : board[field];
+  const value = field === 'dashboard' ? board.name : optionalFields(board)[field];
   const [start, end] = blockOf(lines, field) ?? [charts[0], charts[0]];
-  const isSet = field === 'dashboard' || value?.length;
+  const isSet = field === 'dashboard' || value;
   lines.splice(start, end - start, ...(isSet ? [`${field}: ${flow(value)}`] : []));
   return textOf(lines);
 }

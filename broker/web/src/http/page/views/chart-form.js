@@ -31,13 +31,18 @@ export async function openChartForm(chart, onDone) {
   const size = choice([['normal', 'Normal'], ['wide', 'Wide'], ['large', 'Large']], old.size);
   const reduce = choice([['auto', 'Time range, if exact'], ['last', 'Last window']], old.reduce);
   const title = h('input', { value: old.title });
-  const unit = h('input', { value: unitText(old.unit), list: 'units', placeholder: 'By column name' });
+  const unit = h('input', { value: unitText(old.unit), list: 'units', placeholder: 'From the expression' });
   const compare = h('input', { value: old.compare, list: 'shifts', placeholder: 'Such as 1w' });
   const groups = h('input', { value: old.groups });
   const largest = h('input', { type: 'number', min: 1, max: 50, value: old.largest });
   const columns = checkboxes('Columns');
-  const by = checkboxes('Groups by; the others are added up');
+  const by = checkboxes('Groups by; the others are combined');
   const reduceField = labelled('Value of', reduce);
+  const axis = choice(
+    [['zero', 'From zero'], ['fitted', 'Fitted to the values'], ['stacked', 'Stacked, from zero']],
+    old.stack ? 'stacked' : old.zero === false ? 'fitted' : 'zero',
+  );
+  const axisField = labelled('Axis', axis);
 
   const chosen = () => topics.find((it) => it.topic === topic.value);
   const groupColumns = () => chosen()?.group_by ?? [];
@@ -48,7 +53,7 @@ export async function openChartForm(chart, onDone) {
   const offerColumns = (shown) => columns.set(chosen()?.columns ?? [], shown);
   offerColumns(chart ? oldColumns : (chosen()?.columns.slice(0, 1) ?? []));
   by.set(groupColumns(), old.by ?? usualBy());
-  reduceField.hidden = type.value === 'line';
+  offerOptions();
   topic.onchange = () => {
     offerColumns(chosen()?.columns.slice(0, 1) ?? []);
     by.set(groupColumns(), usualBy());
@@ -56,8 +61,13 @@ export async function openChartForm(chart, onDone) {
   type.onchange = () => {
     if (wasFigure !== (type.value === 'figure')) by.set(groupColumns(), usualBy());
     wasFigure = type.value === 'figure';
-    reduceField.hidden = type.value === 'line';
+    offerOptions();
   };
+
+  function offerOptions() {
+    reduceField.hidden = type.value === 'line';
+    axisField.hidden = type.value !== 'line';
+  }
 
   /** @returns {Chart} */
   function read() {
@@ -71,6 +81,8 @@ export async function openChartForm(chart, onDone) {
       unit: unitsOf(unit.value.trim()),
       compare: compare.value.trim(),
       reduce: type.value === 'line' ? 'auto' : reduce.value,
+      zero: type.value !== 'line' || axis.value !== 'fitted',
+      stack: type.value === 'line' && axis.value === 'stacked',
       groups: groups.value,
       largest: largest.value ? Number(largest.value) : null,
       size: size.value,
@@ -106,7 +118,7 @@ export async function openChartForm(chart, onDone) {
       row(labelled('Topic', topic), labelled('Type', type), labelled('Title', title)),
       columns.node,
       by.node,
-      row(labelled('Unit', unit), labelled('Compare with earlier', compare), reduceField),
+      row(labelled('Unit', unit), labelled('Compare with earlier', compare), reduceField, axisField),
       row(labelled('Only groups with', groups), labelled('Most groups', largest), labelled('Size', size)),
       suggestions('units', UNITS),
       suggestions('shifts', ['1h', '1d', '1w']),

@@ -3,7 +3,7 @@
 import { content, h, text } from '../dom.js';
 import { api, get, refresh } from '../live.js';
 import { command, nothing, part } from '../part.js';
-import { place } from '../state.js';
+import { declareRange, place, set } from '../state.js';
 import { freeName } from './apply.js';
 import { openBoardEditor } from './board-editor.js';
 import { panelGrid } from './grid.js';
@@ -58,6 +58,7 @@ async function create(charts) {
 function dashboard(context, name) {
   const grid = panelGrid({ isBoard: true });
   context.onLeave(grid.stop);
+  context.onLeave(() => declareRange(null));
   const variables = pickers(name, context);
   const title = h('h2', { class: 'wall-title' });
   const about = h('p', { class: 'quiet' });
@@ -73,7 +74,11 @@ function dashboard(context, name) {
         command(`streamgauge dashboard show ${name}`),
       );
       return (board) => {
+        const isNew = JSON.stringify(shown?.range ?? null) !== JSON.stringify(board.range ?? null);
         shown = board;
+        declareRange(board.range);
+        // The bar and the charts follow the new range.
+        if (isNew) set({});
         text(title, board.title ?? name);
         text(about, board.description ?? '');
         variables.update(board.variables);

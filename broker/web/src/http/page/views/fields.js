@@ -194,7 +194,7 @@ export function fieldTable(topic) {
     const table = h('table', { class: 'facts' }, h('thead', {}, head), h('tbody', {}, rows));
     return [
       ...paragraphs(sample),
-      h('div', { class: 'scroll', hidden: !rows.length }, table),
+      h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Fields', hidden: !rows.length }, table),
       ...(schema
         ? [
             h('h2', {}, `Schema ${schema.id} `, h('small', {}, schema.type)),

@@ -40,7 +40,7 @@ function group(node, onLeave) {
     answer,
     h('h2', {}, 'Lag, records'),
     plot,
-    h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, heads)), body)),
+    h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Partitions' }, h('table', {}, h('thead', {}, h('tr', {}, heads)), body)),
   );
   const chart = windowChart(plot, { format: short, onZoom: zoom, smooth: true });
   onLeave(chart.destroy);

@@ -150,7 +150,7 @@ function decisions(report) {
   return [
     h('p', {}, `${report.summary}. ${report.event_time}`),
     ...warnings(report),
-    h('div', { class: 'scroll', tabindex: 0 }, h('table', { class: 'facts' }, head, h('tbody', {}, rows))),
-    h('pre', { class: 'scroll', tabindex: 0 }, report.records.join('\n')),
+    h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Columns' }, h('table', { class: 'facts' }, head, h('tbody', {}, rows))),
+    h('pre', { class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'Records' }, report.records.join('\n')),
   ];
 }

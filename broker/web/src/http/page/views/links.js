@@ -107,5 +107,5 @@ function table(title, topics) {
     ),
   );
   const parts = [h('thead', {}, h('tr', {}, heads)), h('tbody', {}, rows)];
-  return [h('h2', {}, title), h('div', { class: 'scroll' }, h('table', {}, parts))];
+  return [h('h2', {}, title), h('section', { class: 'scroll', tabindex: 0, 'aria-label': title }, h('table', {}, parts))];
 }

@@ -118,6 +118,6 @@ function describe(moves) {
           : 'No committed offset would move.',
       ),
     ),
-    h('div', { class: 'scroll' }, table),
+    h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Offsets' }, table),
   ];
 }

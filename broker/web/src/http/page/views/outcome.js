@@ -1,5 +1,6 @@
 // The result of a query: its summary, then its rows or a chart. A partial result must look partial.
 
+import { csvButton } from '../csv.js';
 import { flag, h, icon, text } from '../dom.js';
 import { Numeral, parseExactly, textOf } from '../exact.js';
 import { number, plural } from '../format.js';
@@ -92,6 +93,8 @@ export function outcome() {
     chart = resultChart(result);
     if (chart) body.append(...alternatives({ Chart: chart.node, Rows: table(result) }));
     else body.append(table(result));
+    const name = limit ? 'query-incomplete' : 'query';
+    body.append(csvButton(name, () => [result.columns, ...result.rows], 'CSV'));
     chart?.draw();
   }
 
@@ -168,8 +171,8 @@ function table({ columns, rows, summary }) {
 
   extend();
   const scroller = h(
-    'div',
-    { class: 'scroll', tabindex: 0 },
+    'section',
+    { class: 'scroll', tabindex: 0, 'aria-label': 'Rows' },
     h('table', {}, h('thead', {}, head), body),
   );
   const cut =

@@ -69,13 +69,13 @@ function alertsNow(node, on) {
     undelivered.hidden = !failing.length;
     content(undelivered, failing.map(failureOf), failureLine);
     keyed(rows, loud.slice(0, 2), keyOf, alertRow);
-    const ofRules = loud.filter((a) => ![BUILT_IN, LINK_ALERTS].includes(a.alert_topic));
+    const ofRules = loud.filter((a) => !a.is_posted && ![BUILT_IN, LINK_ALERTS].includes(a.alert_topic));
     const named = new Set(ofRules.map((a) => (a.is_blind ? a.labels.rule : a.alert)));
     const unnamed = idle.filter(({ rule }) => !named.has(rule));
     const others = rules - named.size;
     const more = loud.length > 2 ? `${loud.length - 2} more. ` : '';
     const watching = `${plural(rules, 'rule is', 'rules are')} watching.`;
-    const quiet = !rules
+    const quiet = !rules && !loud.length
       ? 'No rule watches anything yet.'
       : unnamed.length && (loud.length || !marked.length)
       ? `${unnamed[0].rule} is not evaluated: ${unnamed[0].reason}`
@@ -145,7 +145,7 @@ function figure(node, name) {
   const value = h('strong', {});
   const unit = h('span', { class: 'unit' });
   const note = h('p', { class: 'quiet' });
-  node.append(h('h2', {}, name), h('p', { class: 'value' }, value, unit), note);
+  node.append(h('h2', {}, name), h('div', { class: 'value' }, value, unit), note);
   return { value, unit, note };
 }
 

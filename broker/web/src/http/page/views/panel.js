@@ -2,15 +2,17 @@
 
 import { seriesToken } from '../colours.js';
 import { windowChart } from '../chart.js';
+import { csvButton } from '../csv.js';
 import { content, flag, h, icon, keyed, live, text } from '../dom.js';
-import { duration, moment, number, period, short } from '../format.js';
+import { against, duration, moment, number, period, short, unrounded } from '../format.js';
 import { isTroubled, markOf, TROUBLED_JOBS } from '../health.js';
 import { api, get, now, refresh, watch } from '../live.js';
 import { part } from '../part.js';
-import { link, place, range, set, span, zoom } from '../state.js';
+import { link, parameter, place, range, set, span, timeParameters, zoom } from '../state.js';
 import { change, formatOf } from '../units.js';
 import { firedAt, ruleLine, ruleParameters } from './alert-rule.js';
 import { hasValues, outsideNotice } from './outside.js';
+import { lineRows, summaryRows } from './panel-csv.js';
 import { caveats, values } from './values.js';
 import { openWindow } from './window.js';
 
@@ -45,7 +47,7 @@ export async function showChart(name, context, holder) {
  * @returns {any} An element with the methods `see`, `stop` and `column`.
  */
 export function topicPanel(options, { isAlone = false, variables = [], columnKey }) {
-  const { derived: topic, type = 'line', unit, compare } = options;
+  const { derived: topic, type = 'line', unit, compare, stack } = options;
   const stops = [];
   const on = (question, callback) => stops.push(watch(question, callback));
   const declared = options.column ? [options.column] : (options.columns ?? []);
@@ -64,17 +66,28 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   }
   const column = () => columns()[0];
   const match = () => (isAlone ? place().params.get('match') : options.groups) ?? '';
-  /** The group columns that the URL gives a value, whether the topic has them or not. */
+  /** The group columns that the URL gives values, once for each, whether the topic has them or not. */
   function wanted() {
     const { params } = place();
     if (isAlone) return [...params].filter(([key]) => key.startsWith('group.')).map(([key, value]) => [key.slice(6), value]);
-    return variables.filter((name) => params.has(`var.${name}`)).map((name) => [name, params.get(`var.${name}`)]);
+    return variables.flatMap((name) => params.getAll(`var.${name}`).map((value) => [name, value]));
   }
   const applies = ([name]) => topic.group_by.includes(name);
-  const groupParameters = (labels = {}) =>
-    Object.entries({ ...Object.fromEntries(wanted().filter(applies)), ...labels }).map(([name, value]) => [`group.${name}`, value]);
-  const linkTo = (labels, column) =>
-    link('jobs', topic.topic, { column, match: match() || null, ...Object.fromEntries(groupParameters(labels)) });
+  function groupParameters(labels = {}) {
+    const others = wanted().filter((each) => applies(each) && !Object.hasOwn(labels, each[0]));
+    return [...others, ...Object.entries(labels)].map(([name, value]) => [`group.${name}`, value]);
+  }
+  function linkTo(labels, column) {
+    const changes = { column, match: match() || null, zero: hasZero() ? null : 'false' };
+    for (const [key, value] of groupParameters(labels)) (changes[key] ??= []).push(value);
+    return link('jobs', topic.topic, { ...timeParameters(), ...changes });
+  }
+  const hasZero = () => (isAlone ? parameter('zero') !== 'false' : options.zero !== false);
+  /** A value belongs to the step in which its window ends. Windows may be longer than that. */
+  function bounds(start) {
+    const end = start + last.step;
+    return last.periods.get(start) ?? [last.window && !last.merged ? end - last.window : start, end];
+  }
 
   function question() {
     if (!isSeen) return null;
@@ -116,13 +129,19 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   const filters = h('span', { class: 'filters' });
   const what = isPlain && !hasChoice && !options.title && h('span', { class: 'quiet' }, column());
   const title = h('a', { title: topic.description }, options.title ?? topic.topic);
+  const fit = h('button', { onclick: () => set({ zero: hasZero() ? 'false' : null }) }, 'Fit axis');
+  const download = csvButton(options.title ?? topic.topic, () =>
+    type === 'line' ? lineRows(last, bounds, range().from) : summaryRows(last),
+  );
+  download.disabled = true;
+  const tools = h('span', { class: 'panel-tools' }, behind, isAlone && fit, download);
   const body = h('div', {});
   const outside = outsideNotice(topic);
   const rule = isAlone ? ruleLine(topic.columns, choose) : null;
   const panel = h(
     'article',
     { class: 'panel', 'data-type': type },
-    h('header', {}, h('h2', {}, title, sign), what, hasChoice ? choices : null, filter, filters, behind),
+    h('header', {}, h('h2', {}, title, sign), what, hasChoice ? choices : null, filter, filters, tools),
     rule?.node,
     body,
   );
@@ -132,12 +151,14 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     if (hasTabs) for (const tab of choices.children) tab.ariaPressed = String(columns().includes(tab.textContent));
     else choices.value = column();
     if (filter && filter.value !== match()) filter.value = match();
+    fit.ariaPressed = String(!hasZero());
     title.href = linkTo({}, isPlain ? column() : declared[0]);
     content(filters, wanted(), (all) => {
-      const lacking = all.filter((each) => !applies(each)).map(([name]) => name);
+      const lacking = [...new Set(all.filter((each) => !applies(each)).map(([name]) => name))];
       const why = `${topic.topic} has no such group column`;
+      const remove = (key, value) => set({ [key]: place().params.getAll(key).filter((it) => it !== value) }, false);
       const clear = ([name, value]) =>
-        h('button', { title: 'Remove this filter', onclick: () => set({ [`group.${name}`]: null }, false) }, `${name}: ${value} `, icon('close'));
+        h('button', { title: 'Remove this filter', onclick: () => remove(`group.${name}`, value) }, `${name}: ${value} `, icon('close'));
       return [
         ...(isAlone ? all.filter(applies).map(clear) : []),
         ...(lacking.length ? [h('span', { class: 'unfiltered', title: why }, `not filtered by ${lacking.join(', ')}`)] : []),
@@ -171,6 +192,8 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
         corner();
       },
     );
+    // While another range or filter loads or fails, `last` is not what the URL says.
+    on(question, ({ state }) => (download.disabled = state !== 'ready'));
     const draw = type === 'line' ? lines(node) : values(node, { chart: options, linkTo });
     if (type !== 'line') node.append(outside.node);
     return (data) => {
@@ -186,7 +209,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     const plot = h('div', {
       class: 'plot',
       tabindex: 0,
-      role: 'group',
+      role: 'application',
       'aria-label': topic.is_table
         ? `Chart of ${topic.topic}. Arrow keys move through time, Enter shows the rows.`
         : `Chart of ${topic.topic}. Arrow keys move by windows, Enter shows the records.`,
@@ -206,18 +229,21 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
 
     const starts = () => [...last.starts, ...last.open];
     /** The step in which the alert of the URL has fired. */
-    const fired = () => (isAlone && starts().find((start) => start < firedAt() && firedAt() <= start + last.step)) || null;
-    /** A value belongs to the step in which its window ends. Windows may be longer than that. */
-    const bounds = (start) => {
-      const end = start + last.step;
-      return [last.window && !last.merged ? end - last.window : start, end];
+    const fired = () => (isAlone && starts().find((start) => start < firedAt() && firedAt() <= bounds(start)[1])) || null;
+    /** A hundredth of the height of a fitted axis. Values that far apart must look different. */
+    let resolution = 0;
+    const neighbours = (value) => (resolution > 0 ? [value - resolution, value + resolution] : []);
+    /** A single `unit` is meant only for the chart's own columns. */
+    const write = (name, value) => {
+      const format = formatOf(name, formats.has(name) ? options : { derived: topic }, true);
+      return against(format, value, last.threshold?.value, ...(formats.has(name) ? neighbours(value) : []));
     };
     const open = (group, start) => {
       const at = start ?? fired() ?? last.starts.at(-1);
       // The job's view has the groups of which a total is made.
       if (last.is_combined) location.hash = linkTo(group.labels, group.column);
       else if (topic.is_table) location.hash = link('topics', topic.topic);
-      else if (at != null) openWindow(topic, group, bounds(at), { start: at, length: last.step, merged: group.merged });
+      else if (at != null) openWindow(topic, group, bounds(at), { start: at, length: bounds(at)[1] - at, merged: group.merged }, write);
     };
 
     function keys(e) {
@@ -275,9 +301,10 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
           return live(row, (item) => {
             row.group = item;
             const format = formats.get(item.column);
-            text(row.querySelector('.value'), format(item.value));
+            const limit = item.isUnjudged ? null : last.threshold;
+            text(row.querySelector('.value'), against(format, item.value, limit?.value, ...neighbours(item.value)))
+              .title = unrounded(format, item.value);
             if (compare) text(row.querySelector('small'), change(item.value, item.earlier, format));
-            const limit = !item.isUnjudged && last.threshold;
             const isOver =
               limit && item.value != null && (limit.op === '>' ? item.value > limit.value : item.value < limit.value);
             flag(row, 'data-over', isOver);
@@ -289,22 +316,24 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
       text(more, `${number(last.more)} smaller${isAlone ? ' groups' : ''}`);
       const isCompared = last.groups.some((g) => g.previous?.some((value) => value != null));
       const comparison = compare && (isCompared ? `dashed: ${compare} earlier` : `no values of ${compare} earlier`);
-      const cut = last.since != null && `too many results before ${moment(last.since)}`;
-      text(notes, [comparison, cut, ...caveats(last)].filter(Boolean).join(' · '));
+      const stacking = stack && (last.more ? 'stacked, without the smaller groups' : 'stacked');
+      text(notes, [stacking, comparison, ...caveats(last)].filter(Boolean).join(' · '));
     }
 
     stops.push(() => chart?.destroy());
     return (data) => {
       keepColours(data.groups);
       const names = data.series.map((series) => series.column);
-      if (drawn !== JSON.stringify(names)) {
-        drawn = JSON.stringify(names);
-        formats = new Map(names.map((name) => [name, formatOf(name, unit)]));
+      if (drawn !== JSON.stringify([names, hasZero()])) {
+        drawn = JSON.stringify([names, hasZero()]);
+        formats = new Map(names.map((name) => [name, formatOf(name, options)]));
         // Columns with different units have an axis without one.
         const isAlike = new Set([...formats.values()].map((format) => format(1))).size === 1;
         chart?.destroy();
         chart = windowChart(plot, {
           format: isAlike ? formats.get(names[0]) : short,
+          zero: hasZero(),
+          stack,
           onZoom: zoom,
           onHover: (start) => ((hovered = start), last && legend()),
           onPick: (start, i) => last.groups[i] && open(last.groups[i], start),
@@ -312,6 +341,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
       }
       const { from, to } = range();
       chart.draw(data, from, to);
+      resolution = hasZero() ? 0 : spread(data.groups.flatMap((g) => g.values)) / 100;
       legend();
       const at = starts().indexOf(fired());
       const isOfOneGroup = at >= 0 && !data.more && data.groups.length === names.length;
@@ -341,6 +371,11 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   return panel;
 }
 
+/** The distance between the lowest and the highest value. Negative without any. */
+const spread = (values) =>
+  values.reduce((max, it) => Math.max(max, it ?? max), -Infinity) -
+  values.reduce((min, it) => Math.min(min, it ?? min), Infinity);
+
 /** A panel as one chart, with a line for each group and column. Rules mark the first column. */
 function linesOf(data) {
   const { series } = data;
@@ -363,5 +398,6 @@ function linesOf(data) {
   const groups = series[0].groups.flatMap((_, i) => series.map((each) => line(each, i)));
   // A fixed range may end in the future.
   const firing = data.firing?.map((span) => ({ ...span, to: Math.min(span.to, Math.max(span.from, now())) }));
-  return { ...series[0], ...data, open, groups, firing };
+  const periods = series.flatMap((each) => [...each.starts, ...each.open].map((start, i) => [start, each.periods?.[i]]));
+  return { ...series[0], ...data, open, groups, firing, periods: new Map(periods) };
 }

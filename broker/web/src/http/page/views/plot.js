@@ -4,7 +4,7 @@ import { windowChart } from '../chart.js';
 import { seriesToken } from '../colours.js';
 import { h, text } from '../dom.js';
 import { Numeral, numberOf, textOf } from '../exact.js';
-import { formatFor, moment, period, plural } from '../format.js';
+import { moment, period, plural, short } from '../format.js';
 
 /** @typedef {import('../exact.js').Value} Value */
 /** @typedef {{ node: HTMLElement, draw: () => void, destroy: () => void }} ResultChart */
@@ -34,7 +34,7 @@ export function resultChart({ columns, rows, windows }) {
   const plot = h('div', {
     class: 'plot',
     tabindex: 0,
-    role: 'group',
+    role: 'application',
     'aria-label': 'Chart of the result. Arrow keys move by windows.',
     onkeydown,
   });
@@ -57,14 +57,13 @@ export function resultChart({ columns, rows, windows }) {
 
   /** @param {string} name */
   function draw(name) {
-    const format = formatFor(name);
     const lines = largest(groups ?? [], starts, columns.indexOf(name));
     const data = { starts, open: [], step, groups: lines };
     const values = lines.map(() => h('span', { class: 'value' }));
     const showValues = (/** @type {?number} */ start) => {
       const at = start == null ? starts.length - 1 : starts.indexOf(start);
       text(when, windows?.step_ms ? period(starts[at], starts[at] + step) : moment(starts[at]));
-      lines.forEach((line, i) => text(values[i], format(line.values[at])));
+      lines.forEach((line, i) => text(values[i], short(line.values[at])));
     };
     const zoom = (/** @type {?number} */ from, /** @type {?number} */ to) =>
       chart?.draw(data, from ?? whole[0], to ?? whole[1]);
@@ -83,7 +82,7 @@ export function resultChart({ columns, rows, windows }) {
     // The chart ignores new data until the mouse button that selects the range is released.
     const onZoom = (/** @type {?number} */ from, /** @type {?number} */ to) =>
       setTimeout(zoom, 0, from, to);
-    chart = windowChart(plot, { format, onZoom, onHover: showValues, onPick: null });
+    chart = windowChart(plot, { format: short, onZoom, onHover: showValues, onPick: null });
     zoom(null, null);
     showValues(null);
   }

@@ -37,7 +37,7 @@ export function currentRows(topic, { on }) {
     const note = h('span', {});
     const reload = h('button', { class: 'plain', onclick: load }, 'Reload');
     const table = h('table', {});
-    node.append(h('p', { class: 'quiet' }, note, ' ', reload), h('div', { class: 'scroll', tabindex: 0 }, table));
+    node.append(h('p', { class: 'quiet' }, note, ' ', reload), h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Rows' }, table));
     return (/** @type {Page} */ page) => {
       text(note, summary(page, match));
       // A selection survives only while its nodes do.

@@ -2,7 +2,7 @@
 
 import { labelled, reasonOf, select } from '../dialog.js';
 import { h } from '../dom.js';
-import { day, duration, formatFor, moment, number, plural, yaml } from '../format.js';
+import { against, day, duration, moment, number, numbersIn, plural, yaml } from '../format.js';
 import { api, post } from '../live.js';
 import { debounced, repeat } from '../request.js';
 import { identifier } from '../sql.js';
@@ -106,7 +106,7 @@ export function addAlert(job, { columns, alerts }, onApplied) {
         const report = await post(api(['alerts', 'test']), body, { signal });
         // Screen readers announce each change, so a duration that grows does not count as one.
         const outcome = JSON.stringify([report.results, report.rules.map((rule) => rule.alerts)]);
-        if (outcome !== shown) past.replaceChildren(...describe(report, column.value));
+        if (outcome !== shown) past.replaceChildren(...describe(report, numbersIn(body.declaration)));
         shown = outcome;
       } finally {
         if (!signal.aborted) past.ariaBusy = null;
@@ -133,10 +133,10 @@ function camelCase(words) {
 
 /**
  * @param {Backtest} backtest
- * @param {string} column
+ * @param {number[]} thresholds
  * @returns {HTMLElement[]}
  */
-function describe({ from, results, rules, warnings }, column) {
+function describe({ from, results, rules, warnings }, thresholds) {
   const since = `since ${day(from)}`;
   if (!results)
     return [h('p', { 'data-warn': true }, `The job has no results ${since} to test the rule on.`)];
@@ -149,7 +149,7 @@ function describe({ from, results, rules, warnings }, column) {
   const rows = fired
     .slice(-EPISODES_SHOWN)
     .reverse()
-    .map((episode) => row(episode, column));
+    .map((episode) => row(episode, thresholds));
   const earlier = fired.length - rows.length;
   return [
     h(
@@ -166,16 +166,16 @@ function describe({ from, results, rules, warnings }, column) {
 
 /**
  * @param {Episode} episode
- * @param {string} column
+ * @param {number[]} thresholds
  * @returns {HTMLElement}
  */
-function row({ labels, fired_at, ended_at, value }, column) {
+function row({ labels, fired_at, ended_at, value }, thresholds) {
   return h(
     'tr',
     {},
     h('td', {}, moment(Number(fired_at))),
     h('td', {}, ended_at == null ? 'still firing' : `for ${duration(ended_at - Number(fired_at))}`),
     h('td', {}, Object.values(labels).join(' · ')),
-    h('td', { class: 'n' }, typeof value === 'number' ? formatFor(column)(value) : ''),
+    h('td', { class: 'n' }, typeof value === 'number' ? against(number, value, ...thresholds) : ''),
   );
 }

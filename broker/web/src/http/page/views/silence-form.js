@@ -5,6 +5,7 @@ import { h, icon } from '../dom.js';
 import { number, plural } from '../format.js';
 import { api, post, send } from '../live.js';
 import { debounced, repeat } from '../request.js';
+import { localText } from '../times.js';
 
 /** @typedef {{ name: string, operator: string, value: string }} Matcher */
 
@@ -197,7 +198,7 @@ function timeFields(onEdit) {
 
   function draw() {
     const from = Date.parse(start.value);
-    if (hours && from) end.value = localText(from + hours * HOUR_MS);
+    if (hours && from) end.value = toMinute(from + hours * HOUR_MS);
     lengths.forEach((button, i) => (button.ariaPressed = String(LENGTHS[i][0] === hours)));
   }
 
@@ -208,7 +209,7 @@ function timeFields(onEdit) {
     return hours ? { hours } : { until };
   }
 
-  start.value = localText(Date.now());
+  start.value = toMinute(Date.now());
   draw();
   const node = h(
     'div',
@@ -224,11 +225,5 @@ function timeFields(onEdit) {
   return { node, read };
 }
 
-/**
- * @param {number} time
- * @returns {string} The value of a `datetime-local` input.
- */
-function localText(time) {
-  const offsetMs = new Date(time).getTimezoneOffset() * 60_000;
-  return new Date(time - offsetMs).toISOString().slice(0, 16);
-}
+/** @type {(time: number) => string} */
+const toMinute = (time) => localText(time).slice(0, 16);

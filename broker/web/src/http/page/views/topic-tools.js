@@ -8,6 +8,7 @@ import { api, send } from '../live.js';
 import { command, quoted } from '../part.js';
 import { fetched } from '../request.js';
 import { link } from '../state.js';
+import { localTime } from '../times.js';
 import { recordTable } from './records.js';
 
 /** @typedef {{ partition?: number | string, offset?: number | string, time?: number }} Position */
@@ -101,8 +102,8 @@ export function settingsTable(topic) {
     );
     return [
       h(
-        'div',
-        { class: 'scroll' },
+        'section',
+        { class: 'scroll', tabindex: 0, 'aria-label': 'Settings' },
         h('table', { class: 'facts settings' }, h('thead', {}, head), h('tbody', {}, rows)),
       ),
     ];
@@ -149,18 +150,6 @@ export function seekForm(onSeek) {
 }
 
 /**
- * @param {string} typed A time of today, a date, or both. It is local unless it has a zone.
- * @returns {number} NaN if it is not a time.
- */
-function localTime(typed) {
-  const clock = typed.match(/^([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/);
-  if (clock) return new Date().setHours(+clock[1], +clock[2], +(clock[3] ?? 0), 0);
-  if (!/^\d{4}-\d\d-\d\d/.test(typed)) return NaN;
-  // JavaScript reads a date without a time as UTC.
-  return Date.parse(typed.length === 10 ? `${typed}T00:00` : typed.replace(' ', 'T'));
-}
-
-/**
  * The records from a position on, oldest first.
  * @param {string} topic
  * @param {Position} position
@@ -187,7 +176,7 @@ export function recordsFrom(topic, position, onSeek) {
         `${count} from ${start} on, oldest first. `,
         isOfOne && h('button', { class: 'plain', onclick: next }, 'Next'),
       ),
-      h('div', { class: 'scroll tail', tabindex: 0 }, recordTable(records)),
+      h('section', { class: 'scroll tail', tabindex: 0, 'aria-label': 'Records' }, recordTable(records)),
     ];
   }
 

@@ -12,6 +12,7 @@ import { listAndDetail } from './list.js';
 import { showChart } from './panel.js';
 import { recordTable } from './records.js';
 import { currentRows } from './rows.js';
+import { consumerTable, partitionTable } from './topic-partitions.js';
 import { createTopic, recordsFrom, seekForm, sendRecord, settingsTable } from './topic-tools.js';
 
 /** The parameters of the address that name a position in the topic. */
@@ -38,7 +39,14 @@ function detail(name, context) {
   const rows = h('div', {});
   const pane = h('div', { class: 'pane' });
   const newest = records(name, context);
-  const panes = { Records: () => newest, Fields: () => fieldTable(name), Settings: () => settingsTable(name) };
+  const [partitions, consumers] = [partitionTable(name, context), consumerTable(name, context)];
+  const panes = {
+    Records: () => newest,
+    Fields: () => fieldTable(name),
+    Partitions: () => partitions,
+    Consumers: () => consumers,
+    Settings: () => settingsTable(name),
+  };
   const tabs = Object.keys(panes).map((title) => h('button', { onclick: () => set({ tab: title }) }, title));
   onAddress(context, () => {
     const title = Object.hasOwn(panes, parameter('tab')) ? parameter('tab') : 'Records';
@@ -147,7 +155,7 @@ function kept({ retention_ms, is_compacted }) {
 function tail(node, filterOf) {
   const note = h('p', { class: 'quiet' });
   const table = recordTable([]);
-  const scroller = h('div', { class: 'scroll tail', tabindex: 0 }, table);
+  const scroller = h('section', { class: 'scroll tail', tabindex: 0, 'aria-label': 'Newest records' }, table);
   const fresh = h('button', { class: 'fresh', hidden: true, onclick: () => ((scroller.scrollTop = 0), renew()) });
   node.append(note, fresh, scroller);
   let shown = [];

@@ -1,7 +1,7 @@
 // Charts with one value for each group and column: figures, tables and bars.
 
 import { content, h, keyed, live, s, text } from '../dom.js';
-import { isSameDay, minute, moment, number, period } from '../format.js';
+import { isSameDay, minute, moment, number, period, unrounded } from '../format.js';
 import { change, formatOf } from '../units.js';
 
 /** @typedef {import('./board-text.js').Chart} Chart */
@@ -11,7 +11,8 @@ import { change, formatOf } from '../units.js';
 /**
  * @typedef {object} Column
  * @property {string} column
- * @property {'sum' | 'min' | 'max' | 'last'} merged
+ * @property {'sum' | 'min' | 'max' | 'mean' | 'last'} merged
+ * @property {?string} [caveat] What the value is, unless it is the query's.
  * @property {?number} from
  * @property {?number} to
  */
@@ -28,9 +29,18 @@ import { change, formatOf } from '../units.js';
  */
 
 /**
+ * @typedef {object} Series
+ * @property {string} column
+ * @property {?string} [caveat]
+ * @property {{ values: (?number)[] }[]} groups
+ * @property {(?number)[][]} previous
+ */
+
+/**
  * @typedef {object} Panel The response of the route `panel`.
  * @property {Summary} summary
- * @property {{ groups: { values: (?number)[] }[], previous: (?number)[][] }[]} series
+ * @property {Series[]} series
+ * @property {?number} [since] Of lines: older results are left out.
  * @property {boolean} is_combined
  * @property {boolean} has_having
  * @property {boolean} lacks_groups
@@ -44,7 +54,7 @@ import { change, formatOf } from '../units.js';
  * @property {(labels: Labels, column: string) => string} linkTo The job's view of a group.
  */
 
-const WORDS = { sum: 'total', min: 'lowest', max: 'highest', last: 'latest' };
+const WORDS = { sum: 'total', min: 'lowest', max: 'highest', mean: 'overall', last: 'latest' };
 
 /**
  * Fills the body of a panel.
@@ -72,11 +82,35 @@ export function values(node, view) {
 }
 
 /**
- * What the values of a panel lack.
- * @param {Pick<Panel, 'is_combined' | 'has_having' | 'lacks_groups' | 'has_emptied_partition' | 'incomplete'>} data
+ * How the values of a panel differ from those of the job's query.
+ * @param {Panel} data
  * @returns {string[]}
  */
-export function caveats({ is_combined, has_having, lacks_groups, has_emptied_partition, incomplete = [] }) {
+export function caveats(data) {
+  const columns = data.summary?.columns ?? data.series;
+  const inexact = byColumn(columns, columns.map(({ caveat }) => caveat));
+  const cut = data.since == null ? [] : [`too many results before ${moment(data.since)}`];
+  return [...inexact, ...cut, ...omissions(data)];
+}
+
+/**
+ * @param {{ column: string }[]} columns
+ * @param {(?string | undefined)[]} remarks One for each column.
+ * @returns {string[]} Each remark once, with the names of its columns unless it is true of all.
+ */
+function byColumn(columns, remarks) {
+  return [...new Set(remarks.flatMap((remark) => remark ?? []))].map((remark) => {
+    const names = columns.filter((_, i) => remarks[i] === remark).map(({ column }) => column);
+    return names.length < columns.length ? `${names.join(', ')}: ${remark}` : remark;
+  });
+}
+
+/**
+ * What the values of a panel lack.
+ * @param {Panel} data
+ * @returns {string[]}
+ */
+function omissions({ is_combined, has_having, lacks_groups, has_emptied_partition, incomplete = [] }) {
   const lost = has_emptied_partition ? ['without a partition whose results were all deleted'] : [];
   const direct = incomplete.filter(({ cause }) => cause !== 'indirect');
   const causes = new Set(direct.map(({ cause }) => (cause === 'reset' ? 'a reset' : `${cause} records`)));
@@ -103,7 +137,7 @@ function when({ columns, is_open, is_partial }, chart) {
     return `${WORDS[merged]}, ${times}${isCut ? ' (nothing older)' : ''}`;
   });
   const what = !chart.title && chart.type !== 'table' && columns.length === 1 ? `${columns[0].column}, ` : '';
-  return what + [...new Set(words)].join(' · ');
+  return what + (chart.type === 'table' ? [...new Set(words)] : byColumn(columns, words)).join(' · ');
 }
 
 /**
@@ -112,6 +146,7 @@ function when({ columns, is_open, is_partial }, chart) {
  * @property {string} name Its group and its column, as far as the panel has several.
  * @property {string} href
  * @property {string} value
+ * @property {string} exact
  * @property {string} change
  * @property {string} previous
  * @property {Group} group
@@ -124,7 +159,7 @@ function when({ columns, is_open, is_partial }, chart) {
  * @returns {Cell[][]} The cells of each group.
  */
 function cellsOf({ columns, groups }, { chart, linkTo }) {
-  const formats = columns.map(({ column }) => formatOf(column, chart.unit, true));
+  const formats = columns.map(({ column }) => formatOf(column, chart, true));
   return groups.map((group) =>
     columns.map(({ column }, at) => {
       const [value, previous] = [group.values[at], group.previous[at]];
@@ -135,6 +170,7 @@ function cellsOf({ columns, groups }, { chart, linkTo }) {
         name: names.join(' · '),
         href: linkTo(group.labels, column),
         value: formats[at](value),
+        exact: unrounded(formats[at], value),
         change: change(value, previous, formats[at]),
         previous: previous == null ? '' : formats[at](previous),
         group,
@@ -158,7 +194,7 @@ function figures(body, view) {
     const [name, value, delta] = [h('a', { class: 'quiet' }), h('strong', {}), h('span', {})];
     return live(h('li', {}, name, h('p', {}, value, delta)), (/** @type {Cell} */ cell) => {
       Object.assign(text(name, cell.name), { href: cell.href, hidden: !cell.name });
-      text(value, cell.value);
+      text(value, cell.value).title = cell.exact;
       text(delta, cell.change).title = cell.previous && `from ${cell.previous}`;
     });
   };
@@ -166,6 +202,7 @@ function figures(body, view) {
     keyed(list, cellsOf(summary, view).flat(), keyOf, make);
     const lines = [series?.groups[0]?.values ?? [], series?.previous[0] ?? []];
     trend.hidden = !series;
+    trend.title = series?.caveat ?? '';
     content(trend, lines, sparkline);
   };
 }
@@ -214,13 +251,13 @@ function bars(body, view) {
       bar.style.background = `var(--series-${cell.at + 1})`;
       mark.hidden = previous == null;
       mark.style.left = `${scale(cell, previous ?? 0)}%`;
-      text(value, cell.value);
+      text(value, cell.value).title = cell.exact;
       text(delta, cell.change).title = cell.previous && `from ${cell.previous}`;
     });
   };
   return ({ summary }) => {
     // Columns share a scale if their values look alike, which is if they have the same unit.
-    const units = summary.columns.map(({ column }) => formatOf(column, view.chart.unit)(1));
+    const units = summary.columns.map(({ column }) => formatOf(column, view.chart)(1));
     const extents = units.map((unit) => {
       const all = summary.groups.flatMap((group) => [group.values, group.previous]);
       const known = all.flatMap((row) => row.map((it, at) => (units[at] === unit && it) || 0));
@@ -234,10 +271,10 @@ function bars(body, view) {
 /** @type {Drawer} */
 function table(body, view) {
   const [head, rows] = [h('tr', {}), h('tbody', {})];
-  body.append(h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, head), rows)));
+  body.append(h('section', { class: 'scroll', tabindex: 0 }, h('table', {}, h('thead', {}, head), rows)));
   /** @param {Cell[]} first */
   const make = (first) => {
-    const labels = Object.values(first[0].group.labels).map((label) => h('a', {}, label));
+    const labels = Object.values(first[0].group.labels).map((it) => h('a', {}, it || '(empty)'));
     const cells = first.map(() => [h('span', {}), h('small', { hidden: !view.chart.compare })]);
     const row = h(
       'tr',
@@ -248,7 +285,7 @@ function table(body, view) {
     return live(row, (/** @type {Cell[]} */ now) => {
       for (const label of labels) label.href = now[0].href;
       now.forEach((cell, at) => {
-        text(cells[at][0], cell.value);
+        text(cells[at][0], cell.value).title = cell.exact;
         text(cells[at][1], cell.change).title = cell.previous && `from ${cell.previous}`;
       });
     });

@@ -1,7 +1,7 @@
 // The records behind one window: what a value in a chart is made of.
 
 import { h } from '../dom.js';
-import { formatFor, period, plural } from '../format.js';
+import { period, plural } from '../format.js';
 import { api, get } from '../live.js';
 import { command, nothing, quoted } from '../part.js';
 import { recordTable } from './records.js';
@@ -21,8 +21,9 @@ addEventListener('hashchange', () => dialog.close());
  * @param {{ labels: Record<string, string>, key: string, column: string }} group A line of a chart.
  * @param {[number, number]} bounds Those of the value, as far as the chart knows them.
  * @param {{ start: number, length: number, merged: ?string }} step The chart's step with the value.
+ * @param {(column: string, value: ?number) => string} write
  */
-export async function openWindow(topic, group, bounds, step) {
+export async function openWindow(topic, group, bounds, step, write) {
   const head = h(
     'header',
     {},
@@ -48,7 +49,7 @@ export async function openWindow(topic, group, bounds, step) {
   const timestamps = found.then((answer) => (answer.is_complete ? answer.timestamps : null)).catch(() => null);
   made.before(
     h('p', { class: 'lead' }, h('b', {}, name), `, ${period(start, end)}`),
-    h('dl', { class: 'figures' }, isOfOne && result ? figures(topic, result) : []),
+    h('dl', { class: 'figures' }, isOfOne && result ? figures(topic, result, write) : []),
     queryOffer(api(['topics', topic.topic, 'window', 'queries'], { ...asked, column: group.column }), timestamps),
   );
   made.after(command(inTerminal(topic, group, start, end)));
@@ -82,9 +83,10 @@ function inTerminal(topic, group, start, end) {
   return `streamgauge topic window ${quoted(topic.topic)} ${times}${columns.join('')}`;
 }
 
-function figures(topic, result) {
+function figures(topic, result, write) {
   const shown = Object.entries(result).filter(([name]) => topic.columns.includes(name));
-  return shown.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, formatFor(name)(value))));
+  const textOf = (name, value) => (typeof (value ?? 0) === 'number' ? write(name, value) : String(value));
+  return shown.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, textOf(name, value))));
 }
 
 function records({ count, is_complete, records }) {
