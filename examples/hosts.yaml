@@ -17,8 +17,9 @@
 # The first samples create their topic. Until then, the rules raise RuleBlind.
 #
 # A host is named by its instance, after the labels that say where that is: berlin/localhost:9100.
-# If another label tells your hosts apart, add it to each `host` below. Series that differ in other
-# labels, as those of a redundant pair of servers do, are replicas of one counter.
+# If another label tells your hosts apart, add it to each `host` below. A change of such a label
+# renames the host, and HostSilent fires for the old name. Series that differ in other labels, as
+# those of a redundant pair of servers do, are replicas of one counter.
 #
 # Windows span several scrapes, so that jitter leaves none empty. A sample that Prometheus has sent
 # twice changes no counter, maximum or last value, and the forecast drops it. A stale marker has no
