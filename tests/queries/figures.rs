@@ -51,6 +51,7 @@ fn the_count_of_a_source_that_has_stopped_falls_to_zero() {
     let broker = start("figures-quiet", &JOB.replace("500ms", "2s"));
     expect_figure(&broker, "column=n", &json!([3]));
     expect_figure(&broker, "column=n&reduce=last", &json!([0]));
+    expect_figure(&broker, "column=n&from=-2000", &json!([0]));
 }
 
 #[test]

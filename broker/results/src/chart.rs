@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
+use streamgauge_aggregator::declaration::FORGET_AFTER_MS;
 
 use super::filter::{GroupFilter, group_name};
 use super::history::History;
@@ -162,7 +163,7 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
 
 /// What the values of a chart are, if they may differ from the query over each step's records.
 pub fn caveat(topic: &ResultTopic, question: &ChartQuestion) -> Option<&'static str> {
-    Measure::new(topic, &topic.plan.measures(), question.column).caveat(Coverage {
+    Measure::new(topic, &topic.plan.measures(), question.column).caveat_of_line(Coverage {
         has_groups: false,
         has_windows: question.step(topic).1,
         from_ms: question.after_ms(topic),
@@ -197,11 +198,38 @@ fn largest_groups(
         labels: group.labels.clone(),
         values: measure.line(&contents.table, &[group], &steps),
     });
-    let lines = lines.collect();
+    let mut lines = Vec::from_iter(lines);
+    let is_total = topic.plan.group_by.is_empty() && question.filter.takes(&[]);
+    if lines.is_empty()
+        && is_total
+        && measure.empty.is_some()
+        && shows_silence(contents, question, history)
+    {
+        lines.push(Line {
+            values_json: String::new(),
+            labels: Box::default(),
+            values: vec![None; steps.ends.len()],
+        });
+    }
     Chart {
         more,
         ..draw(topic, contents, question, &steps, &measure, history, lines)
     }
+}
+
+/// True if a total is shown even without a result in the range: the job has reported part of it,
+/// and rules would not have forgotten its groups yet.
+pub(super) fn shows_silence(
+    contents: &Contents,
+    question: &ChartQuestion,
+    history: History,
+) -> bool {
+    let until = |it: Progress| {
+        it.reported
+            .min(it.watermark.saturating_add(FORGET_AFTER_MS))
+    };
+    let known = history.known_after(contents)..contents.progress.map_or(i64::MIN, until);
+    known.contains(&question.from) && !contents.lacks_groups
 }
 
 /// A group that a chart shows.

@@ -22,6 +22,7 @@ pub(crate) struct Measure {
     /// The column that weights a mean without a recipe.
     weight: Option<usize>,
     is_table: bool,
+    has_overlaps: bool,
     is_filtered: bool,
     /// Earlier results may lack the other columns that a recipe reads.
     changed_at_ms: i64,
@@ -45,6 +46,7 @@ impl Measure {
             empty: measures.without_records(at),
             weight: topic.records_column.filter(|_| measures.is_mean(at)),
             is_table: topic.is_table(),
+            has_overlaps: topic.plan.window.has_overlaps() && topic.step_ms(0).is_some(),
             is_filtered: topic.plan.results.having.is_some(),
             changed_at_ms: topic.derived.versions.front().times().start,
         }
@@ -70,6 +72,12 @@ impl Measure {
         (recipes.find_map(|it| it.caveat))
             .or(is_changed.then_some("includes results of an earlier version of the job"))
             .or(is_filtered.then_some("without the results that the job filters out"))
+    }
+
+    /// Unlike the period of a summary, a step does not reach back to the start of its windows.
+    pub fn caveat_of_line(&self, of: Coverage) -> Option<&'static str> {
+        let reaches_back = of.has_windows && self.has_overlaps;
+        (self.caveat(of)).or(reaches_back.then_some("of all windows that end in each step"))
     }
 
     /// The value of some groups together for each step.

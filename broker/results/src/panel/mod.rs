@@ -24,7 +24,7 @@ use serde::Serialize;
 use streamgauge_aggregator::declaration::ChartType;
 use streamgauge_aggregator::incomplete::Incomplete;
 
-use super::chart::{Chart, ChartQuestion, closed_until};
+use super::chart::{Chart, ChartQuestion, closed_until, shows_silence};
 use super::history::History;
 use super::table::Group;
 use super::topic::ResultTopic;
@@ -174,6 +174,10 @@ impl Panel {
         history: History,
     ) -> PanelData {
         let mut selection = self.select(contents, question);
+        if selection.is_empty() && self.shows_silence(contents, question, history) {
+            // The only group of a topic has an empty name.
+            selection.insert(Vec::from_iter(self.by.is_none().then_some("")), Vec::new());
+        }
         let closed_until = self.closed_until(contents, question.now_ms);
         let is_combined = self.by.is_some();
         let after_ms = question.after_ms(&self.topic);
@@ -209,6 +213,21 @@ impl Panel {
             data.series = series;
         }
         data
+    }
+
+    /// True if the panel's only group is shown even without a result in the range.
+    fn shows_silence(
+        &self,
+        contents: &Contents,
+        question: &ChartQuestion,
+        history: History,
+    ) -> bool {
+        let is_total = match &self.by {
+            Some(by) => by.is_empty(),
+            None => self.topic.plan.group_by.is_empty() && question.filter.takes(&[]),
+        };
+        let has_zeros = self.columns.iter().any(|it| it.measure.empty.is_some());
+        is_total && has_zeros && shows_silence(contents, question, history)
     }
 
     /// Adds the values of the earlier period, which `contents` has.

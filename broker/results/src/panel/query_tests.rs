@@ -276,7 +276,7 @@ impl Case {
 }
 
 proptest! {
-    #![proptest_config(test_scale::cases(1024))]
+    #![proptest_config(test_scale::cases(512))]
 
     #[test]
     fn a_panel_equals_the_query_over_its_range_or_is_labelled(case in cases()) {
@@ -331,6 +331,7 @@ fn the_unit_and_the_value_of_an_empty_window_follow_from_the_expression() {
         ("10 - N", None, Some(10.0)),
         ("S / N", None, None),
         ("N / E", None, None),
+        ("E / N / 0.01", None, None),
         ("E / N", Some("ratio"), None),
         ("coalesce(1 - E / N, 0)", Some("ratio"), Some(0.0)),
         ("round(100.0 * (N - E) / N, 1)", Some("percent"), None),

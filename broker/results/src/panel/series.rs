@@ -42,10 +42,17 @@ impl Panel {
             history.known_after(contents),
             closed_until,
         );
+        let silent = self
+            .shows_silence(contents, question, history)
+            .then_some(0.0);
         let ranked = selection.iter().filter_map(|(key, members)| {
             let size = |group: &&Group| steps.rank(&self.topic, self.first_column(), group);
             let sizes = members.iter().filter_map(size);
-            Some((sizes.reduce(|sum, size| sum + size)?, key, members))
+            Some((
+                sizes.reduce(|sum, size| sum + size).or(silent)?,
+                key,
+                members,
+            ))
         });
         let mut ranked: Vec<_> = ranked.collect();
         ranked.sort_by(|(left, ..), (right, ..)| right.total_cmp(left));
@@ -78,7 +85,7 @@ impl Panel {
                 column: column.name.clone(),
                 ends: chart.starts.iter().filter_map(end).copied().collect(),
                 chart,
-                caveat: measure.caveat(Coverage {
+                caveat: measure.caveat_of_line(Coverage {
                     has_groups: self.by.is_some(),
                     has_windows: steps.are_merged,
                     from_ms: steps

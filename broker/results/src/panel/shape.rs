@@ -143,13 +143,12 @@ fn columns(
         return Err(format!("topic {} has no column with numbers", topic.name()));
     }
     if options.columns.is_empty() {
-        let has_total = |it: &(usize, &str)| {
-            measures
-                .over_groups(it.0)
-                .is_some_and(|it| it.fold.is_some())
-        };
-        if is_combined && known.iter().any(has_total) {
-            known.retain(has_total);
+        let combines = |it: &(usize, &str)| measures.over_groups(it.0).is_some();
+        if is_combined && known.iter().any(combines) {
+            known.retain(combines);
+            if known.iter().any(|it| measures.is_plain(it.0)) {
+                known.retain(|it| measures.is_plain(it.0));
+            }
         }
         let is_table = options.kind == ChartType::Table;
         known.truncate(if is_table { COLUMNS_MAX } else { 1 });
@@ -191,7 +190,7 @@ fn check_combination(
         };
         let reason = match topic.plan.measures().is_mean(column.measure.at) {
             true => "the results lack its divisor; add that column, as count(x) for avg(x), or",
-            false => "only counts, sums, minimums, maximums and expressions over them can;",
+            false => "only minimums, maximums, totals, and expressions over columns of totals can;",
         };
         return Err(format!(
             "column {} of topic {name} cannot be combined over groups: {reason} {each}, or \

@@ -74,15 +74,16 @@ impl Panel {
         history: History,
     ) -> (Summary, Vec<Vec<String>>) {
         let known_after = history.known_after(contents);
-        let ends = self.ends(contents, question, closed_until, known_after);
+        let ends = self.ends(contents, question, closed_until, history);
         let columns = self.columns.iter();
         let columns = Vec::from_iter(columns.map(|column| self.summary_column(column, ends)));
         let has_results = |group: &&Group| match ends {
             Some(ends) => group.has_rows(ends.first.saturating_sub(1), ends.last),
             None => group.current().is_some(),
         };
+        let is_shown = ends.is_some() && self.shows_silence(contents, question, history);
         let ranked = selection.iter();
-        let ranked = ranked.filter(|(_, members)| members.iter().any(has_results));
+        let ranked = ranked.filter(|(_, members)| is_shown || members.iter().any(has_results));
         let values = |members: &[&Group], count: usize| {
             let both = self.columns.iter().zip(&columns).take(count);
             Vec::from_iter(
@@ -144,11 +145,13 @@ impl Panel {
         contents: &Contents,
         question: &ChartQuestion,
         closed_until: i64,
-        known_after: i64,
+        history: History,
     ) -> Option<Ends> {
-        let (_, newest) = contents.table.extent().filter(|_| !self.topic.is_table())?;
+        let known_after = history.known_after(contents);
+        let newest = contents.table.extent().map_or(i64::MIN, |it| it.1);
         let until = question.to.min(closed_until.saturating_add(1));
-        if known_after >= newest {
+        let is_empty = known_after >= newest && !self.shows_silence(contents, question, history);
+        if is_empty || self.topic.is_table() {
             return None;
         }
         let first = self.topic.next_end(question.from.max(known_after));

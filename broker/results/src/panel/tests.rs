@@ -222,6 +222,7 @@ proptest! {
         prop_assert_eq!(data.series.len(), 2);
         for (column, series) in data.series.iter().enumerate() {
             let step = series.chart.step / MINUTE;
+            prop_assert_eq!(series.caveat.is_some(), case.overlaps && step > 1);
             let starts = series.chart.starts.iter().map(|start| (start - T0) / MINUTE);
             let starts = Vec::from_iter(starts);
             if case.to >= case.first && case.to + step <= LAST {
@@ -434,6 +435,21 @@ fn a_total_leaves_out_what_is_not_all_in_memory() {
     assert_eq!(of(&contents), Some((2.0, false, true)));
     contents.lacks_groups = true;
     assert_eq!(of(&contents), None);
+}
+
+#[test]
+fn a_total_is_zero_in_a_range_without_results_once_the_job_has_reported_it() {
+    let of = |reported| total("{ tumbling: 1m }", &contents(&[10, 11], reported), 90);
+    assert_eq!((of(99), of(11)), (Some((0.0, false, false)), None));
+}
+
+#[test]
+fn the_default_column_of_a_total_is_a_plain_aggregate() {
+    let columns = "group_by: [shop]\naggregate: { per_second: n / 60, n: count(*) }";
+    let topic = Arc::new(topic(&format!("window: {{ tumbling: 1m }}\n{columns}\n")));
+    let mut options = options(ChartType::Figure, &[]);
+    options.columns.clear();
+    assert_eq!(Panel::new(topic, &options).unwrap().first_column(), 1);
 }
 
 #[test]
