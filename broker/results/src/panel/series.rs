@@ -21,6 +21,10 @@ pub(super) struct Series {
     pub caveat: Option<&'static str>,
     /// For each group, the earlier value of each of [`Chart::starts`]. Empty without a comparison.
     pub previous: Vec<Vec<Number>>,
+    /// The start and the end of each closed and open value. Empty if the chart's `step` and
+    /// `window` tell them, which they do not for cumulative and calendar windows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub periods: Vec<(i64, i64)>,
     /// The end of each of [`Chart::starts`].
     #[serde(skip)]
     pub ends: Vec<i64>,
@@ -84,6 +88,7 @@ impl Panel {
             all.push(Series {
                 column: column.name.clone(),
                 ends: chart.starts.iter().filter_map(end).copied().collect(),
+                periods: self.periods(&chart, &steps),
                 chart,
                 caveat: measure.caveat_of_line(Coverage {
                     has_groups: self.by.is_some(),
@@ -97,6 +102,25 @@ impl Panel {
             });
         }
         (all, ranked.iter().map(|(_, key, _)| owned(key)).collect())
+    }
+
+    fn periods(&self, chart: &Chart, steps: &Steps) -> Vec<(i64, i64)> {
+        if steps.are_merged {
+            return Vec::new();
+        }
+        let starts = || chart.starts.iter().chain(&chart.open);
+        let periods = Vec::from_iter(starts().filter_map(|start| {
+            let end = steps.ends.get(steps.starts.binary_search(start).ok()?)?;
+            let window = self.topic.plan.window.next_ending_after(end - 1)?;
+            Some((window.start(), *end))
+        }));
+        let mut both = starts().zip(&periods);
+        match both
+            .all(|(start, (from, to))| to - start == chart.step && Some(to - from) == chart.window)
+        {
+            true => Vec::new(),
+            false => periods,
+        }
     }
 
     /// Moves the steps of the series back, so that each has as many windows as its counterpart.

@@ -453,6 +453,23 @@ fn the_default_column_of_a_total_is_a_plain_aggregate() {
 }
 
 #[test]
+fn a_line_has_the_periods_of_windows_that_differ_in_length() {
+    let periods = |window: &str| {
+        let topic = Arc::new(topic(&format!("window: {window}\n{COLUMNS}")));
+        let panel = Panel::new(topic, &PanelOptions::default()).unwrap();
+        let mut data = panel.current(
+            &contents(&[60, 61], 99),
+            &question(59, 61),
+            History::default(),
+        );
+        data.series.remove(0).periods
+    };
+    let expected = [(0, 60), (60, 61)].map(|(from, to)| (T0 + from * MINUTE, T0 + to * MINUTE));
+    assert_eq!(periods("{ cumulative: 1h, every: 1m }"), expected);
+    assert!(periods("{ hopping: 3m, every: 1m }").is_empty());
+}
+
+#[test]
 fn a_range_within_one_window_has_the_open_window_or_the_last_one() {
     let early = "{ tumbling: 1h }\nemit: on_change";
     let open = contents(&[60, 120], 95);
