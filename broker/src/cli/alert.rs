@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::Value;
-use streamgauge_alerting::alert::rounded_text;
+use streamgauge_aggregator::alert::change::rounded_for;
 use streamgauge_process::clock;
 
 use super::alert_route::Recipients;
@@ -243,7 +243,7 @@ async fn history(args: &HistoryArgs) -> Result<(), CommandError> {
             printable(&change.alert),
             labels_text(&change.labels),
             or_dash(printable(&change.expr)),
-            value_text(&change.value),
+            value_text(&change.value, &change.expr),
         ]
     }));
     print(&table(&rows))?;
@@ -259,11 +259,11 @@ async fn history(args: &HistoryArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-pub(super) fn value_text(value: &Value) -> String {
+pub(super) fn value_text(value: &Value, condition: &str) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => printable(text),
-        value => rounded_text(value),
+        value => rounded_for(value, condition),
     }
 }
 

@@ -107,7 +107,7 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
                 print(&format!("{json}\n"))?;
             }
             Format::Text => {
-                print(&report_text(&report))?;
+                print(&report_text(&report, declaration))?;
                 for note in notes(&report) {
                     eprintln!("{note}");
                 }
@@ -155,7 +155,7 @@ async fn simulate(
 }
 
 /// A line for each alert, and one for each rule.
-fn report_text(report: &Report) -> String {
+fn report_text(report: &Report, declaration: &Declaration) -> String {
     let mut rows = vec![row([
         "ALERT",
         "LABELS",
@@ -168,6 +168,13 @@ fn report_text(report: &Report) -> String {
     ])];
     let alerts = report.rules.iter().flat_map(|rule| &rule.alerts);
     rows.extend(alerts.map(|alert| {
+        // Several rules may have this name.
+        let rules = declaration
+            .rules
+            .iter()
+            .filter(|it| it.alert.text == alert.alert);
+        let conditions = rules.flat_map(|it| it.expr.iter().chain(&it.recover));
+        let conditions = Vec::from_iter(conditions.map(|it| &*it.text)).join(" ");
         let time = |time: Option<i64>| time.map_or("-".to_owned(), time_text);
         vec![
             printable(&alert.alert),
@@ -175,8 +182,8 @@ fn report_text(report: &Report) -> String {
             time_text(alert.pending_at),
             time(alert.fired_at),
             time(alert.ended_at),
-            value_text(&alert.value),
-            value_text(&alert.last_value),
+            value_text(&alert.value, &conditions),
+            value_text(&alert.last_value, &conditions),
             printable(&alert.summary),
         ]
     }));
