@@ -24,6 +24,7 @@ pub(crate) struct Measure {
     is_table: bool,
     has_overlaps: bool,
     is_filtered: bool,
+    is_estimated: bool,
     /// Earlier results may lack the other columns that a recipe reads.
     changed_at_ms: i64,
 }
@@ -48,6 +49,7 @@ impl Measure {
             is_table: topic.is_table(),
             has_overlaps: topic.plan.window.has_overlaps() && topic.step_ms(0).is_some(),
             is_filtered: topic.plan.results.having.is_some(),
+            is_estimated: measures.is_estimated(at),
             changed_at_ms: topic.derived.versions.front().times().start,
         }
     }
@@ -59,6 +61,7 @@ impl Measure {
             return Some(match self.merge {
                 Merge::First => "first result of each step",
                 Merge::Last => "last result of each step",
+                _ if self.is_estimated => "mean of each step's estimates from buckets",
                 _ if self.weight.is_some() => "mean of each step's results, weighted by records",
                 _ => "mean of each step's results",
             });
@@ -72,6 +75,9 @@ impl Measure {
         (recipes.find_map(|it| it.caveat))
             .or(is_changed.then_some("includes results of an earlier version of the job"))
             .or(is_filtered.then_some("without the results that the job filters out"))
+            .or(self
+                .is_estimated
+                .then_some("estimated from buckets, at most their last bound"))
     }
 
     /// Unlike the period of a summary, a step does not reach back to the start of its windows.

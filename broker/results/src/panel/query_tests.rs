@@ -17,6 +17,7 @@ use super::{Panel, PanelData, PanelOptions};
 use crate::Results;
 use crate::chart::ChartQuestion;
 use crate::filter::GroupFilter;
+use crate::measure::{Coverage, Measure};
 use crate::topic::tests::topic;
 
 const MINUTE: i64 = 60_000;
@@ -350,5 +351,26 @@ fn the_unit_and_the_value_of_an_empty_window_follow_from_the_expression() {
             (unit, empty),
             "{expression}"
         );
+    }
+}
+
+#[test]
+fn a_quantile_of_a_histogram_is_labelled_as_an_estimate() {
+    let topic = topic(
+        "window: { tumbling: 1m }\ngroup_by: [old]\naggregate:\n  \
+         a: histogram_quantile(0.9, histogram_merge(h))\n  b: a * 1000\n  \
+         c: histogram_quantile(0.9, histogram_merge(h)) * if(old, 1, 1000)\n  \
+         n: histogram_count(histogram_merge(h))\n",
+    );
+    for has_windows in [false, true] {
+        let labelled = [0, 1, 2, 3].map(|at| {
+            let caveat = Measure::new(&topic, &topic.plan.measures(), at).caveat(Coverage {
+                has_groups: false,
+                has_windows,
+                from_ms: T0,
+            });
+            caveat.is_some_and(|it| it.contains("estimate"))
+        });
+        assert_eq!(labelled, [true, true, true, false]);
     }
 }

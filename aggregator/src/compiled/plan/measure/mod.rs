@@ -10,6 +10,7 @@ mod algebra;
 
 use super::{Aggregate, Plan, ResultColumns, ResultSource};
 use crate::compiled::job::Job;
+use crate::query::expression::Node;
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::query::logical::formula::{Aggregated, AggregatedRows, Formula, Operation};
 use crate::windowing::accumulator::{AggregateFunction, empty_row};
@@ -194,6 +195,21 @@ impl Measures<'_> {
     pub fn is_mean(&self, column: usize) -> bool {
         let folding = self.formula(column).folding(Across::GROUPS);
         folding.is_some_and(|it| matches!(it.way, Way::Mean { .. }))
+    }
+
+    /// True if the column's own expression takes a quantile of a histogram.
+    pub fn is_estimated(&self, column: usize) -> bool {
+        let source = self.plan.results.columns.get(column).map(|it| &it.source);
+        let node = match (self.formula(column).unscaled().0, source) {
+            (Formula::Apply(Operation::Scalar(node, _), _), _) => &**node,
+            (_, Some(ResultSource::Expression(expression))) => &expression.node,
+            _ => return false,
+        };
+        let mut is_found = false;
+        node.visit(&mut |node| {
+            is_found |= matches!(node, Node::Call(it) if it.function.name() == "histogram_quantile")
+        });
+        is_found
     }
 
     /// The unit that the expression implies, as a dashboard would declare it.
