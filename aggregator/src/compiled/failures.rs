@@ -29,7 +29,7 @@ pub enum Inaccuracy {
     TruncatedArray,
     /// An insert without a key has the values and the log position of an earlier one.
     RepeatedInsert,
-    /// A series has appeared beside older ones, and its first reading is not counted.
+    /// A series has appeared after older ones, and its first reading is not counted.
     MissedFirstReading,
     /// A quantile or a fraction depends on observations above a histogram's last bound.
     Estimate,

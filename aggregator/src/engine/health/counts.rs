@@ -95,9 +95,9 @@ pub fn of_inaccuracies(failures: &Failures) -> Vec<Warning> {
         (
             Inaccuracy::MissedFirstReading,
             "result",
-            "left out the first reading of a counter that appeared beside older ones",
-            "if it began at zero, the increase is too low: let the sender report that zero, or \
-             give increase a start, or histogram_increase its sparse_labels",
+            "left out the first reading of a counter that appeared after older ones",
+            "if it began at zero or has a changed label, the increase is too low: let the sender \
+             report that zero, or give increase a start, or histogram_increase its sparse_labels",
         ),
         (
             Inaccuracy::Estimate,

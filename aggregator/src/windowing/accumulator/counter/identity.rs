@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::Counter;
+use super::last::FIRST_SCRAPES_MS;
 use super::series::{Growth, Reading, Series};
 
 /// A job may begin to read in the middle of a scrape, so the scrapes this soon after a group's
@@ -125,10 +126,14 @@ impl Appearances {
         })
     }
 
-    /// True if the series appears beside older ones, with a count that no step has.
-    pub fn is_missed(&self, series: &Series) -> bool {
+    /// True if the series appears beside older ones, with a count that no step has. Histograms are
+    /// reported often, so one that appears after the first scrapes is new too, or has a new label.
+    pub fn is_missed(&self, series: &Series, is_histogram: bool) -> bool {
         let first = series.baseline(self.since).filter(|it| it.count() > 0.0);
         let older = first.and_then(|it| self.previous.get(&it.position.event_time));
-        older.is_some_and(|it| !it.is_empty()) && !self.was_absent(series)
+        let after_ms = first.map(|it| it.position.event_time.saturating_sub(self.since));
+        let is_new = older.is_some_and(|it| !it.is_empty())
+            || is_histogram && after_ms > Some(FIRST_SCRAPES_MS);
+        is_new && !self.was_absent(series)
     }
 }

@@ -25,7 +25,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// Long enough for daily readings.
 const HORIZON_MS_MIN: i64 = 48 * HOUR_MS;
 /// Covers the first scrapes of a group, which do not show that a series was absent.
-const FIRST_SCRAPES_MS: i64 = 130_000;
+pub(super) const FIRST_SCRAPES_MS: i64 = 130_000;
 
 /// The memory of a series in a B-tree that is two thirds full, beside its name.
 const SERIES_BYTES: usize = size_of::<(Box<[u8]>, (Reading, Steps))>() * 3 / 2 + 16;

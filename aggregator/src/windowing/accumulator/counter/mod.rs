@@ -221,7 +221,9 @@ impl Counter {
             return false;
         }
         let appearances = Appearances::of(self);
-        self.series.values().any(|it| appearances.is_missed(it))
+        self.series
+            .values()
+            .any(|it| appearances.is_missed(it, self.function.is_histogram()))
     }
 
     pub fn result(&self) -> Value<'static> {
