@@ -110,7 +110,10 @@ pub(super) async fn try_join(
     info: &BrokerInfo,
     known: &[i32],
 ) -> Result<bool, Refusal> {
-    discover(cluster, config, known).await;
+    // Without the others' addresses, a registered broker would wait for the metadata forever.
+    if discover(cluster, config, known).await.is_none() {
+        return Ok(false);
+    }
     let command = Command::RegisterBroker(info.clone());
     let answer = ask_peers(cluster, config, known, command).await;
     match answer.map(CommandAnswer::into_result) {
