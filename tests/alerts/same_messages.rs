@@ -49,7 +49,7 @@ fn next_with(hook: &Hook, is_complete: impl Fn(&Value) -> bool) -> Value {
     message
 }
 
-/// What the servers get while the alerts fire and resolve, without each program's own defaults.
+/// The messages sent while the alerts fire and resolve, without each program's own defaults.
 fn messages(hooks: &[Hook; 4], start: Timestamp, post: impl Fn(&Value) -> bool) -> Vec<Value> {
     let [hook, short, chat, pager] = hooks;
     let post = |alerts| poll(TIME_MAX, || post(&alerts).then_some(())).expect("alerts are taken");

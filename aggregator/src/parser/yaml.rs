@@ -97,7 +97,7 @@ fn read_documents(text: &str, is_config: bool) -> Result<Vec<Document>, YamlErro
         false => (DEPTH_MAX, NODES_MAX),
     };
     let mut anchored: BTreeMap<usize, Node> = BTreeMap::new();
-    // Those of the nodes that have begun; 0 stands for none.
+    // The anchors of the open nodes; 0 stands for none.
     let mut anchors = Vec::new();
     let mut documents = Vec::new();
     let mut open: Vec<Open> = Vec::new();

@@ -1,4 +1,4 @@
-//! What Alertmanager's API asks of the notifier. These are functions, because the methods of
+//! The notifier's calls for Alertmanager's API. These are functions, because the methods of
 //! [`Notifier`] and [`Matcher`] are part of the public Rust API.
 
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ pub async fn firing(notifier: &Notifier, matchers: Vec<Matcher>) -> Result<Vec<F
     call(notifier, list).await
 }
 
-/// Those of all posted alerts.
+/// The generator URLs of all posted alerts.
 pub async fn generator_urls(notifier: &Notifier) -> Result<GeneratorUrls, ErrorCode> {
     call(notifier, |state, _| {
         (Step::default(), state.generator_urls(state.alerts.keys()))

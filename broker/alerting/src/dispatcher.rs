@@ -13,14 +13,14 @@ use super::posted::GeneratorUrls;
 use super::records::Stored;
 use super::state::{Delivery, State, Step};
 
-/// It does not keep the notifier alive.
+/// A mailbox does not keep the notifier alive.
 pub type Mailbox<M = Dispatcher> = mpsc::WeakSender<Envelope<M>>;
 
 pub struct Dispatcher(NotifierMachine);
 
 pub enum Command {
     Request(Box<Request>),
-    /// Its reply is [`Reply::Done`], once its records are committed.
+    /// A call's reply is [`Reply::Done`], once its records are committed.
     Call(Call),
 }
 

@@ -23,7 +23,7 @@ pub struct Matcher {
     dialect: Dialect,
 }
 
-/// Whose meanings a text has.
+/// The syntax and semantics of a matcher.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Dialect {
     /// `alert` is short for `alertname`.

@@ -85,7 +85,7 @@ impl Posted {
     }
 }
 
-/// What is stored of a posted alert besides its [`Change`].
+/// The stored fields of a posted alert besides its [`Change`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Posting {
     pub updated_at: i64,
@@ -93,7 +93,7 @@ pub struct Posting {
     pub generator_url: String,
 }
 
-/// What the sender has to know about the alerts of its request.
+/// The reply to a sender about the alerts of its request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
     /// The index of each invalid alert, and its mistake.

@@ -101,7 +101,7 @@ impl Template {
             };
             output.own(before);
             let was_in_url = output.is_in_url;
-            // What follows directly continues that URL.
+            // Text that follows directly continues that URL.
             output.is_in_url |= matches!(field, Field::Link | Field::Runbook);
             output.value(&value, |value, place| match (field, place) {
                 (Field::Link | Field::Runbook, _) => escape(value, place),

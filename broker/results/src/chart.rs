@@ -161,7 +161,7 @@ pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion)
     largest_groups(topic, contents, question, History::default())
 }
 
-/// What the values of a chart are, if they may differ from the query over each step's records.
+/// A label for a chart's values, if they may differ from the query over each step's records.
 pub fn caveat(topic: &ResultTopic, question: &ChartQuestion) -> Option<&'static str> {
     Measure::new(topic, &topic.plan.measures(), question.column).caveat_of_line(Coverage {
         has_groups: false,
@@ -236,7 +236,7 @@ pub(super) fn shows_silence(
 pub(super) struct Line {
     pub values_json: String,
     pub labels: Box<[Box<str>]>,
-    /// One for each step; `None` if there is no result.
+    /// The value of each step; `None` if there is no result.
     pub values: Vec<Option<f64>>,
 }
 

@@ -17,7 +17,7 @@ pub(super) struct Thresholds {
     literals: Vec<f64>,
     /// These include the value that is to be shown.
     columns: Vec<f64>,
-    /// What its operators make of any two of these, for a limit such as `1 - 0.001`.
+    /// The results of the rule's operators on any two of these, for a limit such as `1 - 0.001`.
     computed: Vec<f64>,
 }
 

@@ -1,4 +1,4 @@
-//! What relates a counter's reading to those of other senders and other series.
+//! The data that relates a counter's reading to those of other senders and other series.
 //!
 //! ```text
 //! nothing if both are 0, or 255 | replica u32 LE | family u32 LE

@@ -92,7 +92,7 @@ impl Template {
 
 struct Parser<'t> {
     rest: &'t str,
-    /// What is left of the current action, in reverse.
+    /// The remaining tokens of the current action, in reverse.
     tokens: Vec<&'t str>,
     template: Template,
     library: &'t mut Library,

@@ -1,4 +1,4 @@
-//! What a real Alertmanager cannot confirm. `tests/alerts/same_messages.rs` has the rest.
+//! Cases that a real Alertmanager cannot confirm. `tests/alerts/same_messages.rs` has the rest.
 
 use proptest::prelude::*;
 

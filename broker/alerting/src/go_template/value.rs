@@ -18,7 +18,7 @@ const LAYOUTS: &str = "January=%B Jan=%b Monday=%A Mon=%a MST=%Z 2006=%Y .000000
     Z0700=%z 002=%j 01=%m 02=%d 03=%I 04=%M 05=%S 06=%y 15=%H _2=%e 1=%-m 2=%-d 3=%-I 4=%-M \
     5=%-S PM=%p pm=%P";
 
-/// What `.` is at the start.
+/// The initial value of `.`.
 pub struct Data<'m> {
     pub message: &'m Message,
     pub generator_url: &'m dyn Fn(&Reported) -> String,
@@ -39,7 +39,7 @@ pub(super) enum Value<'m> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// It may have markup.
+    /// The operator's text may have markup.
     Operator,
     Alert,
 }

@@ -18,7 +18,7 @@ pub(super) trait Files {
 /// The directory of the receivers file.
 pub(super) struct Directory<'p> {
     pub path: &'p Path,
-    /// Of all that was read.
+    /// Hashes all files that were read.
     pub hasher: DefaultHasher,
 }
 

@@ -57,7 +57,7 @@ pub struct Receivers {
     pub(crate) routing: Arc<Routing>,
     /// By the name of their receiver.
     templates: BTreeMap<String, Templates>,
-    /// Of an `alertmanager.yml`, by their names in `by_name`.
+    /// The integrations of an `alertmanager.yml`, by their names in `by_name`.
     integrations: BTreeMap<String, Arc<Integration>>,
     dialect: Dialect,
     resolve_timeout_ms: Option<i64>,
@@ -169,7 +169,7 @@ impl Receivers {
         Ok(receivers)
     }
 
-    /// What has no effect in the file, or another than it seems, each with its line.
+    /// The settings that have no effect, or an unexpected one, each with its line.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }

@@ -169,7 +169,7 @@ impl<'f> Reader<'f> {
             route.routes.push(Arc::new(child));
         }
         if dialect == Dialect::Alertmanager && route.timing != Timing::default() {
-            // It looks for repeats only once in each group_interval.
+            // Alertmanager looks for repeats only once in each group_interval.
             let policy = route.timing.over(&Policy::default());
             let intervals = (policy.repeat_interval_ms - 1) / policy.group_interval_ms + 1;
             route.timing.repeat_interval_ms = Some(intervals * policy.group_interval_ms);
@@ -219,7 +219,7 @@ impl<'f> Reader<'f> {
             for (name, value) in labels.unwrap_or_default() {
                 let value = value.unwrap_or_default();
                 let matcher = match is_pattern {
-                    // It shows this form in `groupKey`.
+                    // Alertmanager shows this form in `groupKey`.
                     true if dialect == Dialect::Alertmanager => {
                         Matcher::like(&name, &format!("^(?:{value})$"), &mut self.regexes)
                     }

@@ -27,7 +27,7 @@ impl Mistake {
     }
 }
 
-/// What there is to say about a file, by line. A setting that is shared is named once.
+/// The diagnostics of a file, by line. A setting that is shared is named once.
 #[derive(Default)]
 pub(super) struct Notes {
     pub errors: BTreeSet<Mistake>,

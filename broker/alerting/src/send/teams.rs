@@ -48,7 +48,7 @@ pub fn card(message: &Notification) -> Value {
     })
 }
 
-/// One for each alert that has room.
+/// An entry for each alert that has room.
 fn entries(message: &Notification) -> Vec<Value> {
     let (mut body, mut bytes) = (Vec::new(), 0);
     for alert in message.by_importance().take(ALERTS_TO_READ_MAX) {

@@ -17,7 +17,7 @@ pub(super) struct Series {
     pub column: String,
     #[serde(flatten)]
     pub chart: Chart,
-    /// What the values are, if they may differ from the query over each step's records.
+    /// A label for the values, if they may differ from the query over each step's records.
     pub caveat: Option<&'static str>,
     /// For each group, the earlier value of each of [`Chart::starts`]. Empty without a comparison.
     pub previous: Vec<Vec<Number>>,

@@ -149,7 +149,7 @@ pub(super) async fn describe(
     json(&line)
 }
 
-/// Those of the first `count` partitions that this broker leads.
+/// The states of the first `count` partitions that this broker leads.
 fn states_here(broker: &Broker, topic: &TopicHandle, count: i32) -> HashMap<i32, LedPartition> {
     let states = (0..count.min(topic.partition_count())).filter_map(|index| {
         let partition = topic.partition(index)?;

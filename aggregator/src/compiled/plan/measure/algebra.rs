@@ -1,4 +1,4 @@
-//! What follows from the form of one formula: how its values fold, and their unit.
+//! The properties that follow from a formula: how its values fold, and their unit.
 
 use super::Fold;
 use crate::query::expression::Node;
@@ -11,7 +11,7 @@ use crate::windowing::accumulator::AggregateFunction::{
 const ROUNDED: &str = "computed from rounded values";
 const SKIPS_NULLS: &str = "inexact if a result is NULL";
 
-/// What adds up over the results that are combined.
+/// The quantities that add up over the results that are combined.
 #[derive(Clone, Copy)]
 pub(super) struct Across {
     pub adds_records: bool,

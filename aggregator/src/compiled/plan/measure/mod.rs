@@ -37,7 +37,7 @@ pub enum Fold {
 #[non_exhaustive]
 pub struct Recipe {
     pub parts: Vec<RecipePart>,
-    /// What it amounts to; `None` for a mean, a ratio or any other expression.
+    /// The equivalent fold; `None` for a mean, a ratio or any other expression.
     pub fold: Option<Fold>,
     /// Tells readers why the value may differ from the query's.
     pub caveat: Option<&'static str>,

@@ -23,7 +23,7 @@ pub(crate) struct Series {
     pub key: Vec<(String, Vec<PathStep>)>,
     /// The other columns, each with the aggregate of the row's window whose value it is.
     pub values: Vec<(String, Option<AggregateCall>)>,
-    /// One for each of `values`.
+    /// The formula of each of `values`.
     pub formulas: Vec<Formula>,
     /// `None` if the rows come at any time.
     pub windows: Option<WindowAssigner>,

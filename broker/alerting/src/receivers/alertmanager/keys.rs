@@ -6,7 +6,7 @@ use crate::receivers::settings::{Mistake, Notes, Settings, items, scalar};
 
 /// The keys of one mapping. Spaces separate the names in each list.
 pub(super) struct Keys {
-    /// Of their defaults in `global`.
+    /// The prefix of the keys' defaults in `global`.
     pub prefix: &'static str,
     read: &'static str,
     /// Templates for the content of messages.

@@ -131,7 +131,7 @@ impl<'f> Reader<'f> {
     fn template(&mut self, name: &str, text: &str, node: &Node) -> Result<Content, String> {
         let template = Template::parse(text, &mut Library::new())?;
         template.check(&self.library)?;
-        // It is kept, since it may work for real alerts.
+        // The template is kept, since it may work for real alerts.
         if let Err(reason) = try_out(&template, &self.library) {
             let reason = format!(
                 "{name}: the template fails for a sample alert, and then the default is used: \

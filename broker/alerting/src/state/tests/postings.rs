@@ -6,7 +6,7 @@ use crate::receivers::Receivers;
 use crate::state::postings::{GRACE_MS_MIN, POSTED_MAX};
 
 const TIMEOUT: i64 = 5 * MINUTE;
-/// What Prometheus posts by default.
+/// The lifetime that Prometheus posts by default.
 const LIFETIME: i64 = 4 * MINUTE;
 
 fn alert(shop: &str, starts_at: Option<i64>, ends_at: Option<i64>) -> Posted {
