@@ -301,6 +301,12 @@ pub(crate) struct Match {
 }
 
 impl Rank {
+    /// True for a first-row deduplication without a TTL, which need not see the rows that lose.
+    pub(crate) fn keeps_first_for_ever(&self) -> bool {
+        let is_ascending = self.order_by.first().is_some_and(|it| !it.is_descending);
+        self.limit == 1 && is_ascending && !self.takes_retractions && self.time_to_live_ms.is_none()
+    }
+
     /// True if it only gives a declared key to the rows of unbounded state below it.
     pub(crate) fn materializes_upserts(&self) -> bool {
         self.order_by.is_empty() && self.prefers_later

@@ -130,7 +130,7 @@ impl Tree {
     }
 
     /// The way to the root. Rows keep their side in an [interleave](Kind::Interleave).
-    pub(super) fn edges_from(&self, first: Option<Edge>) -> impl Iterator<Item = Edge> {
+    pub(crate) fn edges_from(&self, first: Option<Edge>) -> impl Iterator<Item = Edge> {
         std::iter::successors(first, |edge| {
             let node = self.nodes.get(edge.node)?;
             let next = node.parent?;

@@ -242,6 +242,7 @@ impl<J: Job> Combiner<J> {
             rules,
             losses: self.lost.mark.clone(),
             omitted_covers,
+            duplicates_to: self.deduplication.mark,
         };
         let header = PartialHeader {
             combiner_id: self.config.combiner_id,

@@ -67,6 +67,7 @@ mod backlog;
 pub mod broadcast;
 mod counters;
 mod counting;
+mod deduplication;
 pub mod digest;
 pub mod due;
 mod floor;
@@ -106,6 +107,7 @@ use backlog::Backlog;
 use broadcast::Broadcasting;
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use counting::Counting;
+use deduplication::Deduplication;
 pub use fold::ahead;
 use fold::known_rows::KnownRows;
 use fold::tables::Announced;
@@ -216,6 +218,7 @@ pub struct Combiner<J: Job> {
     /// So many more records bypass the pending rows.
     pub(crate) bypass_left: usize,
     lanes: Lanes,
+    deduplication: Deduplication,
     announced: Announced,
     /// True if a rollup with sessions has sent a straggler since the last flush.
     has_straggling_upserts: bool,
@@ -363,6 +366,7 @@ impl<J: Job> Combiner<J> {
             known_rows: KnownRows::default(),
             bypass_left: 0,
             lanes: Lanes::default(),
+            deduplication: Deduplication::default(),
             announced: Announced::new(),
             has_straggling_upserts: false,
             flushes: 0,
@@ -717,6 +721,7 @@ impl<J: Job> Combiner<J> {
     pub fn flush(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         let flushed_bytes = self.history.flushed_bytes;
         self.history.flushed_bytes = flushed_bytes.saturating_add(self.pending_bytes());
+        self.drop_duplicates(now_ms);
         self.encode_rows();
         self.send_counts();
         self.send_summaries();

@@ -47,12 +47,16 @@ impl Merger<Plan> {
             self.forget_times_after(now_ms.saturating_add(plan.max_ahead_ms));
         }
         let watermarks = self.sources.values().map(|cover| cover.state.watermark);
+        let latest = match watermarks.fold(self.watermark, i64::max) {
+            WATERMARK_MIN => now_ms,
+            watermark => watermark.saturating_add(plan.max_out_of_orderness_ms + 1),
+        };
+        let duplicates_to = self.operator.duplicates_to().map_or(i64::MIN, |it| *it);
         let times = Times {
             late_at: plan.late_at(self.watermark),
-            latest: match watermarks.fold(self.watermark, i64::max) {
-                WATERMARK_MIN => now_ms,
-                watermark => watermark.saturating_add(plan.max_out_of_orderness_ms + 1),
-            },
+            latest,
+            // One record from the far future must not keep all keys.
+            duplicates_to: duplicates_to.min(latest.max(now_ms)),
         };
         let converter = Converter::new(&before, &after, times);
         let due = Due {

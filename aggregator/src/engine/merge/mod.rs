@@ -432,6 +432,7 @@ impl<J: Job> Merger<J> {
         if let Some(refusal) = (self.refusal(&header))
             .or_else(|| self.omitted_refusal(&header, marks.omitted_covers?))
             .or_else(|| self.floor_refusal(header.combiner_id, marks.floor))
+            .or_else(|| marks.duplicates_to.and_then(|_| self.foreign_refusal(&header)))
         {
             self.next_offset = end_offset;
             self.counters.batches_refused += 1;
@@ -446,6 +447,9 @@ impl<J: Job> Merger<J> {
         let size_before = self.operator.size();
         self.take_covers(&header);
         self.operator.set_backlog(marks.is_backlog);
+        if let Some((time, known)) = marks.duplicates_to.zip(self.operator.duplicates_to()) {
+            *known = time.max(*known);
+        }
         self.operator.set_times(marks.rules.map(|mark| BatchTimes {
             watermark: self.watermark,
             over_before: mark.reported_to,
@@ -752,6 +756,17 @@ impl<J: Job> Merger<J> {
         let known = self.sources.get(&cover.source_partition).copied();
         (checksum_of_covers(omitted) != checksum).then_some(Refusal {
             combiner_id: header.combiner_id,
+            reason: RefusalReason::Cover { cover, known },
+        })
+    }
+
+    /// Refuses a batch that follows another combiner's. Even with the same covers, that one may
+    /// have found other records late.
+    fn foreign_refusal(&self, header: &PartialHeader) -> Option<Refusal> {
+        let (combiner_id, cover) = (header.combiner_id, *header.covers.first()?);
+        let known = self.sources.get(&cover.source_partition).copied();
+        (self.sources.values().any(|it| it.combiner_id != combiner_id)).then_some(Refusal {
+            combiner_id,
             reason: RefusalReason::Cover { cover, known },
         })
     }

@@ -89,8 +89,14 @@ pub trait Operator: Debug + Send {
     /// may replace need not be reported then.
     fn set_backlog(&mut self, _is_backlog: bool) {}
 
-    /// For a query that ends: aggregates, ranks and outer joins emit their rows only once, at the
-    /// end of the input, if a join would otherwise pair all its rows again at each revision.
+    /// In a tree: the latest event time of the duplicates that combine has dropped, or `i64::MIN`.
+    #[doc(hidden)]
+    fn duplicates_to(&mut self) -> Option<&mut i64> {
+        None
+    }
+
+    /// For a query that ends: aggregates emit their rows only once, at the end of the input. So do
+    /// ranks and outer joins, if a join would otherwise pair all its rows again at each revision.
     fn defer_to_end(&mut self) {}
 
     /// True if changed rows wait for the end of a backlog, or for the rest of a report.

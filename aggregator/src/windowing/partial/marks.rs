@@ -28,6 +28,9 @@ pub(crate) struct Marks {
     pub losses: Option<LossMark>,
     /// The checksum of the unchanged covers, if the batch omits them. It has at least one other.
     pub omitted_covers: Option<u64>,
+    /// Set while the combiner drops the duplicates of rows in its earlier batches, so that no other
+    /// combiner's may stand in for those. No dropped row has a later event time.
+    pub duplicates_to: Option<i64>,
 }
 
 /// What rules need to tell a blind group from a silent one; see `alert/visibility.rs`.

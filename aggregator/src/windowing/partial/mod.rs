@@ -8,13 +8,15 @@
 //! record 0   header:  level u8 | combiner signed32 | source partition count signed32
 //!                     | watermark limit signed | report to signed
 //!                     | flags u8 (1 reports open, 2 backlog, 4 names its flush, 8 has a floor,
-//!                       16 has the times for rules, 32 has losses, 64 omits covers)
+//!                       16 has the times for rules, 32 has losses, 64 omits covers,
+//!                       128 drops duplicates)
 //!                     | records that follow unsigned
 //!                     | covers: count, then each
 //!                       source signed32 | leader epoch signed32 | from signed
 //!                       | to - from unsigned | watermark signed | flags u8 (1 idle, 2 initial)
 //!                     | the marks that the flags name: as in `marks.rs`
 //!                     | if it omits covers: their checksum unsigned
+//!                     | if it drops duplicates: their latest time signed
 //!                     | if its losses have senders: those
 //! record 1…  u8 = 1   rows until the record's end, each
 //!                       pane start signed | pane length unsigned | group bytes
@@ -307,7 +309,8 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
             | u8::from(marks.floor.is_some()) << 3
             | u8::from(marks.rules.is_some()) << 4
             | u8::from(marks.losses.is_some()) << 5
-            | u8::from(marks.omitted_covers.is_some()) << 6,
+            | u8::from(marks.omitted_covers.is_some()) << 6
+            | u8::from(marks.duplicates_to.is_some()) << 7,
     );
     put_unsigned(&mut out, records as u64);
     put_unsigned(&mut out, header.covers.len() as u64);
@@ -320,6 +323,9 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     marks.losses.iter().for_each(|it| it.encode(&mut out));
     if let Some(checksum) = marks.omitted_covers {
         put_unsigned(&mut out, checksum);
+    }
+    if let Some(time) = marks.duplicates_to {
+        put_signed(&mut out, time);
     }
     if let Some(losses) = marks.losses.as_ref().filter(|it| !it.senders.is_empty()) {
         marks::put_ranges(&mut out, &losses.senders);
@@ -382,7 +388,7 @@ pub(crate) fn read_cover(reader: &mut Reader<'_>) -> Result<Cover, CodecError> {
 }
 
 fn read_flags<const N: usize>(reader: &mut Reader<'_>) -> Result<[bool; N], CodecError> {
-    match reader.byte()? {
+    match u32::from(reader.byte()?) {
         flags if flags >> N == 0 => Ok(std::array::from_fn(|bit| (flags >> bit) & 1 != 0)),
         flags => Err(reader.unknown(u64::from(flags))),
     }
@@ -514,6 +520,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
         has_rules,
         has_losses,
         omits_covers,
+        drops_duplicates,
     ] = read_flags(&mut reader)?;
     let records = reader.unsigned32()?;
     let mut covers = Vec::new();
@@ -531,6 +538,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
         .then(|| LossMark::decode(&mut reader))
         .transpose()?;
     let omitted_covers = omits_covers.then(|| reader.unsigned()).transpose()?;
+    let duplicates_to = drops_duplicates.then(|| reader.signed()).transpose()?;
     if let Some(losses) = losses.as_mut().filter(|_| !reader.is_empty()) {
         losses.senders = marks::read_ranges(&mut reader)?;
     }
@@ -553,6 +561,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
             rules,
             losses,
             omitted_covers,
+            duplicates_to,
         },
     ))
 }

@@ -77,6 +77,8 @@ impl Running<'_> {
         self.follow_floor();
         if self.task.job.cluster.has_level_33() {
             self.combiner.omit_unchanged_covers();
+            let spare_bytes = self.limits().state_bytes.unwrap_or(0);
+            self.combiner.deduplicate(spare_bytes / 4);
             self.collect_losses(now_ms).await;
         }
         let batches = self.combiner.flush(now_ms);

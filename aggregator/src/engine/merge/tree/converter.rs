@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::aggregate::CHANGED;
 use super::column_change::ColumnChange;
-use super::operator::{EXPIRED_TO, HEAD};
+use super::operator::{DUPLICATES_TO, EXPIRED_TO, HEAD};
 use super::rank::REWRITTEN;
 use super::{State, TreeOperator};
 use crate::compiled::flow::Input;
@@ -24,6 +24,8 @@ pub struct Times {
     pub late_at: i64,
     /// The time of a key that has none of its own.
     pub latest: i64,
+    /// A key of a first-row deduplication may have had records up to this time that merge lacks.
+    pub duplicates_to: i64,
 }
 
 /// See the top of this file.
@@ -118,7 +120,7 @@ impl Converter {
                 out.push(HEAD);
                 put_signed(out, reader.signed()?.min(self.times.late_at));
             }
-            EXPIRED_TO => out.push(EXPIRED_TO),
+            owner @ (EXPIRED_TO | DUPLICATES_TO) => out.push(owner),
             number => {
                 let owner = self.owners.get(usize::from(number));
                 let Some(owner) = owner.ok_or_else(|| reader.unknown(number.into()))? else {
@@ -180,8 +182,11 @@ impl Converter {
                 let seen = old_ttl_ms.map_or(self.times.latest, |ms| until.saturating_sub(ms - 1));
                 put_signed(out, expiry(seen).map_or(i64::MAX, |time| time - 1));
             }
-            (Kind::Rank(_), _) => {
-                let (latest, mut timers) = (reader.signed()?, Timers::decode(reader)?);
+            (Kind::Rank(rank), _) => {
+                let (mut latest, mut timers) = (reader.signed()?, Timers::decode(reader)?);
+                if rank.keeps_first_for_ever() {
+                    latest = latest.max(self.times.duplicates_to);
+                }
                 let rewrites =
                     self.new.rewrite_ms.is_some() && self.new.reaches_results(after.parent);
                 timers.expiry = expiry(latest);

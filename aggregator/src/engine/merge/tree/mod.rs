@@ -108,6 +108,8 @@ pub(super) struct TreeOperator {
     late_at: i64,
     /// Set once a TTL has been lengthened: the shorter one may have dropped rows up to this time.
     expired_to: Option<i64>,
+    /// See [`Operator::duplicates_to`].
+    duplicates_to: i64,
     /// The first item of the snapshot that is being written.
     head: Option<Vec<u8>>,
     /// If a step has [paused](Context::is_paused): how often its node had fired.
@@ -338,6 +340,7 @@ impl TreeOperator {
             defers_to_end: false,
             late_at: WATERMARK_MIN,
             expired_to: None,
+            duplicates_to: i64::MIN,
             head: None,
             paused: None,
             backing: None,

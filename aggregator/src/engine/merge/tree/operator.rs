@@ -31,6 +31,8 @@ use crate::windowing::window::Window;
 pub(super) const HEAD: u8 = 255;
 /// The item with [`TreeOperator::expired_to`], if that is set.
 pub(super) const EXPIRED_TO: u8 = 254;
+/// The same for [`Operator::duplicates_to`].
+pub(super) const DUPLICATES_TO: u8 = 253;
 
 /// The usual memory of a row in a queue.
 const QUEUED_ROW_BYTES: usize = 256;
@@ -308,6 +310,10 @@ impl Operator for TreeOperator {
 
     fn set_backlog(&mut self, is_backlog: bool) {
         self.is_backlog = is_backlog;
+    }
+
+    fn duplicates_to(&mut self) -> Option<&mut i64> {
+        Some(&mut self.duplicates_to)
     }
 
     fn defer_to_end(&mut self) {
@@ -594,8 +600,11 @@ impl Operator for TreeOperator {
             if let Some(time) = self.expired_to {
                 put_item(out, EXPIRED_TO, &time.to_le_bytes());
             }
+            if self.duplicates_to > i64::MIN {
+                put_item(out, DUPLICATES_TO, &self.duplicates_to.to_le_bytes());
+            }
         }
-        for (owner, (_, mut state)) in (0..EXPIRED_TO).zip(self.states_mut()) {
+        for (owner, (_, mut state)) in (0..DUPLICATES_TO).zip(self.states_mut()) {
             while out.len() < bytes {
                 let mut items = Vec::new();
                 match &mut state {
@@ -628,6 +637,10 @@ impl Operator for TreeOperator {
             self.stages
                 .iter_mut()
                 .for_each(|it| it.set_expired_to(time));
+            return Ok(());
+        }
+        if let (DUPLICATES_TO, Ok(time)) = (owner, item.try_into().map(i64::from_le_bytes)) {
+            self.duplicates_to = self.duplicates_to.max(time);
             return Ok(());
         }
         match self.states_mut().nth(owner.into()) {
