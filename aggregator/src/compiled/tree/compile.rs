@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::lookup::StreamTime;
 use super::partials::Request;
-use super::{Calc, Edge, Kind, Lateness, Node, Output, Tree};
+use super::{Calc, Edge, Kind, Lateness, Losers, Node, Output, Tree};
 use crate::compiled::flow::Conditions;
 use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{FlowColumn, Naming, Origin, TimeField};
@@ -145,6 +145,11 @@ impl<'c> Compiler<'c> {
                 join_windows: declaration.join_window().and_then(Window::assigner),
                 selection_lines: Vec::new(),
                 unnested: Vec::new(),
+                losers: match Semantics::of(&declaration.text) {
+                    Semantics::LEGACY => Losers::Ranked,
+                    Semantics::LEVEL_32 => Losers::DroppedIfFinal,
+                    _ => Losers::SetAside,
+                },
                 required: Default::default(),
             },
         }

@@ -112,6 +112,18 @@ pub struct Tree {
     pub(crate) required: Required,
     /// For the warnings about fields that no element has.
     pub(crate) unnested: Vec<Unnested>,
+    pub(crate) losers: Losers,
+}
+
+/// The treatment of a window's rows that cannot rank in the top-N above it. No result depends on
+/// it; see `merge/tree/pruning`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Losers {
+    /// With the legacy planner, any row may become a dead letter on its way to the rank.
+    Ranked,
+    DroppedIfFinal,
+    /// The same, and kept in blocks if not final. This state needs `metadata.version` 33.
+    SetAside,
 }
 
 /// An UNNEST of a list in the records.
@@ -356,6 +368,16 @@ impl Tree {
                 .filter(|_| inputs.next().is_none() && !has_scans);
         }
         Vec::new()
+    }
+
+    /// The aggregation whose upserts a node `Latest` takes, if that has windows made of panes.
+    pub(crate) fn windows_below(&self, at: usize) -> Option<&Arc<Aggregate>> {
+        let below = &self.nodes[at.checked_sub(1)?];
+        let (Kind::Aggregate(it), Kind::Latest { .. }) = (&below.kind, &self.nodes[at].kind) else {
+            return None;
+        };
+        let has_panes = it.firing == Firing::PerWindow && !it.windows.as_ref()?.is_session();
+        (has_panes && below.parent?.node == at).then_some(it)
     }
 
     /// The canonical text of the patterns.

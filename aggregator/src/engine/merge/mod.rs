@@ -336,7 +336,7 @@ impl<J: Job> Merger<J> {
             (None, Some(rules)) => {
                 Box::new(Windows::<AlertsOfGroup>::new(Arc::clone(rules), layout))
             }
-            (None, None) => windows_operator(&*job, true, job.windows(), job.functions(), layout),
+            (None, None) => windows_operator(&*job, None, job.windows(), job.functions(), layout),
         };
         let operator: Box<dyn Operator> = match (job.latest(), job.flow()) {
             (Some(latest), _) => Box::new(LatestOperator::new(
@@ -832,11 +832,13 @@ impl<J: Job> Merger<J> {
 /// `empty` and `key` of the job apply only to the windows at its root.
 fn windows_operator(
     job: &impl Job,
-    is_root: bool,
+    aggregate: Option<&crate::compiled::tree::Aggregate>,
     windows: WindowAssigner,
     functions: &[AggregateFunction],
     layout: RowLayout,
 ) -> Box<dyn Operator> {
+    let is_root = aggregate.is_none_or(|it| it.is_root);
+    let has_having = aggregate.is_some_and(|it| it.aggregation.results.having.is_some());
     let empty_for_ms = job.forget_after_ms().filter(|_| is_root);
     let keeps_latest_only = job.keeps_latest_only() && is_root;
     match windows {
@@ -850,6 +852,7 @@ fn windows_operator(
                     rules,
                     layout,
                     keeps_latest_only,
+                    is_root || has_having,
                 )),
                 false => Box::new(Windows::<PanesOfGroup>::new(rules, layout)),
             }

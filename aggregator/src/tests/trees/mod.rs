@@ -2,6 +2,7 @@
 
 mod changes;
 mod model;
+mod window_ranks;
 
 use std::collections::BTreeMap;
 

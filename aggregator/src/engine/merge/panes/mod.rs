@@ -21,20 +21,24 @@ use crate::windowing::accumulator::summary::Summary;
 use crate::windowing::accumulator::{Accumulator, AggregateFunction, empty_row};
 use crate::windowing::window::{Pane, Window, WindowAssigner};
 
-use totals::{DIRECT_MAX, Totals, panes_within};
+use totals::{Totals, count_leading, direct_max, panes_within};
+
+const RECENT_PANES: usize = 32;
 
 /// The windows of a job, and what is reported of those without records.
 #[derive(Debug)]
 pub(super) struct PaneRules {
     windows: WindowAssigner,
-    /// The pane that was asked for last. Most rows of a batch are in the same one.
-    latest: Cell<Option<Pane>>,
+    /// Recent panes by a hash of their start. All groups of a window ask for the same few.
+    recent: Box<[Cell<Option<Pane>>; RECENT_PANES]>,
     /// See [`crate::compiled::job::Job::forget_after_ms`].
     forget_after_ms: Option<i64>,
     /// The aggregates of a window without records.
     empty: Vec<Accumulator>,
-    /// True if closed windows go to an archive, which needs their result counts.
+    /// True if closed panes go to an archive.
     has_floor: bool,
+    /// True if the result counts of closed windows go there too.
+    counts_results: bool,
 }
 
 impl PaneRules {
@@ -45,22 +49,26 @@ impl PaneRules {
     ) -> PaneRules {
         PaneRules {
             windows,
-            latest: Cell::new(None),
+            recent: Box::default(),
             forget_after_ms,
             empty: empty_row(functions),
             has_floor: false,
+            counts_results: false,
         }
     }
 
     /// See [`WindowAssigner::pane_at`].
+    #[inline]
     fn pane_at(&self, timestamp: i64) -> Option<Pane> {
-        if let Some(pane) = self.latest.get()
+        let hash = (timestamp as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let recent = &self.recent[(hash >> (u64::BITS - RECENT_PANES.ilog2())) as usize];
+        if let Some(pane) = recent.get()
             && pane.span.contains(timestamp)
         {
             return Some(pane);
         }
         let pane = self.windows.pane_at(timestamp);
-        self.latest.set(pane);
+        recent.set(pane);
         pane
     }
 }
@@ -196,7 +204,7 @@ impl PanesOfGroup {
             let pane = rules.pane_at(row.span.start());
             pane.is_none_or(|pane| pane.last.end() <= self.reported_to)
         };
-        let first = self.panes.get(self.panes.partition_point(is_done));
+        let first = self.panes.get(count_leading(&self.panes, is_done));
         let unreported = first.and_then(|row| {
             let pane = rules.pane_at(row.span.start())?;
             rules.windows.first_ending_after(&pane, self.reported_to)
@@ -228,7 +236,7 @@ impl PanesOfGroup {
             }
             // The pane gets its aggregates back below.
             1 => std::mem::swap(&mut sum, &mut self.panes[first].aggregates),
-            2..=DIRECT_MAX => {
+            _ if count <= direct_max(&self.panes[first]) => {
                 for row in self.panes.range(range) {
                     sum.merge_copy(layout, &row.aggregates);
                 }
@@ -344,7 +352,7 @@ impl GroupWindows for PanesOfGroup {
             reported = self.report_total(rules, window, reported, reporter);
         }
         self.changed.remove(&window);
-        if !window.is_closed_at(late_at) || rules.assigner.has_floor {
+        if !window.is_closed_at(late_at) || rules.assigner.counts_results {
             self.reported.insert(window, reported);
         }
         self.reported_to = self.reported_to.max(window.end());

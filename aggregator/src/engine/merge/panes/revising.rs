@@ -11,7 +11,7 @@ use super::{Known, PaneRules, PanesOfGroup};
 use crate::engine::merge::ClosedState;
 use crate::engine::merge::closed::ClosedPanes;
 use crate::engine::merge::group::{GroupReporter, Shared};
-use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
+use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reported, Reporter, StateSize};
 use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, put_items};
 use crate::engine::merge::windows::Windows;
 use crate::types::codec::{CodecError, Reader};
@@ -73,10 +73,13 @@ impl AsRef<[Accumulator]> for Piece {
 }
 
 impl RevisingWindows {
+    /// Without `counts_results`, each closed window is taken to have shown a result. That saves an
+    /// entry for each group and window, if revisions need neither a number nor a retraction.
     pub fn new(
         mut rules: PaneRules,
         layout: RowLayout,
         keeps_latest_only: bool,
+        counts_results: bool,
     ) -> RevisingWindows {
         let has_counters = layout.own.iter().any(|it| it.is_counter());
         let horizon_ms = counter::horizon_ms(&rules.windows).filter(|_| has_counters);
@@ -88,7 +91,7 @@ impl RevisingWindows {
             look_back_ms,
             keeps_latest_only,
         );
-        rules.has_floor = true;
+        (rules.has_floor, rules.counts_results) = (true, counts_results);
         RevisingWindows {
             open: Windows::with_archive(rules, layout, closed),
             watermark: WATERMARK_MIN,
@@ -207,7 +210,10 @@ impl RevisingWindows {
             over_at: self.closed_to,
         };
         self.open.archive.update(window.end(), group, |entry| {
-            let before = entry.reported.unwrap_or_default();
+            let before = entry.reported.unwrap_or(Reported {
+                results: u32::from(!assigner.counts_results),
+                is_shown: !assigner.counts_results,
+            });
             entry.reported = Some(match &mut total {
                 Some(total) => reporter.report(window, total, before),
                 None => reporter.report_accumulators(window, &assigner.empty, before),

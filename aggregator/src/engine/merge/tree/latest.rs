@@ -5,15 +5,30 @@
 use super::changes::{Changes, Head};
 use super::{Context, Functions, STEP_ROWS, Stage, state_in};
 use crate::compiled::tree::{Loaded, Node};
-use crate::engine::merge::store::{Cell, Store, Timers};
+use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes};
 use crate::windowing::accumulator::Position;
+
+/// The side on which the first result of a group in a window arrives, unless it is a plain upsert.
+pub(super) const FIRST: usize = 1;
+
+/// See [`Stage::first_results`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FirstResults {
+    Upserts,
+    /// Upserts on the side [`FIRST`].
+    Marked,
+    /// Rows on that side that have no key, neither in front nor as their last column.
+    Keyless,
+}
 
 #[derive(Debug)]
 pub(super) struct Latest {
     rows: Store<LastRow>,
     /// True if no revision comes once the watermark has passed a row's time.
     ends_with_window: bool,
+    /// See [`crate::compiled::tree::Tree::windows_below`].
+    is_over_panes: bool,
 }
 
 #[derive(Debug, Default)]
@@ -23,24 +38,24 @@ struct LastRow {
 }
 
 impl Latest {
-    pub fn new(ends_with_window: bool) -> Latest {
+    pub fn new(ends_with_window: bool, is_over_panes: bool) -> Latest {
         Latest {
             rows: Store::default(),
             ends_with_window,
+            is_over_panes,
         }
     }
-}
 
-impl Stage for Latest {
-    fn take(
-        &mut self,
-        head: Head,
-        row: &Loaded<'_>,
-        context: &mut Context<'_>,
-    ) -> Result<(), String> {
-        let mut reader = Reader::new("upsert", row.bytes);
-        let key = reader.bytes().map_err(|error| error.to_string())?;
-        let columns = &row.bytes[row.bytes.len() - reader.remaining()..];
+    /// The key and the columns of an input row.
+    pub fn split(upsert: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
+        let mut reader = Reader::new("upsert", upsert);
+        Ok((reader.bytes()?, reader.exact(reader.remaining())?))
+    }
+
+    pub fn upsert(&mut self, head: Head, key: &[u8], columns: &[u8], context: &mut Context<'_>) {
+        if self.is_over_panes && head.side == FIRST && context.is_final(head) {
+            return context.out.push(head, &[columns]);
+        }
         self.rows.update(key, |last| {
             let mut memory = Vec::new();
             if let Some((position, old)) = last.row.take() {
@@ -55,7 +70,46 @@ impl Stage for Latest {
                 (last.row, last.expires) = (Some((head.position, memory)), self.ends_with_window);
             }
         });
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        Some(&self.rows.get(key)?.row.as_ref()?.1)
+    }
+
+    /// Sets or deletes a row without emitting a change. Returns the old one, or else no bytes.
+    pub fn replace(&mut self, key: &[u8], position: Position, row: Option<&[u8]>) -> Vec<u8> {
+        self.rows.update(key, |last| {
+            last.expires = self.ends_with_window;
+            let old = std::mem::replace(&mut last.row, row.map(|it| (position, it.to_vec())));
+            old.map(|(_, row)| row).unwrap_or_default()
+        })
+    }
+}
+
+impl Context<'_> {
+    /// True if no later report can revise the window of this row.
+    pub(super) fn is_final(&self, head: Head) -> bool {
+        head.time() <= self.clock.late_at
+    }
+}
+
+impl Stage for Latest {
+    fn take(
+        &mut self,
+        head: Head,
+        row: &Loaded<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
+        let (key, columns) = Latest::split(row.bytes).map_err(|error| error.to_string())?;
+        self.upsert(head, key, columns, context);
         Ok(())
+    }
+
+    fn first_results(&self) -> FirstResults {
+        match self.is_over_panes {
+            true => FirstResults::Marked,
+            false => FirstResults::Upserts,
+        }
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
@@ -65,6 +119,9 @@ impl Stage for Latest {
     }
 
     fn prefetch(&self, _: &Node, inbox: &Changes) {
+        if self.rows.size().groups == 0 {
+            return;
+        }
         let rows = inbox.iter().take(STEP_ROWS);
         let keys = rows.filter_map(|(_, row)| Reader::new("upsert", row).bytes().ok());
         self.rows.prefetch(&Vec::from_iter(keys));

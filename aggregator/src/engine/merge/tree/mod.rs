@@ -26,6 +26,7 @@ mod operator;
 mod order;
 mod over;
 mod prefetch;
+mod pruning;
 mod rank;
 mod reorder;
 mod revised;
@@ -62,6 +63,7 @@ use broadcast::Bypass;
 use change_table::ChangeTable;
 use changes::{Changes, Head};
 pub(super) use converter::{Converter, Times};
+use latest::FirstResults;
 use reorder::ReorderQueue;
 pub(super) use revised::LatestOperator;
 
@@ -190,6 +192,11 @@ trait Stage: Debug + Send {
     /// Reads into the processor's cache what the first rows of the inbox will need.
     fn prefetch(&self, _node: &Node, _inbox: &Changes) {}
 
+    /// The form in which the node takes the first results of the windows below it.
+    fn first_results(&self) -> FirstResults {
+        FirstResults::Upserts
+    }
+
     /// False if the node only copies columns, so that they need not be decoded.
     fn reads_values(&self) -> bool {
         true
@@ -244,6 +251,9 @@ struct Context<'c> {
     /// See [`TreeOperator::passages`].
     passage: Option<&'c mut Passage>,
     bypass: Bypass,
+    /// See [`Stage::first_results`], of the node's parent.
+    first_results: FirstResults,
+    keys: rows::RowKeys,
     /// True for the copy of a table's row, whose faults another partition reports.
     is_copy: bool,
     nulls_bad_values: bool,
@@ -274,12 +284,16 @@ impl TreeOperator {
             {
                 return Box::new(stage);
             }
+            if let Some(stage) = pruning::PruningStage::new(tree, at, job, partition) {
+                return Box::new(stage);
+            }
             match &node.kind {
                 Kind::Calc(calc) => Box::new(stateless::CalcStage::new(calc)),
                 Kind::Unnest(unnest) => Box::new(Arc::clone(unnest)),
                 Kind::Windows(windows) => Box::new(Arc::clone(windows)),
                 Kind::Latest { ends_with_window } => {
-                    Box::new(latest::Latest::new(*ends_with_window))
+                    let is_over_panes = tree.windows_below(at).is_some();
+                    Box::new(latest::Latest::new(*ends_with_window, is_over_panes))
                 }
                 Kind::Aggregate(it) if totals::Totals::serves(it) => {
                     Box::new(totals::Totals::new(it, tree.is_lone_aggregate(), !is_paced))
@@ -355,6 +369,8 @@ impl TreeOperator {
             .rposition(|inbox| inbox.bytes() >= INBOX_BYTES);
         let paused = self.paused.take();
         let at = crowded.filter(|_| paused.is_none()).unwrap_or(self.done);
+        let consumer = tree.nodes.get(at).and_then(|node| node.parent);
+        let first_results = consumer.map(|edge| self.stages[edge.node].first_results());
         let Some((node, stage)) = tree.nodes.get(at).zip(self.stages.get_mut(at)) else {
             return false;
         };
@@ -373,6 +389,7 @@ impl TreeOperator {
         }
         out.turn_to(node.parent.map_or(0, |edge| edge.side));
         let mut context = Context::new(tree, node, clock, out, reporter);
+        context.first_results = first_results.unwrap_or(FirstResults::Upserts);
         // A total opens before its first row where it would hold back the rows of other inputs, or
         // where it has seen all of its only input. The job's last aggregation has no passage.
         let opens_early = match &tree.scans[..] {
@@ -479,6 +496,8 @@ impl<'c> Context<'c> {
             reporter,
             passage: None,
             bypass: Bypass::None,
+            first_results: FirstResults::Upserts,
+            keys: rows::RowKeys::default(),
             is_copy: false,
             nulls_bad_values: tree.nulls_bad_values,
             has_legacy_planner: tree.has_legacy_planner,

@@ -1,6 +1,7 @@
 //! Turns what an aggregation or a pattern reports into rows for the node above it.
 
 use super::changes::Head;
+use super::latest::{FIRST, FirstResults};
 use super::{Context, STEP_ROWS};
 use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::Written;
@@ -32,16 +33,37 @@ impl Context<'_> {
             _ => unreachable!("only aggregations report groups"),
         }
     }
+}
 
-    /// The key of a group's row, as a JSON object.
-    fn key(&self, group_key: &str, window: Window) -> String {
-        if self.aggregate().windows.is_none() {
-            return group_key.to_owned();
+/// Writes the keys of an aggregation's rows, as JSON objects.
+#[derive(Debug, Default)]
+pub(super) struct RowKeys {
+    /// The window of the last key, and the end of that key from the window's bounds on.
+    window: Option<Window>,
+    bounds: String,
+    key: String,
+}
+
+impl RowKeys {
+    pub fn of(&mut self, group_key: &str, window: Option<Window>) -> &str {
+        group_key.clone_into(&mut self.key);
+        let Some(window) = window else {
+            return &self.key;
+        };
+        if self.window.replace(window) != Some(window) {
+            let [start, end] = [window.start(), window.end()].map(timestamp_text);
+            self.bounds = format!("\"window_start\":\"{start}\",\"window_end\":\"{end}\"}}");
         }
-        let [start, end] = [window.start(), window.end()].map(timestamp_text);
-        let members = group_key.strip_suffix('}').unwrap_or(group_key);
-        let comma = if members.len() > 1 { "," } else { "" };
-        format!("{members}{comma}\"window_start\":\"{start}\",\"window_end\":\"{end}\"}}")
+        self.key.pop();
+        if self.key.len() > 1 {
+            self.key.push(',');
+        }
+        self.key.push_str(&self.bounds);
+        &self.key
+    }
+
+    pub fn last(&self) -> &str {
+        &self.key
     }
 }
 
@@ -78,14 +100,22 @@ impl Reporter for Context<'_> {
         let Kind::Aggregate(aggregate) = &self.node.kind else {
             return before;
         };
-        let key = self.key(group_key, window);
+        let form = match before.results {
+            0 => self.first_results,
+            _ => FirstResults::Upserts,
+        };
+        let bounds = aggregate.windows.as_ref().map(|_| window);
+        let key = (form != FirstResults::Keyless).then(|| self.keys.of(group_key, bounds));
+        if form != FirstResults::Upserts {
+            self.out.turn_to(FIRST);
+        }
         let reporter = &mut *self.reporter;
         check_accuracy(accumulators, reporter);
         let written = self
             .out
             .try_write(Head::insert(position_of(window)), |out| {
                 // Other rows are upserts, for the node `Latest`.
-                if aggregate.firing != Firing::Final {
+                if let Some(key) = key.filter(|_| aggregate.firing != Firing::Final) {
                     put_bytes(out, key.as_bytes());
                 }
                 let mut failed = |count: u64, reason: String| {
@@ -103,9 +133,14 @@ impl Reporter for Context<'_> {
                 if has_estimate {
                     reporter.inaccurate(Inaccuracy::Estimate);
                 }
-                Value::Object(key.as_str().into()).encode(out);
+                if let Some(key) = key {
+                    Value::Object(key.into()).encode(out);
+                }
                 passes.then_some(()).ok_or(())
             });
+        if form != FirstResults::Upserts {
+            self.out.turn_to(0);
+        }
         self.count(written.is_ok());
         if written.is_err() && before.is_shown {
             self.retract(group_key, window);
@@ -117,7 +152,8 @@ impl Reporter for Context<'_> {
     }
 
     fn retract(&mut self, group_key: &str, window: Window) {
-        let (key, position) = (self.key(group_key, window), position_of(window));
+        let bounds = self.aggregate().windows.as_ref().map(|_| window);
+        let (key, position) = (self.keys.of(group_key, bounds), position_of(window));
         let head = Head::retraction(position, position.event_time);
         self.out.write(head, |out| put_bytes(out, key.as_bytes()));
     }

@@ -31,7 +31,7 @@ impl WindowStage {
         let functions = &aggregation.functions;
         let layout = RowLayout::new(functions, aggregation.arguments.places());
         WindowStage {
-            windows: windows_operator(job, aggregate.is_root, windows.clone(), functions, layout),
+            windows: windows_operator(job, Some(aggregate), windows.clone(), functions, layout),
             grouping: Grouping {
                 windows: windows.clone(),
                 group_by: aggregation.group_by.clone(),
