@@ -149,7 +149,8 @@ fn a_query_reads_what_it_needs_and_says_what_it_lacks() {
         assert!(said.contains("Read 0 records (0 bytes)"), "{said}");
     }
 
-    let cut = sql(&["SELECT DISTINCT id FROM orders", "--max-memory", "1"]);
+    let top = "SELECT id FROM orders ORDER BY shop LIMIT 39000";
+    let cut = sql(&[top, "--max-memory", "1"]);
     assert!(
         !cut.status.success() && cut.stderr.contains("Incomplete"),
         "{}",

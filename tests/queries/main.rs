@@ -10,6 +10,7 @@ mod memory;
 mod route_memory;
 mod routes;
 mod source_records;
+mod spill;
 
 use std::time::Duration;
 

@@ -143,7 +143,10 @@ fn an_answer_names_the_limit_that_ended_it() {
         ("SELECT id FROM orders LIMIT 100", Value::Null),
         ("SELECT id FROM orders LIMIT 101", json!("rows")),
         ("SELECT count(*) FROM orders", json!("bytes")),
-        ("SELECT id FROM orders GROUP BY id LIMIT 1", json!("memory")),
+        (
+            "SELECT id FROM orders GROUP BY id, TUMBLE(_timestamp, INTERVAL '1' DAY) LIMIT 1",
+            json!("memory"),
+        ),
     ] {
         let summary = query(broker.http_address(), sql)["summary"].take();
         assert_eq!(summary["limit"], limit, "{sql}: {summary}");

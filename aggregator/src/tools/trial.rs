@@ -154,11 +154,10 @@ impl Trial {
     }
 
     fn flush(&mut self) -> Result<(), String> {
-        let take = |outputs: Outputs, _: &Merger<Plan>| {
+        let take = |outputs: Outputs| {
             self.outputs.results.extend(outputs.results);
             self.outputs.late.extend(outputs.late);
             self.outputs.dead_letters.extend(outputs.dead_letters);
-            true
         };
         flush_into(&mut self.combiner, &mut self.merger, self.now_ms, take)
             .map_err(|error| error.to_string())?;
@@ -170,12 +169,12 @@ impl Trial {
     }
 }
 
-/// Passes what combine has to merge, and the outputs to `take` for as long as it returns true.
-pub(super) fn flush_into(
+/// Passes what combine has to merge, and the outputs to `take`.
+fn flush_into(
     combiner: &mut Combiner<Plan>,
     merger: &mut Merger<Plan>,
     now_ms: i64,
-    mut take: impl FnMut(Outputs, &Merger<Plan>) -> bool,
+    mut take: impl FnMut(Outputs),
 ) -> Result<(), MergeError> {
     // There is one internal partition, and so at most one batch.
     let Some(batch) = combiner.flush(now_ms).pop() else {
@@ -183,9 +182,9 @@ pub(super) fn flush_into(
     };
     let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
     let offset = merger.next_offset();
-    let mut outputs = merger.apply(offset, offset + 1, &values)?;
-    while take(outputs, merger) && !merger.is_done() {
-        outputs = merger.go_on()?;
+    take(merger.apply(offset, offset + 1, &values)?);
+    while !merger.is_done() {
+        take(merger.go_on()?);
     }
     Ok(())
 }

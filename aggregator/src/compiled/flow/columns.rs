@@ -43,6 +43,12 @@ struct Object<'c> {
 impl Input {
     /// The columns that the input reads, with those of `filter`; `None` if it needs whole records.
     pub(crate) fn wanted(&self, filter: Option<&Expression>) -> Option<Wanted> {
+        let is_whole = |(_, column): &(usize, _)| matches!(column, InputColumn::WholeValue);
+        (self.wanted_fields(filter)).filter(|_| !self.columns.iter().any(is_whole))
+    }
+
+    /// Like [`Input::wanted`], for [`Input::evaluate`], which does without the whole value.
+    pub(crate) fn wanted_fields(&self, filter: Option<&Expression>) -> Option<Wanted> {
         let projection = self.decoder.projection();
         let has_steps = self.rows.may_split() || self.rows.key.is_some();
         if self.is_table || has_steps || projection.reads_headers() {
@@ -54,10 +60,12 @@ impl Input {
         }
         for (_, column) in &self.columns {
             has_key |= match column {
-                InputColumn::WholeValue | InputColumn::KeyField(_) => return None,
+                InputColumn::KeyField(_) => return None,
                 // Such a time depends on the records before.
                 InputColumn::EventTime if self.event_time.follows_clock() => return None,
-                InputColumn::Field { .. } | InputColumn::EventTime => false,
+                InputColumn::Field { .. } | InputColumn::EventTime | InputColumn::WholeValue => {
+                    false
+                }
                 InputColumn::Own(own) => own.reads_key(),
                 InputColumn::RawKey => true,
             };
@@ -98,6 +106,27 @@ impl Input {
         self.events(block, times, key, Payload::Result(value))
     }
 
+    /// Applies the filters to a block, and then `evaluate` to the columns that its events would
+    /// have. An expression that reads the whole value is undecided.
+    pub(crate) fn evaluate<'c, T>(
+        &self,
+        block: &mut Block<'c>,
+        filter: Option<&Expression>,
+        evaluate: impl FnOnce(&mut Block<'c>) -> T,
+    ) -> T {
+        let times = self.read_times(block);
+        if let Some(filter) = filter {
+            filter.filter(block);
+        }
+        let columns = self.read_columns(block, &times);
+        self.over_columns(&columns, block, |block| {
+            for cells in block.fields.iter_mut().filter(|cells| cells.is_empty()) {
+                *cells = vec![Cell::UNDECIDED; times.len()].into();
+            }
+            evaluate(block)
+        })
+    }
+
     /// Applies the input's own filter, and then `evaluate`, to a block of the columns.
     fn over_columns<'c, T>(
         &self,
@@ -134,9 +163,8 @@ impl Input {
             }
             InputColumn::EventTime => times.iter().map(|it| Cell::of_number(*it, 0)).collect(),
             InputColumn::RawKey => Cow::Borrowed(block.keys),
-            InputColumn::WholeValue | InputColumn::KeyField(_) => {
-                unreachable!("an input with such a column wants none")
-            }
+            InputColumn::WholeValue => Column::default(),
+            InputColumn::KeyField(_) => unreachable!("an input with such a column wants none"),
         });
         columns.collect()
     }

@@ -13,6 +13,7 @@ mod aggregation;
 pub(crate) mod alerts;
 mod arguments;
 mod auto_lateness;
+mod bounded;
 #[path = "../../legacy/chain/plan.rs"]
 mod chain;
 mod columns;

@@ -220,7 +220,7 @@ pub(crate) struct Windows {
 
 /// Unless it is the root, its rows are the start, the end and the time of the window, the groups,
 /// the columns, and the key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Aggregate {
     pub aggregation: Aggregation,
     pub windows: Option<WindowAssigner>,
@@ -236,7 +236,7 @@ pub(crate) struct Aggregate {
 }
 
 /// Adds the rank.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rank {
     pub partition_by: Vec<Output>,
     pub order_by: Vec<SortKey>,
@@ -255,7 +255,7 @@ pub(crate) struct Rank {
     pub time_to_live_ms: Option<i64>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SortKey {
     pub value: Output,
     /// The same value with its type, for warnings. `None` after a mistake.

@@ -12,7 +12,7 @@ use crate::types::value::{Value, write_json_string};
 use crate::windowing::accumulator::Position;
 
 /// See the top of this file.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Output {
     Column(usize),
     /// A column that the operator below has added. See [`Output::place_added`].

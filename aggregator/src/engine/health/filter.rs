@@ -69,7 +69,7 @@ fn on_where(plan: &Plan, observed: &Observed, site: &Site<'_>, count: u64) -> Op
 fn never_true(conjuncts: &[&Expression]) -> Option<String> {
     let text = Vec::from_iter(conjuncts.iter().map(|part| part.text())).join(" AND ");
     // The planner writes such conditions itself, for NOT EXISTS and the like.
-    let own = ["$subquery", "$value", "$outer", "$limit"];
+    let own = ["$subquery", "$value", "$outer", "$limit", "$last"];
     if text.is_empty() || own.iter().any(|name| text.contains(name)) {
         return None;
     }

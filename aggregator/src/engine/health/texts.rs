@@ -136,28 +136,45 @@ enum Form {
     Digits(Option<usize>),
 }
 
-impl SortedValues {
-    /// `is_time` says that the value is a text that spells a time.
-    pub fn add(&mut self, value: &Value<'_>, is_time: bool) {
-        if self.words.len() > PLACEHOLDERS_MAX || self.examples.len() >= SAMPLES_MAX {
-            return;
+impl Form {
+    #[inline]
+    fn of(value: &Value<'_>, is_time: bool) -> Option<Form> {
+        match value {
+            _ if is_time => Some(Form::Time),
+            Value::String(text) => value.is_text_of_number().then(|| Form::Digits(width(text))),
+            other => other.is_number().then_some(Form::Number),
         }
-        let own = || match value {
-            Value::String(text) => Value::String(shortened(text).into()),
-            other => other.clone().into_owned(),
-        };
-        let form = match value {
-            _ if is_time => Form::Time,
-            Value::String(text) if value.is_text_of_number() => Form::Digits(width(text)),
-            Value::String(_) => {
-                let word = Some(own()).filter(|word| !self.words.contains(word));
-                return self.words.extend(word);
+    }
+}
+
+fn word(text: &str) -> Value<'static> {
+    Value::String(shortened(text).into())
+}
+
+impl SortedValues {
+    /// `is_time` says that the value spells a time. Returns false unless it is a new example.
+    pub fn add(&mut self, value: &Value<'_>, is_time: bool) -> bool {
+        let is_new = self.lacks(value, is_time);
+        match (is_new.then(|| Form::of(value, is_time)), value) {
+            (Some(Some(form)), _) => self.examples.push((form, value.clone().into_owned())),
+            (Some(None), Value::String(text)) => self.words.push(word(text)),
+            _ => {}
+        }
+        is_new
+    }
+
+    /// True if [`SortedValues::add`] would keep the value.
+    #[inline]
+    pub fn lacks(&self, value: &Value<'_>, is_time: bool) -> bool {
+        if self.words.len() > PLACEHOLDERS_MAX || self.examples.len() >= SAMPLES_MAX {
+            return false;
+        }
+        match (Form::of(value, is_time), value) {
+            (Some(form), _) => self.examples.iter().all(|(known, _)| *known != form),
+            (None, Value::String(text)) => {
+                self.words.iter().all(|known| known != value) && !self.words.contains(&word(text))
             }
-            number if number.is_number() => Form::Number,
-            _ => return,
-        };
-        if self.examples.iter().all(|(known, _)| *known != form) {
-            self.examples.push((form, value.clone().into_owned()));
+            _ => false,
         }
     }
 

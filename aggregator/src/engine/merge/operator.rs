@@ -15,6 +15,7 @@ use crate::compiled::flow::Written;
 use crate::compiled::observed::Observed;
 use crate::query::declaration::Limits;
 use crate::types::codec::CodecError;
+use crate::windowing::accumulator::tally::Tally;
 use crate::windowing::accumulator::{Accumulator, Position};
 use crate::windowing::partial::{Event, LossMark, RowBytes, SourceRecord};
 use crate::windowing::window::Window;
@@ -95,9 +96,20 @@ pub trait Operator: Debug + Send {
         None
     }
 
-    /// For a query that ends: aggregates emit their rows only once, at the end of the input. So do
-    /// ranks and outer joins, if a join would otherwise pair all its rows again at each revision.
+    /// For a query that ends: aggregates, ranks and outer joins emit their rows only once, at the
+    /// end of the input. So no row, and no order of rows, depends on when combine flushes.
     fn defer_to_end(&mut self) {}
+
+    /// Empties each `count(DISTINCT x)` that a deferred total has in memory, and passes on a name
+    /// for it with its values.
+    #[doc(hidden)]
+    fn take_distinct(&mut self, _take: &mut dyn FnMut(&[u8], Tally)) {}
+
+    /// Gives the count with such a name its result. `None` if there is no such count.
+    #[doc(hidden)]
+    fn set_distinct(&mut self, _name: &[u8], _count: u64) -> Option<()> {
+        None
+    }
 
     /// True if changed rows wait for the end of a backlog, or for the rest of a report.
     fn holds_back_rows(&self) -> bool {

@@ -116,7 +116,7 @@ impl<J: Job> Merger<J> {
         }
     }
 
-    pub(super) fn index_bytes(&self) -> usize {
+    pub(crate) fn index_bytes(&self) -> usize {
         self.spill.runs.as_ref().map_or(0, |runs| runs.index_bytes)
     }
 

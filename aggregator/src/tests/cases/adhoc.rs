@@ -1,12 +1,14 @@
 //! Runs an ad hoc query over stored values, for the command `query`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use super::session::{NOON_MS, bytes};
 use crate::compiled::flow::{source_id, split_source};
 use crate::compiled::plan::Plan;
+use crate::engine::runs::MemoryRuns;
 use crate::tools::adhoc::{
     AdHoc, Environment, PartitionScan, Run, RunOptions, Samples, Settings, Step, Watermarks,
 };
@@ -45,6 +47,7 @@ pub fn answer(sql: &str, topics: &Topics) -> Result<(Vec<String>, Run), String> 
         memory_bytes_max: 64 << 20,
     };
     let mut run = Run::new(&query, plan, scans.collect(), options, NOW_MS);
+    run.use_disk(Arc::new(MemoryRuns::default()), 0);
     let mut rows = Vec::new();
     loop {
         match run.work(NOW_MS, &|| false)? {

@@ -36,12 +36,18 @@ impl Memory {
     }
 
     /// Fits the reservation to the query. Returns false if the query must end.
-    pub fn covers(&mut self, scan: &Scan, merger: &Merger<Plan>, rows: &Rows) -> bool {
+    pub fn covers(
+        &mut self,
+        scan: &Scan,
+        merger: &Merger<Plan>,
+        rows: &Rows,
+        buffer_bytes: usize,
+    ) -> bool {
         // The size of state is an estimate, and tables grow in leaps. Rows are copied once more,
-        // to be sorted or into a response.
-        let state_bytes = merger.state_size().bytes / 2 * 3;
+        // to be sorted or into a response. No snapshot needs a reserve.
+        let state_bytes = (merger.memory_bytes() - merger.operator.reserved_bytes()) / 2 * 3;
         let bytes = BASE_BYTES + scan.bytes() + state_bytes + 2 * (rows.bytes() + self.kept_bytes);
-        let bytes = bytes.next_multiple_of(STEP_BYTES);
+        let bytes = (bytes + buffer_bytes).next_multiple_of(STEP_BYTES);
         if bytes == self.reservation.bytes() {
             return true;
         }

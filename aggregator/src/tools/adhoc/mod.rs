@@ -1,18 +1,24 @@
 //! Ad hoc queries: an SQL statement over the records that topics have now.
 //!
 //! There is no second engine. An [`AdHoc`] statement is lowered to the plan of a job, and a
-//! [`Run`] feeds that job's combine and merge in memory. `scan` orders the batches that the caller
-//! fetches, and `rows` turns the job's results into the rows of the query.
+//! [`Run`] feeds that job's combine and merge itself. `scan` orders the batches that the caller
+//! fetches, `ahead` decodes them on several threads, and `sieve` drops the losers of a top-N.
+//! `spill` moves state to disk, and `rows` turns the job's results into the rows of the query.
 
+mod ahead;
 mod columns;
 mod detect;
 mod event_time;
+mod external_sort;
 mod fields;
 mod memory;
 mod one_row;
+mod order;
 mod rows;
 mod run;
 mod scan;
+mod sieve;
+mod spill;
 mod time_pattern;
 
 use std::collections::BTreeMap;
@@ -30,8 +36,10 @@ pub use crate::query::logical::ONE_ROW_TOPIC;
 use crate::tools::remedy::ORDER_BY_TIME;
 use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
+pub use ahead::Spawn;
 pub use columns::SqlType;
 pub use detect::{DECISIVE_VALUES, Detection, table};
+pub use external_sort::SpillStore;
 pub use fields::{Field, Fields, TimeField};
 pub use rows::{DELETED, Row};
 pub use run::{Run, RunOptions, Step, Tally, Watermarks};
@@ -263,6 +271,8 @@ fn scalar(text: &str) -> String {
     }
 }
 
+#[cfg(test)]
+mod large_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

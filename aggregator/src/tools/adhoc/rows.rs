@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::cmp::Ordering;
+use std::iter::zip;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +12,9 @@ use indexmap::IndexMap;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use super::columns::in_zone;
-
+use super::external_sort::ExternalSort;
+use super::order::{Keys, Kinds, compare, is_ambiguous, key_of, owned};
+use super::sieve::Sieve;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
 use crate::engine::health::{SortedValues, Warning};
@@ -46,9 +48,8 @@ impl Row {
     }
 }
 
-/// A row, and the values by which it is sorted. A time comes with the nanoseconds after its
-/// millisecond.
-type Sorted = (Vec<(Value<'static>, u32)>, Row);
+/// The sort keys of a result, and its JSON object. Only the results that are taken become rows.
+type Sorted = (Keys<'static>, Box<str>);
 
 #[derive(Debug)]
 pub(super) struct Rows {
@@ -72,6 +73,16 @@ pub(super) struct Rows {
     /// True if a key names a row only together with the timestamp.
     has_timed_keys: bool,
     appended: Vec<Sorted>,
+    /// True if the results are those of groups, and each comes once, at the end.
+    is_deferred: bool,
+    /// The keys of the last wanted result, as of the last sort that had one.
+    cutoff: Option<Keys<'static>>,
+    /// Takes the sorted results that exceed the memory, unless there is a limit.
+    pub external: Option<ExternalSort<Sorted>>,
+    /// For each key of `order`, the kinds of its values there.
+    external_kinds: Vec<Kinds>,
+    /// True once `appended` is filled from there, in the final order.
+    is_merging: bool,
     /// The rows that were taken last, if there is ORDER BY. `None` before the first time.
     taken: Option<Vec<Row>>,
     has_changed: bool,
@@ -79,7 +90,14 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub fn new(statement: &AdHocStatement, plan: &Arc<Plan>, rows_max: usize) -> Rows {
+    /// `is_held` says that the watermark advances only at the end.
+    pub fn new(
+        statement: &AdHocStatement,
+        plan: &Arc<Plan>,
+        rows_max: usize,
+        is_held: bool,
+    ) -> Rows {
+        let is_deferred = is_held && plan.writes_groups_once();
         let has_windows = !plan.writes_records() && !plan.writes_table();
         let bounds = WINDOW_BOUNDS.map(str::to_owned).into_iter();
         let bounds = bounds
@@ -101,9 +119,14 @@ impl Rows {
             has_windows,
             offset: statement.offset,
             limit: statement.limit.unwrap_or(usize::MAX).min(rows_max),
-            upserts: (!is_appended).then(IndexMap::default),
+            upserts: (!is_appended && !is_deferred).then(IndexMap::default),
             has_timed_keys: latest.is_some_and(|it| it.upserts.key != UpsertKey::Key),
             appended: Vec::new(),
+            is_deferred,
+            cutoff: None,
+            external: None,
+            external_kinds: vec![Kinds::default(); statement.order.len()],
+            is_merging: false,
             taken: None,
             has_changed: false,
             bytes: 0,
@@ -112,7 +135,32 @@ impl Rows {
 
     /// True if each result is a final row as soon as it comes.
     pub fn is_streaming(&self) -> bool {
-        self.upserts.is_none() && self.order.is_empty()
+        self.upserts.is_none() && (self.order.is_empty() || self.is_merging)
+    }
+
+    /// True if rows become known while records are read.
+    pub fn come_early(&self) -> bool {
+        self.is_streaming() && !self.is_deferred
+    }
+
+    /// `None` unless the rows are a top-N of results that never change.
+    pub fn sieve(&self) -> Option<Sieve> {
+        let is_top = self.is_sorted() && (1..usize::MAX).contains(&self.limit);
+        (is_top && !self.has_upserts()).then(|| Sieve {
+            order: self.order.clone(),
+            wanted: self.wanted(),
+            cutoff: self.cutoff.clone().filter(|it| !is_ambiguous(it)),
+            examples: self
+                .key_values
+                .iter()
+                .map(|it| it.borrow().clone())
+                .collect(),
+        })
+    }
+
+    /// The first key of the last wanted row, if the rows that were taken at the end reach that far.
+    pub fn last_key(&self) -> Option<&Value<'static>> {
+        Some(&self.cutoff.as_ref()?.first()?.0)
     }
 
     pub fn is_sorted(&self) -> bool {
@@ -191,17 +239,69 @@ impl Rows {
         if self.is_complete() {
             return;
         }
-        let size = |(keys, row): &Sorted| {
-            ROW_BYTES + row.json.len() + keys.iter().map(|it| it.0.payload_bytes()).sum::<usize>()
-        };
-        let row = self.row(value, Some(timestamp));
+        let text = self.text(value, Some(timestamp));
+        let keys = self.keys(&text);
+        if let Some(cutoff) = &self.cutoff
+            && compare(&self.order, &keys, cutoff).is_ge()
+            && !is_ambiguous(&keys)
+            && !is_ambiguous(cutoff)
+        {
+            return;
+        }
+        let row = (owned(&keys), Box::from(&*text));
         self.bytes += size(&row);
         let mut rows = std::mem::take(&mut self.appended);
         rows.push(row);
         if self.keep_first(&mut rows) {
             self.bytes = rows.iter().map(size).sum();
+            self.cutoff = rows.last().map(|(keys, _)| keys.clone());
         }
         self.appended = rows;
+    }
+
+    /// Moves the results that wait for their sort to disk, if that is possible.
+    pub fn spill(&mut self) -> Result<(), String> {
+        let waits = self.limit == usize::MAX && !self.has_upserts() && !self.is_streaming();
+        match &self.external {
+            Some(external) if waits && !external.is_full() => self.write_run(),
+            _ => Ok(()),
+        }
+    }
+
+    fn write_run(&mut self) -> Result<(), String> {
+        let mut rows = std::mem::take(&mut self.appended);
+        (self.external_kinds, self.bytes) = (self.sort(&mut rows), 0);
+        let items = rows.iter().map(|(_, text)| [text.as_bytes()]);
+        self.external
+            .as_mut()
+            .map_or(Ok(()), |it| it.add_run(items))
+    }
+
+    /// After the last result: reads about `bytes` of spilled ones. Returns true if more may follow.
+    pub fn read_spilled(&mut self, bytes: usize) -> Result<bool, String> {
+        if !self.is_merging && self.external.as_ref().is_some_and(ExternalSort::has_runs) {
+            self.write_run()?;
+            self.is_merging = true;
+        }
+        let Some(mut external) = self.external.take().filter(|_| self.is_merging) else {
+            return Ok(false);
+        };
+        while self.bytes <= bytes {
+            let decode = |item: Bytes| {
+                let text = Box::<str>::from(String::from_utf8_lossy(&item));
+                let mut keys = owned(&self.keys(&text));
+                zip(&self.external_kinds, &mut keys).for_each(|(kinds, key)| kinds.resolve(key));
+                (keys, text)
+            };
+            let order = |one: &Sorted, other: &Sorted| compare(&self.order, &one.0, &other.0);
+            let Some(row) = external.pop(decode, order)? else {
+                return Ok(false);
+            };
+            self.bytes += size(&row);
+            self.appended.push(row);
+        }
+        self.external = Some(external);
+        Ok(true)
     }
 
     /// Now and then drops the rows that sort after the limit. Returns true if it did.
@@ -213,49 +313,26 @@ impl Rows {
         is_due
     }
 
-    fn sort(&self, rows: &mut Vec<Sorted>) {
-        for at in 0..self.order.len() {
-            // JSON has NaN and the infinities as strings. Among numbers, they are numbers.
-            if rows.iter().any(|row| row.0[at].0.is_number()) {
-                for (keys, _) in rows.iter_mut() {
-                    if let Some(number) = non_finite(&keys[at].0) {
-                        keys[at].0 = Value::Double(number);
-                    }
-                }
-            }
-            // `infinity` is the last time among times, and a word among words.
-            let is_time = |row: &Sorted| matches!(row.0[at].0, Value::Timestamp(_));
-            if !rows.iter().any(is_time) {
-                continue;
-            }
-            for (keys, _) in rows.iter_mut() {
-                if let Some((time, nanos)) = keys[at].0.last_instant() {
-                    keys[at] = (Value::Timestamp(time), nanos);
-                }
-            }
+    /// Returns the kinds of values that each key has.
+    fn sort(&self, rows: &mut Vec<Sorted>) -> Vec<Kinds> {
+        let mut kinds = self.external_kinds.clone();
+        for (keys, _) in rows.iter() {
+            zip(&mut kinds, keys).for_each(|(kinds, key)| kinds.add(key));
         }
-        rows.sort_by(|(one, _), (other, _)| {
-            let keys = self.order.iter().zip(one.iter().zip(other));
-            let mut orders = keys.map(|(key, (one, other))| {
-                let has_null = one.0.is_null() || other.0.is_null();
-                let is_reversed = if has_null {
-                    !key.nulls_first
-                } else {
-                    key.is_descending
-                };
-                let order = one.0.total_cmp(&other.0).then(one.1.cmp(&other.1));
-                if is_reversed { order.reverse() } else { order }
-            });
-            orders
-                .find(|order| order.is_ne())
-                .unwrap_or(Ordering::Equal)
-        });
+        for (keys, _) in rows.iter_mut() {
+            zip(&kinds, keys).for_each(|(kinds, key)| kinds.resolve(key));
+        }
+        rows.sort_by(|(one, _), (other, _)| compare(&self.order, one, other));
         rows.truncate(self.wanted());
+        kinds
     }
 
     /// The rows that are new or have changed since the last call. With ORDER BY, all rows if any has
     /// changed, or only [`DELETED`] if none is left.
     pub fn take(&mut self, is_last: bool) -> Vec<Row> {
+        if self.is_streaming() {
+            return self.drain();
+        }
         if is_last && self.taken.is_none() && self.has_changed && self.is_sorted() {
             return self.drain_sorted();
         }
@@ -269,11 +346,11 @@ impl Rows {
         }
         let mut rows = self.appended.clone();
         for value in self.upserts.iter().flat_map(IndexMap::values).flatten() {
-            rows.push(self.row(value, None));
+            rows.push(self.sorted(value));
             self.keep_first(&mut rows);
         }
         self.sort(&mut rows);
-        let rows = Vec::from_iter(rows.into_iter().skip(self.offset).map(|(_, row)| row));
+        let rows = Vec::from_iter(rows.iter().skip(self.offset).map(|it| self.row(&it.1)));
         self.taken = Some(rows.clone());
         match rows.is_empty() {
             _ if rows == before => Vec::new(),
@@ -291,12 +368,14 @@ impl Rows {
             .flat_map(IndexMap::into_values)
             .flatten()
         {
-            rows.push(self.row(&value, None));
+            rows.push(self.sorted(&value));
             self.keep_first(&mut rows);
         }
         self.sort(&mut rows);
         (self.has_changed, self.bytes) = (false, 0);
-        Vec::from_iter(rows.into_iter().skip(self.offset).map(|(_, row)| row))
+        let last = rows.last().filter(|_| rows.len() == self.wanted());
+        self.cutoff = last.map(|(keys, _)| keys.clone());
+        Vec::from_iter(rows.into_iter().skip(self.offset).map(|it| self.row(&it.1)))
     }
 
     fn drain(&mut self) -> Vec<Row> {
@@ -308,10 +387,10 @@ impl Rows {
             .unwrap_or_default();
         let count = appended.len() + upserts.len();
         let changed = upserts.into_iter().map(|((key, _), value)| match value {
-            Some(value) => self.row(&value, None).1,
+            Some(value) => self.row(&self.text(&value, None)),
             None => deletion(&key),
         });
-        let rows = appended.map(|(_, row)| row).chain(changed);
+        let rows = appended.map(|(_, text)| self.row(&text)).chain(changed);
         let rows = Vec::from_iter(rows.skip(self.offset).take(self.limit));
         self.offset = self.offset.saturating_sub(count);
         self.limit -= rows.len();
@@ -319,12 +398,41 @@ impl Rows {
         rows
     }
 
-    fn row(&self, value: &[u8], timestamp: Option<i64>) -> Sorted {
-        let decoded = self
-            .undecoded
-            .as_ref()
-            .and_then(|plan| plan.decoder.to_json_at(value, timestamp.unwrap_or(-1)).ok());
-        let text = as_object(decoded.as_deref().map_or(value, str::as_bytes));
+    /// A result as a JSON object.
+    fn text<'v>(&self, value: &'v [u8], timestamp: Option<i64>) -> Cow<'v, str> {
+        let plan = self.undecoded.as_ref();
+        let decoded =
+            plan.and_then(|it| it.decoder.to_json_at(value, timestamp.unwrap_or(-1)).ok());
+        match decoded.or_else(|| std::str::from_utf8(value).ok().map(Cow::Borrowed)) {
+            Some(text) if text.starts_with('{') => text,
+            other => as_object(other.as_deref().map_or(value, str::as_bytes)).into(),
+        }
+    }
+
+    fn sorted(&self, value: &[u8]) -> Sorted {
+        let text = self.text(value, None);
+        (owned(&self.keys(&text)), Box::from(&*text))
+    }
+
+    /// Also notes the keys for the warnings.
+    fn keys<'t>(&self, text: &'t str) -> Keys<'t> {
+        let members = self.is_sorted().then(|| children(text)).flatten();
+        let noted = zip(&self.found_keys, &self.key_values);
+        Keys::from_iter(zip(&self.order, noted).map(|(key, (found, values))| {
+            let member = members
+                .iter()
+                .flatten()
+                .find(|it| unescaped(it.0) == key.column);
+            found.set(found.get().max(Some(member.is_some())));
+            let value = member.map_or(Value::Null, |(_, json)| value_of(json));
+            let time = value.exact_instant();
+            values.borrow_mut().add(&value, time.is_some());
+            key_of(value, time)
+        }))
+    }
+
+    fn row(&self, text: &str) -> Row {
+        let text = compact(text.as_bytes());
         let members = children(&text).unwrap_or_default();
         let find = |name: &str| {
             let found = members.iter().find(|(own, _)| unescaped(own) == name);
@@ -346,52 +454,19 @@ impl Rows {
             }
         }
         json.push('}');
-        for (key, found) in self.order.iter().zip(&self.found_keys) {
-            if found.get() != Some(true) {
-                found.set(Some(
-                    members
-                        .iter()
-                        .any(|(name, _)| unescaped(name) == key.column),
-                ));
-            }
-        }
-        // As in a job's top-N, a text that spells a time is sorted as that time.
-        let keys = self
-            .order
-            .iter()
-            .zip(&self.key_values)
-            .map(|(key, values)| {
-                let value = value_of(find(&key.column));
-                let time = value.exact_instant();
-                values.borrow_mut().add(&value, time.is_some());
-                match time {
-                    Some((time, nanos)) => (Value::Timestamp(time), nanos),
-                    None => (value.array_key().unwrap_or_else(|| value.into_owned()), 0),
-                }
-            });
         let start = self
             .has_windows
             .then(|| find(WINDOW_BOUNDS[0]).trim_matches('"'));
-        let window_start_ms = start.and_then(read_timestamp);
-        (
-            keys.collect(),
-            Row {
-                // The copy has no spare capacity.
-                json: json.as_str().to_owned(),
-                window_start_ms,
-            },
-        )
+        Row {
+            // The copy has no spare capacity.
+            json: json.as_str().to_owned(),
+            window_start_ms: start.and_then(read_timestamp),
+        }
     }
 }
 
-/// The double that results spell as this string.
-fn non_finite(value: &Value<'_>) -> Option<f64> {
-    match value {
-        Value::String(text) if ["NaN", "Infinity", "-Infinity"].contains(&&**text) => {
-            text.parse().ok()
-        }
-        _ => None,
-    }
+fn size((keys, text): &Sorted) -> usize {
+    ROW_BYTES + text.len() + keys.iter().map(|it| it.0.payload_bytes()).sum::<usize>()
 }
 
 /// A record as compact JSON. A value that is no object becomes the member `value`.

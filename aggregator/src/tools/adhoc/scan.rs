@@ -55,8 +55,6 @@ pub(super) struct Scan {
 struct Open {
     source: i32,
     pieces: Pieces,
-    /// The piece that combine has not finished.
-    piece: Option<BatchRecords>,
 }
 
 impl Partition {
@@ -182,9 +180,8 @@ impl Scan {
         Some(&self.partitions.get(&source)?.batches.front()?.1)
     }
 
-    /// The next piece of a source's batch, with only the records of its period. It stays until
-    /// [`Scan::pop_piece`]. `None` at the end of the batch.
-    pub fn peek(&mut self, source: i32) -> Result<Option<BatchRecords>, ReadError> {
+    /// The next piece of a source's batch, with only the records of its period. `None` at its end.
+    pub fn next_piece(&mut self, source: i32) -> Result<Option<BatchRecords>, ReadError> {
         let Some(partition) = self.partitions.get_mut(&source) else {
             return Ok(None);
         };
@@ -194,22 +191,15 @@ impl Scan {
                 source,
                 // A query holds memory, so it must not wait for more.
                 pieces: Pieces::open(batch, Wait::Never)?,
-                piece: None,
             }),
             (None, None) => return Ok(None),
         };
-        while open.piece.is_none()
-            && let Some(piece) = open.pieces.next()
-        {
-            open.piece = partition.within_period(piece?)?;
+        for piece in &mut open.pieces {
+            if let Some(piece) = partition.within_period(piece?)? {
+                return Ok(Some(piece));
+            }
         }
-        Ok(open.piece.clone())
-    }
-
-    pub fn pop_piece(&mut self) {
-        if let Some(open) = &mut self.open {
-            open.piece = None;
-        }
+        Ok(None)
     }
 
     /// Frees the open batch.

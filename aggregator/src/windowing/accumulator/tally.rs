@@ -45,6 +45,19 @@ impl Tally {
         }
     }
 
+    /// A final `count(DISTINCT x)` whose values were counted elsewhere. It has their number as the
+    /// times of NULL, which is otherwise never added.
+    pub(crate) fn counted(distinct: u64) -> Tally {
+        let mut tally = Tally::new(AggregateFunction::CountDistinct);
+        tally.add_counted(&Value::Null, distinct);
+        tally
+    }
+
+    /// The encoded values, in the order of their bytes.
+    pub(crate) fn sorted(&self) -> impl Iterator<Item = &[u8]> {
+        self.counts.sorted().map(|(value, _)| value)
+    }
+
     pub fn function(&self) -> AggregateFunction {
         self.function
     }
@@ -131,7 +144,11 @@ impl Tally {
             }
             AggregateFunction::SumDistinct => self.each_once().sum().result(),
             AggregateFunction::AvgDistinct => self.each_once().result(),
-            _ => Value::Int(self.counts.len() as i64),
+            _ => Value::Int(match self.counts.iter().next() {
+                // See `Tally::counted`.
+                Some(([0], distinct)) if self.counts.len() == 1 => distinct as i64,
+                _ => self.counts.len() as i64,
+            }),
         }
     }
 

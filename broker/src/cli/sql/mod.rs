@@ -62,7 +62,7 @@ pub(super) struct SqlArgs {
         default_value = "UTC"
     )]
     time_zone: String,
-    /// End a query when its state or its unprinted rows take this much memory.
+    /// The memory for a query's state, and that for its unprinted rows. The rest spills to TMPDIR.
     #[arg(long, value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..))]
     max_memory: u32,
     #[command(flatten)]

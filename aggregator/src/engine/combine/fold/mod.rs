@@ -8,6 +8,7 @@ mod events;
 mod joined;
 pub(super) mod known_rows;
 mod rows;
+mod sieved;
 pub(super) mod tables;
 mod upserts;
 

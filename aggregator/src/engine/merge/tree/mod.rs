@@ -9,6 +9,7 @@
 //! gives the same results in the same order.
 
 mod aggregate;
+mod bounded;
 mod broadcast;
 mod buffer;
 mod change_table;
@@ -52,7 +53,7 @@ use crate::compiled::failures::Inaccuracy;
 use crate::compiled::job::Job;
 use crate::compiled::observed::Passage;
 use crate::compiled::tree::{Kind, Loaded, Node, Tree, View};
-use crate::query::logical::{Firing, JoinBound};
+use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
@@ -104,8 +105,8 @@ pub(super) struct TreeOperator {
     keeps_closed: bool,
     /// See [`Operator::set_backlog`]. Each batch sets it, so it is in no snapshot.
     is_backlog: bool,
-    /// See [`Operator::defer_to_end`].
-    defers_to_end: bool,
+    /// The nodes that emit only at the end; see [`Operator::defer_to_end`].
+    deferred: Vec<usize>,
     /// The `late_at` of the last complete report.
     late_at: i64,
     /// Set once a TTL has been lengthened: the shorter one may have dropped rows up to this time.
@@ -156,6 +157,11 @@ trait Stage: Debug + Send {
 
     /// The table of a lookup. Snapshots need more of it than its store.
     fn table(&mut self) -> Option<&mut Table<Functions>> {
+        None
+    }
+
+    /// The stage itself if it is a total, of which a query that ends needs more.
+    fn totals(&mut self) -> Option<&mut totals::Totals> {
         None
     }
 
@@ -351,7 +357,7 @@ impl TreeOperator {
             is_paced,
             keeps_closed: job.keeps_closed_windows(),
             is_backlog: false,
-            defers_to_end: false,
+            deferred: Vec::new(),
             late_at: WATERMARK_MIN,
             expired_to: None,
             duplicates_to: i64::MIN,
@@ -417,14 +423,7 @@ impl TreeOperator {
             });
             return true;
         }
-        let is_revised = || {
-            let revises = match &node.kind {
-                Kind::Join(join) => join.bound == JoinBound::None,
-                kind => matches!(kind, Kind::Aggregate(_) | Kind::Rank(_)),
-            };
-            revises && stage.firing() == Firing::Continuous && !tree.is_in_table(node.parent)
-        };
-        if self.defers_to_end && paused.is_none() && !clock.has_ended() && is_revised() {
+        if self.deferred.contains(&at) && paused.is_none() && !clock.has_ended() {
             self.done += 1;
             return true;
         }

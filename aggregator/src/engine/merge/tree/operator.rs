@@ -24,6 +24,7 @@ use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
 use crate::query::logical::{Firing, JoinBound};
 use crate::types::codec::{CodecError, Reader, put_signed};
+use crate::windowing::accumulator::tally::Tally;
 use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::window::Window;
 
@@ -317,9 +318,15 @@ impl Operator for TreeOperator {
     }
 
     fn defer_to_end(&mut self) {
-        let mut kinds = self.tree.nodes.iter().map(|node| &node.kind);
-        self.defers_to_end =
-            kinds.any(|it| matches!(it, Kind::Join(it) if it.bound == JoinBound::None));
+        self.defer_nodes();
+    }
+
+    fn take_distinct(&mut self, take: &mut dyn FnMut(&[u8], Tally)) {
+        self.take_distinct_values(take);
+    }
+
+    fn set_distinct(&mut self, name: &[u8], count: u64) -> Option<()> {
+        self.set_distinct_count(name, count)
     }
 
     fn holds_back_rows(&self) -> bool {

@@ -72,6 +72,10 @@ impl Spill {
         }
     }
 
+    pub fn has_changed(&self, id: GroupId) -> bool {
+        (self.marks.get(id.index())).is_some_and(|mark| mark & CHANGED != 0)
+    }
+
     #[inline]
     pub fn note_growth(&mut self, bytes: isize) {
         self.changed_bytes = self.changed_bytes.saturating_add_signed(bytes);
@@ -124,6 +128,11 @@ fn stored_mark(is_due: bool) -> u8 {
 }
 
 impl Table {
+    /// The groups that the next flush writes.
+    pub(super) fn changed(&self) -> Vec<GroupId> {
+        (self.spill.as_ref()).map_or_else(Vec::new, |it| it.changed.clone())
+    }
+
     /// Reads a group that is not in memory.
     pub(super) fn load(&mut self, name: &[u8]) -> Option<GroupId> {
         let spill = self.spill.as_mut().filter(|it| !it.cold.is_empty())?;

@@ -17,7 +17,9 @@ use crate::engine::merge::operator::{Added, Report};
 use crate::engine::merge::store::AnyStore;
 use crate::query::logical::Firing;
 use crate::types::codec::CodecError;
+use crate::windowing::accumulator::AggregateFunction::CountDistinct;
 use crate::windowing::accumulator::aggregates::Aggregates;
+use crate::windowing::accumulator::tally::Tally;
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::partial::{RowBytes, RowTime};
 use table::Table;
@@ -36,6 +38,8 @@ pub(super) struct Totals {
     has_bounded_hold: bool,
     /// True from the first result of a report to its last.
     is_reporting: bool,
+    /// True if no row follows the first report.
+    pub reports_once: bool,
     /// Memory that is reused from row to row.
     row: Aggregates,
     group_key: String,
@@ -64,10 +68,51 @@ impl Totals {
             empty: aggregation.group_by.is_empty().then_some(empty),
             has_bounded_hold,
             is_reporting: false,
+            reports_once: false,
             row: Aggregates::default(),
             group_key: String::new(),
             accumulators: Vec::new(),
         }
+    }
+
+    /// Empties the distinct counts in memory. Passes on each with its group and its position.
+    pub fn take_distinct(&mut self, mut take: impl FnMut(&[u8], usize, Tally)) {
+        if self
+            .groups
+            .form
+            .layout
+            .places()
+            .iter()
+            .all(|it| it.0 != CountDistinct)
+        {
+            return;
+        }
+        for id in self.groups.changed() {
+            self.groups.change(id, |group, total, _| {
+                for (at, accumulator) in total.aggregates.own_mut().iter_mut().enumerate() {
+                    if let Accumulator::Tally(values) = accumulator
+                        && values.function() == CountDistinct
+                        && !values.is_empty()
+                    {
+                        take(
+                            group,
+                            at,
+                            std::mem::replace(values, Tally::new(CountDistinct)),
+                        );
+                    }
+                }
+            });
+        }
+    }
+
+    /// Sets the result of a count that [`Totals::take_distinct`] has emptied.
+    pub fn set_distinct(&mut self, group: &[u8], at: usize, count: u64) -> Option<()> {
+        let (id, mut outcome) = (self.groups.find(group)?, None);
+        self.groups.change(id, |_, total, _| {
+            let own = total.aggregates.own_mut().get_mut(at);
+            outcome = own.map(|it| *it = Accumulator::Tally(Box::new(Tally::counted(count))));
+        });
+        outcome
     }
 
     fn add(&mut self, row: &RowBytes<'_>, id: Option<GroupId>) -> Result<(), CodecError> {
@@ -130,25 +175,31 @@ impl Stage for Totals {
             return false;
         };
         let results = context.results();
-        self.groups.change(id, |group, total, form| {
-            let (before, latest) = (total.reported, total.latest);
-            self.group_key.clear();
-            results.write_group_key(group, &mut self.group_key);
-            let report = |accumulators: &[Accumulator]| {
-                instant(form.time(latest, accumulators)).map_or(before, |window| {
-                    results.report(Report {
-                        group,
-                        group_key: &self.group_key,
-                        window,
-                        accumulators,
-                        before,
+        self.groups
+            .report(id, self.reports_once, |group, total, form| {
+                let (before, latest) = (total.reported, total.latest);
+                self.group_key.clear();
+                results.write_group_key(group, &mut self.group_key);
+                let report = |accumulators: &[Accumulator]| {
+                    instant(form.time(latest, accumulators)).map_or(before, |window| {
+                        results.report(Report {
+                            group,
+                            group_key: &self.group_key,
+                            window,
+                            accumulators,
+                            before,
+                        })
                     })
-                })
-            };
-            total.reported = (total.aggregates).lend(&form.layout, &mut self.accumulators, report);
-            total.is_due = false;
-        });
+                };
+                total.reported =
+                    (total.aggregates).lend(&form.layout, &mut self.accumulators, report);
+                total.is_due = false;
+            });
         true
+    }
+
+    fn totals(&mut self) -> Option<&mut Totals> {
+        Some(self)
     }
 
     fn firing(&self) -> Firing {

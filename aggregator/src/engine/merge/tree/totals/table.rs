@@ -154,6 +154,24 @@ impl Table {
         self.count(id, before, after);
     }
 
+    /// Like [`Table::change`]. After its last report, a group that a run has is not written again.
+    #[inline]
+    pub(super) fn report(
+        &mut self,
+        id: GroupId,
+        is_last: bool,
+        report: impl FnOnce(&[u8], &mut Total, &Form),
+    ) {
+        if !is_last || self.spill.as_ref().is_some_and(|it| it.has_changed(id)) {
+            return self.change(id, report);
+        }
+        if let Some((name, total)) = self.groups.load(id, &self.form.layout) {
+            let before = Status::of(total);
+            report(name, total, &self.form);
+            self.count(id, before, Status::default());
+        }
+    }
+
     #[inline]
     fn count(&mut self, id: GroupId, before: Status, after: Status) {
         let counts = &mut self.counts;

@@ -1,37 +1,37 @@
 //! Runs a query: passes buffered batches through combine and merge, and collects the rows.
 
+mod combining;
+mod merging;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
-use streamgauge_protocol::batch::{BatchHeader, BatchRecords, ReadError};
-use streamgauge_protocol::memory::{Reservation, Shortage};
+use streamgauge_protocol::batch::BatchHeader;
+use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 
 use super::AdHoc;
+use super::ahead::{ReadAhead, Spawn, Stretch};
+use super::external_sort::{ExternalSort, SpillStore};
 use super::memory::Memory;
 use super::one_row::OneRow;
 use super::rows::{DELETED, Row, Rows};
 use super::scan::{PartitionScan, Scan};
-use crate::compiled::flow::split_source;
+use super::spill::{self, Spill};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
-use crate::engine::combine::{BAD_REASONS_MAX, CombineError, Combiner, CombinerConfig};
+use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::health::{self, Warning};
-use crate::engine::merge::{MergeError, Merger, MergerConfig, Outputs};
+use crate::engine::merge::{Merger, MergerConfig};
 use crate::formats::decode::DecodeError;
-use crate::formats::decode::columns::ColumnDecoder;
 use crate::query::declaration::legacy::NEVER_MS;
-use crate::query::expression::SEVERAL_ROWS;
-use crate::tools::trial::{Unreadable, counters_of, flush_into, may_be_revised, unreadable_in};
+use crate::tools::trial::{Unreadable, counters_of, may_be_revised, unreadable_in};
+use crate::types::value::Value;
 use crate::windowing::emission::Emission;
 use crate::windowing::watermark::{END_OF_TIME, UNORDERED};
 
 /// While a query follows its topics, a partition is idle after this time.
 const IDLE_TIMEOUT_MS: i64 = 1_000;
-
-const OF_SEVERAL_ROWS: &str = "a scalar subquery has more than one row; select an aggregate such \
-                               as MAX, add ORDER BY with LIMIT 1, or compare by IN";
 
 /// How the watermark of a query advances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,8 +91,12 @@ pub struct Tally {
 pub struct Run {
     plan: Arc<Plan>,
     options: RunOptions,
-    /// By input, each with the places of its columns; `None` if the query reads whole records.
-    decoders: Vec<Option<(ColumnDecoder, Vec<usize>)>>,
+    ahead: ReadAhead,
+    /// The rest of the stretch that combine is taking.
+    stretch: Stretch,
+    /// True if combine has folded pieces since its last flush. A digest would overtake their rows.
+    has_folded: bool,
+    spill: Option<Spill>,
     combiner: Combiner<Plan>,
     merger: Merger<Plan>,
     scan: Scan,
@@ -103,10 +107,12 @@ pub struct Run {
     statement_warnings: Vec<Warning>,
     /// The counts of merge.
     tally: Tally,
-    results: u64,
+    pub(super) results: u64,
     memory: Memory,
-    /// True if merge was stopped within a batch, and so can take no other.
+    /// True if merge has run out of memory within a batch, and so can take no other.
     is_interrupted: bool,
+    /// True once merge has been sent the end of the input.
+    has_ended: bool,
     is_finished: bool,
 }
 
@@ -121,7 +127,8 @@ impl Run {
     ) -> Run {
         // The end of the records would otherwise give a day of empty windows.
         plan.forget_after_ms = None;
-        if options.watermarks == Watermarks::Held {
+        let is_bounded = options.watermarks == Watermarks::Held;
+        if is_bounded {
             plan.max_ahead_ms = NEVER_MS;
         }
         if options.watermarks == Watermarks::Following {
@@ -145,27 +152,22 @@ impl Run {
         }
         one_row.push_records(&mut scan);
         let mut merger = Merger::new(Arc::clone(&plan), 0, count, MergerConfig::default());
-        if options.watermarks == Watermarks::Held {
+        if is_bounded {
             merger.operator.defer_to_end();
         }
-        // The slack lets the batch that passes the limit end, and the windows be reported.
-        merger.set_state_bytes_max(options.memory_bytes_max.saturating_mul(2));
-        merger.set_memory_bytes_max(options.memory_bytes_max.saturating_mul(2));
-        let decoders = plan
-            .inputs()
-            .into_iter()
-            .enumerate()
-            .map(|(input, (source, _))| {
-                let wanted = Arc::new(plan.wanted_of(input)?);
-                let places = wanted.columns_of(&wanted)?;
-                Some((
-                    ColumnDecoder::new(&source.format, wanted, &plan.schemas),
-                    places,
-                ))
-            });
+        spill::set_limits(&mut merger, options.memory_bytes_max);
+        let rows = Rows::new(&query.0, &plan, options.rows_max, is_bounded);
+        let ahead_bytes = options.memory_bytes_max.min(BUDGET.limit() / 4) / 8;
         Run {
-            decoders: decoders.collect(),
-            rows: Rows::new(&query.0, &plan, options.rows_max),
+            // Where watermarks advance, each piece decides which one comes next.
+            ahead: match is_bounded {
+                true => ReadAhead::new(&plan, rows.sieve(), ahead_bytes),
+                false => ReadAhead::new(&plan, None, 0),
+            },
+            stretch: Stretch::default(),
+            has_folded: false,
+            spill: None,
+            rows,
             statement_warnings: Vec::from_iter(
                 query
                     .0
@@ -185,7 +187,24 @@ impl Run {
             results: 0,
             memory: Memory::new(),
             is_interrupted: false,
+            has_ended: false,
             is_finished: false,
+        }
+    }
+
+    /// Lets a query with [`Watermarks::Held`] use so many threads beside that of its caller.
+    pub fn use_threads(&mut self, count: usize, spawn: Spawn) {
+        let is_held = self.options.watermarks == Watermarks::Held;
+        self.ahead.threads = (is_held && count > 0).then_some((count, spawn));
+    }
+
+    /// Lets a query with [`Watermarks::Held`] spill what exceeds its memory. Call this before any
+    /// work. `seed` must be random.
+    pub fn use_disk(&mut self, store: Arc<dyn SpillStore>, seed: u128) {
+        if self.options.watermarks == Watermarks::Held {
+            let bytes_max = self.options.memory_bytes_max;
+            self.rows.external = Some(ExternalSort::new(&store, 1));
+            self.spill = Some(Spill::new(store, seed, &mut self.merger, bytes_max));
         }
     }
 
@@ -234,25 +253,13 @@ impl Run {
     /// Processes buffered batches. `is_stopped` is asked now and then.
     pub fn work(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         while !self.rows.is_complete() {
-            if !self.memory.covers(&self.scan, &self.merger, &self.rows) {
-                return Ok(Step::MemoryFull);
-            }
-            if let Some(partition) = self.scan.take_ended() {
-                if self.options.watermarks != Watermarks::Following {
-                    self.end(partition.scan.source);
-                }
-                self.ended.push(partition.scan);
-                continue;
-            }
-            let ready = self.scan.ready();
-            let next = match self.options.watermarks {
-                Watermarks::OfJob => self.combiner.pick(&ready),
-                _ => self.scan.oldest(&ready),
-            };
-            let step = match next {
-                _ if is_stopped() => Some(Step::Stopped),
-                Some(source) => self.add(source, now_ms, is_stopped)?,
-                None => Some(self.pause(now_ms, is_stopped)?),
+            let step = match () {
+                () if !self.has_memory() => Some(Step::MemoryFull),
+                () if is_stopped() => Some(Step::Stopped),
+                () if self.has_ended => Some(self.conclude(now_ms, is_stopped)?),
+                () if !self.merger.is_done() => self.go_on(is_stopped)?,
+                () if !self.stretch.pieces.is_empty() => self.combine(now_ms, is_stopped)?,
+                () => self.read(now_ms, is_stopped)?,
             };
             if let Some(step) = step {
                 return Ok(step);
@@ -261,71 +268,22 @@ impl Run {
         Ok(Step::Done)
     }
 
-    /// Processes the next piece of a source, as far as combine takes it.
-    fn add(
-        &mut self,
-        source: i32,
-        now_ms: i64,
-        is_stopped: &dyn Fn() -> bool,
-    ) -> Result<Option<Step>, String> {
-        let reserved = self.scan.peek(source).and_then(|piece| {
-            let held_bytes = self.memory.bytes() + self.scan.reserved_bytes();
-            let copies = piece
-                .as_ref()
-                .map(|it| self.plan.reserve_for_copies(source, it, held_bytes));
-            Ok(piece.zip(copies.transpose()?))
-        });
-        let (piece, _copies) = match reserved {
-            Ok(Some(reserved)) => reserved,
-            Ok(None) => {
-                self.scan.pop(source);
-                return Ok(None);
-            }
-            Err(ReadError::Memory(shortage)) if shortage.is_temporary() => {
-                self.memory.lacks(shortage);
-                return Ok(Some(Step::MemoryFull));
-            }
-            Err(error) => return Err(error.to_string()),
-        };
-        let is_complete = self.combine(source, &piece, now_ms);
-        if is_complete.map_err(|error| error.to_string())? {
-            self.scan.pop_piece();
-            return Ok(None);
-        }
-        if let Some(id) = self.combiner.missing_schema() {
-            let batch = self.scan.batch(source).cloned().unwrap_or_default();
-            return Ok(Some(Step::NeedsSchema { id, source, batch }));
-        }
-        let step = self.flush(now_ms, is_stopped)?;
-        Ok(step.or(self.rows.is_streaming().then_some(Step::HasRows)))
-    }
-
-    /// Returns false if combine has stopped before the end of the piece.
-    fn combine(
-        &mut self,
-        source: i32,
-        piece: &BatchRecords,
-        now_ms: i64,
-    ) -> Result<bool, CombineError> {
-        self.combiner.has_unread(source)?;
-        if let Some(Some((decoder, places))) = self.decoders.get_mut(split_source(source).0)
-            && piece.as_bytes().len() <= WHOLE_BYTES_MAX
-            && Some(piece.header().next_offset()) > self.combiner.next_offset(source)
-            && let Some(columns) = decoder.decode_piece(piece)
-        {
-            let added = self.combiner.add_columns(source, &columns, places, now_ms);
-            return Ok(added?.complete);
-        }
-        Ok(self.combiner.add_piece(source, piece, now_ms)?.complete)
+    fn has_memory(&mut self) -> bool {
+        let buffer_bytes = self.ahead.bytes() + self.spill.as_ref().map_or(0, Spill::bytes);
+        (self.memory).covers(&self.scan, &self.merger, &self.rows, buffer_bytes)
     }
 
     /// Decides what comes next when no batch is ready.
     fn pause(&mut self, now_ms: i64, is_stopped: &dyn Fn() -> bool) -> Result<Step, String> {
         if self.scan.partitions.is_empty() {
-            if self.options.watermarks != Watermarks::Following {
-                return Ok(Step::Done);
+            match self.options.watermarks {
+                Watermarks::Held => {
+                    super::check_records(&self.plan, self.combiner.counters())?;
+                    return self.conclude(now_ms, is_stopped);
+                }
+                Watermarks::OfJob => return Ok(Step::Done),
+                Watermarks::Following => self.go_live(),
             }
-            self.go_live();
         }
         if self.scan.is_live {
             for source in self.scan.partitions.keys() {
@@ -334,7 +292,7 @@ impl Run {
                     .map_err(|error| error.to_string())?;
             }
         }
-        let is_due = self.scan.is_live || self.rows.is_streaming() || self.plan.sends_events();
+        let is_due = self.scan.is_live || self.rows.come_early() || self.plan.sends_events();
         let step = if is_due {
             self.flush(now_ms, is_stopped)?
         } else {
@@ -369,70 +327,24 @@ impl Run {
         }
         self.is_finished = true;
         self.scan.close();
-        for source in std::mem::take(&mut self.scan.partitions).into_keys() {
-            self.end(source);
-        }
-        std::mem::take(&mut self.ended)
-            .iter()
-            .for_each(|it| self.end(it.source));
-        if self.is_interrupted || self.rows.is_complete() {
+        self.ahead.clear();
+        self.stretch = Stretch::default();
+        let unread = std::mem::take(&mut self.scan.partitions).into_values();
+        self.ended.extend(unread.map(|it| it.scan));
+        if self.is_interrupted || self.rows.is_complete() && !self.has_ended {
             return Ok(Step::Done);
         }
-        let step = self.flush(now_ms, is_stopped)?;
+        let step = match self.rows.is_complete() {
+            true => Step::Done,
+            false => self.conclude(now_ms, is_stopped)?,
+        };
         // No record is to blame for a constant that cannot be computed.
         let is_constant = |it: &Unreadable| it.offset == 0 && self.one_row.0.contains(&it.source);
         let mut unreadable = self.tally().unreadable.into_iter();
         if let Some((reason, _)) = unreadable.find(|(_, it)| is_constant(it)) {
             return Err(reason);
         }
-        Ok(step.filter(|_| self.is_interrupted).unwrap_or(Step::Done))
-    }
-
-    /// Returns a step if the query cannot go on.
-    fn flush(
-        &mut self,
-        now_ms: i64,
-        is_stopped: &dyn Fn() -> bool,
-    ) -> Result<Option<Step>, String> {
-        let (rows, bytes_max) = (&mut self.rows, self.options.memory_bytes_max);
-        let (mut step, mut failure) = (None, None);
-        let take = |outputs: Outputs, merger: &Merger<Plan>| {
-            self.results += outputs.results.len() as u64;
-            count(&mut self.tally, &outputs);
-            let mut reasons = outputs.dead_letters.iter().map(|it| &it.letter.reason);
-            let is_held = self.options.watermarks == Watermarks::Held;
-            let has_several_rows = is_held && reasons.any(|it| it.contains(SEVERAL_ROWS));
-            if let Some(reason) = merger
-                .failures()
-                .fatal()
-                .or(has_several_rows.then_some(OF_SEVERAL_ROWS))
-            {
-                failure = Some(reason.to_owned());
-                return false;
-            }
-            if self.options.watermarks != Watermarks::OfJob {
-                outputs.results.into_iter().for_each(|it| rows.add(it));
-            }
-            step = match () {
-                () if rows.is_complete() => Some(Step::Done),
-                () if rows.bytes() > bytes_max => Some(Step::MemoryFull),
-                () if !self.memory.covers(&self.scan, merger, rows) => Some(Step::MemoryFull),
-                () => is_stopped().then_some(Step::Stopped),
-            };
-            step.is_none()
-        };
-        match flush_into(&mut self.combiner, &mut self.merger, now_ms, take) {
-            Ok(()) => self.is_interrupted = !self.merger.is_done(),
-            Err(MergeError::StateFull { .. }) => {
-                (self.is_interrupted, step) = (true, Some(Step::MemoryFull));
-            }
-            Err(error) => return Err(error.to_string()),
-        }
-        if let Some(reason) = failure {
-            return Err(reason);
-        }
-        let is_full = self.merger.state_size().bytes > bytes_max;
-        Ok(step.or(is_full.then_some(Step::MemoryFull)))
+        Ok(step)
     }
 
     /// The rows that are known by now and were not taken before. While the query follows its topics,
@@ -442,6 +354,11 @@ impl Run {
             true => self.memory.note_taken(self.rows.take(self.is_finished)),
             false => Vec::new(),
         }
+    }
+
+    /// See [`Rows::last_key`].
+    pub(super) fn last_key(&self) -> Option<Value<'static>> {
+        self.rows.last_key().cloned()
     }
 
     /// Says that the caller keeps all rows that it takes, so that they count as the query's memory.
@@ -494,25 +411,5 @@ impl Run {
         }));
         warnings.sort_by_key(|warning| warning.kind);
         warnings
-    }
-}
-
-fn count(tally: &mut Tally, outputs: &Outputs) {
-    tally.late += outputs.late.len() as u64;
-    for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
-        let (reason, record) = (&dead.letter.reason, &dead.letter.record);
-        let has_room =
-            tally.unreadable.len() < BAD_REASONS_MAX || tally.unreadable.contains_key(&**reason);
-        let reason = if has_room { &**reason } else { "other reasons" };
-        let first = Unreadable {
-            count: 0,
-            source: record.source_partition,
-            offset: record.offset,
-        };
-        tally
-            .unreadable
-            .entry(reason.to_owned())
-            .or_insert(first)
-            .count += 1;
     }
 }

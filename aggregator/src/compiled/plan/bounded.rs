@@ -1,0 +1,41 @@
+//! The plan of a query that ends. Its aggregates emit each group once, at the end of the input, so
+//! nothing above them needs to keep rows for a revision.
+
+use super::Plan;
+use crate::compiled::tree::{Kind, Tree};
+use crate::query::declaration::ResultKey;
+use crate::query::logical::Firing;
+use crate::windowing::emission::Emission;
+
+impl Plan {
+    /// True if the results of such a query are those of groups, and none replaces another.
+    pub(crate) fn writes_groups_once(&self) -> bool {
+        let Some(tree) = self.tree.as_deref().filter(|_| self.latest.is_none()) else {
+            return false;
+        };
+        let has_own_key = tree.logical.as_ref().is_some_and(|it| it.key.is_empty());
+        let has_final_windows = tree.is_plain_window()
+            && (self.emission, self.key) == (Emission::OnClose, ResultKey::Window);
+        let is_deferred = |node: &usize| tree.is_deferred(*node);
+        has_own_key
+            && (has_final_windows || tree.last_aggregation().last().is_some_and(is_deferred))
+    }
+}
+
+impl Tree {
+    /// True for an aggregate without windows, unless a lookup needs its rows before the end.
+    pub(crate) fn is_deferred(&self, node: usize) -> bool {
+        let node = &self.nodes[node];
+        matches!(&node.kind, Kind::Aggregate(it) if it.firing == Firing::Continuous)
+            && !self.is_in_table(node.parent)
+    }
+
+    /// True if all rows of a node come from such aggregates, through filters and projections.
+    pub(crate) fn follows_deferred(&self, node: usize) -> bool {
+        let is_input = |below: &usize| self.nodes[*below].parent.is_some_and(|it| it.node == node);
+        let source = |input| self.down_to_aggregation(Some(input)).pop();
+        let mut sources = (0..node).filter(is_input).map(source);
+        self.scans.iter().all(|scan| scan.parent.node != node)
+            && sources.all(|source| source.is_some_and(|it| self.is_deferred(it)))
+    }
+}

@@ -1,0 +1,363 @@
+//! Decodes the next *stretches* of a query's records on several threads.
+//!
+//! A stretch has the pieces of all partitions in the order of reading, and the query takes the
+//! stretches in that order. So no answer depends on the number of threads or on their timing. As
+//! in a job, a stretch also becomes a [digest](crate::engine::combine::digest) while that saves
+//! work. The query's own thread prepares stretches too, so it never waits for a free thread.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use streamgauge_protocol::batch::BatchRecords;
+use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
+
+use super::sieve::Sieve;
+use crate::compiled::flow::split_source;
+use crate::compiled::plan::Plan;
+use crate::engine::combine::digest::{Digest, DigestStart, Digester};
+use crate::engine::combine::{CombineError, Combiner};
+use crate::formats::decode::cell::Cell;
+use crate::formats::decode::columns::{ColumnDecoder, Columns, Head, Outcome, Wanted};
+use crate::windowing::accumulator::AggregateFunction;
+
+/// The memory of a stretch with its columns, unless one piece is larger.
+const STRETCH_BYTES: usize = if cfg!(test) { 8 << 10 } else { 512 << 10 };
+/// Each stretch of a top-N can have N candidates. So it has [`STRETCH_BYTES`] for so many rows.
+const ROWS_PER_STRETCH: usize = 16;
+/// Partials that take more than this fraction of their stretch cost merge more than they save.
+const PARTIALS_DIVISOR: usize = if cfg!(test) { 2 } else { 16 };
+/// After a digest has failed, so many stretches are only decoded.
+const RESTING_STRETCHES: usize = if cfg!(test) { 1 } else { 64 };
+
+/// Runs a task on another thread, now, later or never.
+pub type Spawn = fn(Box<dyn FnOnce() + Send>);
+
+/// Records of one batch.
+#[derive(Debug)]
+pub(super) struct Piece {
+    pub source: i32,
+    /// The batch as it was fetched.
+    pub batch: Bytes,
+    pub records: BatchRecords,
+    /// The records before this offset are not read.
+    pub from_offset: i64,
+    pub columns: Option<Columns>,
+    /// See [`Combiner::add_sieved`].
+    pub outcomes: Option<Vec<Outcome>>,
+}
+
+/// A prepared stretch. Its digest replaces the pieces, if combine accepts it.
+#[derive(Debug, Default)]
+pub(super) struct Stretch {
+    pub pieces: VecDeque<Piece>,
+    pub digest: Option<Digest>,
+}
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(super) struct ReadAhead {
+    shared: Arc<Shared>,
+    /// The number of other threads, and the way to them.
+    pub threads: Option<(usize, Spawn)>,
+    pub is_sieved: bool,
+    /// The pieces of the next stretch, and their memory.
+    open: (Vec<Piece>, usize),
+    begun: VecDeque<Begun>,
+    /// By source: the offset after its last piece.
+    offsets: BTreeMap<i32, i64>,
+    stretch_bytes: usize,
+    bytes_max: usize,
+    /// So many more stretches get no digest.
+    resting: usize,
+}
+
+#[derive(Debug)]
+struct Begun {
+    result: Receiver<Stretch>,
+    bytes: usize,
+    wants_digest: bool,
+}
+
+#[derive(Debug)]
+struct Shared {
+    plan: Arc<Plan>,
+    /// By input; `None` if the query reads whole records.
+    wanted: Vec<Option<Arc<Wanted>>>,
+    /// By input: the places of its columns.
+    places: Vec<Vec<usize>>,
+    /// Sets of decoders that no thread is using. They have learned the layouts of the records.
+    decoders: Mutex<Vec<Vec<Option<ColumnDecoder>>>>,
+    /// The stretches that no thread has taken yet.
+    tasks: Mutex<VecDeque<Task>>,
+}
+
+#[derive(Debug)]
+struct Task {
+    pieces: Vec<Piece>,
+    sieve: Option<Sieve>,
+    /// With the most bytes that the digest may have.
+    digest: Option<(DigestStart, usize)>,
+    now_ms: i64,
+    result: SyncSender<Stretch>,
+}
+
+impl ReadAhead {
+    /// No piece is added once the stretches have `bytes_max`. With 0, there is one at a time.
+    pub fn new(plan: &Arc<Plan>, sieve: Option<Sieve>, bytes_max: usize) -> ReadAhead {
+        let sieved = sieve.and_then(|it| Some((it.wanted_columns(plan)?, it.wanted)));
+        let wanted = Vec::from_iter((0..plan.inputs().len()).map(|input| match &sieved {
+            Some((wanted, _)) => wanted.get(input).cloned().map(Arc::new),
+            None => plan.wanted_of(input).map(Arc::new),
+        }));
+        let places = |it: &Option<Arc<Wanted>>| it.as_ref().and_then(|it| it.columns_of(it));
+        let scale = sieved
+            .as_ref()
+            .map_or(1, |(_, rows)| rows / ROWS_PER_STRETCH);
+        // These estimates depend on how their input is divided.
+        let nodes = plan.tree.iter().flat_map(|tree| &tree.nodes);
+        let mut functions = nodes.flat_map(|node| &node.functions);
+        let is_divisible = !functions.any(|it| matches!(it, AggregateFunction::ApproxTopK { .. }));
+        ReadAhead {
+            shared: Arc::new(Shared {
+                plan: Arc::clone(plan),
+                places: wanted
+                    .iter()
+                    .map(|it| places(it).unwrap_or_default())
+                    .collect(),
+                wanted,
+                decoders: Mutex::default(),
+                tasks: Mutex::default(),
+            }),
+            threads: None,
+            is_sieved: sieved.is_some(),
+            open: Default::default(),
+            begun: VecDeque::new(),
+            offsets: BTreeMap::new(),
+            stretch_bytes: STRETCH_BYTES * scale.clamp(1, 8),
+            bytes_max,
+            // A digest has only one sample for the warnings, so the first stretch gets none.
+            resting: if is_divisible && sieved.is_none() {
+                1
+            } else {
+                usize::MAX
+            },
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.begun.is_empty()
+    }
+
+    /// The memory of the stretches and their digests. A large piece has its own reservation.
+    pub fn bytes(&self) -> usize {
+        let begun: usize = self.begun.iter().map(|it| it.bytes).sum();
+        2 * (begun + self.open.1).min(self.bytes_max)
+    }
+
+    pub fn has_room(&self) -> bool {
+        let stretches_max = self.threads.map_or(1, |(count, _)| 2 * (count + 1));
+        self.begun.len() < stretches_max && self.bytes() < 2 * self.bytes_max
+    }
+
+    /// Adds a piece to the next stretch. Returns true if that is full.
+    pub fn push(&mut self, mut piece: Piece) -> bool {
+        let header = piece.records.header();
+        let offset = self
+            .offsets
+            .entry(piece.source)
+            .or_insert(piece.from_offset);
+        piece.from_offset = *offset;
+        *offset = header.next_offset().max(*offset);
+        let width = self.shared.places_of(piece.source).len() + 1;
+        let record_bytes = size_of::<Head>() + width * size_of::<Cell>();
+        self.open.1 += size_of::<Piece>()
+            + piece.records.as_bytes().len()
+            + usize::try_from(header.records_count).unwrap_or(0) * record_bytes;
+        self.open.0.push(piece);
+        self.open.1 >= self.stretch_bytes
+    }
+
+    /// Begins the work on the next stretch, unless it is empty.
+    pub fn begin(
+        &mut self,
+        combiner: &Combiner<Plan>,
+        sieve: impl FnOnce() -> Option<Sieve>,
+        now_ms: i64,
+    ) {
+        let (pieces, bytes) = std::mem::take(&mut self.open);
+        if pieces.is_empty() {
+            return;
+        }
+        let may_digest = self.threads.is_some() && self.resting == 0 && bytes <= WHOLE_BYTES_MAX;
+        let sources = may_digest.then(|| sources_of(&pieces));
+        let sources = sources.filter(|all| all.iter().all(|it| combiner.may_digest_ahead(*it)));
+        let digest = sources.map(|sources| {
+            let has_partials = sources.iter().any(|it| combiner.pre_aggregates(*it));
+            let divisor = if has_partials { PARTIALS_DIVISOR } else { 1 };
+            (
+                combiner.digest_start(&sources),
+                bytes.max(STRETCH_BYTES) / divisor,
+            )
+        });
+        self.resting = self.resting.saturating_sub(1);
+        let (sender, result) = sync_channel(1);
+        self.begun.push_back(Begun {
+            result,
+            bytes,
+            wants_digest: digest.is_some(),
+        });
+        let sieve = self.is_sieved.then(sieve).flatten();
+        lock(&self.shared.tasks).push_back(Task {
+            pieces,
+            sieve,
+            digest,
+            now_ms,
+            result: sender,
+        });
+        if let Some((_, spawn)) = self.threads.filter(|_| self.begun.len() > 1) {
+            let shared = Arc::downgrade(&self.shared);
+            spawn(Box::new(move || {
+                while shared.upgrade().is_some_and(|it| it.run_next()) {}
+            }));
+        }
+    }
+
+    /// The first stretch, if any was begun.
+    pub fn take(&mut self) -> Result<Option<Stretch>, String> {
+        let Some(first) = self.begun.pop_front() else {
+            return Ok(None);
+        };
+        let stretch = loop {
+            if let Ok(stretch) = first.result.try_recv() {
+                break stretch;
+            }
+            if !self.shared.run_next() {
+                break (first.result.recv()).map_err(|_| "a thread of the query has panicked")?;
+            }
+        };
+        if first.wants_digest && stretch.digest.is_none() {
+            self.resting = RESTING_STRETCHES;
+        }
+        Ok(Some(stretch))
+    }
+
+    /// Drops all stretches.
+    pub fn clear(&mut self) {
+        lock(&self.shared.tasks).clear();
+        self.begun.clear();
+    }
+
+    /// Returns false if combine has stopped before the end of the piece.
+    pub fn fold(
+        &self,
+        piece: &Piece,
+        combiner: &mut Combiner<Plan>,
+        now_ms: i64,
+    ) -> Result<bool, CombineError> {
+        combiner.has_unread(piece.source)?;
+        self.shared.fold(piece, combiner, now_ms)
+    }
+}
+
+impl Shared {
+    fn places_of(&self, source: i32) -> &[usize] {
+        self.places
+            .get(split_source(source).0)
+            .map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns false if no task is waiting.
+    fn run_next(&self) -> bool {
+        let Some(mut task) = lock(&self.tasks).pop_front() else {
+            return false;
+        };
+        self.decode(&mut task.pieces);
+        if let Some(sieve) = task.sieve {
+            sieve.apply(&self.plan, &self.places, &mut task.pieces);
+        }
+        let digest = (task.digest).and_then(|it| self.digest(it, &task.pieces, task.now_ms));
+        if digest.is_some() {
+            task.pieces
+                .iter_mut()
+                .for_each(|piece| piece.columns = None);
+        }
+        let pieces = task.pieces.into();
+        // The query may have ended meanwhile.
+        drop(task.result.send(Stretch { pieces, digest }));
+        true
+    }
+
+    fn decode(&self, pieces: &mut [Piece]) {
+        let spare = lock(&self.decoders).pop();
+        let mut decoders = spare.unwrap_or_else(|| {
+            let inputs = self.plan.inputs().into_iter().zip(&self.wanted);
+            Vec::from_iter(inputs.map(|((source, _), wanted)| {
+                Some(ColumnDecoder::new(
+                    &source.format,
+                    wanted.clone()?,
+                    &self.plan.schemas,
+                ))
+            }))
+        });
+        for piece in pieces {
+            if let Some(Some(decoder)) = decoders.get_mut(split_source(piece.source).0)
+                && piece.records.as_bytes().len() <= WHOLE_BYTES_MAX
+                && piece.records.header().next_offset() > piece.from_offset
+            {
+                piece.columns = decoder.decode_piece(&piece.records);
+            }
+        }
+        lock(&self.decoders).push(decoders);
+    }
+
+    /// `None` if the query is to fold the pieces itself, and to report any error in them.
+    fn digest(
+        &self,
+        (start, bytes_max): (DigestStart, usize),
+        pieces: &[Piece],
+        now_ms: i64,
+    ) -> Option<Digest> {
+        let mut digester = Digester::new(Arc::clone(&self.plan), start);
+        for turn in pieces.chunk_by(|one, other| one.source == other.source) {
+            let fits = digester.read(turn[0].source, |combiner| {
+                combiner.skip_to(turn[0].source, turn[0].from_offset)?;
+                Ok(turn.iter().all(|piece| {
+                    matches!(self.fold(piece, combiner, now_ms), Ok(true))
+                        && combiner.pending_bytes() <= bytes_max
+                }))
+            });
+            fits.ok()?.then_some(())?;
+        }
+        Some(digester.finish()).filter(Digest::saves_work)
+    }
+
+    fn fold(
+        &self,
+        piece: &Piece,
+        combiner: &mut Combiner<Plan>,
+        now_ms: i64,
+    ) -> Result<bool, CombineError> {
+        let (source, places) = (piece.source, self.places_of(piece.source));
+        Ok(match (&piece.columns, &piece.outcomes) {
+            (Some(columns), Some(outcomes)) => {
+                combiner.add_sieved(source, columns, places, outcomes, now_ms)?
+            }
+            (Some(columns), None) => {
+                combiner
+                    .add_columns(source, columns, places, now_ms)?
+                    .complete
+            }
+            (None, _) => combiner.add_piece(source, &piece.records, now_ms)?.complete,
+        })
+    }
+}
+
+pub(super) fn sources_of<'p>(pieces: impl IntoIterator<Item = &'p Piece>) -> Vec<i32> {
+    Vec::from_iter(BTreeSet::from_iter(pieces.into_iter().map(|it| it.source)))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,86 @@
+//! The order of ORDER BY. It compares values as their JSON in a result reads.
+
+use std::cmp::Ordering;
+
+use smallvec::SmallVec;
+
+use crate::parser::OrderKey;
+use crate::types::value::Value;
+
+/// A sort value. A time comes with the nanoseconds after its millisecond.
+pub(super) type Key<'v> = (Value<'v>, u32);
+/// The sort values of a row, one for each [`OrderKey`].
+pub(super) type Keys<'v> = SmallVec<[Key<'v>; 1]>;
+
+/// `time` is the value's [`Value::exact_instant`]. As in a job's top-N, a text that spells a time
+/// is sorted as that time.
+#[inline]
+pub(super) fn key_of(value: Value<'_>, time: Option<(i64, u32)>) -> Key<'_> {
+    match time {
+        Some((time, nanos)) => (Value::Timestamp(time), nanos),
+        None => (value.array_key().unwrap_or(value), 0),
+    }
+}
+
+pub(super) fn owned(keys: &[Key<'_>]) -> Keys<'static> {
+    let own = |(value, nanos): &Key<'_>| (value.reborrow().into_owned(), *nanos);
+    keys.iter().map(own).collect()
+}
+
+#[inline]
+pub(super) fn compare(order: &[OrderKey], one: &[Key<'_>], other: &[Key<'_>]) -> Ordering {
+    for (key, (one, other)) in order.iter().zip(one.iter().zip(other)) {
+        let order = one.0.total_cmp(&other.0).then(one.1.cmp(&other.1));
+        if order.is_ne() {
+            let is_reversed = match one.0.is_null() || other.0.is_null() {
+                true => !key.nulls_first,
+                false => key.is_descending,
+            };
+            return if is_reversed { order.reverse() } else { order };
+        }
+    }
+    Ordering::Equal
+}
+
+/// True if the place of a row depends on the [`Kinds`] of the others.
+#[inline]
+pub(super) fn is_ambiguous(keys: &[Key<'_>]) -> bool {
+    keys.iter().any(|(value, _)| {
+        matches!(value, Value::String(_))
+            && (non_finite(value).is_some() || value.last_instant().is_some())
+    })
+}
+
+/// The kinds of values that one key has among the rows.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Kinds {
+    has_numbers: bool,
+    has_times: bool,
+}
+
+impl Kinds {
+    pub fn add(&mut self, (value, _): &Key<'_>) {
+        self.has_numbers |= value.is_number();
+        self.has_times |= matches!(value, Value::Timestamp(_));
+    }
+
+    /// JSON has NaN and the infinities as strings, which are numbers among numbers. Likewise,
+    /// `infinity` is the last time among times.
+    pub fn resolve(self, key: &mut Key<'_>) {
+        if let Some(number) = non_finite(&key.0).filter(|_| self.has_numbers) {
+            key.0 = Value::Double(number);
+        } else if let Some((time, nanos)) = key.0.last_instant().filter(|_| self.has_times) {
+            *key = (Value::Timestamp(time), nanos);
+        }
+    }
+}
+
+/// The double that results spell as this string.
+fn non_finite(value: &Value<'_>) -> Option<f64> {
+    match value {
+        Value::String(text) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {
+            text.parse().ok()
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,185 @@
+//! Moves a query's state to disk once it exceeds the memory limit, and not before.
+//!
+//! Keyed state goes to [runs](crate::engine::runs), as in a job. The values of `count(DISTINCT x)`
+//! would make one cell of any size. So they are taken out of their groups, sorted externally, and
+//! counted before the groups are emitted.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use streamgauge_protocol::memory::BUDGET;
+
+use super::external_sort::{ExternalSort, SpillStore};
+use crate::compiled::plan::Plan;
+use crate::engine::merge::Merger;
+use crate::engine::runs::CompactionScope;
+use crate::types::codec::{Reader, put_bytes};
+
+/// A cell is read and written whole for each change, so larger ones, on average, stay in memory.
+const CELL_BYTES_MAX: usize = 16 << 10;
+/// The indexes of the runs may take the memory limit once more, or this much if that is more.
+const INDEX_BYTES_MAX: usize = 64 << 20;
+/// So many distinct values are counted between two checks of the limits.
+const COUNTED_MAX: usize = if cfg!(test) { 7 } else { 1_024 };
+
+/// See the top of this file.
+#[derive(Debug)]
+pub(super) struct Spill {
+    store: Arc<dyn SpillStore>,
+    memory_bytes_max: usize,
+    cache_bytes: usize,
+    /// Each item is the length-prefixed name of a count, and one of its values.
+    values: ExternalSort<Bytes>,
+    /// Set once counting has begun: the last item, and the distinct values of its name so far.
+    counted: Option<(Bytes, u64)>,
+}
+
+/// Lets the batch that passes the limit end, and the windows be reported.
+pub(super) fn set_limits(merger: &mut Merger<Plan>, memory_bytes_max: usize) {
+    let bytes = (memory_bytes_max.saturating_mul(2)).saturating_add(merger.index_bytes());
+    merger.set_state_bytes_max(bytes);
+    merger.set_memory_bytes_max(bytes);
+}
+
+/// True if the query must end. Within a batch, the merger itself bounds what no cache holds.
+pub(super) fn is_full(merger: &Merger<Plan>, bytes_max: usize) -> bool {
+    match merger.is_done() {
+        true => {
+            unwritten_bytes(merger) > bytes_max
+                || merger.index_bytes() > bytes_max.max(INDEX_BYTES_MAX)
+        }
+        false => merger.state_bytes().changed / 2 > bytes_max.max(2 << 20),
+    }
+}
+
+/// The state that only memory has.
+fn unwritten_bytes(merger: &Merger<Plan>) -> usize {
+    let cached = merger.operator.cached();
+    (merger.state_size().bytes).saturating_sub(cached.logical_bytes) + cached.changed_bytes
+}
+
+impl Spill {
+    pub fn new(
+        store: Arc<dyn SpillStore>,
+        seed: u128,
+        merger: &mut Merger<Plan>,
+        memory_bytes_max: usize,
+    ) -> Spill {
+        let cache_bytes = memory_bytes_max.min(BUDGET.limit() / 4);
+        merger.use_runs(store.clone(), seed);
+        merger.set_cache_bytes_max(cache_bytes);
+        Spill {
+            values: ExternalSort::new(&store, 0),
+            store,
+            memory_bytes_max,
+            cache_bytes,
+            counted: None,
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.values.bytes()
+    }
+
+    /// Call this after each portion of merge's work.
+    pub fn relieve(
+        &mut self,
+        merger: &mut Merger<Plan>,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<(), String> {
+        // Once there are runs, half of the cache is for the cells that are read from them.
+        let room = self.cache_bytes / if merger.index_bytes() > 0 { 2 } else { 1 };
+        if unwritten_bytes(merger) <= room || self.values.is_full() {
+            return Ok(());
+        }
+        if self.counted.is_none() {
+            self.write_values(merger)?;
+        }
+        let cached = merger.operator.cached();
+        let has_large_cells = cached.changed_bytes > cached.changed_cells * CELL_BYTES_MAX
+            || merger.operator.reserved_bytes() > room;
+        if has_large_cells || cached.changed_bytes <= room / 4 {
+            return Ok(());
+        }
+        while merger.flush() {
+            while let Some(chunk) = merger.next_run_chunk() {
+                self.store.write(&chunk)?;
+                if chunk.is_last {
+                    merger.run_committed(chunk.run);
+                }
+            }
+        }
+        self.compact(merger, is_stopped)?;
+        set_limits(merger, self.memory_bytes_max);
+        Ok(())
+    }
+
+    fn compact(
+        &self,
+        merger: &mut Merger<Plan>,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<(), String> {
+        let Some(mut compaction) = merger.begin_compaction(CompactionScope::Due) else {
+            return Ok(());
+        };
+        while let Some(chunk) = compaction.next_chunk().map_err(|error| error.to_string())? {
+            if is_stopped() {
+                self.store.remove(compaction.id());
+                return Ok(());
+            }
+            self.store.write(&chunk)?;
+        }
+        let inputs = compaction.inputs();
+        merger.finish_compaction(compaction);
+        inputs.iter().for_each(|run| self.store.remove(run.id));
+        Ok(())
+    }
+
+    fn write_values(&mut self, merger: &mut Merger<Plan>) -> Result<(), String> {
+        let mut sets = Vec::new();
+        merger.operator.take_distinct(&mut |name, values| {
+            let mut prefix = Vec::new();
+            put_bytes(&mut prefix, name);
+            sets.push((prefix, values));
+        });
+        sets.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        let items = sets
+            .iter()
+            .flat_map(|(prefix, set)| set.sorted().map(|it| [&prefix[..], it]));
+        self.values.add_run(items)
+    }
+
+    /// True if merge must have all partials before [`Spill::count_values`] is called.
+    pub fn has_uncounted_values(&self) -> bool {
+        self.values.has_runs() && self.counted.is_none()
+    }
+
+    /// Gives some groups their distinct counts. Returns false once all have them.
+    pub fn count_values(&mut self, merger: &mut Merger<Plan>) -> Result<bool, String> {
+        if self.has_uncounted_values() {
+            self.write_values(merger)?;
+        }
+        let (last, count) = self.counted.get_or_insert_default();
+        for _ in 0..COUNTED_MAX {
+            let next = self
+                .values
+                .pop(|item| item, Bytes::cmp)?
+                .unwrap_or_default();
+            if let Some(name) = name_in(last).filter(|name| name_in(&next) != Some(name)) {
+                let set = merger.operator.set_distinct(name, std::mem::take(count));
+                set.ok_or("a group is missing from the query's temporary file")?;
+            }
+            *count += u64::from(next != *last);
+            *last = next;
+            if last.is_empty() {
+                return Ok(false);
+            }
+        }
+        merger.evict();
+        Ok(true)
+    }
+}
+
+fn name_in(item: &[u8]) -> Option<&[u8]> {
+    Reader::new("distinct value", item).bytes().ok()
+}
