@@ -23,30 +23,51 @@ pub struct OnDisk {
     runs: Arc<MemoryRuns>,
     snapshots: Vec<Vec<Bytes>>,
     batches: u128,
+    /// True if cells expire by time slices from the second batch on, as after an upgrade.
+    has_slices: bool,
+    /// A second twin that has them, if the job has such cells.
+    sliced: Option<Box<OnDisk>>,
 }
 
 impl OnDisk {
     /// The twin of a new merger; `None` if its job keeps nothing in runs.
     pub fn beside(other: &Merger<Plan>) -> Option<OnDisk> {
-        let (plan, sources) = (Arc::clone(&other.job), other.source_partition_count);
-        let mut merger = Merger::new(plan, other.internal_partition, sources, config(other));
-        let runs = Arc::new(MemoryRuns::new(CHUNK_BYTES));
-        merger.use_runs(runs.clone(), 0);
-        merger.uses_runs().then(|| OnDisk::of(merger, runs))
+        let twin = OnDisk::both(|runs| {
+            let (plan, sources) = (Arc::clone(&other.job), other.source_partition_count);
+            let mut merger = Merger::new(plan, other.internal_partition, sources, config(other));
+            merger.use_runs(runs.clone(), 0);
+            merger
+        });
+        twin.merger.uses_runs().then_some(twin)
     }
 
     /// Moves the state of snapshots without runs to disk.
     pub fn restored(other: &Merger<Plan>, snapshots: Vec<Vec<Bytes>>) -> OnDisk {
-        let runs = Arc::new(MemoryRuns::new(CHUNK_BYTES));
-        OnDisk::of(restore(other, snapshots, &runs, 0), runs)
+        OnDisk::both(|runs| restore(other, snapshots.clone(), runs, 0))
     }
 
-    fn of(merger: Merger<Plan>, runs: Arc<MemoryRuns>) -> OnDisk {
+    fn both(new: impl Fn(&Arc<MemoryRuns>) -> Merger<Plan>) -> OnDisk {
+        let mut twin = OnDisk::of(&new, false);
+        let mut nodes = twin.merger.job.tree.iter().flat_map(|tree| &tree.nodes);
+        let expires = nodes.any(|node| match &node.kind {
+            Kind::FirstSeen(it) => it.within_ms.is_some(),
+            Kind::Join(it) => it.kept_ms.is_some() && !it.bound.is_temporal(),
+            _ => false,
+        });
+        twin.sliced = expires.then(|| Box::new(OnDisk::of(&new, true)));
+        twin
+    }
+
+    fn of(new: impl Fn(&Arc<MemoryRuns>) -> Merger<Plan>, has_slices: bool) -> OnDisk {
+        let runs = Arc::new(MemoryRuns::new(CHUNK_BYTES));
+        let merger = new(&runs);
         let mut on_disk = OnDisk {
             merger,
             runs,
             snapshots: Vec::new(),
             batches: 0,
+            has_slices,
+            sliced: None,
         };
         on_disk.flush();
         on_disk
@@ -54,6 +75,9 @@ impl OnDisk {
 
     /// Applies a batch that has given `expected` in `other`.
     pub fn check(&mut self, records: &[Bytes], expected: &Outputs, other: &Merger<Plan>) {
+        if let Some(sliced) = &mut self.sliced {
+            sliced.check(records, expected, other);
+        }
         let values = Vec::from_iter(records.iter().map(|record| &record[..]));
         let offset = self.merger.next_offset();
         let outputs = self.merger.apply(offset, offset + 1, &values).unwrap();
@@ -62,6 +86,9 @@ impl OnDisk {
 
     /// Makes the change in place that has given `expected` in `other`.
     pub fn check_change(&mut self, now_ms: i64, expected: &Outputs, other: &Merger<Plan>) {
+        if let Some(sliced) = &mut self.sliced {
+            sliced.check_change(now_ms, expected, other);
+        }
         self.merger.change_plan(Arc::clone(&other.job), now_ms);
         self.finish(Outputs::default(), expected, other);
     }
@@ -74,6 +101,11 @@ impl OnDisk {
         outputs.bytes = expected.bytes;
         assert_eq!(outputs, *expected, "with state on disk");
         self.checkpoint();
+        if self.has_slices {
+            // Keys on disk count until their slice has ended.
+            let [own, exact] = [&self.merger, other].map(|it| it.state_size().groups);
+            return assert!(own >= exact && (own == 0) == (exact == 0), "{own}, {exact}");
+        }
         // A session that has grown stays listed under its former end until then, or a restore.
         let mut nodes = other.job.tree.iter().flat_map(|tree| &tree.nodes);
         let has_sessions = nodes.any(|node| match &node.kind {
@@ -118,6 +150,9 @@ impl OnDisk {
     }
 
     fn flush(&mut self) {
+        if self.has_slices && self.batches > 0 {
+            self.merger.allow_time_slices();
+        }
         self.merger.set_cache_bytes_max(0);
         while self.merger.flush() {}
         self.commit();

@@ -26,6 +26,11 @@ impl KeyColumns {
         columns.collect::<Option<_>>().map(KeyColumns)
     }
 
+    /// A key that has the values of these columns as they are.
+    pub fn at(columns: Vec<usize>) -> KeyColumns {
+        KeyColumns(columns.into_iter().map(|it| (it, false)).collect())
+    }
+
     /// Like [`JoinKey::encode`]. `None` if a column is NULL or has no single value, or the key is
     /// too large.
     #[inline]

@@ -12,8 +12,8 @@ use std::sync::{Arc, Weak};
 
 use super::store::{Backing, Cache, Flush, TimerKind};
 use crate::engine::runs::{
-    Compaction, CompactionScope, HashKey, Order, Run, RunChunk, RunId, RunInfo, RunSource, Writer,
-    choose,
+    Compaction, CompactionScope, ExpiredByStore, HashKey, Order, Run, RunChunk, RunId, RunInfo,
+    RunSource, Writer, choose,
 };
 use crate::types::codec::{CodecError, Reader, put_unsigned, put_written};
 
@@ -115,13 +115,21 @@ impl LiveRuns {
         true
     }
 
-    /// `cells` is the number of live cells.
-    pub fn begin_compaction(&mut self, scope: CompactionScope, cells: usize) -> Option<Compaction> {
-        let id = self.new_id();
-        let inputs = choose(&self.runs, scope, cells as u64);
+    pub fn begin_compaction(
+        &mut self,
+        caches: Caches<'_>,
+        scope: CompactionScope,
+    ) -> Option<Compaction> {
+        let (id, mut cells, mut expired) = (self.new_id(), 0, ExpiredByStore::default());
+        caches(&mut |cache| {
+            cells += cache.usage().cells as u64;
+            let store = cache.cold().store();
+            expired.0.extend(cache.expired().map(|it| (store, it)));
+        });
+        let inputs = choose(&self.runs, scope, cells, &expired);
         let is_oldest = inputs.first()?.id == self.runs.first()?.id;
         let source = self.backing.source();
-        Some(Compaction::new(id, inputs, is_oldest, source))
+        Some(Compaction::new(id, inputs, is_oldest, source).dropping(expired))
     }
 
     pub fn finish_compaction(&mut self, caches: Caches<'_>, compaction: Compaction) {

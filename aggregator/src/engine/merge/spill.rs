@@ -47,6 +47,15 @@ impl<J: Job> Merger<J> {
         }
     }
 
+    /// Lets later flushes write expiring cells with their ends instead of timers. Brokers below
+    /// `metadata.version` 33 cannot restore these. Call this once the merger uses runs.
+    #[doc(hidden)]
+    pub fn allow_time_slices(&mut self) {
+        if let Some(runs) = &self.spill.runs {
+            runs.backing.allow_ends();
+        }
+    }
+
     pub fn uses_runs(&self) -> bool {
         self.spill.runs.is_some()
     }
@@ -194,11 +203,24 @@ impl<J: Job> Merger<J> {
         (self.spill.runs.as_ref()).map_or_else(Vec::new, LiveRuns::infos)
     }
 
+    /// True if runs have dead cells although no flush is to come, as after time slices have ended.
+    #[doc(hidden)]
+    pub fn has_ended_cells(&mut self) -> bool {
+        let mut has_any = false;
+        self.operator.caches(&mut |cache| {
+            let usage = cache.usage();
+            has_any |= usage.changed_cells == 0
+                && cache.expired().is_some()
+                && cache.cold().entries() > usage.cells as u64;
+        });
+        has_any
+    }
+
     /// `None` if there is nothing to compact. Several compactions may run at once: a later one
     /// takes only newer runs.
     pub fn begin_compaction(&mut self, scope: CompactionScope) -> Option<Compaction> {
-        let cells = self.operator.cached().cells;
-        self.spill.runs.as_mut()?.begin_compaction(scope, cells)
+        let runs = self.spill.runs.as_mut()?;
+        runs.begin_compaction(&mut |visit| self.operator.caches(visit), scope)
     }
 
     /// Replaces the inputs by the output, all of whose chunks the source must serve. Earlier

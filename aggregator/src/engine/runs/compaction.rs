@@ -3,13 +3,17 @@
 //! The policy is size-tiered. A run is merged with all newer ones once these are at least three,
 //! and together two and a half times as large. So an entry is rewritten once each time the state
 //! grows fourfold, and a key is looked for in about three runs of each such size.
+//!
+//! The oldest runs go first if most of their cells have [ended](super::expiry). Such sections are
+//! dropped unread.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::cursor::Merged;
-use super::run::{Run, SectionId};
+use super::expiry::{End, ExpiredByStore};
+use super::run::{Kind, Run, SectionId};
 use super::writer::Writer;
 use super::{RunChunk, RunError, RunId, RunInfo, RunSource};
 
@@ -29,16 +33,23 @@ pub enum CompactionScope {
 }
 
 /// The runs to merge, out of all live ones with the oldest first. `cells` counts the live cells.
-pub(crate) fn choose(runs: &[Arc<Run>], scope: CompactionScope, cells: u64) -> &[Arc<Run>] {
+pub(crate) fn choose<'r>(
+    runs: &'r [Arc<Run>],
+    scope: CompactionScope,
+    cells: u64,
+    expired: &ExpiredByStore,
+) -> &'r [Arc<Run>] {
     let uncommitted = runs.iter().position(|it| it.uncommitted_bytes() > 0);
     let runs = &runs[..uncommitted.unwrap_or(runs.len())];
     let busy = runs.iter().rposition(|it| it.is_compacting.load(Relaxed));
     let free = &runs[busy.map_or(0, |at| at + 1)..];
     let entries = (runs.iter()).fold(0, |sum, it| it.cells().saturating_add(sum));
     let is_mostly_dead = runs.len() > 1 && entries >= cells.saturating_mul(ENTRIES_PER_CELL_MAX);
+    let ended = expired.oldest_runs(runs);
     match (scope, busy) {
         (CompactionScope::All, None) => runs,
         (CompactionScope::All, Some(_)) => &[],
+        (CompactionScope::Due, None) if ended > 0 => &runs[..ended],
         (CompactionScope::Due, None) if is_mostly_dead => runs,
         (CompactionScope::Due, _) => tier(free, u64::MAX),
         (CompactionScope::DueWithin(bytes_max), _) => tier(free, bytes_max),
@@ -74,6 +85,11 @@ pub struct Compaction {
     /// The sections that have not been begun.
     sections: BTreeSet<SectionId>,
     section: Option<SectionId>,
+    expired: ExpiredByStore,
+    /// Set if the cells of the present section may have ends.
+    horizon: Option<i64>,
+    /// The latest end among those that were kept, if all have one.
+    end: Option<i64>,
     merged: Merged,
     writer: Writer,
     error: Option<RunError>,
@@ -108,11 +124,18 @@ impl Compaction {
             is_oldest,
             sections: sections.map(|section| section.id).collect(),
             section: None,
+            expired: ExpiredByStore::default(),
+            horizon: None,
+            end: None,
             merged: Merged::default(),
             writer: Writer::new(id, source),
             error: None,
             is_done: false,
         }
+    }
+
+    pub(crate) fn dropping(self, expired: ExpiredByStore) -> Compaction {
+        Compaction { expired, ..self }
     }
 
     /// The id of the output.
@@ -141,21 +164,45 @@ impl Compaction {
 
     fn fill_chunk(&mut self) -> Result<(), RunError> {
         while !self.writer.has_chunk() {
-            if let Some((section, (mut entry, value))) = self.section.zip(self.merged.first()) {
+            if let Some((section, (mut entry, mut value))) = self.section.zip(self.merged.first()) {
                 entry.replaces &= !self.is_oldest;
+                if let Some(horizon) = self.horizon.filter(|_| entry.is_live) {
+                    match End::split(value).map(|(end, _)| end.time) {
+                        Some(end) if end <= horizon => (entry.is_live, value) = (false, &[]),
+                        end => self.end = self.end.zip(end).map(|(last, end)| last.max(end)),
+                    }
+                }
                 if entry.is_live || entry.replaces {
                     self.writer.add(section, &entry, value);
                 }
                 self.merged.advance()?;
                 continue;
             }
+            if let Some(section) = self.section {
+                self.writer.set_end(section, self.end);
+            }
             self.section = self.sections.pop_first();
             let Some(section) = self.section else {
                 self.writer.end_partition();
                 break;
             };
-            self.merged = Merged::scan(&self.inputs.0, section)?;
+            self.begin_section(section)?;
         }
+        Ok(())
+    }
+
+    fn begin_section(&mut self, id: SectionId) -> Result<(), RunError> {
+        let expired = self.expired.0.get(&id.store);
+        let of_kind = |kind| expired.filter(|_| id.kind == kind);
+        self.horizon = of_kind(Kind::Cells).map(|it| it.horizon);
+        self.end = self.horizon;
+        // An ended cell in a later run may hide one that has not ended.
+        let ended = self.inputs.0.iter().take_while(|run| {
+            let section = run.section(id).map(|at| &run.sections[at]);
+            self.is_oldest && section.is_none_or(|it| self.expired.covers(it))
+        });
+        let from = of_kind(Kind::Deadlines).map_or((0, 0), |it| it.first_deadline);
+        self.merged = Merged::scan_from(&self.inputs.0[ended.count()..], id, from)?;
         Ok(())
     }
 

@@ -198,9 +198,13 @@ impl Merged {
 
     /// Reads a section from its start, several blocks at a time.
     pub fn scan(runs: &[Arc<Run>], id: SectionId) -> Result<Merged, RunError> {
+        Merged::scan_from(runs, id, (0, 0))
+    }
+
+    pub fn scan_from(runs: &[Arc<Run>], id: SectionId, from: Order) -> Result<Merged, RunError> {
         let cursors = runs
             .iter()
-            .filter_map(|run| Cursor::open(run, id, (0, 0), SCAN_BLOCKS).transpose());
+            .filter_map(|run| Cursor::open(run, id, from, SCAN_BLOCKS).transpose());
         let mut merged = Merged::new(cursors.collect::<Result<_, _>>()?);
         merged.load_value()?;
         Ok(merged)

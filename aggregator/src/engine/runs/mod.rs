@@ -18,6 +18,7 @@
 //! directory  id u64 LE | chunk size unsigned | length unsigned | sections: count, each:
 //!            store unsigned, kind u8, entries unsigned, partitions: count, each: first rank u64 LE,
 //!            position unsigned, length of the blocks unsigned, length of the index unsigned
+//! kind       0: cells   1: deadlines   2: expiries   3: cells with ends, and their latest, signed
 //! ```
 //!
 //! The directory is not in the run, but in each snapshot that lists the run. An index is read when
@@ -28,6 +29,7 @@
 mod compaction;
 mod cursor;
 mod entry;
+mod expiry;
 mod filter;
 mod run;
 mod writer;
@@ -46,6 +48,7 @@ pub(crate) use compaction::choose;
 pub use compaction::{Compaction, CompactionScope};
 pub(crate) use cursor::{Cursor, Merged};
 pub(crate) use entry::{Entry, HashKey, Order};
+pub(crate) use expiry::{End, Expired, ExpiredByStore};
 pub(crate) use run::{Kind, Run, SectionId};
 pub(crate) use writer::{Unsorted, Writer};
 

@@ -10,9 +10,11 @@ use streamgauge_protocol::batch::header::crc32c;
 use super::entry::Parsed;
 use super::filter::Filter;
 use super::{RunChunk, RunError, RunId, RunInfo, RunSource};
-use crate::types::codec::{CodecError, Reader, put_unsigned};
+use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
 
 pub(super) const CHECKSUM_BYTES: usize = 4;
+/// The stored kind of a section of cells with a [`Section::end`].
+const CELLS_WITH_END: u8 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SectionId {
@@ -44,6 +46,8 @@ pub(crate) struct Run {
 pub(super) struct Section {
     pub id: SectionId,
     pub entries: u64,
+    /// The latest [end](super::End) of its cells, if all have one.
+    pub end: Option<i64>,
     /// One for each partition.
     pub first_ranks: Vec<u64>,
     pub partitions: Vec<Partition>,
@@ -77,6 +81,10 @@ impl Run {
     /// The number of a section in this run.
     pub fn section(&self, id: SectionId) -> Option<usize> {
         self.sections.iter().position(|section| section.id == id)
+    }
+
+    pub fn entries(&self, section: usize) -> u64 {
+        self.sections[section].entries
     }
 
     /// Including tombstones.
@@ -274,7 +282,12 @@ impl Run {
         put_unsigned(out, self.sections.len() as u64);
         for section in &self.sections {
             put_unsigned(out, section.id.store.into());
-            out.push(section.id.kind as u8);
+            out.push(
+                section
+                    .end
+                    .map_or(section.id.kind as u8, |_| CELLS_WITH_END),
+            );
+            section.end.iter().for_each(|end| put_signed(out, *end));
             put_unsigned(out, section.entries);
             put_unsigned(out, section.partitions.len() as u64);
             for (rank, partition) in section.first_ranks.iter().zip(&section.partitions) {
@@ -311,6 +324,7 @@ impl Section {
         Section {
             id,
             entries: 0,
+            end: None,
             first_ranks: Vec::new(),
             partitions: Vec::new(),
         }
@@ -318,14 +332,15 @@ impl Section {
 
     fn decode(reader: &mut Reader<'_>, run_bytes: u64) -> Result<Section, CodecError> {
         let store = reader.unsigned32()?;
-        let kind = match reader.byte()? {
-            0 => Kind::Cells,
-            1 => Kind::Deadlines,
-            2 => Kind::Expiries,
+        let (kind, end) = match reader.byte()? {
+            0 => (Kind::Cells, None),
+            1 => (Kind::Deadlines, None),
+            2 => (Kind::Expiries, None),
+            CELLS_WITH_END => (Kind::Cells, Some(reader.signed()?)),
             other => return Err(reader.unknown(other.into())),
         };
         let mut section = Section::new(SectionId { store, kind });
-        section.entries = reader.unsigned()?;
+        (section.end, section.entries) = (end, reader.unsigned()?);
         for _ in 0..reader.count()? {
             section.first_ranks.push(reader.unsigned64_le()?);
             let start = reader.unsigned()?;

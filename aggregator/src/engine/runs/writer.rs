@@ -125,6 +125,13 @@ impl Writer {
         }
     }
 
+    /// Sets the latest end of the cells that were added last, if there were any.
+    pub fn set_end(&mut self, id: SectionId, end: Option<i64>) {
+        if let Some(section) = self.run.sections.last_mut().filter(|it| it.id == id) {
+            section.end = end;
+        }
+    }
+
     #[inline]
     fn begin_entry(&mut self, id: SectionId, rank: u64) {
         let is_cell = id.kind == Kind::Cells;

@@ -3,10 +3,12 @@
 //! ```text
 //! value in a run   counted size unsigned | serial unsigned | the cell
 //! head             cells unsigned | their size unsigned | next serial unsigned | the owner's bytes
+//!                  | if cells have ends: see `slices.rs`
 //! ```
 //!
 //! **Timers.** The queues have the timers of the cells in memory. The store keeps the cell with the
-//! first timer of each kind in memory, so the first of a queue is the first of all.
+//! first timer of each kind in memory, so the first of a queue is the first of all. A cell with an
+//! [`End`] has no expiry timer in the runs, and no tombstone cancels its deadlines.
 //!
 //! **Eviction** is by the CLOCK algorithm, between portions of work. It spares changed cells, and
 //! cells so large that reading them for each batch would stall the job.
@@ -14,17 +16,21 @@
 use std::cell::Cell as Shared;
 use std::collections::VecDeque;
 use std::fmt::{self, Debug};
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::cold::{Cache, Cached, Cold, Flush, Stamp, TimerKind};
+use super::cold::{Cache, Cached, Cold, Stamp, TimerKind};
+use super::flush::Flush;
 use super::hot::{Slot, TOMBSTONE};
 use super::loaded::{Loaded, LoadedCells};
+use super::slices::{Lifetime, Slices};
 use super::{Cell, Store};
 use crate::engine::merge::groups::GroupId;
 use crate::engine::merge::index::Hash;
 use crate::engine::merge::usage::reserve_for;
-use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned, put_written};
+use crate::engine::runs::{End, Expired};
+use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
 
 /// The runs have a cell with this key.
 const STORED: u8 = 1;
@@ -34,6 +40,8 @@ const CHANGED: u8 = 2;
 const USED: u8 = 4;
 /// The number is in [`Disk::added`], perhaps for an earlier key.
 const LISTED: u8 = 8;
+/// The cell in the runs has an end, which is in [`Disk::ends`].
+const ENDS: u8 = 16;
 
 /// Fewer free slots are not worth their memory.
 const SPARE_SLOTS_MAX: usize = if cfg!(test) { 4 } else { 4096 };
@@ -47,9 +55,14 @@ pub(super) struct Disk<C> {
     loaded: LoadedCells<C>,
     /// By the number of the slot.
     marks: Vec<Shared<u8>>,
-    /// Slots with keys that the runs lack.
+    ends: Vec<End>,
+    lifetime: Option<Arc<dyn Lifetime<C>>>,
+    pub slices: Slices,
+    /// The number of cells that have no slot. Without any, no key is looked for in the runs.
+    pub uncached: usize,
+    /// Changed slots with keys that the runs lack, or have with an end.
     added: VecDeque<GroupId>,
-    /// Changed slots with keys that the runs have, each with its timers there.
+    /// The other changed slots, each with its timers in the runs.
     replaced: VecDeque<(GroupId, Stamp)>,
     /// The hand of the clock.
     hand: usize,
@@ -76,12 +89,16 @@ fn evictable(bytes: usize) -> usize {
 }
 
 impl<C: Cell> Disk<C> {
-    pub fn new(cold: Cold, context: C::Context) -> Disk<C> {
+    pub fn new(cold: Cold, context: C::Context, lifetime: Option<Arc<dyn Lifetime<C>>>) -> Disk<C> {
         Disk {
             cold,
             decode: Box::new(move |reader| C::decode(&context, reader)),
             loaded: LoadedCells::new(),
             marks: Vec::new(),
+            ends: Vec::new(),
+            lifetime,
+            slices: Slices::new(),
+            uncached: 0,
             added: VecDeque::new(),
             replaced: VecDeque::new(),
             hand: 0,
@@ -114,18 +131,38 @@ impl<C: Cell> Disk<C> {
     #[inline]
     pub fn note_change(&mut self, id: GroupId, stamp: Stamp, bytes: usize) {
         let mark = self.marks[id.index()].get_mut();
-        if *mark & CHANGED == 0 {
-            self.replaced.push_back((id, stamp));
-            self.changed_cells += 1;
-            self.changed_bytes += evictable(bytes);
-        }
+        let before = *mark;
         *mark |= CHANGED | USED;
+        if before & CHANGED != 0 {
+            return;
+        }
+        self.changed_cells += 1;
+        self.changed_bytes += evictable(bytes);
+        if before & ENDS == 0 {
+            return self.replaced.push_back((id, stamp));
+        }
+        self.slices.remove(self.ends[id.index()], bytes);
+        if before & LISTED == 0 {
+            *mark |= LISTED;
+            self.added.push_back(id);
+        }
+    }
+
+    /// Notes that a slot equals the cell in the runs.
+    fn note_stored(&mut self, id: GroupId, end: Option<End>) {
+        let stored = STORED | end.map_or(0, |_| ENDS);
+        self.mark(id).update(|it| (it & (LISTED | USED)) | stored);
+        if let Some(end) = end {
+            self.ends.resize(self.marks.len(), End::default());
+            self.ends[id.index()] = end;
+        }
     }
 
     /// Notes that a changed cell is deleted. Returns true if its slot must stay as a tombstone.
     pub fn note_removal(&mut self, id: GroupId) -> bool {
         let mark = self.marks[id.index()].get_mut();
-        let is_stored = *mark & STORED != 0;
+        let has_ended = *mark & ENDS != 0 && self.ends[id.index()].time <= self.slices.horizon;
+        let is_stored = *mark & STORED != 0 && !has_ended;
         if !is_stored {
             *mark &= LISTED;
             self.changed_cells -= 1;
@@ -155,7 +192,7 @@ impl<C: Cell> Disk<C> {
 
     /// The cell of a key that has no slot.
     pub fn get(&self, hash: Hash, key: &[u8]) -> Option<&C> {
-        if self.cold.is_empty() {
+        if self.uncached == 0 {
             return None;
         }
         let known = self.loaded.find(hash, key);
@@ -169,11 +206,22 @@ impl<C: Cell> Disk<C> {
         Some(loaded)
     }
 
+    /// `None` if the cell has ended. Otherwise it lacks what has expired since its flush.
     pub fn decoded(&self, key: &[u8], value: &[u8]) -> Option<Loaded<C>> {
+        let (end, value) = End::split(value).map_or((None, value), |it| (Some(it.0), it.1));
+        let horizon = self.slices.horizon;
+        if end.is_some_and(|end| end.time <= horizon) {
+            return None;
+        }
         let decode = || {
             let mut reader = Reader::new("cell", value);
             let (counted_bytes, serial) = (reader.unsigned()? as usize, reader.unsigned()?);
-            let (key, cell) = (SmallVec::from_slice(key), (self.decode)(&mut reader)?);
+            let (key, mut cell) = (SmallVec::from_slice(key), (self.decode)(&mut reader)?);
+            if let Some(lifetime) = end.and(self.lifetime.as_ref())
+                && (cell.timers().and_then(|it| it.expiry)).is_some_and(|it| it <= horizon)
+            {
+                lifetime.expire(&mut cell, horizon);
+            }
             if serial == TOMBSTONE || cell.timers().is_none() {
                 return Err(reader.invalid("it is empty"));
             }
@@ -181,6 +229,7 @@ impl<C: Cell> Disk<C> {
             Ok(Loaded {
                 slot: Slot { key, serial, cell },
                 counted_bytes,
+                end,
             })
         };
         decode().map_err(|error| self.cold.fail(error)).ok()
@@ -188,20 +237,15 @@ impl<C: Cell> Disk<C> {
 
     /// The next cell of an export, as a length-prefixed item of a snapshot.
     pub fn next_export(&mut self) -> Option<Vec<u8>> {
-        let (key, value) = self.cold.next_export()?;
-        let (mut reader, mut items) = (Reader::new("cell", value), Vec::new());
-        let rest = (reader.unsigned()).and_then(|_| reader.exact(reader.remaining()));
-        match rest {
-            Ok(rest) => put_written(&mut items, |item| {
-                put_bytes(item, key);
-                item.extend_from_slice(rest);
-            }),
-            Err(error) => {
-                self.cold.fail(error);
-                return None;
+        loop {
+            let (key, value) = self.cold.next_export()?;
+            let (key, value) = (key.to_vec(), value.to_vec());
+            if let Some(loaded) = self.decoded(&key, &value) {
+                let mut items = Vec::new();
+                put_bytes(&mut items, &loaded.slot.item());
+                return Some(items);
             }
         }
-        Some(items)
     }
 }
 
@@ -213,7 +257,7 @@ impl<C: Cell> Store<C> {
         if let Some(id) = self.hot.find(hash, key) {
             return Some(id);
         }
-        let disk = self.disk.as_ref().filter(|disk| !disk.cold.is_empty())?;
+        let disk = self.disk.as_ref().filter(|disk| disk.uncached > 0)?;
         let loaded = disk.read(key)?;
         self.adopt(hash, loaded)
     }
@@ -232,13 +276,16 @@ impl<C: Cell> Store<C> {
         let disk = self.disk.as_mut()?;
         let (stamp, bytes) = (loaded.slot.stamp(), loaded.slot.bytes());
         let id = self.hot.insert(hash, loaded.slot);
-        disk.mark(id).update(|mark| (mark & LISTED) | STORED | USED);
-        disk.resize(0, bytes);
+        disk.uncached = disk.uncached.saturating_sub(1);
+        disk.note_stored(id, loaded.end);
+        disk.note_use(id);
+        disk.resize(0, loaded.counted_bytes);
         self.reserved_bytes += reserve_for(bytes);
-        // Another release may have measured the cell differently.
+        // A part has expired, or another release has measured the cell differently.
         if bytes != loaded.counted_bytes {
             self.bytes = self.bytes.saturating_sub(loaded.counted_bytes) + bytes;
-            disk.note_change(id, stamp, bytes);
+            disk.note_change(id, stamp, loaded.counted_bytes);
+            disk.resize_changed(loaded.counted_bytes, bytes);
         }
         Some(id)
     }
@@ -302,15 +349,25 @@ impl<C: Cell> Store<C> {
             self.hot.remove(id);
             return;
         }
-        mark.update(|mark| (mark | STORED) & !CHANGED);
         if evictable(bytes) == 0 {
             out.reserve_large(bytes);
         }
-        out.put(&slot.key, stored, slot.stamp(), |value| {
+        let value = |value: &mut Vec<u8>| {
             put_unsigned(value, bytes as u64);
             put_unsigned(value, slot.serial);
             slot.cell.encode(value);
-        });
+        };
+        let stamp = slot.stamp();
+        let may_end = |expiry| out.allows_ends() && !disk.slices.needs_timer(expiry);
+        let lifetime =
+            (disk.lifetime.as_ref()).filter(|_| stamp.timers.expiry.is_some_and(may_end));
+        let end = lifetime.and_then(|it| it.end(&slot.cell));
+        let end = end.map(|time| disk.slices.add(time, bytes));
+        disk.note_stored(id, end);
+        match end {
+            Some(end) => out.put_until(end, &slot.key, stored, stamp, value),
+            None => out.put(&slot.key, stored, stamp, value),
+        }
     }
 
     fn shrink_if_sparse(&mut self) {
@@ -318,8 +375,15 @@ impl<C: Cell> Store<C> {
             return;
         };
         if self.hot.end() > 4 * self.hot.len() + SPARE_SLOTS_MAX {
+            let (marks, ends) = (
+                std::mem::take(&mut disk.marks),
+                std::mem::take(&mut disk.ends),
+            );
+            for (new, old) in self.hot.ids().enumerate() {
+                let end = (marks[old.index()].get() & ENDS != 0).then(|| ends[old.index()]);
+                disk.note_stored(GroupId::from_index(new), end);
+            }
             self.hot.shrink();
-            disk.marks = vec![Shared::new(STORED); self.hot.len()];
             (disk.added, disk.replaced) = Default::default();
         }
     }
@@ -358,6 +422,8 @@ impl<C: Cell> Cache for Store<C> {
                 *mark &= !LISTED;
                 if *mark & (CHANGED | STORED) == CHANGED {
                     self.flush_slot(id, None, out);
+                } else if *mark & (CHANGED | ENDS) == CHANGED | ENDS {
+                    self.flush_slot(id, Some(Stamp::default()), out);
                 }
             } else if let Some((id, stored)) = disk.replaced.pop_front() {
                 self.flush_slot(id, Some(stored), out);
@@ -374,6 +440,15 @@ impl<C: Cell> Cache for Store<C> {
         }
     }
 
+    fn expired(&self) -> Option<Expired> {
+        let disk = self.disk.as_ref().filter(|disk| disk.slices.is_used)?;
+        let places = disk.cold.timer_places(TimerKind::Deadline).into_iter();
+        Some(Expired {
+            horizon: disk.slices.horizon,
+            first_deadline: places.map(|it| it.1).min().unwrap_or((u64::MAX, u64::MAX)),
+        })
+    }
+
     fn evict(&mut self, hot_bytes_max: usize) {
         self.adopt_loaded();
         let Some(disk) = &mut self.disk else { return };
@@ -387,13 +462,14 @@ impl<C: Cell> Cache for Store<C> {
                 .filter(|next| *next < disk.marks.len())
                 .unwrap_or(0);
             let (id, mark) = (GroupId::from_index(disk.hand), &disk.marks[disk.hand]);
-            let flags = mark.replace(mark.get() & !USED) & !LISTED;
+            let flags = mark.replace(mark.get() & !USED) & !(LISTED | ENDS);
             if flags != STORED || firsts.contains(&Some(id)) {
                 continue;
             }
             if let bytes @ 1.. = evictable(self.hot.slot(id).bytes()) {
                 mark.update(|mark| mark & LISTED);
                 disk.hot_bytes -= bytes;
+                disk.uncached += 1;
                 self.hot.remove(id);
             }
         }
@@ -405,6 +481,7 @@ impl<C: Cell> Cache for Store<C> {
             put_unsigned(out, number);
         }
         put_bytes(out, self.head().unwrap_or_default());
+        self.disk.iter().for_each(|disk| disk.slices.encode(out));
     }
 
     fn restore_head(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
@@ -414,6 +491,7 @@ impl<C: Cell> Cache for Store<C> {
         (self.cells, self.bytes) = (reader.unsigned()? as usize, reader.unsigned()? as usize);
         self.next_serial = reader.unsigned()?;
         self.disk_mut().head = Some(reader.bytes()?.to_vec());
-        Ok(())
+        self.disk_mut().uncached = self.cells;
+        self.disk_mut().slices.restore(reader)
     }
 }

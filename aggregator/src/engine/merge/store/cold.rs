@@ -7,14 +7,15 @@
 use std::cell::RefCell;
 use std::iter::Sum;
 use std::ops::Add;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::flush::Flush;
 use crate::engine::runs::{
-    Cursor, Entry, HashKey, Kind, Merged, Order, Run, RunError, RunId, RunSource, SectionId,
-    Unsorted, Writer,
+    Cursor, Entry, Expired, HashKey, Kind, Merged, Order, Run, RunError, RunId, RunSource,
+    SectionId,
 };
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed};
 
@@ -29,6 +30,11 @@ pub trait Cache {
 
     /// Called after each flush, compaction and restore, since the first stored timers may differ.
     fn runs_changed(&mut self) {}
+
+    /// `None` unless cells have been flushed with their ends.
+    fn expired(&self) -> Option<Expired> {
+        None
+    }
 
     /// Drops unchanged cells.
     fn evict(&mut self, hot_bytes_max: usize);
@@ -96,6 +102,8 @@ struct Shared {
     source: Arc<dyn RunSource>,
     hash_key: HashKey,
     error: OnceLock<RunError>,
+    /// True once all brokers can read cells with [ends](super::slices).
+    allows_ends: AtomicBool,
     /// Nothing is evicted within a portion of work, so it ends once it has loaded enough.
     loaded_bytes: AtomicUsize,
     loaded_bytes_max: AtomicUsize,
@@ -107,6 +115,7 @@ impl Backing {
             source,
             hash_key,
             error: OnceLock::new(),
+            allows_ends: AtomicBool::new(false),
             loaded_bytes: AtomicUsize::new(0),
             loaded_bytes_max: AtomicUsize::new(1),
         });
@@ -141,6 +150,14 @@ impl Backing {
         self.shared.hash_key
     }
 
+    pub(crate) fn allow_ends(&self) {
+        self.shared.allows_ends.store(true, Relaxed);
+    }
+
+    pub(super) fn allows_ends(&self) -> bool {
+        self.shared.allows_ends.load(Relaxed)
+    }
+
     /// The error that has poisoned the merger.
     pub(crate) fn error(&self) -> Option<&RunError> {
         self.shared.error.get()
@@ -163,7 +180,7 @@ impl Backing {
         })
     }
 
-    fn section(&self, kind: Kind) -> SectionId {
+    pub(super) fn section(&self, kind: Kind) -> SectionId {
         let store = self.store;
         SectionId { store, kind }
     }
@@ -222,7 +239,7 @@ impl TimerKind {
         }
     }
 
-    fn section(self) -> Kind {
+    pub(super) fn section(self) -> Kind {
         match self {
             TimerKind::Deadline => Kind::Deadlines,
             TimerKind::Expiry => Kind::Expiries,
@@ -239,14 +256,14 @@ pub(crate) struct Timer<'a> {
 }
 
 /// What the timer sections have of a cell.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Stamp {
     pub serial: u64,
     pub timers: Timers,
 }
 
 impl Stamp {
-    fn order(self, kind: TimerKind) -> Option<Order> {
+    pub(super) fn order(self, kind: TimerKind) -> Option<Order> {
         Some((kind.of(self.timers)?.abs_diff(i64::MIN), self.serial))
     }
 }
@@ -254,7 +271,7 @@ impl Stamp {
 /// The cells and timers of one store in the live runs.
 #[derive(Debug)]
 pub struct Cold {
-    backing: Backing,
+    pub(super) backing: Backing,
     /// The runs that have cells of this store, the oldest first, and their sections of cells.
     runs: Vec<Arc<Run>>,
     sections: Vec<usize>,
@@ -293,6 +310,12 @@ impl Cold {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.runs.is_empty()
+    }
+
+    /// The number of cells in the runs, including dead ones and tombstones.
+    pub(crate) fn entries(&self) -> u64 {
+        let all = self.runs.iter().zip(&self.sections);
+        all.fold(0, |sum, (run, at)| run.entries(*at).saturating_add(sum))
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
@@ -435,107 +458,5 @@ impl Scan {
         self.backing.or_poison(self.merged.skip_tombstones());
         let (entry, value) = self.merged.first()?;
         Some((entry.key, value))
-    }
-}
-
-/// Takes the changed cells of one store for a run. Each key may come once.
-#[derive(Debug)]
-pub struct Flush<'f> {
-    backing: Backing,
-    writer: &'f mut Writer,
-    bytes_max: usize,
-    cells_left: &'f mut usize,
-    cells: Unsorted,
-    /// By [`TimerKind`].
-    timers: [Unsorted; 2],
-}
-
-impl<'f> Flush<'f> {
-    /// `bytes_max` bounds the whole run.
-    pub(crate) fn new(
-        cold: &Cold,
-        writer: &'f mut Writer,
-        bytes_max: usize,
-        cells_left: &'f mut usize,
-    ) -> Flush<'f> {
-        Flush {
-            backing: cold.backing.clone(),
-            writer,
-            bytes_max,
-            cells_left,
-            cells: Unsorted::default(),
-            timers: Default::default(),
-        }
-    }
-
-    /// Makes room for cells that take so much memory. A growing buffer would be copied.
-    pub(crate) fn reserve(&mut self, bytes: usize) {
-        let room = self.bytes_max.saturating_sub(self.writer.bytes());
-        self.cells.reserve(bytes.min(room));
-    }
-
-    /// The same for one cell that may exceed the run's bound.
-    pub(crate) fn reserve_large(&mut self, bytes: usize) {
-        self.cells.reserve(bytes);
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        let own = self.cells.bytes() + self.timers[0].bytes() + self.timers[1].bytes();
-        *self.cells_left == 0 || self.writer.bytes() + own >= self.bytes_max
-    }
-
-    /// `stored` is what the runs have of the key, if they have it.
-    pub(crate) fn put(
-        &mut self,
-        key: &[u8],
-        stored: Option<Stamp>,
-        now: Stamp,
-        value: impl FnOnce(&mut Vec<u8>),
-    ) {
-        self.write(key, stored, Some(now), value);
-    }
-
-    pub(crate) fn delete(&mut self, key: &[u8], stored: Stamp) {
-        self.write(key, Some(stored), None, |_| {});
-    }
-
-    fn write(
-        &mut self,
-        key: &[u8],
-        stored: Option<Stamp>,
-        now: Option<Stamp>,
-        value: impl FnOnce(&mut Vec<u8>),
-    ) {
-        let entry = |order, is_live, replaces| Entry {
-            order,
-            key,
-            is_live,
-            replaces,
-        };
-        *self.cells_left = self.cells_left.saturating_sub(1);
-        let order = (self.backing.hash_key().rank(key), 0);
-        self.cells
-            .push(entry(order, now.is_some(), stored.is_some()), value);
-        for (kind, timers) in TimerKind::BOTH.into_iter().zip(&mut self.timers) {
-            let [old, new] = [stored, now].map(|stamp| stamp?.order(kind));
-            if let Some(order) = old.filter(|_| old != new) {
-                timers.push(entry(order, false, true), |_| {});
-            }
-            // An unchanged timer is written too: it may have been skipped while it differed.
-            if let Some(order) = new {
-                timers.push(entry(order, true, old == new), |_| {});
-            }
-        }
-    }
-
-    pub(crate) fn finish(self) {
-        let backing = &self.backing;
-        let [deadlines, expiries] = &self.timers;
-        self.writer.reserve(&[&self.cells, deadlines, expiries]);
-        self.writer
-            .add_all(backing.section(Kind::Cells), self.cells);
-        for (kind, timers) in TimerKind::BOTH.into_iter().zip(self.timers) {
-            self.writer.add_all(backing.section(kind.section()), timers);
-        }
     }
 }

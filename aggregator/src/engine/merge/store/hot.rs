@@ -156,8 +156,8 @@ impl<C: Cell> Hot<C> {
             }
             let serial = self.slot(id).serial;
             let queue = &mut self.queues[kind as usize];
-            if let Some(time) = before {
-                queue.remove((time, serial, id));
+            if before.is_some() {
+                queue.remove(id);
             }
             if let Some(time) = after {
                 queue.insert((time, serial, id));

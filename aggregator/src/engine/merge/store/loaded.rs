@@ -8,12 +8,14 @@ use std::cell::{OnceCell, RefCell};
 use super::hot::Slot;
 use crate::engine::merge::groups::GroupId;
 use crate::engine::merge::index::{Hash, Index};
+use crate::engine::runs::End;
 
 /// A cell from the runs.
 pub(super) struct Loaded<C> {
     pub slot: Slot<C>,
     /// The size with which the store counts the cell.
     pub counted_bytes: usize,
+    pub end: Option<End>,
 }
 
 pub(super) struct LoadedCells<C> {

@@ -9,11 +9,14 @@
 
 mod cache;
 mod cold;
+mod flush;
 mod hot;
 mod loaded;
+mod slices;
 mod timers;
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
@@ -25,9 +28,11 @@ use crate::engine::merge::unsaved::{Next, Unsaved};
 use crate::engine::merge::usage::reserve_for;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_unsigned};
 use cache::Disk;
-pub(super) use cold::{Backing, Cache, Cached, Cold, Flush, Stamp, TimerKind};
+pub(super) use cold::{Backing, Cache, Cached, Cold, Stamp, TimerKind};
 pub(crate) use cold::{Timers, put_time, read_time};
+pub(super) use flush::Flush;
 use hot::{Hot, Slot, TOMBSTONE};
+pub(super) use slices::Lifetime;
 
 /// See [`Store::expire_some`].
 const EXPIRED_MAX: usize = if cfg!(test) { 1 } else { 8_192 };
@@ -56,6 +61,7 @@ pub(super) trait Cell: Debug + Default + Send + 'static {
 pub(super) struct Store<C> {
     hot: Hot<C>,
     disk: Option<Box<Disk<C>>>,
+    lifetime: Option<Arc<dyn Lifetime<C>>>,
     next_serial: u64,
     /// The number and the size of all cells, in memory or not.
     cells: usize,
@@ -102,6 +108,14 @@ impl<C: Cell> Store<C> {
     /// The memory of a key, beside its bytes and those of its cell.
     pub const KEY_BYTES: usize = size_of::<Slot<C>>() + C::OVERHEAD_BYTES;
 
+    /// A store whose cells expire only through [`Store::drop_expired`], and on disk by [`slices`].
+    pub fn with_lifetime(lifetime: Arc<impl Lifetime<C> + 'static>) -> Store<C> {
+        Store {
+            lifetime: Some(lifetime),
+            ..Store::default()
+        }
+    }
+
     pub fn get(&self, key: &[u8]) -> Option<&C> {
         self.get_hashed(self.hot.hash(key), key)
     }
@@ -111,7 +125,7 @@ impl<C: Cell> Store<C> {
         if let Some(id) = self.hot.find(self.hot.hash(key), key) {
             return self.hot.slot(id).live().map(look);
         }
-        let disk = self.disk.as_ref().filter(|disk| !disk.cold.is_empty())?;
+        let disk = self.disk.as_ref().filter(|disk| disk.uncached > 0)?;
         Some(look(&disk.decoded(key, &disk.cold.get(key)?)?.slot.cell))
     }
 
@@ -142,14 +156,14 @@ impl<C: Cell> Store<C> {
 
     /// True if cells are on disk, and reading them one by one is slow. See [`Store::prefetch`].
     pub fn wants_read_ahead(&self) -> bool {
-        (self.disk.as_ref()).is_some_and(|disk| disk.cold.wants_read_ahead())
+        (self.disk.as_ref()).is_some_and(|disk| disk.uncached > 0 && disk.cold.wants_read_ahead())
     }
 
     /// Returns the hash of each key, and its likely slot.
     fn fetch(&self, keys: &[&[u8]]) -> (Vec<Hash>, Vec<Option<GroupId>>) {
         let hashes = Vec::from_iter(keys.iter().map(|key| self.hot.hash(key)));
         let found = self.hot.fetch(&hashes);
-        if let Some(disk) = &self.disk {
+        if let Some(disk) = self.disk.as_ref().filter(|disk| disk.uncached > 0) {
             let missing = keys.iter().zip(&found).filter(|(_, id)| id.is_none());
             disk.cold.read_ahead(missing.map(|(key, _)| *key));
         }
@@ -262,6 +276,29 @@ impl<C: Cell> Store<C> {
         true
     }
 
+    /// Like [`Store::expire_some`], by the store's [`Lifetime`]. If this returns false, no cell may
+    /// change before the next call.
+    pub fn drop_expired(&mut self, time: i64) -> bool {
+        let Some(lifetime) = self.lifetime.clone() else {
+            return true;
+        };
+        if let Some(slices) = self.disk.as_mut().map(|disk| &mut disk.slices)
+            && slices.horizon <= time
+        {
+            (slices.horizon, slices.is_expiring) = (time, true);
+        }
+        let is_done = self.expire_some(time, |_, cell| lifetime.expire(cell, time));
+        if let Some(disk) = self.disk.as_mut().filter(|_| is_done) {
+            disk.slices.is_expiring = false;
+            for slice in disk.slices.take_ended() {
+                disk.uncached = disk.uncached.saturating_sub(slice.cells);
+                self.cells = self.cells.saturating_sub(slice.cells);
+                self.bytes = self.bytes.saturating_sub(slice.bytes);
+            }
+        }
+        is_done
+    }
+
     /// Like [`Store::expire_some`] for the first such cell. Returns false if there is none.
     pub fn expire_first(&mut self, time: i64, change: impl FnOnce(&[u8], &mut C)) -> bool {
         self.adopt_loaded();
@@ -359,7 +396,10 @@ impl<C: Cell> AnyStore<C::Context> for Store<C> {
     }
 
     fn expiry(&self) -> Option<i64> {
-        Some(self.hot.queue(TimerKind::Expiry).first()?.0)
+        let cached = self.hot.queue(TimerKind::Expiry).first().map(|it| it.0);
+        let disk = self.disk.as_ref().filter(|disk| disk.uncached > 0);
+        let stored = disk.and_then(|disk| disk.slices.first_end());
+        cached.into_iter().chain(stored).min()
     }
 
     fn size(&self) -> StateSize {
@@ -420,7 +460,7 @@ impl<C: Cell> AnyStore<C::Context> for Store<C> {
     }
 
     fn attach(&mut self, context: &C::Context, backing: &Backing) {
-        let mut disk = Disk::new(backing.cold(), context.clone());
+        let mut disk = Disk::new(backing.cold(), context.clone(), self.lifetime.clone());
         for id in self.hot.ids() {
             disk.note_added(id, self.hot.slot(id).bytes());
         }

@@ -1,6 +1,8 @@
 //! The timers of one kind of the cells in memory.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 
 use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 
@@ -9,117 +11,178 @@ use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 pub(super) type Queued = (i64, u64, GroupId);
 
 /// This bounds the time for sorting.
-const UNSORTED_MAX: usize = if cfg!(test) { 5 } else { 1 << 18 };
+const UNSORTED_MAX: usize = if cfg!(test) { 5 } else { 1 << 16 };
 
-/// New timers are merged into the sorted ones unless those are more than so many times as many.
-const MERGE_RATIO_MAX: usize = if cfg!(test) { 2 } else { 16 };
+/// Cancelled timers are purged once they exceed half of the others by so many.
+const CANCELLED_MIN: usize = if cfg!(test) { 2 } else { 256 };
 
-/// A priority queue. Timers are mostly set in batches and fire long after, so each batch is sorted
-/// and merged into a list when one of its timers is first needed. That is much cheaper than a tree,
-/// which takes only the batches that are too small for a merge.
+/// A priority queue with at most one timer for each slot. Timers are mostly set in batches and fire
+/// long after, so each batch is sorted when one of its timers is first needed, and a heap merges
+/// the batches. A cancelled timer stays where it is, and is skipped.
 #[derive(Debug, Default)]
 pub(super) struct TimerQueue {
-    first: Option<Queued>,
-    unsorted: Vec<Queued>,
-    first_unsorted: Option<Queued>,
-    /// The first one last, which is not [removed].
-    sorted: Vec<Queued>,
-    tree: BTreeSet<Queued>,
+    unsorted: Vec<Timer>,
+    /// It may be cancelled.
+    first_unsorted: Option<Timer>,
+    /// Each has its first timer, and the others in descending order.
+    batches: BinaryHeap<(Reverse<Timer>, Vec<Timer>)>,
+    /// The first that is not cancelled. No cancelled timer is before it.
+    first: Option<Timer>,
+    /// By the number of the slot: how many of its timers have been cancelled.
+    generations: Vec<u32>,
+    live: usize,
+    /// Including cancelled timers.
+    held: usize,
 }
 
-/// Stands for the slot of a timer that was removed from the middle of the sorted list.
-fn removed() -> GroupId {
-    GroupId::from_index(u32::MAX as usize)
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Timer {
+    time: i64,
+    serial: u64,
+    id: GroupId,
+    generation: u32,
+}
+
+impl Timer {
+    #[inline]
+    fn is_live(&self, generations: &[u32]) -> bool {
+        generations[self.id.index()] == self.generation
+    }
+
+    #[inline]
+    fn queued(&self) -> Queued {
+        (self.time, self.serial, self.id)
+    }
 }
 
 impl TimerQueue {
     #[inline]
     pub fn first(&self) -> Option<Queued> {
-        self.first
+        self.first.as_ref().map(Timer::queued)
     }
 
     /// The timers up to a time, in order.
     pub fn up_to(&self, time: i64) -> Vec<Queued> {
-        let is_due = |timer: &&Queued| timer.0 <= time;
-        let mut due = Vec::from_iter(self.unsorted.iter().filter(is_due).copied());
-        due.extend(
-            self.sorted
-                .iter()
-                .rev()
-                .take_while(is_due)
-                .filter(|it| it.2 != removed()),
-        );
-        due.extend(self.tree.iter().take_while(is_due));
-        due.sort();
-        due
+        let is_due = |timer: &&Timer| timer.time <= time;
+        let sorted = self
+            .batches
+            .iter()
+            .flat_map(|(first, rest)| rest.iter().chain([&first.0]).rev().take_while(is_due));
+        let due = sorted.chain(self.unsorted.iter().filter(is_due));
+        let live = due.filter(|it| it.is_live(&self.generations));
+        let mut live = Vec::from_iter(live.map(Timer::queued));
+        live.sort();
+        live
     }
 
-    /// The slots of the first few sorted timers up to a time. Others may come between them.
+    /// The slots of a few timers up to a time that are likely to be next.
     pub fn likely_next(&self, time: i64) -> impl Iterator<Item = GroupId> + Clone {
-        let due = self.sorted.iter().rev().take_while(move |it| it.0 <= time);
-        due.take(FETCHED_MAX)
-            .map(|it| it.2)
-            .filter(|id| *id != removed())
+        let rest = self.batches.peek().map_or(&[][..], |(_, rest)| rest);
+        let due = rest.iter().rev().take_while(move |it| it.time <= time);
+        due.take(FETCHED_MAX).map(|it| it.id)
     }
 
+    /// The slot must have no timer.
     #[inline]
-    pub fn insert(&mut self, timer: Queued) {
-        self.first = Some(self.first.map_or(timer, |first| first.min(timer)));
+    pub fn insert(&mut self, (time, serial, id): Queued) {
+        if id.index() >= self.generations.len() {
+            self.generations.resize(id.index() + 1, 0);
+        }
         if self.unsorted.len() >= UNSORTED_MAX {
             self.sort();
         }
-        self.first_unsorted = Some(self.first_unsorted.map_or(timer, |first| first.min(timer)));
+        let generation = self.generations[id.index()];
+        let timer = Timer {
+            time,
+            serial,
+            id,
+            generation,
+        };
+        if self.first_unsorted.is_none_or(|first| timer < first) {
+            self.first_unsorted = Some(timer);
+            self.first = Some(self.first.map_or(timer, |first| first.min(timer)));
+        }
         self.unsorted.push(timer);
+        self.live += 1;
+        self.held += 1;
     }
 
-    pub fn remove(&mut self, timer: Queued) {
-        if !self.remove_sorted(timer) {
-            self.sort();
-            self.remove_sorted(timer);
-        }
-        if self.first == Some(timer) {
-            let firsts = self.sorted.last().into_iter().chain(self.tree.first());
-            self.first = firsts.copied().chain(self.first_unsorted).min();
-        }
-    }
-
-    /// Returns false unless the list or the tree had the timer.
+    /// The slot must have a timer.
     #[inline]
-    fn remove_sorted(&mut self, timer: Queued) -> bool {
-        if self.sorted.pop_if(|last| *last == timer).is_some() {
-            while self.sorted.pop_if(|last| last.2 == removed()).is_some() {}
-            return true;
+    pub fn remove(&mut self, id: GroupId) {
+        let generation = &mut self.generations[id.index()];
+        *generation = generation.wrapping_add(1);
+        self.live -= 1;
+        if self.first.is_some_and(|first| first.id == id) {
+            self.find_first();
         }
-        if self.tree.remove(&timer) {
-            return true;
+        if self.held > self.live + self.live / 2 + CANCELLED_MIN {
+            self.purge();
         }
-        let at = (self.sorted).partition_point(|it| (it.0, it.1) > (timer.0, timer.1));
-        let mut alike = (self.sorted[at..].iter_mut()).take_while(|it| it.1 == timer.1);
-        let found = alike.find(|it| **it == timer);
-        found.map(|it| it.2 = removed()).is_some()
     }
 
-    fn sort(&mut self) {
-        self.first_unsorted = None;
-        if self.unsorted.len() * MERGE_RATIO_MAX < self.sorted.len() {
-            self.unsorted.sort_unstable();
-            self.tree.extend(self.unsorted.drain(..));
-        } else {
-            // The stable sort finds the runs that are in order, and merges them.
-            self.unsorted.reverse();
-            let mut all = std::mem::take(&mut self.unsorted);
-            let kept = std::mem::take(&mut self.sorted).into_iter();
-            all.reserve_exact(kept.len());
-            all.extend(kept.filter(|it| it.2 != removed()));
-            all.sort_by(|one, other| other.cmp(one));
-            self.sorted = all;
+    fn find_first(&mut self) {
+        while let Some(mut batch) = self.batches.peek_mut()
+            && !batch.0.0.is_live(&self.generations)
+        {
+            self.held -= 1;
+            let Some(next) = batch.1.pop() else {
+                PeekMut::pop(batch);
+                continue;
+            };
+            batch.0.0 = next;
+            if batch.1.len() < batch.1.capacity() / 4 {
+                batch.1.shrink_to_fit();
+            }
         }
-        self.unsorted.shrink_to(1024);
+        let sorted = self.batches.peek().map(|(first, _)| first.0);
+        self.first = match (sorted, self.first_unsorted) {
+            (Some(sorted), Some(unsorted)) => Some(sorted.min(unsorted)),
+            (sorted, unsorted) => sorted.or(unsorted),
+        };
+        if self.first.is_some_and(|it| !it.is_live(&self.generations)) {
+            self.sort();
+            self.first = self.batches.peek().map(|(first, _)| first.0);
+        }
+    }
+
+    /// Makes a batch of the unsorted timers.
+    fn sort(&mut self) {
+        let mut timers = std::mem::take(&mut self.unsorted);
+        self.drop_cancelled(&mut timers);
+        // The stable sort finds the stretches that are in order, and merges them.
+        timers.sort_by_key(|it| Reverse((i128::from(it.time) << 64) | i128::from(it.serial)));
+        self.first_unsorted = None;
+        self.add_batch(timers);
+    }
+
+    fn purge(&mut self) {
+        for (first, mut timers) in std::mem::take(&mut self.batches) {
+            timers.push(first.0);
+            self.drop_cancelled(&mut timers);
+            self.add_batch(timers);
+        }
+        self.sort();
+    }
+
+    fn drop_cancelled(&mut self, timers: &mut Vec<Timer>) {
+        self.held -= timers.len();
+        timers.retain(|it| it.is_live(&self.generations));
+        self.held += timers.len();
+    }
+
+    fn add_batch(&mut self, mut descending: Vec<Timer>) {
+        if let Some(first) = descending.pop() {
+            descending.shrink_to(2 * descending.len());
+            self.batches.push((Reverse(first), descending));
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -133,15 +196,16 @@ mod tests {
         ) {
             let (mut queue, mut model) = (TimerQueue::default(), BTreeSet::new());
             for step in steps {
-                let timer = step.map(|it| (it / 4, it as u64, GroupId::from_index(0)));
+                let timer = step.map(|it| (it / 4, it as u64, GroupId::from_index(it as usize)));
                 match timer.or(model.first().copied()) {
-                    Some(timer) if model.remove(&timer) => queue.remove(timer),
+                    Some(timer) if model.remove(&timer) => queue.remove(timer.2),
                     Some(timer) => {
                         model.insert(timer);
                         queue.insert(timer);
                     }
                     None => {}
                 }
+                prop_assert!(queue.held <= model.len() * 3 / 2 + CANCELLED_MIN);
                 prop_assert_eq!(queue.first(), model.first().copied());
                 prop_assert!(queue.up_to(5).iter().eq(model.iter().filter(|it| it.0 <= 5)));
             }

@@ -1,15 +1,56 @@
 //! Reads the state of a step's rows into the processor's cache, with overlapping cache misses, and
 //! hints at the part of it that is on disk.
 
-use super::STEP_ROWS;
 use super::changes::{Changes, Head};
+use super::{Context, STEP_ROWS, Stage};
+use crate::compiled::flow::KeyColumns;
 use crate::compiled::tree::{Loaded, Node, Output};
 use crate::engine::merge::store::{AnyStore, Cell, Store};
 
 /// The cells of fewer keys stay in the cache anyway.
-const KEYS_MIN: usize = if cfg!(test) { 2 } else { 4096 };
+pub(super) const KEYS_MIN: usize = if cfg!(test) { 2 } else { 4096 };
 /// Keys with a longer column are not found.
 const COLUMN_BYTES_MAX: usize = 128;
+/// The keys of a step's rows are encoded in advance up to this size.
+const KEYS_BYTES_MAX: usize = 256 << 10;
+
+/// Encodes the keys of a step's rows into `bytes`, without decoding their other columns. `columns`
+/// is by side. A row whose key is empty or missing here needs [`take_encoded`].
+pub(super) fn plain_keys<'k>(
+    columns: &[KeyColumns],
+    inbox: &Changes,
+    bytes: &'k mut Vec<u8>,
+) -> Vec<&'k [u8]> {
+    let mut ranges = Vec::with_capacity(STEP_ROWS);
+    bytes.clear();
+    for (head, row) in inbox.iter().take(STEP_ROWS) {
+        let start = bytes.len();
+        let encoded = columns[head.side].encode(row, bytes);
+        ranges.push(start..encoded.map_or(start, |()| bytes.len()));
+        if bytes.len() > KEYS_BYTES_MAX {
+            break;
+        }
+    }
+    ranges.into_iter().map(|range| &bytes[range]).collect()
+}
+
+/// Like [`Stage::take`], for a row whose values are not decoded yet.
+pub(super) fn take_encoded(
+    stage: &mut dyn Stage,
+    head: Head,
+    row: &[u8],
+    context: &mut Context<'_>,
+) -> Result<(), String> {
+    let (node, mut whole) = (context.node, context.loaded());
+    whole.load(&node.slots[head.side], row);
+    let outcome = stage.take(head, &whole, context);
+    match head.is_retraction() {
+        true => _ = (whole.row.take_failures(), whole.row.unconverted.take()),
+        false => context.count_failures(&whole, &node.slots[head.side..=head.side]),
+    }
+    context.count_bad_values(&whole);
+    outcome
+}
 
 /// The cells in memory that the first rows of an inbox are likely to need; none unless the key is
 /// made of columns. The encoding of a column is nearly always that of its value in a key.

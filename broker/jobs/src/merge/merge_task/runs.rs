@@ -194,6 +194,11 @@ impl Running {
         if !self.merger.uses_runs() {
             return Ok(false);
         }
+        // Time slices count some expired cells, which could stop a job at a declared limit.
+        let limit = self.task.limits.state_bytes.or(self.task.limits.groups);
+        if limit.is_none() && self.task.cluster.has_level_33() {
+            self.merger.allow_time_slices();
+        }
         let (partition, offset) = (self.task.internal_partition, self.position);
         let flush = || blocking::in_place(|| self.merger.flush());
         let has_flushed = (self.checkpoint_activity).during("checkpoint", partition, offset, flush);
@@ -288,6 +293,7 @@ impl Running {
             return;
         }
         let bytes = self.merger.state_bytes();
+        self.runs.has_garbage |= self.runs.rewrite.is_none() && self.merger.has_ended_cells();
         let live_max = (bytes.logical as u64).saturating_mul(DISK_PER_MEMORY_MAX);
         let is_mostly_dead = bytes.disk.saturating_sub(live_max) > self.checkpoints.slack_bytes();
         // Without its dead entries, a state may be within the limit on disk.

@@ -9,15 +9,13 @@ mod partners;
 use std::sync::Arc;
 
 use super::changes::{Changes, Head};
-use super::{Context, STEP_ROWS, Stage, prefetch, state_in};
+use super::{Context, Stage, prefetch, state_in};
 use crate::compiled::flow::KeyColumns;
 use crate::compiled::tree::{Join, Lateness, Loaded, Node};
 use crate::engine::merge::store::{AnyStore, Store};
 use crate::query::logical::{Firing, JoinBound};
 use partners::Partners;
 
-/// The keys of a step's rows are encoded in advance up to this size.
-const KEYS_BYTES_MAX: usize = 256 << 10;
 /// The rows of fewer keys stay in the processor's cache anyway.
 const PREFETCHED_MIN: usize = if cfg!(test) { 2 } else { 512 };
 
@@ -48,7 +46,7 @@ impl JoinStage {
             plain_keys: (left.zip(right).map(Into::into)).filter(|_| !join.keys[0].0.is_empty()),
             keys: Vec::new(),
             join: Arc::clone(join),
-            partners: Store::default(),
+            partners: Store::with_lifetime(Arc::clone(join)),
             key: Vec::new(),
             progress: Progress::default(),
         }
@@ -87,24 +85,6 @@ impl JoinStage {
             }
             outcome
         })
-    }
-
-    /// Like [`Stage::take`], for a row whose values are not decoded yet.
-    fn take_encoded(
-        &mut self,
-        head: Head,
-        row: &[u8],
-        context: &mut Context<'_>,
-    ) -> Result<(), String> {
-        let (node, mut whole) = (context.node, context.loaded());
-        whole.load(&node.slots[head.side], row);
-        let outcome = self.take(head, &whole, context);
-        match head.is_retraction() {
-            true => _ = (whole.row.take_failures(), whole.row.unconverted.take()),
-            false => context.count_failures(&whole, &node.slots[head.side..=head.side]),
-        }
-        context.count_bad_values(&whole);
-        outcome
     }
 
     /// Pads the rows with the first deadline. Returns false if that is after `time`.
@@ -234,23 +214,7 @@ impl Stage for JoinStage {
             return false;
         };
         let mut bytes = std::mem::take(&mut self.keys);
-        bytes.clear();
-        let mut ranges = Vec::with_capacity(STEP_ROWS);
-        for (head, row) in inbox.iter().take(STEP_ROWS) {
-            let start = bytes.len();
-            let encoded = plain_keys[head.side].encode(row, &mut bytes);
-            ranges.push(
-                start..if encoded.is_some() {
-                    bytes.len()
-                } else {
-                    start
-                },
-            );
-            if bytes.len() > KEYS_BYTES_MAX {
-                break;
-            }
-        }
-        let keys = Vec::from_iter(ranges.into_iter().map(|range| &bytes[range]));
+        let keys = prefetch::plain_keys(plain_keys, inbox, &mut bytes);
         if self.partners.size().groups >= PREFETCHED_MIN
             && let Some((first, _)) = inbox.iter().next()
         {
@@ -266,7 +230,7 @@ impl Stage for JoinStage {
                     false => Ok(()),
                 }
             }
-            _ => self.take_encoded(head, row.bytes, context),
+            _ => prefetch::take_encoded(self, head, row.bytes, context),
         });
         self.keys = bytes;
         true
@@ -283,8 +247,7 @@ impl Stage for JoinStage {
         if self.pad_first(context.clock.over_at, context) {
             return true;
         }
-        let (join, late_at) = (&*self.join, context.clock.late_at);
-        context.is_paused = !(self.partners).expire_some(late_at, |_, it| it.expire(join, late_at));
+        context.is_paused = !self.partners.drop_expired(context.clock.late_at);
         context.is_paused
     }
 

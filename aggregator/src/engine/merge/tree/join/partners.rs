@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::{Progress, pad};
 use crate::compiled::failures::Inaccuracy;
 use crate::compiled::tree::Join;
-use crate::engine::merge::store::{Cell, Timers};
+use crate::engine::merge::store::{Cell, Lifetime, Timers};
 use crate::engine::merge::tree::changes::Head;
 use crate::engine::merge::tree::{Context, Functions};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned};
@@ -235,7 +235,7 @@ impl Partners {
     }
 
     /// Drops the rows that no partner needs any more.
-    pub fn expire(&mut self, join: &Join, late_at: i64) {
+    fn expire(&mut self, join: &Join, late_at: i64) {
         for (side, entries) in self.sides.iter_mut().enumerate() {
             let has_expired =
                 |entry: &mut Entry| join.timers(side, entry.position.event_time).1 <= Some(late_at);
@@ -273,6 +273,19 @@ fn note_if_alone(timers: &mut Timers, join: &Join, side: usize, entry: &Entry) {
 impl Entry {
     fn bytes(&self) -> usize {
         size_of::<Entry>() + self.row.len() + 8
+    }
+}
+
+impl Lifetime<Partners> for Join {
+    fn end(&self, partners: &Partners) -> Option<i64> {
+        let sides = partners.sides.iter().enumerate();
+        let ends =
+            sides.filter_map(|(side, it)| self.timers(side, it.back()?.position.event_time).1);
+        ends.max()
+    }
+
+    fn expire(&self, partners: &mut Partners, time: i64) {
+        partners.expire(self, time);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests a store over runs against a naive map.
 
+mod slices;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -94,7 +96,7 @@ impl Rig {
             read: Mutex::default(),
             hinted: Mutex::default(),
         });
-        let (mut store, runs) = (Store::default(), LiveRuns::new(source.clone(), 0));
+        let (mut store, runs) = (slices::store(), LiveRuns::new(source.clone(), 0));
         store.attach(&(), &runs.backing.child(0));
         Rig {
             store,
@@ -125,7 +127,7 @@ impl Rig {
     }
 
     fn begin_compaction(&mut self, scope: CompactionScope) {
-        let compaction = self.runs.begin_compaction(scope, self.store.cells);
+        let compaction = (self.runs).begin_compaction(&mut |visit| self.store.caches(visit), scope);
         self.compactions.extend(compaction);
     }
 
@@ -145,7 +147,7 @@ impl Rig {
         (self.source.runs).retain(|id| listed.iter().any(|run| run.id == id));
         self.restarts += 1;
         let (runs, heads) = LiveRuns::open(&manifest, self.source.clone(), self.restarts).unwrap();
-        (self.store, self.runs, self.compactions) = (Store::default(), runs, Vec::new());
+        (self.store, self.runs, self.compactions) = (slices::store(), runs, Vec::new());
         self.store.attach(&(), &self.runs.backing.child(0));
         let restored = (self.runs).restore_stores(&mut |visit| self.store.caches(visit), heads);
         restored.unwrap();
@@ -384,7 +386,9 @@ fn any_damaged_byte_poisons_the_store_and_gives_no_wrong_cell() {
         store.attach(&(), &runs.backing.child(0));
         let restored = runs.restore_stores(&mut |visit| store.caches(visit), heads);
         restored.unwrap();
-        let mut compaction = runs.begin_compaction(CompactionScope::All, 8).unwrap();
+        let mut compaction = runs
+            .begin_compaction(&mut |_| {}, CompactionScope::All)
+            .unwrap();
         let failed =
             std::iter::from_fn(|| compaction.next_chunk().transpose()).find(Result::is_err);
         assert!(matches!(failed, Some(Err(RunError::Damaged { .. }))));
