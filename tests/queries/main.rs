@@ -9,6 +9,7 @@ mod manual;
 mod memory;
 mod route_memory;
 mod routes;
+mod skipping;
 mod source_records;
 mod spill;
 

@@ -56,6 +56,10 @@ fn each_question_needs_its_rights() {
         ("/api/v1/query?query=counts_n", ""),
         ("/api/alerts", ""),
         ("/api/topics/orders/tail", "read --topic orders"),
+        (
+            "/api/topics/orders/bounds?partition=0&start=0&end=0&bytes=1",
+            "",
+        ),
         ("/api/jobs/counts", ""),
     ];
     for list in ["/api/topics", "/api/jobs", "/api/derived"] {

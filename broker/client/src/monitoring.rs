@@ -1,12 +1,16 @@
 //! Asks the broker's HTTP API over the connection of a Kafka client. Only Streamgauge can answer.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_protocol::monitoring::MonitoringRequest;
+use streamgauge_protocol::monitoring::{MonitoringRequest, MonitoringResponse};
 
+use super::TopicPartition;
 use super::cluster::{ANY_VERSION, Client, text};
 use super::error::ClientError;
+
+const UNAVAILABLE: i16 = 503;
 
 /// What the HTTP API answered.
 #[derive(Debug, Clone)]
@@ -18,6 +22,13 @@ pub struct MonitoringAnswer {
 }
 
 impl MonitoringAnswer {
+    fn of(response: MonitoringResponse) -> MonitoringAnswer {
+        MonitoringAnswer {
+            status: response.status.cast_unsigned(),
+            body: response.body.unwrap_or_default(),
+        }
+    }
+
     pub fn is_ok(&self) -> bool {
         (200..300).contains(&self.status)
     }
@@ -51,10 +62,35 @@ impl Client {
                 Err(error) => retry.after(error).await?,
             }
         };
-        Ok(MonitoringAnswer {
-            status: response.status.cast_unsigned(),
-            body: response.body.unwrap_or_default(),
-        })
+        Ok(MonitoringAnswer::of(response))
+    }
+
+    /// Gets `target` from the leader of a partition. A few attempts follow a change of the leader.
+    #[doc(hidden)]
+    pub async fn ask_leader(
+        &mut self,
+        partition: &TopicPartition,
+        target: &str,
+    ) -> Result<MonitoringAnswer, ClientError> {
+        let request = MonitoringRequest {
+            method: text("GET"),
+            target: text(target),
+            body: None,
+        };
+        let mut backoffs_ms = [50, 250, 1000].into_iter();
+        loop {
+            let response = match self.leader_of(partition).await {
+                Ok(leader) => self.call_broker(leader, &request, ANY_VERSION).await,
+                Err(error) => Err(error),
+            };
+            let may_pass = (response.as_ref())
+                .map_or_else(ClientError::is_retriable, |it| it.status == UNAVAILABLE);
+            let Some(backoff_ms) = backoffs_ms.next().filter(|_| may_pass) else {
+                return response.map(MonitoringAnswer::of);
+            };
+            self.forget(&partition.topic);
+            tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
+        }
     }
 }
 

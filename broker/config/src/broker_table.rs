@@ -533,9 +533,10 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.query.rows.max", Int, "10000", AtLeast(1),
         "The maximum number of rows that such a query returns."),
     setting("streamgauge.query.scan.bytes.max", Long, "1073741824", AtLeast(1),
-        "Such a query ends after it has read this many bytes of record batches."),
+        "Such a query reads about this many bytes of record batches at most: the newest ones."),
     setting("streamgauge.query.state.bytes.max", Long, "67108864", AtLeast(1024),
-        "Such a query ends when its state or its rows take this many bytes."),
+        "The memory for the state of such a query, and that for its rows. Further state spills to \
+         the data directory if it can; otherwise the query ends."),
     setting("streamgauge.query.time.max.ms", Int, "60000", AtLeast(1),
         "Such a query ends after this time."),
     unset(REASSIGNMENT_OWNER, String, Any,

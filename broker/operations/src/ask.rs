@@ -19,12 +19,15 @@ pub async fn call_with(
     if answer.is_ok() {
         return Ok(answer.body);
     }
-    let problem: Option<Value> = serde_json::from_slice(&answer.body).ok();
+    Err(refusal(answer.status, &answer.body))
+}
+
+pub(crate) fn refusal(status: u16, body: &[u8]) -> OperationError {
+    let problem: Option<Value> = serde_json::from_slice(body).ok();
     let reason = problem
         .as_ref()
         .and_then(|problem| problem["error"].as_str());
-    let reason = reason.map_or_else(|| format!("status {}", answer.status), str::to_owned);
-    Err(OperationError::Refused(reason))
+    OperationError::Refused(reason.map_or_else(|| format!("status {status}"), str::to_owned))
 }
 
 /// All items of a list such as `/api/jobs`.

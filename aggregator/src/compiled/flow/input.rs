@@ -22,6 +22,7 @@ use crate::formats::source::Source;
 use crate::query::event_time::EventTime;
 use crate::query::event_time::TimeSource;
 use crate::query::expression::Expression;
+use crate::query::expression::ranges::Monotone;
 use crate::types::bounds::{HEADER_BYTES, check_row};
 use crate::types::codec::{put_bytes, put_optional_bytes};
 use crate::types::value::Value;
@@ -182,6 +183,23 @@ impl Input {
 
     pub(super) fn slots(&self) -> impl Iterator<Item = usize> {
         self.columns.iter().map(|(slot, _)| *slot)
+    }
+
+    /// The field in a slot of the decoded records.
+    pub(crate) fn monotone_field(&self, slot: usize) -> Option<Monotone> {
+        let path = self.decoder.projection().path(slot);
+        let declared = self.decoder.declared_type(slot).cloned();
+        (!path.is_empty()).then(|| Monotone::of_field(path, declared))
+    }
+
+    /// For each column of the events, the part of the record that it copies.
+    pub(crate) fn monotone_columns(&self) -> Vec<Option<Monotone>> {
+        let columns = self.columns.iter().map(|(_, column)| match column {
+            InputColumn::Field { slot, .. } => self.monotone_field(*slot),
+            InputColumn::Own(own) => Monotone::of(&own.node, &|_| None),
+            _ => None,
+        });
+        columns.collect()
     }
 
     /// Appends the key of a table's record, encoded like the key of a join on it.

@@ -15,6 +15,7 @@ use super::{
 use crate::formats::encode::AvroResults;
 use crate::formats::format::{Format, Plain};
 use crate::formats::schema::SchemaType;
+use crate::types::declared::DeclaredType;
 use crate::types::value::Value;
 
 /// Bounds the JSON of a binary value, in which each element repeats the names of its fields.
@@ -88,6 +89,11 @@ impl Decoder {
 
     pub fn projection(&self) -> &Projection {
         &self.projection
+    }
+
+    /// The type to which the values of a slot are converted.
+    pub(crate) fn declared_type(&self, slot: usize) -> Option<&DeclaredType> {
+        self.typed.type_of(slot)
     }
 
     /// An upper bound on the bytes of a value that the projection's fields have.

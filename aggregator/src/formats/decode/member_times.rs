@@ -1,41 +1,86 @@
 //! Finds the times in the members of one name by searching the bytes of a batch of JSON records.
-//! That is several times faster than decoding, but it also finds members at any other depth.
+//! That is several times faster than decoding.
 
-use memchr::{memchr, memmem};
+use memchr::{memchr, memchr2, memmem};
 
 use crate::types::timestamp::{TimeReading, TimestampReader};
 use crate::types::value::Value;
 
 const ESCAPE: &[u8] = br"\u00";
 
-/// Passes each time to `take`, in order. Returns false if that does, or if the search may have
-/// missed a time. `name` must have no escapes but `\u00..`, and `reading` must read texts as usual.
+/// The value of a member, as it is written.
+pub(crate) enum Literal<'a> {
+    Whole(i64),
+    Text(&'a [u8]),
+}
+
+#[derive(Debug)]
+pub(crate) struct MemberSearch {
+    quoted: memmem::Finder<'static>,
+    escape: memmem::Finder<'static>,
+}
+
+impl MemberSearch {
+    /// `None` if a character of the name has an escape other than `\u00..`.
+    pub fn new(name: &str) -> Option<MemberSearch> {
+        let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"\\/".contains(&byte);
+        (!name.is_empty() && name.bytes().all(is_plain)).then(|| MemberSearch {
+            quoted: memmem::Finder::new(&format!("\"{name}\"")).into_owned(),
+            escape: memmem::Finder::new(ESCAPE),
+        })
+    }
+
+    /// False if these records may spell the name with an escape.
+    pub fn suits(&self, bytes: &[u8]) -> bool {
+        !self.escape.find_iter(bytes).any(|at| {
+            let digits = bytes
+                .get(at + ESCAPE.len()..)
+                .and_then(<[u8]>::first_chunk::<2>);
+            let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+            byte.is_some_and(|byte| byte != b'"' && self.quoted.needle().contains(&byte))
+        })
+    }
+
+    /// The member of one value, if the name occurs once, before any nested object. If the value is
+    /// well-formed, the decoder finds the same.
+    #[inline]
+    pub fn find<'a>(&self, value: &'a [u8]) -> Option<Literal<'a>> {
+        let members = value.strip_prefix(b"{")?;
+        let (before, rest) = members.split_at_checked(self.quoted.find(members)?)?;
+        let rest = rest.get(self.quoted.needle().len()..)?;
+        let is_certain = matches!(before.trim_ascii_end(), [] | [.., b','])
+            && memchr2(b'{', b'}', before).is_none()
+            && self.quoted.find(rest).is_none();
+        is_certain.then(|| literal_after(rest))?
+    }
+}
+
+/// Passes the time of each member to `take`, in order and at any depth. Returns false if that does,
+/// or if the search may have missed a time. `reading` must read texts as usual.
 pub(crate) fn visit_member_times(
     bytes: &[u8],
     name: &str,
     reading: &TimeReading,
     mut take: impl FnMut(i64) -> bool,
 ) -> bool {
-    let may_be_escaped = |at: usize| {
-        let digits = bytes
-            .get(at + ESCAPE.len()..)
-            .and_then(<[u8]>::first_chunk::<2>);
-        let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
-        byte.is_some_and(|byte| name.as_bytes().contains(&byte))
-    };
-    if name.is_empty() || memmem::find_iter(bytes, ESCAPE).any(may_be_escaped) {
+    let Some(search) = MemberSearch::new(name).filter(|it| it.suits(bytes)) else {
         return false;
-    }
-    let (quoted, mut texts) = (format!("\"{name}\""), TimestampReader::default());
-    memmem::find_iter(bytes, &quoted).all(|at| {
-        let rest = bytes.get(at + quoted.len()..).unwrap_or_default();
-        time_after(rest, reading, &mut texts).is_some_and(&mut take)
+    };
+    let mut texts = TimestampReader::default();
+    search.quoted.find_iter(bytes).all(|at| {
+        let rest = bytes.get(at + search.quoted.needle().len()..);
+        let time = rest.and_then(literal_after).and_then(|it| match it {
+            // Without a format, the record's timestamp does not matter.
+            Literal::Whole(number) => reading.read(&Value::Int(number), -1).ok(),
+            Literal::Text(text) => texts.read(text),
+        });
+        time.is_some_and(&mut take)
     })
 }
 
-/// Reads what follows a member's name, if that is a text or a whole number with a time.
+/// Reads what follows a member's name, if that is a short text or a whole number.
 #[inline]
-fn time_after(bytes: &[u8], reading: &TimeReading, texts: &mut TimestampReader) -> Option<i64> {
+fn literal_after(bytes: &[u8]) -> Option<Literal<'_>> {
     /// Longer texts are rare, and longer numbers overflow.
     const TEXT_BYTES_MAX: usize = 48;
     const DIGITS_MAX: usize = 19;
@@ -45,15 +90,14 @@ fn time_after(bytes: &[u8], reading: &TimeReading, texts: &mut TimestampReader) 
         .trim_ascii_start();
     if let Some(text) = value.strip_prefix(b"\"") {
         let length = memchr(b'"', text).filter(|length| *length < TEXT_BYTES_MAX);
-        return texts.read(text.get(..length?)?);
+        return text.get(..length?).map(Literal::Text);
     }
     let mut number = 0_u64;
     for (at, byte) in value.iter().enumerate() {
         match byte {
             b'0'..=b'9' if at < DIGITS_MAX => number = number * 10 + u64::from(byte - b'0'),
             b',' | b'}' | b' ' | b'\n' | b'\r' if at > 0 => {
-                // Without a format, the record's timestamp does not matter.
-                return reading.read(&Value::Int(number.try_into().ok()?), -1).ok();
+                return number.try_into().ok().map(Literal::Whole);
             }
             _ => break,
         }

@@ -34,6 +34,10 @@ impl TypedSlots {
         TypedSlots(typed)
     }
 
+    pub fn type_of(&self, slot: usize) -> Option<&DeclaredType> {
+        self.0.iter().find(|it| it.0 == slot).map(|it| &it.1)
+    }
+
     #[inline]
     pub fn convert_row(
         &self,

@@ -26,6 +26,7 @@ mod evaluate;
 mod function;
 mod naming;
 mod parse;
+pub(crate) mod ranges;
 mod scalar;
 mod signature;
 mod time_field;

@@ -18,7 +18,11 @@ const RUNS_MAX: usize = 4_096;
 
 /// Temporary storage for the runs of one query.
 pub trait SpillStore: RunSource {
-    /// The chunks of a run come in order. An error is the message for the user.
+    /// Fails with the message for the user if the store should not take so many more bytes. The
+    /// query then goes on in memory, and writes only the last run of each sort.
+    fn check_room(&self, bytes: u64) -> Result<(), String>;
+
+    /// The chunks of a run come in order. An error fails the query.
     fn write(&self, chunk: &RunChunk) -> Result<(), String>;
 
     fn remove(&self, run: RunId);

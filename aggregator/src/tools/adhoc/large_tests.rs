@@ -16,6 +16,10 @@ const NOW_MS: i64 = 1_800_000_000_000;
 const SMALL_BYTES: usize = 8_000;
 
 impl SpillStore for MemoryRuns {
+    fn check_room(&self, _: u64) -> Result<(), String> {
+        Ok(())
+    }
+
     fn write(&self, chunk: &RunChunk) -> Result<(), String> {
         self.add(chunk);
         Ok(())
@@ -131,6 +135,7 @@ fn order_key() -> impl Strategy<Value = String> {
         "id",
         "id % 3",
         "CAST(b AS DOUBLE) / 10",
+        "CASE WHEN id % 2 = 0 THEN CAST(b AS DOUBLE) / 10 ELSE a END",
         "6 / b",
         "_timestamp",
         "to_timestamp_ltz(b, 3)",
@@ -266,4 +271,14 @@ fn a_record_that_gives_no_row_displaces_none_from_a_top_n() {
     let topic = Topic::new(&records, 1, 10);
     let mut run = topic.start("SELECT * FROM t ORDER BY id DESC LIMIT 1", 64 << 20);
     assert_eq!(topic.answer(&mut run, 1).rows, [r#"{"id":4}"#]);
+}
+
+#[test]
+fn the_latest_group_has_the_row_of_a_declared_key() {
+    let sql = "CREATE TABLE o (k STRING, id INT, n BIGINT, PRIMARY KEY (k) NOT ENFORCED) \
+               WITH ('connector' = 'upsert-kafka'); \
+               INSERT INTO o SELECT k, id, count(*) FROM t GROUP BY k, id";
+    let topic = Topic::new(&events(&[0; 3]), 1, 1);
+    let rows = topic.answer(&mut topic.start(sql, 64 << 20), 1).rows;
+    assert_eq!(rows, [r#"{"k":"key-0","id":2,"n":1}"#]);
 }

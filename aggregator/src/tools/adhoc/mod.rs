@@ -17,6 +17,8 @@ mod order;
 mod rows;
 mod run;
 mod scan;
+#[doc(hidden)]
+pub mod skipping;
 mod sieve;
 mod spill;
 mod time_pattern;

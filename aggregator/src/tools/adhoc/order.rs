@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use crate::parser::OrderKey;
+use crate::query::expression::value_of;
 use crate::types::value::Value;
 
 /// A sort value. A time comes with the nanoseconds after its millisecond.
@@ -30,7 +31,16 @@ pub(super) fn owned(keys: &[Key<'_>]) -> Keys<'static> {
 #[inline]
 pub(super) fn compare(order: &[OrderKey], one: &[Key<'_>], other: &[Key<'_>]) -> Ordering {
     for (key, (one, other)) in order.iter().zip(one.iter().zip(other)) {
-        let order = one.0.total_cmp(&other.0).then(one.1.cmp(&other.1));
+        let order = match (&one.0, &other.0) {
+            (Value::Int(one), Value::Int(other)) => one.cmp(other),
+            (Value::Double(it), Value::Int(_) | Value::Decimal(_)) if it.is_finite() => {
+                as_written(&one.0).total_cmp(&other.0)
+            }
+            (Value::Int(_) | Value::Decimal(_), Value::Double(it)) if it.is_finite() => {
+                one.0.total_cmp(&as_written(&other.0))
+            }
+            _ => one.0.total_cmp(&other.0).then(one.1.cmp(&other.1)),
+        };
         if order.is_ne() {
             let is_reversed = match one.0.is_null() || other.0.is_null() {
                 true => !key.nulls_first,
@@ -40,6 +50,12 @@ pub(super) fn compare(order: &[OrderKey], one: &[Key<'_>], other: &[Key<'_>]) ->
         }
     }
     Ordering::Equal
+}
+
+/// The value that its JSON reads as. A double becomes its shortest decimal.
+#[cold]
+pub(super) fn as_written(value: &Value<'_>) -> Value<'static> {
+    value_of(&value.to_json()).into_owned()
 }
 
 /// True if the place of a row depends on the [`Kinds`] of the others.

@@ -259,16 +259,13 @@ impl Rows {
         self.appended = rows;
     }
 
-    /// Moves the results that wait for their sort to disk, if that is possible.
-    pub fn spill(&mut self) -> Result<(), String> {
+    pub fn can_spill(&self) -> bool {
         let waits = self.limit == usize::MAX && !self.has_upserts() && !self.is_streaming();
-        match &self.external {
-            Some(external) if waits && !external.is_full() => self.write_run(),
-            _ => Ok(()),
-        }
+        waits && self.external.as_ref().is_some_and(|it| !it.is_full())
     }
 
-    fn write_run(&mut self) -> Result<(), String> {
+    /// Moves the results that wait for their sort to disk.
+    pub fn spill(&mut self) -> Result<(), String> {
         let mut rows = std::mem::take(&mut self.appended);
         (self.external_kinds, self.bytes) = (self.sort(&mut rows), 0);
         let items = rows.iter().map(|(_, text)| [text.as_bytes()]);
@@ -280,7 +277,7 @@ impl Rows {
     /// After the last result: reads about `bytes` of spilled ones. Returns true if more may follow.
     pub fn read_spilled(&mut self, bytes: usize) -> Result<bool, String> {
         if !self.is_merging && self.external.as_ref().is_some_and(ExternalSort::has_runs) {
-            self.write_run()?;
+            self.spill()?;
             self.is_merging = true;
         }
         let Some(mut external) = self.external.take().filter(|_| self.is_merging) else {

@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use super::ahead::Piece;
-use super::order::{Key, Keys, compare, is_ambiguous, key_of, owned};
+use super::order::{Key, Keys, as_written, compare, is_ambiguous, key_of, owned};
 use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
@@ -18,7 +18,7 @@ use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome, Wanted};
 use crate::formats::decode::reading::Reading;
 use crate::parser::OrderKey;
-use crate::query::expression::{Column, Expression, value_of};
+use crate::query::expression::{Column, Expression};
 use crate::types::bounds::ROW_BYTES_MAX;
 use crate::types::value::Value;
 
@@ -118,6 +118,7 @@ impl Sieve {
                 let topic = &input.source.topic;
                 let mut block = columns.block(topic, partition, &places[at], range.clone());
                 let keys = input.evaluate(&mut block, filter, |it| self.keys(&members, it));
+                self.adapt_cutoff(&block.heaps, &keys);
                 self.visit(&mut block, &keys, (number, start), &mut found);
                 outcomes[range].copy_from_slice(&block.outcomes);
             }
@@ -158,6 +159,20 @@ impl Sieve {
         keys
     }
 
+    /// The cutoff was read from JSON. Beside a column of doubles, the equal double compares faster.
+    fn adapt_cutoff(&mut self, heaps: &Heaps<'_>, cells: &[Column<'_>]) {
+        for ((value, _), cells) in self.cutoff.iter_mut().flatten().zip(cells) {
+            let mut present = cells.iter().filter_map(|it| heaps.value(it));
+            if matches!(value, Value::Int(_) | Value::Decimal(_))
+                && matches!(present.find(|it| !it.is_null()), Some(Value::Double(_)))
+                && let Some(double) = value.to_json().parse().ok().map(Value::Double)
+                && as_written(&double).total_cmp(value).is_eq()
+            {
+                *value = double;
+            }
+        }
+    }
+
     fn visit(
         &self,
         block: &mut Block<'_>,
@@ -165,13 +180,13 @@ impl Sieve {
         first: Place,
         found: &mut Findings,
     ) {
-        let (mut keys, mut json) = (Vec::<Key<'_>>::with_capacity(cells.len()), String::new());
+        let mut keys = Vec::<Key<'_>>::with_capacity(cells.len());
         let outcomes = block.outcomes.iter_mut().enumerate().rev();
         for (at, outcome) in outcomes.filter(|(_, it)| **it == Outcome::Counts) {
             let place = (first.0, first.1 + at);
             keys.clear();
             for (key, (cells, examples)) in cells.iter().zip(&self.examples).enumerate() {
-                let value = as_in_results(&block.heaps, &cells[at], &mut json);
+                let value = as_in_results(&block.heaps, &cells[at]);
                 let time = value.exact_instant();
                 if examples.lacks(&value, time.is_some()) {
                     (found.unknown).push((key, value.reborrow().into_owned(), place));
@@ -205,20 +220,18 @@ impl Sieve {
     }
 }
 
-/// A value that sorts as the JSON of the cell does. `json` is scratch memory.
+/// A value that sorts as the JSON of the cell does.
 #[inline]
-fn as_in_results<'h>(heaps: &'h Heaps<'_>, cell: &'h Cell, json: &mut String) -> Value<'h> {
+fn as_in_results<'h>(heaps: &'h Heaps<'_>, cell: &'h Cell) -> Value<'h> {
     let value = heaps.value(cell).unwrap_or(Value::Null);
     match value {
         Value::Null | Value::Bool(_) | Value::Int(_) | Value::Decimal(_) | Value::String(_) => {
             value
         }
         Value::Timestamp(time) if USUAL_TIMES.contains(&time) => value,
-        _ => {
-            json.clear();
-            value.write_json(json);
-            value_of(json).into_owned()
-        }
+        // A decimal has all digits of these, so unequal ones stay unequal.
+        Value::Double(it) if (1e-15..1e30).contains(&it.abs()) || it.to_bits() == 0 => value,
+        _ => as_written(&value),
     }
 }
 

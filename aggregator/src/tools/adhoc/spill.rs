@@ -32,6 +32,8 @@ pub(super) struct Spill {
     values: ExternalSort<Bytes>,
     /// Set once counting has begun: the last item, and the distinct values of its name so far.
     counted: Option<(Bytes, u64)>,
+    /// Why the store had no room when it was last asked.
+    pub shortage: Option<String>,
 }
 
 /// Lets the batch that passes the limit end, and the windows be reported.
@@ -74,11 +76,17 @@ impl Spill {
             memory_bytes_max,
             cache_bytes,
             counted: None,
+            shortage: None,
         }
     }
 
     pub fn bytes(&self) -> usize {
         self.values.bytes()
+    }
+
+    pub fn has_room(&mut self, bytes: usize) -> bool {
+        self.shortage = self.store.check_room(bytes as u64).err();
+        self.shortage.is_none()
     }
 
     /// Call this after each portion of merge's work.
@@ -89,7 +97,9 @@ impl Spill {
     ) -> Result<(), String> {
         // Once there are runs, half of the cache is for the cells that are read from them.
         let room = self.cache_bytes / if merger.index_bytes() > 0 { 2 } else { 1 };
-        if unwritten_bytes(merger) <= room || self.values.is_full() {
+        let changed = merger.operator.cached().changed_bytes;
+        let is_due = unwritten_bytes(merger) > room && changed > room / 4;
+        if !is_due || self.values.is_full() || !self.has_room(changed) {
             return Ok(());
         }
         if self.counted.is_none() {
@@ -122,6 +132,14 @@ impl Spill {
         let Some(mut compaction) = merger.begin_compaction(CompactionScope::Due) else {
             return Ok(());
         };
+        let inputs = compaction.inputs();
+        if (self
+            .store
+            .check_room(inputs.iter().map(|run| run.bytes).sum()))
+        .is_err()
+        {
+            return Ok(());
+        }
         while let Some(chunk) = compaction.next_chunk().map_err(|error| error.to_string())? {
             if is_stopped() {
                 self.store.remove(compaction.id());
@@ -129,7 +147,6 @@ impl Spill {
             }
             self.store.write(&chunk)?;
         }
-        let inputs = compaction.inputs();
         merger.finish_compaction(compaction);
         inputs.iter().for_each(|run| self.store.remove(run.id));
         Ok(())

@@ -71,6 +71,22 @@ pub fn read_timestamp(text: &str) -> Option<i64> {
     read_usual(text.as_bytes()).or_else(|| read_any(text))
 }
 
+/// True if no function and no zone makes a time of this text, unless it has a format or is a
+/// number.
+pub(crate) fn spells_no_time(text: &str) -> bool {
+    // The last days are beyond jiff's range in some zones.
+    !INFINITIES.contains(&text)
+        && !text.contains("9999")
+        && matches!(read_in(text, Context::default()), Err(Unread::NoTime))
+}
+
+/// True if the instant of a text can depend on the zone or the record with which it is read, as
+/// `PST` does in Manila.
+pub(crate) fn names_local_zone(text: &str) -> bool {
+    let zone = spellings::read(text).map(|it| it.zone);
+    matches!(zone, Ok(parts::Zone::Name(name)) if !["Z", "UTC", "GMT"].contains(&name))
+}
+
 /// True for a text that spells a time, but lacks its year or leaves the order of its parts open.
 pub(crate) fn needs_format(text: &str) -> bool {
     // Versions and IP addresses begin like `1.2.26` too.

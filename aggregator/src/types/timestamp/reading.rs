@@ -94,6 +94,14 @@ impl TimeReading {
             && self.read(value, time_ms + shift_ms) == Ok(time_ms + shift_ms)
     }
 
+    pub(crate) fn has_format(&self) -> bool {
+        self.format.is_some()
+    }
+
+    pub(crate) fn zone(&self) -> Option<&TimeZone> {
+        self.zone.as_ref()
+    }
+
     /// True if the format leaves the year to the record's timestamp.
     pub(crate) fn lacks_year(&self) -> bool {
         let format = self.format.as_ref();

@@ -1,11 +1,16 @@
 //! Runs ad hoc SQL queries. The aggregator's [`Run`] decides what to read and computes the rows;
-//! this module fetches for it and enforces the limits.
+//! this module fetches for it meanwhile, and enforces the limits.
 //!
 //! A query ends at the offsets that were stable when it began, and reads only committed records.
 
 pub mod inspect;
 
 pub mod preview;
+
+mod passes;
+
+mod bounds;
+mod fetch;
 
 mod binding;
 mod prepare;
@@ -16,6 +21,8 @@ mod session;
 mod summary;
 
 mod local;
+mod spill;
+mod threads;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +31,16 @@ use std::time::{Duration, Instant};
 
 pub use local::LocalTable;
 pub use session::Session;
-use streamgauge_aggregator::adhoc::{AdHoc, Row, Run, RunOptions, Step, Watermarks};
+use streamgauge_aggregator::adhoc::skipping::{Choice, LastKey, Skipping};
+use streamgauge_aggregator::adhoc::{AdHoc, PartitionScan, Row, Run, RunOptions, Step, Watermarks};
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_client::{ClientError, StartOffset, TopicPartition};
+use streamgauge_client::ClientError;
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::memory::{BUDGET, Reservation};
 pub use summary::{Limit, Summary};
 
 use crate::error::{OperationError, blocking};
+use fetch::{Round, fetch};
 use prepare::Prepared;
 use session::FETCH_BYTES_MAX;
 
@@ -104,6 +113,16 @@ pub struct Query<'s> {
     session: &'s mut Session,
     options: QueryOptions,
     prepared: Prepared,
+    /// Each pass begins with these.
+    input: (Plan, Vec<PartitionScan>),
+    has_begun: bool,
+    /// `None` if the query reads all its offsets.
+    skipping: Option<Skipping>,
+    choice: Choice,
+    is_survey_late: bool,
+    last_key: LastKey,
+    /// See [`Run::keep_rows`].
+    keeps_rows: bool,
     plan: Arc<Plan>,
     columns: Option<Vec<String>>,
     is_sorted: bool,
@@ -140,13 +159,8 @@ impl<'s> Query<'s> {
             .check()
             .map_err(|reason| OperationError::Refused(reason.to_owned()))?;
         let (prepared, plan, scans) = Prepared::new(session, sql, &options, may_wait).await?;
-        let run_options = RunOptions {
-            watermarks: options.watermarks,
-            // One more row shows that there are too many.
-            rows_max: options.rows_max.saturating_add(1),
-            memory_bytes_max: options.memory_bytes_max,
-        };
-        let run = Run::new(&prepared.statement, plan, scans, run_options, now_ms());
+        let input = (plan, scans);
+        let run = new_run(session, &prepared, &input, &options);
         if run.cuts_changes() {
             let reason =
                 "the rows of this query change while it follows, so LIMIT and OFFSET need ORDER BY";
@@ -156,6 +170,13 @@ impl<'s> Query<'s> {
             session,
             options,
             prepared,
+            input,
+            has_begun: false,
+            skipping: None,
+            choice: Choice::default(),
+            is_survey_late: false,
+            last_key: LastKey::default(),
+            keeps_rows: false,
             plan: Arc::clone(run.plan()),
             columns: run.columns(),
             is_sorted: run.is_sorted(),
@@ -199,14 +220,36 @@ impl<'s> Query<'s> {
 
     /// Reads on, and returns the rows that have become known, if any. `None` after the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Row>>, OperationError> {
-        let Some(mut run) = self.run.take() else {
+        if self.run.is_none() {
             return Ok(None);
+        }
+        if !std::mem::replace(&mut self.has_begun, true) {
+            return self.begin().await.map(Some);
+        }
+        let rows = self.advance().await?;
+        Ok(Some(match self.run {
+            Some(_) => rows,
+            None => self.conclude(rows).await,
+        }))
+    }
+
+    /// Gives the run what it has asked for, and lets it work during the next fetch.
+    async fn advance(&mut self) -> Result<Vec<Row>, OperationError> {
+        let Some(mut run) = self.run.take() else {
+            return Ok(Vec::new());
         };
+        let (bytes, is_first) = (self.fetch_bytes(), self.summary.bytes == 0);
         match &self.step {
-            Step::NeedsRecords if self.summary.bytes >= self.options.bytes_max => {
-                self.summary.limit = Some(Limit::Bytes);
+            Step::NeedsRecords if self.bytes_left() == 0 => self.summary.limit = Some(Limit::Bytes),
+            Step::NeedsRecords => {
+                let wanted = run.wanted(bytes);
+                let round =
+                    fetch(self.session, &self.prepared, &self.choice, wanted, bytes).await?;
+                self.deliver(round, &mut run);
+                if run.left().is_some() && self.progressed.elapsed() > STALL_TIME_MAX {
+                    return Err(stalled());
+                }
             }
-            Step::NeedsRecords => self.fetch(&mut run).await?,
             Step::NeedsSchema { id, source, batch } => {
                 let partition = self.prepared.partition_of(*source)?;
                 self.session
@@ -222,9 +265,19 @@ impl<'s> Query<'s> {
             true => STALL_TIME_MAX,
             false => Duration::ZERO,
         };
+        // The first fetch often suffices, and a fetch of new records would delay the rows.
+        let ahead = match is_first || run.left().is_none() || self.bytes_left() == 0 {
+            true => Vec::new(),
+            false => run.wanted(2 * bytes),
+        };
+        let fetching = async {
+            match ahead.is_empty() {
+                true => Ok(Round::default()),
+                false => fetch(self.session, &self.prepared, &self.choice, ahead, bytes).await,
+            }
+        };
         let mut summary = std::mem::take(&mut self.summary);
-        let rows;
-        (self.run, self.step, self.summary, self.memory, rows) = blocking(move || {
+        let working = blocking(move || {
             let is_past = |grace: Duration| {
                 let is_late = options
                     .time_max
@@ -261,82 +314,58 @@ impl<'s> Query<'s> {
             summary.rows += rows.len();
             let is_over = is_over || summary.limit.is_some();
             if !is_over {
-                return Ok((Some(run), step, summary, BUDGET.nothing(), rows));
+                return Ok((Some(run), step, summary, None, rows));
             }
             summary.take_counts(&run);
-            Ok((None, step, summary, run.into_memory(), rows))
-        })
-        .await?;
-        Ok(Some(rows))
+            let remains = (LastKey::of(&run), run.into_memory());
+            Ok((None, step, summary, Some(remains), rows))
+        });
+        let (worked, fetched) = tokio::join!(working, fetching);
+        let (mut run, remains, rows);
+        (run, self.step, self.summary, remains, rows) = worked?;
+        if let Some(remains) = remains {
+            (self.last_key, self.memory) = remains;
+        }
+        if let Some(run) = &mut run {
+            self.deliver(fetched?, run);
+        }
+        self.run = run;
+        Ok(rows)
     }
 
-    async fn fetch(&mut self, run: &mut Run) -> Result<(), OperationError> {
+    /// The chosen stretches are within the limit already, so it applies to the other offsets.
+    fn bytes_left(&self) -> u64 {
+        let bytes_max = self.options.bytes_max.saturating_add(self.choice.bytes);
+        bytes_max.saturating_sub(self.summary.bytes)
+    }
+
+    /// The size of a partition's next fetch, which grows with what the query has read.
+    fn fetch_bytes(&self) -> usize {
         let share = FETCH_BYTES_MAX / self.prepared.partitions.len().max(1);
-        let bytes = share.clamp(16 << 10, 1 << 20);
-        let mut wanted = Vec::new();
-        for (source, offset) in run.wanted(bytes) {
-            let topic = &self.prepared.partition_of(source)?.topic;
-            let Some(table) = self.session.tables.get(topic).cloned() else {
-                wanted.push((source, offset));
-                continue;
-            };
-            let failed = |error| OperationError::Refused(format!("the scratch file: {error}"));
-            let (header, batch) = blocking(move || table.read(offset).map_err(failed)).await?;
-            self.summary.bytes += batch.len() as u64;
-            self.progressed = Instant::now();
-            run.push(source, vec![(header, batch)], header.last_offset() + 1);
-        }
-        if wanted.is_empty() && !self.session.tables.is_empty() {
-            return Ok(());
-        }
-        // A partition that the query reads twice is fetched for the source that is behind.
-        let mut offsets = BTreeMap::<&TopicPartition, i64>::new();
-        for (source, offset) in &wanted {
-            let first = offsets
-                .entry(self.prepared.partition_of(*source)?)
-                .or_insert(*offset);
-            *first = (*first).min(*offset);
-        }
-        let consumer = &mut self.session.consumer;
-        consumer.unassign_all();
-        consumer.set_partition_bytes_max(bytes as i32);
-        for (partition, offset) in &offsets {
-            consumer
-                .assign((*partition).clone(), StartOffset::At(*offset))
-                .await?;
-        }
-        let fetched = consumer.poll_batches(FETCH_WAIT).await?;
-        let fetched = BTreeMap::from_iter(fetched.iter().map(|it| (&it.partition, &it.batches)));
-        let sizes = fetched
-            .values()
-            .copied()
-            .flatten()
-            .map(|(_, batch)| batch.len() as u64);
-        self.summary.bytes += sizes.sum::<u64>();
-        for (source, offset) in wanted {
-            let partition = self.prepared.partition_of(source)?;
-            let next = consumer.position(partition).unwrap_or(offset);
-            if offsets.get(partition) != Some(&offset) || next == offset {
-                continue;
+        let grown = self.summary.bytes.min(self.bytes_left()) / 4;
+        (share as u64).clamp(16 << 10, grown.max(1 << 20)) as usize
+    }
+
+    fn deliver(&mut self, round: Round, run: &mut Run) {
+        self.summary.bytes += round.bytes;
+        self.summary.has_lost_records |= round.has_lost_records;
+        // The run may have left a partition while that was fetched.
+        let wanted = BTreeMap::from_iter(run.wanted(usize::MAX));
+        for it in round.deliveries {
+            if wanted.get(&it.source) == Some(&it.offsets.start) {
+                run.push(it.source, it.batches, it.offsets.end);
+                self.progressed = Instant::now();
+                if self.step == Step::NeedsRecords {
+                    self.step = Step::HasRows;
+                }
             }
-            if next < offset {
-                let reason = format!("{partition} was truncated or created anew during the query");
-                return Err(OperationError::Refused(reason));
-            }
-            let batches = fetched.get(partition).copied().cloned();
-            self.summary.has_lost_records |= batches.is_none();
-            self.progressed = Instant::now();
-            run.push(source, batches.unwrap_or_default(), next);
         }
-        if run.left().is_some() && self.progressed.elapsed() > STALL_TIME_MAX {
-            return Err(stalled());
-        }
-        Ok(())
     }
 
     /// Reads to the end. The rows count against the memory limit.
     pub async fn collect(&mut self) -> Result<Vec<Row>, OperationError> {
         let (mut all, mut bytes) = (Vec::new(), 0);
+        self.keeps_rows = true;
         self.run.iter_mut().for_each(Run::keep_rows);
         while let Some(rows) = self.next().await? {
             for row in rows {
@@ -368,6 +397,24 @@ impl<'s> Query<'s> {
             .extend(self.prepared.warnings.iter().cloned());
         summary
     }
+}
+
+fn new_run(
+    session: &Session,
+    prepared: &Prepared,
+    input: &(Plan, Vec<PartitionScan>),
+    options: &QueryOptions,
+) -> Run {
+    let run_options = RunOptions {
+        watermarks: options.watermarks,
+        // One more row shows that there are too many.
+        rows_max: options.rows_max.saturating_add(1),
+        memory_bytes_max: options.memory_bytes_max,
+    };
+    let (plan, scans) = input.clone();
+    let mut run = Run::new(&prepared.statement, plan, scans, run_options, now_ms());
+    session.equip(&mut run);
+    run
 }
 
 fn stalled() -> OperationError {

@@ -19,7 +19,7 @@ use streamgauge_protocol::error::ErrorCode;
 use super::QueryOptions;
 use super::binding::bound;
 use super::detect::Detected;
-use super::session::{Logs, Session};
+use super::session::{Logs, Session, Traits};
 use crate::ask;
 use crate::error::{OperationError, blocking};
 use crate::sources::Sources;
@@ -32,7 +32,8 @@ const SAMPLED_OFFSETS_MIN: i64 = 10;
 pub(super) struct Prepared {
     pub statement: AdHoc,
     pub declaration: Declaration,
-    settings: Settings,
+    pub settings: Settings,
+    traits: BTreeMap<String, Traits>,
     /// True if the declaration has [`MAX_OUT_OF_ORDERNESS`].
     pub waits: bool,
     /// The formats that were detected, in the order of the sources.
@@ -73,6 +74,7 @@ impl Prepared {
         let sources = sources.look_up_others(session.client(), std::slice::from_ref(&declaration));
         let sources = sources.await;
         let (mut logs, mut detected) = (BTreeMap::<String, Logs>::new(), Vec::new());
+        let mut traits = BTreeMap::new();
         let bound = sources.bound(&declaration)?;
         for topic in Vec::from_iter(bound.sources().map(|it| it.topic.clone())) {
             if logs.contains_key(&topic) || bound.is_topic_pattern(&topic) || topic == ONE_ROW_TOPIC
@@ -87,7 +89,7 @@ impl Prepared {
             };
             let is_local = session.tables.contains_key(&topic);
             if !is_local {
-                session.check_configs(&topic).await?;
+                traits.insert(topic.clone(), session.check_configs(&topic).await?);
             }
             match &options.format {
                 _ if is_local && statement.is_script() => {}
@@ -136,6 +138,7 @@ impl Prepared {
             declaration,
             waits,
             settings,
+            traits,
             detected,
             partitions: BTreeMap::new(),
         };
@@ -205,6 +208,13 @@ impl Prepared {
             }
         }
         Ok(scans)
+    }
+
+    pub fn traits_of(&self, partition: &TopicPartition) -> Traits {
+        self.traits
+            .get(&partition.topic)
+            .copied()
+            .unwrap_or_default()
     }
 
     pub fn partition_of(&self, source: i32) -> Result<&TopicPartition, OperationError> {

@@ -1,22 +1,27 @@
 //! The connections of queries: offsets and schemas.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::{ControlFlow, Range};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
-use streamgauge_aggregator::adhoc::Environment;
+use streamgauge_aggregator::adhoc::{Environment, Run};
 use streamgauge_aggregator::decode::{Schemas, WriterSchema, split_schema_id};
 use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
 };
+use streamgauge_config::AGGREGATION;
 use streamgauge_jobs::schemas::{self, SchemaRegistry};
 use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::local::LocalTable;
+use super::spill::{SpillDirectory, SpillFile};
+use super::threads;
 use crate::ask;
 use crate::error::{OperationError, blocking};
 
@@ -25,12 +30,23 @@ pub(super) const FETCH_BYTES_MAX: usize = 4 << 20;
 /// The offsets of the committed records in each partition of a topic.
 pub(super) type Logs = Vec<(TopicPartition, Range<i64>)>;
 
+/// The properties of a topic that decide how it is read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Traits {
+    /// False on Apache Kafka, which would close the connection if it were asked for bounds.
+    pub has_bounds: bool,
+    pub has_append_times: bool,
+}
+
 /// Runs one query after the other.
 pub struct Session {
     pub(super) consumer: Consumer,
     registry: Option<Arc<dyn SchemaRegistry>>,
+    /// True if the brokers resolve schema ids as this session does.
+    pub(super) has_brokers_schemas: bool,
     pub(super) time_zone: String,
     pub(super) tables: BTreeMap<String, Arc<LocalTable>>,
+    spill_directory: SpillDirectory,
 }
 
 impl Session {
@@ -44,10 +60,34 @@ impl Session {
         };
         Session {
             consumer: Consumer::new(client, options),
+            has_brokers_schemas: registry.is_none(),
             registry,
             time_zone: "UTC".to_owned(),
             tables: BTreeMap::new(),
+            spill_directory: SpillDirectory::default(),
         }
+    }
+
+    /// Makes queries spill to a broker's data directory instead of `TMPDIR`, above its floor.
+    pub fn spill_to_broker(&mut self, directory: &Path, floor_bytes: u64) {
+        self.spill_directory = SpillDirectory {
+            path: directory.to_owned(),
+            reserved_bytes: floor_bytes,
+            advice: "use `streamgauge sql`, raise streamgauge.query.state.bytes.max",
+        };
+    }
+
+    /// Gives a new run its threads and its temporary file.
+    pub(super) fn equip(&self, run: &mut Run) {
+        let file = SpillFile::new(self.spill_directory.clone());
+        run.use_disk(Arc::new(file), RandomState::new().hash_one(()).into());
+        run.use_threads(*threads::COUNT, threads::spawn);
+    }
+
+    /// Says that the session's registry is that of the brokers.
+    #[doc(hidden)]
+    pub fn note_brokers_registry(&mut self) {
+        self.has_brokers_schemas = true;
     }
 
     /// Replaces the local tables. Each hides the topic of its name from later queries.
@@ -102,20 +142,33 @@ impl Session {
 
     /// Fails for a derived topic whose declaration cannot be read. A query would take it for a plain
     /// topic, and count rows that later ones have replaced.
-    pub(super) async fn check_configs(&mut self, topic: &str) -> Result<(), OperationError> {
+    pub(super) async fn check_configs(&mut self, topic: &str) -> Result<Traits, OperationError> {
         let code = ErrorCode::TopicAuthorizationFailed;
         match self.client().describe_topic_configs(topic).await {
             Err(error) if error.code() == Some(code) => {}
-            described => return Ok(described.map(drop)?),
+            described => {
+                let configs = described?;
+                let find = |name| configs.iter().find(|it| it.name == name);
+                let times = find("message.timestamp.type").and_then(|it| it.value.as_deref());
+                return Ok(Traits {
+                    has_bounds: find(AGGREGATION).is_some(),
+                    has_append_times: times == Some("LogAppendTime"),
+                });
+            }
         }
         let target = format!("/api/topics/{}", ask::encoded(topic));
         let described: Value = match ask::call_with(self.client(), "GET", &target, None).await {
             // Apache Kafka has no derived topics.
-            Err(OperationError::Client(ClientError::Protocol { .. })) => return Ok(()),
+            Err(OperationError::Client(ClientError::Protocol { .. })) => {
+                return Ok(Traits::default());
+            }
             answer => ask::parse(&answer?)?,
         };
         if described["source"].is_null() {
-            return Ok(());
+            return Ok(Traits {
+                has_bounds: true,
+                has_append_times: false,
+            });
         }
         let message =
             Some("a job makes it, so a query also needs DescribeConfigs on it".to_owned());

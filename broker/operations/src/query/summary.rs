@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use streamgauge_aggregator::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally};
 use streamgauge_aggregator::health::Warning;
+use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_aggregator::remedy::{cause, remedy_for};
 use streamgauge_client::TopicPartition;
 use streamgauge_protocol::memory::Shortage;
@@ -31,6 +32,13 @@ impl Limit {
     }
 }
 
+/// Record timestamps in milliseconds. The end is exclusive.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Period {
+    pub from: i64,
+    pub to: i64,
+}
+
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Summary {
     /// The counts in a sentence.
@@ -42,6 +50,9 @@ pub struct Summary {
     pub unreadable: u64,
     pub late: u64,
     pub limit: Option<Limit>,
+    /// If a limit has left out older records: the period of which none is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) covered: Option<Period>,
     #[serde(skip)]
     pub warnings: Vec<Warning>,
     /// True if retention has deleted records before they were read.
@@ -60,6 +71,10 @@ pub struct Summary {
 impl Summary {
     pub(super) fn take_counts(&mut self, run: &Run) {
         (self.tally, self.warnings) = (run.tally(), run.warnings());
+        // A job samples its newest records, but a query those that it happens to read.
+        for warning in &mut self.warnings {
+            warning.text = warning.text.replace("recent records", "sampled records");
+        }
         (self.records, self.late) = (self.tally.records, self.tally.late);
         self.unreadable = self.tally.unreadable.values().map(|it| it.count).sum();
         let reasons = self.tally.unreadable.keys();
@@ -100,6 +115,14 @@ impl Summary {
             format!("{left_out}: {}; {advice}", cause(reason, advice))
         });
         let mut texts = Vec::from_iter(unreadable);
+        if let Some(Period { from, to }) = self.covered {
+            let (from, to) = (timestamp_text(from), timestamp_text(to));
+            texts.push(format!(
+                "only the newest records were read: the answer covers the record timestamps from \
+                 {from} to {to}, and lacks some or all of the earlier records, also in joins and \
+                 window functions; narrow the query, or use `streamgauge sql`"
+            ));
+        }
         if let Some(shortage) = self.shortage {
             texts.push(format!(
                 "the query has ended early: {shortage}, or use `streamgauge sql`"

@@ -136,7 +136,7 @@ pub fn authorize(
             "api",
             "topics",
             topic,
-            "tail" | "schema" | "results" | "extent" | "incomplete" | "chart" | "panel",
+            "tail" | "bounds" | "schema" | "results" | "extent" | "incomplete" | "chart" | "panel",
             ..,
         ] => need(Read, Resource::Topic(topic)),
         // These show records of the source.

@@ -13,6 +13,7 @@ mod alert_json;
 mod alertmanager;
 mod alerts;
 mod assignment;
+mod bounds;
 pub mod brokers;
 mod dashboards;
 mod derived;
@@ -201,6 +202,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
         ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "tail"]) => tail::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "bounds"]) => bounds::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "schema"]) => {
             schemas::of_record(broker, question, topic).await
         }

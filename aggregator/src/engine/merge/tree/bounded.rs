@@ -71,7 +71,7 @@ fn without_retractions(node: &Node) -> Option<Box<dyn Stage>> {
     Some(match &node.kind {
         kind if kind.time_to_live_ms().is_some() => return None,
         Kind::Latest { .. } => Box::new(WithoutKey),
-        Kind::Rank(it) if it.firing == Firing::Continuous => {
+        Kind::Rank(it) if it.firing == Firing::Continuous && !it.order_by.is_empty() => {
             let rank = Rank {
                 takes_retractions,
                 ..Rank::clone(it)

@@ -52,6 +52,14 @@ impl Rows {
         (rows, Decoder::new(format, projection, schemas))
     }
 
+    /// For a source without further settings.
+    pub fn of_format(format: &Format) -> Rows {
+        Rows {
+            framing: Framing::of(format),
+            ..Rows::default()
+        }
+    }
+
     pub fn unnests(&self) -> bool {
         self.unnest.is_some()
     }

@@ -10,7 +10,7 @@ use crate::types::value::Value;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 pub(super) const HOUR_MS: i64 = 3_600_000;
-pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
+pub(crate) const DAY_MS: i64 = 24 * HOUR_MS;
 pub(super) const WEEK_MS: i64 = 7 * DAY_MS;
 /// 1970-01-04. As in Flink, times are rounded to weeks that begin on Sunday.
 const FIRST_SUNDAY_MS: i64 = 3 * DAY_MS;

@@ -19,7 +19,7 @@ pub(crate) struct Function {
     pub(super) aliases: &'static [&'static str],
     /// The name in messages, for a form that has its own syntax and cannot be called by name.
     keyword: Option<&'static str>,
-    parameters: &'static [Parameter],
+    pub(super) parameters: &'static [Parameter],
     /// The number of last parameters that a call may omit.
     optional: usize,
     /// The number of last parameters that a call may repeat.

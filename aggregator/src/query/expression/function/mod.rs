@@ -15,6 +15,7 @@ mod conversion;
 mod definition;
 mod histogram;
 mod json_path;
+mod monotone;
 pub(super) mod nested;
 mod order;
 pub(super) mod pointers;

@@ -49,7 +49,6 @@ impl Run {
             }
         }
         Ok(match self.rows.read_spilled(self.ready_bytes_max())? {
-            true if self.is_finished => Step::MemoryFull,
             true => Step::HasRows,
             false => Step::Done,
         })
@@ -107,7 +106,10 @@ impl Run {
             && !(self.has_ended && self.merger.is_done())
         {
             spill.relieve(&mut self.merger, is_stopped)?;
-            if self.rows.bytes() > bytes_max {
+            if self.rows.bytes() > bytes_max
+                && self.rows.can_spill()
+                && spill.has_room(self.rows.bytes())
+            {
                 self.rows.spill()?;
             }
         }
@@ -117,6 +119,9 @@ impl Run {
             || !self.has_memory()
         {
             self.is_interrupted = !self.merger.is_done();
+            if let Some(reason) = self.spill.as_mut().and_then(|it| it.shortage.take()) {
+                self.cut_reason.get_or_insert(reason);
+            }
             return Ok(Some(Step::MemoryFull));
         }
         let has_rows = can_return && self.rows.bytes() > self.ready_bytes_max();

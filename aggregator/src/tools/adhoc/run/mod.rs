@@ -33,6 +33,9 @@ use crate::windowing::watermark::{END_OF_TIME, UNORDERED};
 /// While a query follows its topics, a partition is idle after this time.
 const IDLE_TIMEOUT_MS: i64 = 1_000;
 
+const UNFINISHED: &str = "the time ran out before all rows were computed, so they do not cover all \
+                          records that were read";
+
 /// How the watermark of a query advances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Watermarks {
@@ -113,6 +116,8 @@ pub struct Run {
     is_interrupted: bool,
     /// True once merge has been sent the end of the input.
     has_ended: bool,
+    /// Explains an early end where the name of the limit does not.
+    cut_reason: Option<String>,
     is_finished: bool,
 }
 
@@ -188,6 +193,7 @@ impl Run {
             memory: Memory::new(),
             is_interrupted: false,
             has_ended: false,
+            cut_reason: None,
             is_finished: false,
         }
     }
@@ -269,7 +275,9 @@ impl Run {
     }
 
     fn has_memory(&mut self) -> bool {
-        let buffer_bytes = self.ahead.bytes() + self.spill.as_ref().map_or(0, Spill::bytes);
+        let buffer_bytes = self.ahead.bytes()
+            + self.spill.as_ref().map_or(0, Spill::bytes)
+            + self.rows.external.as_ref().map_or(0, ExternalSort::bytes);
         (self.memory).covers(&self.scan, &self.merger, &self.rows, buffer_bytes)
     }
 
@@ -331,13 +339,21 @@ impl Run {
         self.stretch = Stretch::default();
         let unread = std::mem::take(&mut self.scan.partitions).into_values();
         self.ended.extend(unread.map(|it| it.scan));
-        if self.is_interrupted || self.rows.is_complete() && !self.has_ended {
+        if self.rows.is_complete() && !self.has_ended {
             return Ok(Step::Done);
         }
-        let step = match self.rows.is_complete() {
+        let mut step = match self.is_interrupted || self.rows.is_complete() {
             true => Step::Done,
             false => self.conclude(now_ms, is_stopped)?,
         };
+        if step == Step::Stopped {
+            self.cut_reason = Some(UNFINISHED.to_owned());
+        }
+        match self.rows.read_spilled(self.options.memory_bytes_max)? {
+            true => step = Step::MemoryFull,
+            false if step == Step::HasRows => step = Step::Done,
+            false => {}
+        }
         // No record is to blame for a constant that cannot be computed.
         let is_constant = |it: &Unreadable| it.offset == 0 && self.one_row.0.contains(&it.source);
         let mut unreadable = self.tally().unreadable.into_iter();
@@ -409,6 +425,7 @@ impl Run {
                 "ORDER BY has no effect for `{column}`, which no row has; add it to SELECT"
             ))
         }));
+        warnings.extend(self.cut_reason.clone().map(Warning::of_declaration));
         warnings.sort_by_key(|warning| warning.kind);
         warnings
     }

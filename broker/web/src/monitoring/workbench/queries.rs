@@ -73,7 +73,13 @@ struct Windows<'w> {
 
 async fn session(call: &Call, time_zone: Option<&str>) -> Result<Session, Failure> {
     let mut session = Session::new(call.client().await?, Some(Arc::clone(&call.broker.schemas)));
+    session.note_brokers_registry();
     time_zone.map_or(Ok(()), |name| session.set_time_zone(name))?;
+    let node = &call.broker.node;
+    if let Some(directory) = node.config.log_dirs.first() {
+        let floor_bytes = node.cluster.space.get().map_or(0, |it| it.floor_bytes());
+        session.spill_to_broker(directory, floor_bytes);
+    }
     Ok(session)
 }
 

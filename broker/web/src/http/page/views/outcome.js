@@ -3,7 +3,7 @@
 import { csvButton } from '../csv.js';
 import { flag, h, icon, text } from '../dom.js';
 import { Numeral, parseExactly, textOf } from '../exact.js';
-import { number, plural } from '../format.js';
+import { number, period, plural } from '../format.js';
 import { resultChart } from './plot.js';
 
 /** @typedef {import('../exact.js').Value} Value */
@@ -16,6 +16,7 @@ import { resultChart } from './plot.js';
  * @property {number} unreadable
  * @property {number} late
  * @property {?('rows' | 'bytes' | 'time' | 'memory')} limit The limit that ended the query.
+ * @property {{ from: number, to: number }} [covered] The period that is complete despite it.
  */
 
 /** @typedef {{ starts: number[], step_ms: ?number, groups: string[] }} Windows */
@@ -78,7 +79,8 @@ export function outcome() {
 
   /** @type {Outcome['show']} */
   function show(result, read) {
-    const { limit, unreadable, text: details } = result.summary;
+    const { limit, covered, unreadable, text: details } = result.summary;
+    const scope = covered ? `Covers ${period(covered.from, covered.to)}` : read;
     const rows = plural(result.rows.length, 'row');
     const title = limit
       ? h('b', {}, icon('pending'), ` Incomplete: the ${LIMITS[limit] ?? 'limit'} ended the query.`)
@@ -86,7 +88,7 @@ export function outcome() {
     enter(
       limit ? 'cut' : 'done',
       h('p', { class: 'lead' }, title, outdated),
-      h('p', { class: unreadable ? 'trouble' : 'quiet' }, `${read}. ${details}`),
+      h('p', { class: unreadable ? 'trouble' : 'quiet' }, `${scope}. ${details}`),
       ...result.warnings.map((warning) => h('p', { class: 'trouble' }, warning)),
     );
     if (!result.rows.length) return;

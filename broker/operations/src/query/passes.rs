@@ -1,0 +1,151 @@
+//! Runs a query over the stretches that [`Skipping`] chooses, and again if those prove too few.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use streamgauge_aggregator::adhoc::skipping::{Choice, Skipping, Verdict};
+use streamgauge_aggregator::adhoc::{Row, Step};
+use streamgauge_aggregator::health::Warning;
+
+use super::bounds::{Surveyed, skipping, survey};
+use super::summary::Period;
+use super::{Limit, Query, Summary, new_run};
+use crate::error::OperationError;
+
+/// A query that may end early first tries the oldest records: so many bytes for the first row if
+/// its filter can skip, and so many of records and rows in all.
+const FIRST_ROW_BYTES: u64 = 512 << 10;
+const TRIAL_BYTES: u64 = 16 << 20;
+
+impl Query<'_> {
+    /// Chooses the records of the first pass. Returns the rows that are known by then.
+    pub(super) async fn begin(&mut self) -> Result<Vec<Row>, OperationError> {
+        self.skipping = skipping(self.session, &self.prepared, &self.input, &self.options).await?;
+        let (mut rows, mut row_bytes) = (Vec::new(), 0);
+        let limit = self.skipping.as_ref().and_then(Skipping::early_limit);
+        let has_demand = self.skipping.as_ref().is_some_and(Skipping::has_demand);
+        while limit.is_some() && self.run.is_some() {
+            let bytes_max = match rows.is_empty() && has_demand {
+                true => FIRST_ROW_BYTES,
+                false => TRIAL_BYTES,
+            };
+            if self.summary.bytes + row_bytes >= bytes_max.min(self.options.bytes_max) {
+                break;
+            }
+            let found = self.advance().await?;
+            row_bytes += found.iter().map(|it| it.json.len() as u64).sum::<u64>();
+            rows.extend(found);
+        }
+        let bytes_per_row = self.summary.bytes.checked_div(rows.len() as u64);
+        if let Some((bytes, limit)) = bytes_per_row.zip(limit).filter(|_| !has_demand)
+            && bytes.saturating_mul(limit as u64) <= self.options.bytes_max / 2
+        {
+            // At this rate, the rows end the query well before the scan limit does.
+            self.skipping = None;
+        }
+        if self.run.is_some() {
+            self.choose().await;
+        }
+        if limit.is_some() && !self.choice.skipped.is_empty() {
+            self.restart();
+            rows.clear();
+        }
+        Ok(rows)
+    }
+
+    /// Without bounds, the query reads all its records.
+    async fn choose(&mut self) {
+        let Some(mut skipping) = self.skipping.take() else {
+            return;
+        };
+        let (options, started) = (&self.options, self.started);
+        // The other half of the time is for the records.
+        let is_late = || {
+            options.cancel.load(Ordering::Relaxed)
+                || (options.time_max).is_some_and(|it| started.elapsed() >= it / 2)
+        };
+        self.choice = Choice::default();
+        match survey(self.session, &self.prepared, &mut skipping, is_late).await {
+            Ok(Surveyed::Unsupported) => {}
+            Ok(surveyed) => {
+                self.is_survey_late = surveyed == Surveyed::Late;
+                self.choice = skipping.choose();
+                self.skipping = Some(skipping);
+            }
+            Err(error) => {
+                self.warn(format!("bounds for skipping records are missing: {error}"));
+                // Under a limit, the newest records are of more use than the oldest.
+                let choice = skipping.choose();
+                if self.options.bytes_max < u64::MAX && choice.bytes > 0 {
+                    (self.choice, self.skipping) = (choice, Some(skipping));
+                }
+            }
+        }
+        self.progressed = Instant::now();
+    }
+
+    fn restart(&mut self) {
+        let mut run = new_run(self.session, &self.prepared, &self.input, &self.options);
+        if self.keeps_rows {
+            run.keep_rows();
+        }
+        (self.run, self.step, self.summary) = (Some(run), Step::HasRows, Summary::default());
+    }
+
+    /// Takes the last rows of a pass, and returns them unless another pass must follow.
+    pub(super) async fn conclude(&mut self, rows: Vec<Row>) -> Vec<Row> {
+        let verdict = match (&mut self.skipping, self.summary.limit) {
+            (Some(it), None) => it.conclude(self.summary.rows, self.last_key),
+            (Some(it), Some(Limit::Rows)) => it.conclude(self.summary.rows + 1, self.last_key),
+            (_, Some(Limit::Bytes)) if self.options.newest.is_none() => {
+                self.warn("the scan limit ended the query before its newest records".to_owned());
+                return rows;
+            }
+            (Some(it), Some(Limit::Time | Limit::Memory)) if it.is_cut() => {
+                let text = "the query has left out older records, and ended before the newest";
+                self.warn(text.to_owned());
+                return rows;
+            }
+            _ => return rows,
+        };
+        let is_cut = self.skipping.as_ref().is_some_and(Skipping::is_cut);
+        match verdict {
+            Verdict::Complete if is_cut && !self.is_sorted && self.summary.rows > 0 => {
+                let text = "the rows begin after the oldest records, which exceed the scan limit";
+                self.warn(text.to_owned());
+            }
+            Verdict::Complete => {}
+            Verdict::Again => {
+                drop((rows, self.take_memory()));
+                self.choose().await;
+                self.restart();
+                return Vec::new();
+            }
+            Verdict::Limited(period) => {
+                let from = period.start.max(self.options.from_ms.unwrap_or(i64::MIN));
+                let to = period.end.min(self.options.to_ms.unwrap_or(i64::MAX));
+                let has_all_rows = self.summary.limit.is_none();
+                self.summary.covered = (from < to && has_all_rows).then_some(Period { from, to });
+                self.summary.limit = Some(match self.is_survey_late {
+                    true => Limit::Time,
+                    false => Limit::Bytes,
+                });
+                if self.summary.covered.is_none() {
+                    let text = "only some of the records were read, and no period is complete";
+                    self.warn(text.to_owned());
+                }
+            }
+        }
+        if self.choice.skips_bad_values {
+            let text = "WHERE has skipped records that are unreadable, or have no time in the \
+                        compared field; they are not in the counts";
+            self.warn(text.to_owned());
+        }
+        rows
+    }
+
+    fn warn(&mut self, text: String) {
+        self.prepared.warnings.push(Warning::of_declaration(text));
+        self.prepared.warnings.dedup();
+    }
+}

@@ -1,0 +1,41 @@
+//! The threads that help all queries of a process: one for each core but the first.
+//!
+//! They are neither tokio's workers nor its blocking threads, so no request waits in their queue.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::thread;
+
+type Task = Box<dyn FnOnce() + Send>;
+
+pub(super) static COUNT: LazyLock<usize> =
+    LazyLock::new(|| thread::available_parallelism().map_or(0, |cores| cores.get() - 1));
+
+static QUEUE: LazyLock<SyncSender<Task>> = LazyLock::new(|| {
+    let (sender, receiver) = sync_channel(*COUNT);
+    let receiver = Arc::new(Mutex::new(receiver));
+    for _ in 0..*COUNT {
+        let (builder, tasks) = (thread::Builder::new(), Arc::clone(&receiver));
+        // Without the thread, queries only take longer.
+        drop(
+            builder
+                .name("query".to_owned())
+                .spawn(move || serve(&tasks)),
+        );
+    }
+    sender
+});
+
+/// Drops the task if all threads are busy. Its query then does the work itself.
+pub(super) fn spawn(task: Task) {
+    drop(QUEUE.try_send(task));
+}
+
+fn serve(tasks: &Mutex<Receiver<Task>>) {
+    while let Some(task) = tasks.lock().ok().and_then(|tasks| tasks.recv().ok()) {
+        // The task's query fails, since it gets no result.
+        drop(catch_unwind(AssertUnwindSafe(task)));
+        streamgauge_process::heap::trim();
+    }
+}

@@ -1,0 +1,184 @@
+//! The least and greatest values in each stretch of a partition, by which queries skip records.
+//!
+//! The leader surveys the offsets that a query first asks for, and keeps the result in memory.
+//! Appends do nothing for it.
+
+use std::ops::Range;
+use std::sync::{Arc, LazyLock, Weak};
+use std::time::Duration;
+
+use indexmap::IndexMap;
+use streamgauge_aggregator::adhoc::skipping::{BoundsIndex, SurveyedField, Surveyor};
+use streamgauge_aggregator::decode::Schemas;
+use streamgauge_jobs::log::JobLog;
+use streamgauge_jobs::schemas;
+use streamgauge_node::services::Broker;
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::topics::TopicHandle;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::{Answer, Problem, Question, json, topics};
+
+/// Beyond this, the indexes that were used least recently are dropped.
+const CACHE_BYTES_MAX: usize = 16 << 20;
+/// The memory of an index beside its stretches and the text of its field.
+const ENTRY_BYTES: usize = 512;
+/// After so long, a request gets the stretches that are known, and the query asks again.
+const SURVEY_TIME_MAX: Duration = Duration::from_secs(1);
+const READ_BYTES: usize = 2 << 20;
+/// The most schemas that one request fetches. Any bytes may look like an id.
+const LOOKUPS_MAX: usize = 32;
+
+static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
+
+/// In the order of use.
+#[derive(Default)]
+struct Cache(IndexMap<Key, Entry>);
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    /// The address of the handle, which also tells the brokers of one process apart.
+    topic: usize,
+    partition: i32,
+    /// A log is truncated only under another leader.
+    leader_epoch: i32,
+    field: String,
+}
+
+struct Entry {
+    /// Keeps the address in the key from being reused.
+    topic: Weak<TopicHandle>,
+    index: Arc<Mutex<BoundsIndex>>,
+    bytes: usize,
+}
+
+impl Cache {
+    fn index(&mut self, key: &Key, topic: &Arc<TopicHandle>) -> Arc<Mutex<BoundsIndex>> {
+        let entry = self.0.shift_remove(key).unwrap_or_else(|| Entry {
+            topic: Arc::downgrade(topic),
+            index: Arc::default(),
+            bytes: 0,
+        });
+        let (index, bytes) = (Arc::clone(&entry.index), entry.bytes);
+        self.0.insert(key.clone(), entry);
+        self.resize(key, bytes);
+        index
+    }
+
+    fn resize(&mut self, key: &Key, bytes: usize) {
+        if let Some(entry) = self.0.get_mut(key) {
+            entry.bytes = bytes;
+        }
+        let size = |key: &Key, entry: &Entry| ENTRY_BYTES + key.field.len() + entry.bytes;
+        let mut left: usize = self.0.iter().map(|(key, entry)| size(key, entry)).sum();
+        self.0.retain(|key, entry| {
+            let stays = left <= CACHE_BYTES_MAX && entry.topic.strong_count() > 0;
+            left -= size(key, entry);
+            stays
+        });
+    }
+}
+
+/// `GET /api/topics/TOPIC/bounds?partition=&start=&end=&bytes=&field=`: a [`BoundsIndex::page`].
+pub(super) async fn find(
+    broker: &Broker,
+    question: &Question,
+    name: &str,
+) -> Result<Answer, Problem> {
+    let topic = topics::find(broker, name)?;
+    let number = |name| {
+        let number = question.number(name)?.filter(|it| *it >= 0);
+        number.ok_or_else(|| Problem::bad_request(format!("{name} must be a number from 0 on")))
+    };
+    let (offsets, bytes) = (number("start")?..number("end")?, number("bytes")? as u64);
+    let text = question.parameter("field").unwrap_or("null");
+    let field: Option<SurveyedField> = serde_json::from_str(text)
+        .map_err(|error| Problem::bad_request(format!("field: {error}")))?;
+    let partition = i32::try_from(number("partition")?).unwrap_or(i32::MAX);
+    let log = topic.partition(partition);
+    let log = log.filter(|it| it.view().is_serving() && offsets.end <= it.stable_offset());
+    let log = log.ok_or_else(|| {
+        let reason = format!("this broker does not lead these offsets of {name}-{partition}");
+        Problem::unavailable(reason)
+    })?;
+    let key = Key {
+        topic: Arc::as_ptr(&topic).addr(),
+        partition,
+        leader_epoch: log.view().leader_epoch(),
+        field: text.to_owned(),
+    };
+    let deadline = Instant::now() + SURVEY_TIME_MAX;
+    let index = CACHE.lock().await.index(&key, &topic);
+    let mut index = index.lock().await;
+    let local = log.view().reader();
+    index.start_at(log.start_offset());
+    index.check_size(local.log_start_offset(), local.size_in_bytes());
+    let mut survey = Survey {
+        broker,
+        log: &log,
+        field,
+        surveyor: None,
+        schemas: Schemas::default().for_topics([name]),
+        lookups: 0,
+    };
+    let mut missing = index.missing(&offsets, bytes);
+    while let Some(step) = missing {
+        let rest = survey.read(&step, &mut index).await?..step.end;
+        index.coarsen(topic.partition_count().unsigned_abs().into());
+        CACHE.lock().await.resize(&key, index.memory_bytes());
+        missing = match rest.is_empty() {
+            _ if Instant::now() >= deadline => None,
+            true => index.missing(&offsets, bytes),
+            false => Some(rest),
+        };
+    }
+    json(&index.page(&offsets, bytes))
+}
+
+struct Survey<'s> {
+    broker: &'s Broker,
+    log: &'s PartitionHandle,
+    field: Option<SurveyedField>,
+    surveyor: Option<Surveyor>,
+    schemas: Schemas,
+    lookups: usize,
+}
+
+impl Survey<'_> {
+    /// Adds the first batches of some offsets to the index. Returns the offset at which to
+    /// continue.
+    async fn read(
+        &mut self,
+        offsets: &Range<i64>,
+        index: &mut BoundsIndex,
+    ) -> Result<i64, Problem> {
+        let start = offsets.start;
+        let chunk = JobLog::read(self.log, start, READ_BYTES).await;
+        let chunk = Arc::new(chunk.map_err(unavailable)?);
+        let end = chunk.read_to(start).min(offsets.end);
+        loop {
+            let (surveyor, chunk) = (self.surveyor.take(), Arc::clone(&chunk));
+            let (field, known) = (self.field.clone(), self.schemas.clone());
+            let surveyed = spawn_blocking(move || {
+                let mut surveyor = surveyor.or_else(|| Surveyor::new(field.as_ref(), &known))?;
+                Some((surveyor.survey(&chunk.slices, start..end), surveyor))
+            });
+            let (stretches, surveyor) = (surveyed.await.map_err(unavailable)?)
+                .ok_or_else(|| Problem::bad_request("field: the path or the format is invalid"))?;
+            let missing = self.surveyor.insert(surveyor).take_missing_schema();
+            let Some(id) = missing.filter(|_| self.lookups < LOOKUPS_MAX) else {
+                index.insert(start, stretches.map_err(unavailable)?);
+                return Ok(end);
+            };
+            self.lookups += 1;
+            let fetched = schemas::fetch(&*self.broker.schemas, id, &self.schemas).await;
+            fetched.map_err(unavailable)?;
+        }
+    }
+}
+
+fn unavailable(error: impl ToString) -> Problem {
+    Problem::unavailable(error.to_string())
+}

@@ -1,0 +1,112 @@
+//! Queries that skip stretches of their topics. The aggregator's tests compare the rules with
+//! scans.
+
+use std::net::SocketAddr;
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use streamgauge_tests::broker::{Broker, Peer};
+use streamgauge_tests::cluster::{Cluster, NODES};
+use streamgauge_tests::http::send;
+
+use crate::on;
+use crate::routes::{ok, query};
+
+const SCAN_LIMIT: &str = "streamgauge.query.scan.bytes.max=3000000";
+const RECENT: &str = "SELECT count(*) FROM big WHERE t >= to_timestamp(1700007900)";
+
+/// Appends records of a kilobyte, whose times are a second apart.
+fn append(bootstrap: &str, partition: &str, ids: Range<i64>) {
+    let padding = "x".repeat(1000);
+    let record = |id| json!({ "id": id, "t": 1_700_000_000 + id, "padding": padding });
+    let records = String::from_iter(ids.map(|id| format!("{}\n", record(id))));
+    let arguments = ["produce", "big", "--partition", partition];
+    on(bootstrap, &arguments, &records);
+}
+
+/// The topic is past the scan limit, and its first record is out of order.
+fn fill(bootstrap: &str) {
+    on(bootstrap, &["topic", "create", "big", "-p", "2"], "");
+    append(bootstrap, "0", 9000..9001);
+    append(bootstrap, "0", 0..4000);
+    append(bootstrap, "1", 4000..8000);
+}
+
+#[track_caller]
+fn check(address: SocketAddr, sql: &str, rows: Value) {
+    let answer = query(address, sql);
+    let found = (&answer["rows"], &answer["summary"]["limit"]);
+    assert_eq!(found, (&rows, &Value::Null), "{sql}: {answer}");
+}
+
+fn check_newest(address: SocketAddr) {
+    check(address, RECENT, json!([[101]]));
+    for (clauses, rows) in [
+        ("ORDER BY t DESC LIMIT 2", json!([[9000], [7999]])),
+        ("ORDER BY _timestamp DESC, id DESC LIMIT 1", json!([[7999]])),
+        ("WHERE id < 7000 ORDER BY t DESC LIMIT 1", json!([[6999]])),
+        ("ORDER BY _offset DESC LIMIT 1", json!([[3999]])),
+        ("WHERE t >= 1700007999", json!([[9000], [7999]])),
+        ("LIMIT 1", json!([[9000]])),
+        ("WHERE _partition = 0 LIMIT 1 OFFSET 1500", json!([[1499]])),
+    ] {
+        check(address, &format!("SELECT id FROM big {clauses}"), rows);
+    }
+}
+
+#[test]
+fn recent_records_are_exact_past_the_scan_limit() {
+    let mut broker = Broker::start_peer(Peer::Streamgauge, "queries-skipping", &[SCAN_LIMIT]);
+    let (address, bootstrap) = (broker.http_address(), broker.bootstrap());
+    fill(&bootstrap);
+    check_newest(address);
+    append(&bootstrap, "0", 7890..7910);
+    check(address, RECENT, json!([[111]]));
+    broker.kill_and_restart();
+    assert_eq!(on(&bootstrap, &["sql", RECENT], ""), "{\"count\":111}\n");
+
+    assert_eq!(send(address, "DELETE", "/api/topics/big", &[], b"").0, 200);
+    on(&bootstrap, &["topic", "create", "big", "-p", "2"], "");
+    append(&bootstrap, "1", 7900..8000);
+    append(&bootstrap, "1", 0..3900);
+    check(address, RECENT, json!([[100]]));
+}
+
+#[test]
+fn a_limited_answer_has_the_newest_records_and_names_their_period() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-covered", &[SCAN_LIMIT]);
+    let (address, bootstrap) = (broker.http_address(), broker.bootstrap());
+    fill(&bootstrap);
+    let sql = "SELECT max(id), count(*) FROM big";
+    let answer = query(address, sql);
+    let (summary, row) = (&answer["summary"], &answer["rows"][0]);
+    assert_eq!(
+        (&row[0], &summary["limit"]),
+        (&json!(7999), &json!("bytes"))
+    );
+    let (from, to) = (&summary["covered"]["from"], &summary["covered"]["to"]);
+    let ask = |body| ok(address, "/api/queries", &body);
+    let period = ask(json!({ "sql": sql, "from": from, "to": to }));
+    assert_eq!(period["summary"]["limit"], Value::Null, "{period}");
+    assert!(period["rows"][0][1].as_u64() <= row[1].as_u64());
+    // The period before it ends with the record before its first.
+    let earlier = ask(json!({ "sql": sql, "to": from }));
+    let count = period["rows"][0][1].as_u64().unwrap();
+    assert_eq!(earlier["rows"][0][0], json!(7999 - count), "{earlier}");
+
+    let none = query(address, "SELECT id FROM big WHERE t > now()");
+    let warning = none["warnings"][0].as_str().unwrap();
+    assert!(
+        warning.contains("in sampled records, t is 1700007"),
+        "{none}"
+    );
+}
+
+#[test]
+fn any_broker_skips_by_the_bounds_of_the_leaders() {
+    let cluster = Cluster::start_prepared("queries-bounds", &[SCAN_LIMIT], |_, _| {});
+    fill(&cluster.bootstrap());
+    for id in NODES {
+        check_newest(cluster.http_address(id));
+    }
+}
