@@ -1,9 +1,7 @@
 //! Runs three brokers of Streamgauge and three of Apache Kafka in turn under the same load, with
 //! replication factor 3.
 //!
-//! See `benches/README.md`. The environment is that of `side_by_side`, and two more variables:
-//! `BENCH_PART` is `log`, `latency`, `failover`, `move` or `many`, and `BENCH_WARM_UPS` is the
-//! number of rounds before those that count.
+//! See `benches/README.md`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,11 +13,14 @@ use streamgauge_benches::cluster::{Cluster, NODES};
 use streamgauge_benches::load::{Connection, batch, latencies, produce_request};
 use streamgauge_benches::server::{Column, Peer, settle};
 use streamgauge_benches::table::Table;
+use streamgauge_benches::variables::{number, selects};
 
 const IN_FLIGHT: usize = 5;
 const BATCH_BYTES: usize = 64 * 1024;
 const PAYLOAD_BYTES: usize = 192 << 20;
 const LATENCY_COUNT: usize = 2_000;
+/// Java's optimizing compiler takes a method after at most this many calls.
+const LATENCY_WARM_UP: usize = 15_000;
 const MOVED_BYTES: usize = 1 << 30;
 /// Number of topics with a thousand partitions each.
 const MANY_TOPICS: usize = 3;
@@ -27,22 +28,18 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 const TIME_ZERO_MS: i64 = 1_767_225_600_000;
 
 fn main() {
-    let repeats = std::env::var("BENCH_REPEATS").ok();
-    let repeats: usize = repeats.map_or(3, |text| text.parse().expect("BENCH_REPEATS"));
-    let only = std::env::var("BENCH_ONLY").ok();
-    let part = std::env::var("BENCH_PART").ok();
-    let wanted = |name: &str| part.as_ref().is_none_or(|part| part == name);
+    let repeats = number("BENCH_REPEATS", 3);
+    let wanted = |name: &str| selects("BENCH_PART", name);
     let mut table = Table::default();
     let peers = [Peer::Streamgauge, Peer::Kafka];
     let mut clusters: Vec<Cluster> = peers
         .into_iter()
-        .filter(|peer| only.as_ref().is_none_or(|only| only == peer.name()))
+        .filter(|peer| selects("BENCH_ONLY", peer.name()))
         .filter_map(Cluster::start)
         .collect();
     // The JVM compiles code that is used often, in several steps, so it needs some rounds to warm
     // up.
-    let warm_ups: usize =
-        std::env::var("BENCH_WARM_UPS").map_or(4, |text| text.parse().expect("BENCH_WARM_UPS"));
+    let warm_ups = number("BENCH_WARM_UPS", 4);
     for round in 0..warm_ups + repeats {
         let mut warm_up = Table::default();
         let into = match round < warm_ups {
@@ -51,7 +48,8 @@ fn main() {
         };
         for cluster in &mut clusters {
             eprintln!("round {round}: {}", cluster.peer.name());
-            for column in cluster.peer.columns() {
+            let columns = cluster.peer.columns().iter();
+            for column in columns.filter(|it| selects("BENCH_ONLY", it.name())) {
                 if wanted("log") {
                     produce(cluster, *column, round, into);
                 }
@@ -59,8 +57,13 @@ fn main() {
                     latency(cluster, *column, round, into);
                 }
             }
-            if wanted("failover") {
-                failover(cluster, round, into);
+        }
+    }
+    // Failovers follow the other rounds, because a restarted JVM is cold.
+    if wanted("failover") {
+        for round in 0..repeats {
+            for cluster in &mut clusters {
+                failover(cluster, round, &mut table);
             }
         }
     }
@@ -79,9 +82,7 @@ fn main() {
         }
     }
     println!("{}", table.markdown());
-    if let Ok(path) = std::env::var("BENCH_JSON") {
-        std::fs::write(path, table.json().to_string()).expect("the file can be written");
-    }
+    table.record();
 }
 
 fn records() -> (usize, bytes::Bytes) {
@@ -143,19 +144,21 @@ fn produce(cluster: &Cluster, column: Column, round: usize, table: &mut Table) {
 }
 
 fn latency(cluster: &Cluster, column: Column, round: usize, table: &mut Table) {
-    let topic = &format!("bench-latency-{}-{round}", column.name());
-    cluster.create(topic, 1, 3, column);
+    // All rounds use one topic, so its leader is the JVM that has warmed up.
+    let topic = &format!("bench-latency-{}", column.name());
+    if round == 0 {
+        cluster.create(topic, 1, 3, column);
+    }
     let bytes = batch(1, TIME_ZERO_MS, |_| vec![7; 100]);
     let request = produce_request(topic, 0, &bytes);
     let (_, leader) = leaders_at_work(cluster, topic, 1)[0];
     settle();
-    let times = latencies(
-        cluster.address(leader as usize),
-        topic,
-        &request,
-        100,
-        LATENCY_COUNT,
-    );
+    let warm_up = match (round, column) {
+        (0, Column::Kafka) => LATENCY_WARM_UP,
+        _ => 100,
+    };
+    let leader = cluster.address(leader as usize);
+    let times = latencies(leader, topic, &request, warm_up, LATENCY_COUNT);
     let at = |share: f64| times[(share * times.len() as f64) as usize].as_secs_f64() * 1e3;
     for (name, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
         let row = format!("one 100 B record in flight, acks=all: {name} ms");

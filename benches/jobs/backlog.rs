@@ -69,7 +69,7 @@ pub async fn cores(bench: &mut Bench) {
             running.delete().await;
             bench.add(&format!("a window over {source}, cores"), cores);
             let topic = format!("filter_{round}");
-            let filtering = topics::run(broker, named("filter").sql, &topic, passed);
+            let filtering = topics::run(broker, named("filter").query, &topic, passed);
             let ((), cores) = cores_during(&server, filtering).await;
             topics::delete(broker, &topic).await;
             bench.add(&format!("a filter over {source}, cores"), cores);

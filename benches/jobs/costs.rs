@@ -96,7 +96,7 @@ pub async fn against_a_window(bench: &mut Bench) {
         };
         let window = run("window", WINDOW).await.seconds;
         bench.add("count by shop and minute (W), CPU s", window);
-        let top = run("top", named("top").sql).await;
+        let top = run("top", named("top").query).await;
         bench.add("top ten of that count, W", top.seconds / window);
         for (name, flat, nested) in [
             ("filter", FILTER, NESTED_FILTER),

@@ -11,12 +11,13 @@ use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_benches::flink::Flink;
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Server, settle};
+use streamgauge_benches::table::record;
 use streamgauge_tests::fetch::python_with;
 use streamgauge_tests::process::run;
 
 use crate::events::{CLOSING_MS, START_MS};
 use crate::jobs::{TIME_MAX, create};
-use crate::loads::{Input, Load, Size};
+use crate::loads::{Input, Load, Size, is_yaml};
 use crate::{Bench, Subject, topics};
 
 const ENGINES: [&str; 2] = ["DuckDB", "ClickHouse"];
@@ -29,15 +30,12 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
         write_file(&server, input, bench.events);
     }
     settle();
-    let mut answers = ENGINES.map(|engine| in_engine(&server, load, engine));
     for round in 0..bench.repeats {
-        if round > 0 && bench.wants_others {
-            answers = ENGINES.map(|engine| in_engine(&server, load, engine));
-        }
+        let answers = ENGINES.map(|engine| in_engine(&server, load, engine));
         let topic = format!("{}_{round}", load.name);
         let count = answers[0].1.lines().count() as i64;
         let before = server.cpu_seconds();
-        topics::run(server.address(), load.sql, &topic, count).await;
+        topics::run(server.address(), load.query, &topic, count).await;
         let seconds = server.cpu_seconds() - before;
         bench.add("CPU s", seconds);
         let faster = answers[0].0.min(answers[1].0);
@@ -48,7 +46,9 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
         let share = internal / topics::bytes(server.address(), is_source);
         bench.add("internal bytes, per cent of the sources'", 100.0 * share);
         if bench.subject == Subject::Streamgauge {
+            record(load.name, "streamgauge", seconds);
             for (engine, (seconds, _)) in ENGINES.iter().zip(&answers) {
+                record(load.name, engine, *seconds);
                 bench.add(&format!("{engine}, CPU s"), *seconds);
             }
         }
@@ -58,7 +58,9 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
             }
         }
         topics::delete(server.address(), &topic).await;
-        if let Some(mut flink) = bench.flink(round) {
+        if !is_yaml(load.query)
+            && let Some(mut flink) = bench.flink(round)
+        {
             let seconds = in_flink(&mut flink, &server, load, bench.events).await;
             bench.add_for(Subject::Flink, "CPU s", seconds);
             check(server.address(), load, "flink", ENGINES[0], &answers[0].1).await;
@@ -69,7 +71,7 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
 /// Checks that a topic has the rows that an engine has written as JSON lines.
 pub async fn check(broker: SocketAddr, load: &Load, topic: &str, engine: &str, lines: &str) {
     let records = rows::read_from(broker, topic, 0).await;
-    let declaration = topics::declaration((load.sql, topics::BOUND), topic);
+    let declaration = topics::declaration((load.query, topics::BOUND), topic);
     let jobs = Declaration::parse_all(&declaration, topic).expect("a valid job");
     let mut found = match topic {
         "flink" => Vec::from_iter(&records),
@@ -126,8 +128,9 @@ async fn in_flink(flink: &mut Flink, server: &Server, load: &Load, events: usize
         ("BY ts", "BY t"),
         ("s.key", "s.shop"),
     ];
-    let select =
-        (renamed.iter()).fold(load.sql.to_owned(), |sql, (old, new)| sql.replace(old, new));
+    let select = (renamed.iter()).fold(load.query.to_owned(), |sql, (old, new)| {
+        sql.replace(old, new)
+    });
     let mut run = async |topic, until_ms| {
         create(server.address(), topic, 1, &[]).await;
         for input in load.inputs {

@@ -5,7 +5,8 @@ use crate::events::{PLAIN, START_MS, Stream, TOPIC, VARIED, mix};
 pub struct Load {
     pub name: &'static str,
     pub inputs: &'static [Input],
-    pub sql: &'static str,
+    /// A SELECT, or the YAML fields of a job that SQL cannot express.
+    pub query: &'static str,
     /// The same for DuckDB and ClickHouse, which group by the minute instead of a window.
     pub batch_sql: &'static str,
 }
@@ -66,11 +67,36 @@ const IN_TURN: Input = Input {
     ..EVENTS
 };
 
-static LOADS: [Load; 10] = [
+/// Every tenth event repeats one of the last second, with a later time.
+const WITH_REPEATS: Input = Input {
+    columns: "id Int64, shop String, amount Double, ts Int64",
+    value: |number, time_ms| {
+        let id = match number % 10 {
+            9 => number.saturating_sub(mix(number) as usize % 1_000) / 10 * 10,
+            _ => number,
+        };
+        PLAIN.json(id, time_ms)
+    },
+    ..EVENTS
+};
+
+/// Each payment has the id of an event of the last 20 seconds.
+const PAYMENTS: Input = Input {
+    topic: "payments",
+    columns: "id Int64, team Int64, ts Int64",
+    size: Size::Every(2),
+    value: |number, time_ms| {
+        let id = 2 * number as i64 - (mix(number) % 20_000) as i64;
+        let team = mix(!number) % 100;
+        format!(r#"{{"id":{id},"team":{team},"ts":{time_ms}}}"#).into_bytes()
+    },
+};
+
+static LOADS: [Load; 13] = [
     Load {
         name: "sums",
         inputs: &[EVENTS],
-        sql: "SELECT shop, count(*) AS n, sum(amount) AS total, min(amount) AS lowest, \
+        query: "SELECT shop, count(*) AS n, sum(amount) AS total, min(amount) AS lowest, \
               max(amount) AS highest FROM events GROUP BY TUMBLE(ts, INTERVAL '1' MINUTE), shop",
         batch_sql: "SELECT shop, count(*) AS n, sum(amount) AS total, min(amount) AS lowest, \
                     max(amount) AS highest FROM events GROUP BY ts - ts % 60000, shop",
@@ -83,7 +109,7 @@ static LOADS: [Load; 10] = [
             size: Size::Every(1),
             value: log_line,
         }],
-        sql: "SELECT route, count(*) FILTER (WHERE status >= 500) AS errors, \
+        query: "SELECT route, count(*) FILTER (WHERE status >= 500) AS errors, \
               percentile(ms, 0.99) AS p99, count(DISTINCT visitor) AS visitors \
               FROM logs GROUP BY TUMBLE(ts, INTERVAL '1' MINUTE), route",
         batch_sql: "SELECT route, count(*) FILTER (WHERE status >= 500) AS errors, \
@@ -97,7 +123,7 @@ static LOADS: [Load; 10] = [
             value: |number, time_ms| VARIED.json(number, time_ms),
             ..EVENTS
         }],
-        sql: FILTER,
+        query: FILTER,
         batch_sql: FILTER,
     },
     Load {
@@ -115,7 +141,7 @@ static LOADS: [Load; 10] = [
                 },
             },
         ],
-        sql: "SELECT s.region, count(*) AS n, sum(e.amount) AS total FROM events e \
+        query: "SELECT s.region, count(*) AS n, sum(e.amount) AS total FROM events e \
               JOIN shops FOR SYSTEM_TIME AS OF e.ts AS s ON e.shop = s.key \
               GROUP BY TUMBLE(e.ts, INTERVAL '1' MINUTE), s.region",
         batch_sql: "SELECT s.region AS region, count(*) AS n, sum(e.amount) AS total \
@@ -125,7 +151,7 @@ static LOADS: [Load; 10] = [
     Load {
         name: "interval",
         inputs: &[IN_TURN, AUDITS],
-        sql: "SELECT a.shop, count(*) AS n, sum(e.amount) AS total FROM audits a JOIN events e \
+        query: "SELECT a.shop, count(*) AS n, sum(e.amount) AS total FROM audits a JOIN events e \
               ON a.shop = e.shop AND e.ts BETWEEN a.ts - INTERVAL '30' SECOND AND a.ts \
               GROUP BY TUMBLE(a.ts, INTERVAL '1' MINUTE), a.shop",
         // Without the equal periods, both engines would compare all records of a shop.
@@ -138,7 +164,7 @@ static LOADS: [Load; 10] = [
     Load {
         name: "rekeyed",
         inputs: &[IN_TURN, AUDITS],
-        sql: "SELECT a.team, count(*) AS n, sum(e.amount) AS total FROM audits a JOIN events e \
+        query: "SELECT a.team, count(*) AS n, sum(e.amount) AS total FROM audits a JOIN events e \
               ON a.shop = e.shop AND e.ts BETWEEN a.ts - INTERVAL '30' SECOND AND a.ts \
               GROUP BY TUMBLE(a.ts, INTERVAL '1' MINUTE), a.team",
         batch_sql: "SELECT a.team AS team, count(*) AS n, sum(e.amount) AS total FROM events e \
@@ -148,9 +174,19 @@ static LOADS: [Load; 10] = [
                     WHERE e.ts BETWEEN a.ts - 30000 AND a.ts GROUP BY a.ts - a.ts % 60000, a.team",
     },
     Load {
+        name: "unique",
+        inputs: &[WITH_REPEATS, PAYMENTS],
+        query: "SELECT p.team, count(*) AS n, sum(e.amount) AS total FROM payments p JOIN events e \
+              ON p.id = e.id AND e.ts BETWEEN p.ts - INTERVAL '30' SECOND AND p.ts \
+              GROUP BY TUMBLE(p.ts, INTERVAL '1' MINUTE), p.team",
+        batch_sql: "SELECT p.team AS team, count(*) AS n, sum(e.amount) AS total FROM events e \
+                    JOIN payments p ON p.id = e.id WHERE e.ts BETWEEN p.ts - 30000 AND p.ts \
+                    GROUP BY p.ts - p.ts % 60000, p.team",
+    },
+    Load {
         name: "top",
         inputs: &[EVENTS],
-        sql: "SELECT shop, n FROM (SELECT *, ROW_NUMBER() OVER \
+        query: "SELECT shop, n FROM (SELECT *, ROW_NUMBER() OVER \
               (PARTITION BY window_start, window_end ORDER BY n DESC, shop) AS place \
               FROM (SELECT window_start, window_end, shop, count(*) AS n \
               FROM TABLE(TUMBLE(TABLE events, DESCRIPTOR(ts), INTERVAL '1' MINUTE)) \
@@ -161,21 +197,48 @@ static LOADS: [Load; 10] = [
                     FROM events GROUP BY period, shop)) WHERE place <= 10",
     },
     Load {
+        name: "hopping",
+        inputs: &[EVENTS],
+        query: "SELECT shop, n FROM (SELECT *, ROW_NUMBER() OVER \
+              (PARTITION BY window_start, window_end ORDER BY n DESC, shop) AS place \
+              FROM (SELECT window_start, window_end, shop, count(*) AS n FROM \
+              TABLE(HOP(TABLE events, DESCRIPTOR(ts), INTERVAL '2' SECOND, INTERVAL '10' SECOND)) \
+              GROUP BY window_start, window_end, shop)) WHERE place <= 3",
+        // The engines count by pane first, as the job does.
+        batch_sql: "SELECT shop, n FROM (SELECT *, ROW_NUMBER() OVER \
+                    (PARTITION BY period ORDER BY n DESC, shop) AS place \
+                    FROM (SELECT pane - 2000 * generate_series AS period, shop, sum(part) AS n \
+                    FROM (SELECT ts - ts % 2000 AS pane, shop, count(*) AS part \
+                    FROM events GROUP BY pane, shop) p CROSS JOIN generate_series(0, 4) s \
+                    GROUP BY period, shop)) WHERE place <= 3",
+    },
+    Load {
+        name: "distinct",
+        inputs: &[WITH_REPEATS],
+        query: "from: { topic: events }\ndistinct: { by: [id], within: 5m }\n\
+              window: { tumbling: 1m }\ngroup_by: [shop]\n\
+              aggregate: { n: count(*), total: sum(amount) }",
+        // All repeats are within five minutes, and differ only in their time.
+        batch_sql: "SELECT shop, count(*) AS n, sum(amount) AS total FROM \
+                    (SELECT shop, amount, min(ts) AS t FROM events GROUP BY id, shop, amount) \
+                    GROUP BY t - t % 60000, shop",
+    },
+    Load {
         name: "deduplication",
         inputs: &[OF_MANY_SHOPS],
-        sql: FIRST,
+        query: FIRST,
         batch_sql: FIRST,
     },
     Load {
         name: "running",
         inputs: &[EVENTS],
-        sql: RUNNING,
+        query: RUNNING,
         batch_sql: RUNNING,
     },
     Load {
         name: "pattern",
         inputs: &[EVENTS],
-        sql: "SELECT shop, amount FROM events MATCH_RECOGNIZE (PARTITION BY shop ORDER BY ts \
+        query: "SELECT shop, amount FROM events MATCH_RECOGNIZE (PARTITION BY shop ORDER BY ts \
               MEASURES B.amount AS amount AFTER MATCH SKIP TO NEXT ROW PATTERN (A B) \
               WITHIN INTERVAL '1' MINUTE DEFINE A AS A.amount < 100, B AS B.amount >= 400)",
         batch_sql: "SELECT shop, amount FROM (SELECT shop, amount, lag(amount, 1, 100) OVER \
@@ -187,6 +250,10 @@ static LOADS: [Load; 10] = [
 pub fn named(name: &str) -> &'static Load {
     let load = LOADS.iter().find(|load| load.name == name);
     load.unwrap_or_else(|| panic!("the parts are {}", crate::PARTS))
+}
+
+pub fn is_yaml(query: &str) -> bool {
+    query.starts_with("from:")
 }
 
 const FILTER: &str = "SELECT id, shop, amount * 2 AS doubled FROM events WHERE amount < 250";

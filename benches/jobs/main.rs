@@ -18,9 +18,11 @@ use std::path::PathBuf;
 use streamgauge_benches::flink::Flink;
 use streamgauge_benches::server::{Peer, Server};
 use streamgauge_benches::table::{cell, spread};
+use streamgauge_benches::variables::number;
 
 const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
                      sums,logs,filter,lookup,interval,top,deduplication,running,pattern,\
+                     unique,hopping,distinct,\
                      rekeyed,lookup-brokers,deduplication-brokers,running-brokers,rekeyed-brokers,\
                      interval-brokers,pattern-brokers,state,costs,history,lateness,\
                      cores,keys,resume,pauses,cold,rocksdb";
@@ -38,7 +40,7 @@ struct Bench {
     seconds: usize,
     repeats: usize,
     baseline: Option<PathBuf>,
-    wants_others: bool,
+    wants_flink: bool,
     /// The build that is being measured.
     subject: Subject,
     /// The figures of each row, by subject.
@@ -47,14 +49,12 @@ struct Bench {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    let number =
-        |name, default| std::env::var(name).map_or(default, |text| text.parse().expect(name));
     let mut bench = Bench {
         events: number("BENCH_EVENTS", 3_000_000),
         seconds: number("BENCH_SECONDS", 10),
         repeats: number("BENCH_REPEATS", 3),
         baseline: std::env::var_os("BENCH_BASELINE").map(PathBuf::from),
-        wants_others: std::env::var("BENCH_ONLY").as_deref() != Ok("streamgauge"),
+        wants_flink: std::env::var("BENCH_ONLY").as_deref() != Ok("streamgauge"),
         subject: Subject::Streamgauge,
         rows: Vec::new(),
     };
@@ -120,7 +120,7 @@ impl Bench {
     /// Flink runs in one round only.
     fn flink(&self, round: usize) -> Option<Flink> {
         let is_its_turn = self.subject == Subject::Streamgauge && round + 1 == self.repeats;
-        (self.wants_others && is_its_turn).then(Flink::start)?
+        (self.wants_flink && is_its_turn).then(Flink::start)?
     }
 
     fn millions(&self) -> f64 {

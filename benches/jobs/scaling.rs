@@ -30,7 +30,7 @@ pub async fn three_brokers(bench: &mut Bench, load: &Load) {
             format!("{}_{round}", load.name),
             cluster.cpu_seconds_of_each(),
         );
-        topics::run(cluster.address(1), load.sql, &topic, count).await;
+        topics::run(cluster.address(1), load.query, &topic, count).await;
         // Over several partitions, a deduplication by time also writes rows that it then replaces.
         if load.name == "deduplication" {
             merges_at(cluster.address(1), &topic, CLOSING_MS - 1_001).await;
@@ -52,8 +52,11 @@ pub async fn three_brokers(bench: &mut Bench, load: &Load) {
 /// Keeps a thirtieth and a third of the events, as rows of a table and as records of a join.
 pub async fn state(bench: &mut Bench) {
     let (lookup, interval) = (named("lookup"), named("interval"));
-    let waiting = interval.sql.replace("'30' SECOND", "'30' DAY");
-    for (what, load, sql) in [("row", lookup, lookup.sql), ("record", interval, &*waiting)] {
+    let waiting = interval.query.replace("'30' SECOND", "'30' DAY");
+    for (what, load, sql) in [
+        ("row", lookup, lookup.query),
+        ("record", interval, &*waiting),
+    ] {
         for _ in 0..bench.repeats {
             let mut sizes = Vec::new();
             for count in [bench.events / 30, bench.events / 3] {

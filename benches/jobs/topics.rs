@@ -12,7 +12,7 @@ use streamgauge_tests::cluster::ask;
 
 use crate::events::{self, CLOSING_MS, EVENTS_PER_BATCH, IN_FLIGHT};
 use crate::jobs::{POLL_INTERVAL, TIME_MAX, connect, create_with};
-use crate::loads::{Input, Size};
+use crate::loads::{Input, Size, is_yaml};
 
 pub const BOUND: &str = "max_out_of_orderness: 1s,";
 
@@ -47,11 +47,12 @@ pub fn fill(leaders: &[SocketAddr], input: &Input, events: usize) {
 }
 
 /// `bound` is [`BOUND`] or empty.
-pub fn declaration((sql, bound): (&str, &str), topic: &str) -> String {
-    format!(
-        "topic: {topic}\nsql: {}\ntime: {{ field: ts, unit: ms, {bound} idle_timeout: 1h }}\n",
-        json!(sql)
-    )
+pub fn declaration((query, bound): (&str, &str), topic: &str) -> String {
+    let fields = match is_yaml(query) {
+        true => query.to_owned(),
+        false => format!("sql: {}", json!(query)),
+    };
+    format!("topic: {topic}\n{fields}\ntime: {{ field: ts, unit: ms, {bound} idle_timeout: 1h }}\n")
 }
 
 pub async fn declare(broker: SocketAddr, declaration: &str, topic: &str, partitions: Option<i32>) {
@@ -65,10 +66,10 @@ pub async fn start(broker: SocketAddr, job: (&str, &str), topic: &str, partition
 
 /// Starts a job with default settings, and waits until it has written `count` results. Its derived
 /// topic has one partition.
-pub async fn run(broker: SocketAddr, sql: &str, topic: &str, count: i64) {
+pub async fn run(broker: SocketAddr, query: &str, topic: &str, count: i64) {
     let mut consumer = Consumer::new(connect(broker).await, ConsumerOptions::default());
     let (begun, partition) = (Instant::now(), TopicPartition::new(topic, 0));
-    declare(broker, &declaration((sql, BOUND), topic), topic, None).await;
+    declare(broker, &declaration((query, BOUND), topic), topic, None).await;
     while consumer.end_offset(&partition).await.expect("an offset") < count {
         assert!(begun.elapsed() < TIME_MAX, "{topic} lacks results");
         tokio::time::sleep(POLL_INTERVAL).await;

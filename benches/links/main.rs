@@ -72,9 +72,7 @@ fn main() {
         routes.reverse();
     }
     println!("{}", table.markdown_beside("MirrorMaker 2"));
-    if let Ok(path) = std::env::var("BENCH_JSON") {
-        std::fs::write(path, table.json().to_string()).expect("BENCH_JSON can be written");
-    }
+    table.record_beside("MirrorMaker");
 }
 
 #[tokio::main(flavor = "current_thread")]

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use streamgauge_benches::flink::Flink;
 use streamgauge_benches::load::Connection;
-use streamgauge_benches::server::{Column, Peer, Server};
+use streamgauge_benches::server::{Column, Server};
 
-use crate::brokers::create;
+use crate::brokers::{Brokers, create};
 use crate::trickle::{TOPIC, Trickle, Usage};
 use crate::{Bench, USUAL, condition, jobs};
 
@@ -14,8 +14,7 @@ const JOBS: usize = 20;
 const WARM_UP: Duration = Duration::from_secs(90);
 
 pub fn compare(bench: &mut Bench) {
-    bench.measure("20 jobs", USUAL, &jobs(JOBS, "1m"));
-    let Some(kafka) = Server::start(Peer::Kafka) else {
+    let Some(kafka) = Server::start_kafka("kafka") else {
         return;
     };
     let checkpoints = format!("file://{}-checkpoints", kafka.data_dir().display());
@@ -51,14 +50,40 @@ pub fn compare(bench: &mut Bench) {
         )
     }));
     flink.execute(&format!("EXECUTE STATEMENT SET BEGIN {inserts} END"));
-    let trickle = Trickle::start(&leaders, USUAL);
+    let (brokers, jobs) = (Brokers::start(bench.brokers, None), jobs(JOBS, "1m"));
+    let systems = [
+        (
+            Column::Streamgauge,
+            brokers.create(TOPIC, USUAL.partitions),
+            brokers.process_ids(),
+        ),
+        (
+            Column::Kafka,
+            leaders,
+            vec![kafka.process_id(), flink.process_id()],
+        ),
+    ];
+    brokers.apply(&jobs);
+    let trickles = systems
+        .each_ref()
+        .map(|(_, leaders, _)| Trickle::start(leaders, USUAL));
     std::thread::sleep(WARM_UP);
-    let usage = Usage::of(&[kafka.process_id(), flink.process_id()], bench.duration);
-    trickle.stop();
+    for trickle in trickles {
+        trickle.stop();
+    }
+    for _ in 0..bench.repeats {
+        for (column, leaders, process_ids) in &systems {
+            let trickle = Trickle::start(leaders, USUAL);
+            let usage = Usage::of(process_ids, bench.duration);
+            let lag = trickle.stop().as_secs_f64();
+            bench
+                .table
+                .add("20 jobs, % of a core", *column, usage.percent);
+            bench.table.add("20 jobs, MiB", *column, usage.mib);
+            bench.table.add("producer lag, s", *column, lag);
+        }
+    }
+    brokers.wait_for_jobs(jobs.len());
     let mut connection = Connection::open(kafka.address());
     assert!((0..JOBS).all(|at| connection.end_offset(&format!("counts_{at}"), 0) > Some(0)));
-    bench
-        .table
-        .add("20 jobs, % of a core", Column::Kafka, usage.percent);
-    bench.table.add("20 jobs, MiB", Column::Kafka, usage.mib);
 }

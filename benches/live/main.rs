@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use streamgauge_benches::server::Column;
 use streamgauge_benches::table::Table;
+use streamgauge_benches::variables::number;
 
 use brokers::Brokers;
 use trickle::{Load, Trickle, Usage};
@@ -31,6 +32,7 @@ const RANKING: &str = "topic: ranking\nsql: SELECT host, count(*) AS n FROM requ
 
 struct Bench {
     brokers: usize,
+    repeats: usize,
     duration: Duration,
     /// Another build, if that is being measured.
     baseline: Option<PathBuf>,
@@ -38,10 +40,10 @@ struct Bench {
 }
 
 fn main() {
-    let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().expect(name));
     let mut bench = Bench {
         brokers: number("BENCH_BROKERS", 1),
         duration: Duration::from_secs(number("BENCH_SECONDS", 60) as u64),
+        repeats: number("BENCH_REPEATS", 3),
         baseline: None,
         table: Table::default(),
     };
@@ -51,7 +53,9 @@ fn main() {
         .unwrap_or(PARTS)
         .split(',')
     {
-        for _ in 0..number("BENCH_REPEATS", 3) {
+        // That part repeats its own rounds, so that the JVMs warm up only once.
+        let runs = if part == "flink" { 1 } else { bench.repeats };
+        for _ in 0..runs {
             bench.run(part);
             if baseline.is_some() && bench.brokers == 1 && !["flink", "month"].contains(&part) {
                 bench.baseline.clone_from(&baseline);
@@ -64,6 +68,7 @@ fn main() {
             "month" => "Prometheus",
             _ => "baseline",
         };
+        bench.table.record_beside(peer);
         println!(
             "{part}\n\n{}",
             std::mem::take(&mut bench.table).markdown_beside(peer)

@@ -22,7 +22,7 @@ pub struct Load {
 
 pub struct Trickle {
     is_stopped: Arc<AtomicBool>,
-    producers: Vec<JoinHandle<()>>,
+    producers: Vec<JoinHandle<Duration>>,
 }
 
 impl Trickle {
@@ -33,14 +33,15 @@ impl Trickle {
             let (is_stopped, leaders) = (Arc::clone(&is_stopped), leaders.to_vec());
             thread::spawn(move || {
                 let mut connections = BTreeMap::new();
-                for number in (first..).step_by(PRODUCERS as usize) {
+                let mut number = first;
+                loop {
                     let due = began + Duration::from_secs(number.into()) / load.per_second;
                     thread::sleep(due.saturating_duration_since(Instant::now()));
                     if is_stopped.load(Ordering::Relaxed) {
                         if due.elapsed() > Duration::from_secs(1) {
                             eprintln!("a producer has fallen {:.1?} behind", due.elapsed());
                         }
-                        return;
+                        return due.elapsed();
                     }
                     let (partition, time_ms) = (number as usize % leaders.len(), now_ms() as i64);
                     let records = batch(1, time_ms, |_| record(number, time_ms, load.fields));
@@ -49,6 +50,7 @@ impl Trickle {
                     connection
                         .or_insert_with_key(|it| Connection::open(*it))
                         .produce(TOPIC, [&request[..]], 1);
+                    number += PRODUCERS;
                 }
             })
         });
@@ -58,11 +60,12 @@ impl Trickle {
         }
     }
 
-    pub fn stop(self) {
+    /// Returns how far the slowest producer was behind its schedule.
+    pub fn stop(self) -> Duration {
         self.is_stopped.store(true, Ordering::Relaxed);
-        for producer in self.producers {
-            producer.join().expect("all records were acknowledged");
-        }
+        let producers = self.producers.into_iter();
+        let lags = producers.map(|it| it.join().expect("all records were acknowledged"));
+        lags.max().unwrap_or_default()
     }
 }
 

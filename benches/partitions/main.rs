@@ -62,9 +62,7 @@ fn main() {
         }
     }
     println!("{}", table.markdown());
-    if let Ok(path) = std::env::var("BENCH_JSON") {
-        std::fs::write(path, table.json().to_string()).expect("the file can be written");
-    }
+    table.record();
 }
 
 fn many(peer: Peer, column: Column) -> Option<Figures> {

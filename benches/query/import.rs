@@ -7,14 +7,13 @@ use std::path::Path;
 use std::process::Command;
 
 use streamgauge_aggregator::plan::timestamp_text;
-use streamgauge_benches::server::Server;
-use streamgauge_benches::table::{cell, spread};
+use streamgauge_benches::server::{Peer, Server};
+use streamgauge_benches::table::{cell, record, spread};
 use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::process::run;
 
 use crate::TIME_MAX;
 
-const ROWS: [i64; 2] = [200_000, 2_000_000];
 /// Takes a file and a command. Prints the command's CPU seconds and peak MB, and DuckDB's seconds.
 const BOTH: &str = "
 import resource, subprocess, sys, time
@@ -27,11 +26,12 @@ duckdb.sql(f\"COPY (FROM read_csv('{sys.argv[1]}')) TO '{sys.argv[1]}.json'\")
 print([used.ru_utime + used.ru_stime, used.ru_maxrss / 1000, time.process_time() - started])
 ";
 
-pub fn measure(python: &Path, server: &Server, repeats: usize) {
+pub fn measure(python: &Path, rows_max: i64, repeats: usize) {
+    let server = Server::start(Peer::Streamgauge).expect("a broker");
     println!("| rows | command, CPU s | broker | DuckDB | both against DuckDB | command, MB |");
     println!("|---|---|---|---|---|---|");
     let path = server.data_dir().with_file_name("orders.csv");
-    for rows in ROWS {
+    for rows in [rows_max / 10, rows_max] {
         write_orders(&path, rows).expect("the file can be written");
         let rounds = Vec::from_iter((0..repeats).map(|round| {
             let (mut both, before) = (Command::new(python), server.cpu_seconds());
@@ -44,6 +44,10 @@ pub fn measure(python: &Path, server: &Server, repeats: usize) {
             let figures = run(both, TIME_MAX).expect_success("import");
             let [command, memory, duckdb]: [f64; 3] = serde_json::from_str(&figures).expect("JSON");
             let broker = server.cpu_seconds() - before;
+            if rows == rows_max {
+                record("import", "streamgauge", command + broker);
+                record("import", "DuckDB", duckdb);
+            }
             [command, broker, duckdb, (command + broker) / duckdb, memory]
         }));
         let cells = (0..5).map(|at| cell(spread(&Vec::from_iter(rounds.iter().map(|it| it[at])))));

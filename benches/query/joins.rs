@@ -6,10 +6,8 @@ use std::fs;
 use serde_json::{Value, json};
 use streamgauge_benches::server::{Peer, Server, settle};
 use streamgauge_benches::table::{cell, spread};
-use streamgauge_tests::broker::streamgauge;
-use streamgauge_tests::process::run;
 
-use super::{TIME_MAX, children_cpu_seconds};
+use super::{children_cpu_seconds, command};
 
 const LOANS: [usize; 2] = [30_000, 300_000];
 const GROWTH_MAX: f64 = 15.0;
@@ -65,19 +63,15 @@ pub fn measure(repeats: usize) {
 /// The CPU times of each query, with those of the broker.
 fn seconds(loans: usize, repeats: usize) -> [Vec<f64>; QUERIES.len()] {
     let server = Server::start(Peer::Streamgauge).expect("STREAMGAUGE_BIN names a broker");
-    let command = |arguments: &[&str]| {
-        let mut command = streamgauge();
-        command
-            .args(arguments)
-            .args(["-b", &server.address().to_string()]);
-        run(command, TIME_MAX).expect_success(arguments[0])
-    };
     let path = server.data_dir().with_file_name("library.json");
     for (topic, records) in library(loans) {
         let lines = String::from_iter(records.iter().map(|record| format!("{record}\n")));
         fs::write(&path, lines).expect("the records can be written");
-        command(&["topic", "create", topic]);
-        command(&["produce", topic, path.to_str().expect("a path in UTF-8")]);
+        command(&server, &["topic", "create", topic]);
+        command(
+            &server,
+            &["produce", topic, path.to_str().expect("a path in UTF-8")],
+        );
     }
     settle();
     // The clock has steps of 10 ms, so each figure is the mean over equally many rows.
@@ -86,7 +80,7 @@ fn seconds(loans: usize, repeats: usize) -> [Vec<f64>; QUERIES.len()] {
         let round = |_| {
             let before = children_cpu_seconds() + server.cpu_seconds();
             for _ in 0..runs {
-                let row: Value = command(&["sql", sql]).parse().expect("JSON");
+                let row: Value = command(&server, &["sql", sql]).parse().expect("JSON");
                 assert!(row["n"].as_u64() > Some(0), "{name} finds no rows");
             }
             (children_cpu_seconds() + server.cpu_seconds() - before) / runs as f64

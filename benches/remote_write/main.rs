@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use streamgauge_benches::server::{Column, cpu_seconds_of, memory_mib, settle};
 use streamgauge_benches::table::{Table, cell, spread};
+use streamgauge_benches::variables::number;
 use streamgauge_tests::fetch::debian;
 
 use fleet::{Fleet, Request, SCRAPE_INTERVAL_MS};
@@ -41,9 +42,6 @@ const CODECS: [&[&str]; 5] = [
 ];
 
 fn main() {
-    let number = |name: &str, default: usize| {
-        std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-    };
     let repeats = number("BENCH_REPEATS", 3);
     let per_request = number("BENCH_SAMPLES_PER_SEND", 2_000);
     let named = std::env::var_os("BENCH_PROMETHEUS").map(PathBuf::from);
@@ -178,6 +176,7 @@ impl Replay {
                 );
             }
         }
+        table.record_beside("Prometheus");
         print!("{}", table.markdown_beside("Prometheus"));
     }
 

@@ -54,9 +54,7 @@ fn main() {
         }
     }
     println!("{}", table.markdown());
-    if let Ok(path) = env::var("BENCH_JSON") {
-        std::fs::write(path, table.json().to_string()).expect("the file can be written");
-    }
+    table.record();
 }
 
 /// The selected cases. Kills come last, because a restarted JVM is cold.

@@ -1,8 +1,7 @@
 //! Runs Streamgauge and Apache Kafka in turn under the same load, and measures what a record, a
 //! gigabyte and a wait cost on each.
 //!
-//! See `benches/README.md`. Environment: `BENCH_REPEATS` (3), `BENCH_JSON` (a file for the figures
-//! of every repeat), `BENCH_ONLY=streamgauge` or `kafka`.
+//! See `benches/README.md`.
 
 mod bare;
 
@@ -15,6 +14,7 @@ use streamgauge::client::{Client, ClientOptions, Consumer, ConsumerOptions, Star
 use streamgauge_benches::load::{Connection, batch, latencies, produce_request};
 use streamgauge_benches::server::{Column, Peer, Server, settle};
 use streamgauge_benches::table::{Table, cell, spread};
+use streamgauge_benches::variables::{number, selects};
 use streamgauge_tests::process::poll;
 
 const IN_FLIGHT: usize = 5;
@@ -87,29 +87,27 @@ fn declaration(window: &str) -> String {
 }
 
 fn main() {
-    let number = |name: &str, default| {
-        let text = std::env::var(name).ok();
-        text.map_or(default, |text| text.parse().expect(name))
-    };
-    let repeats: usize = number("BENCH_REPEATS", 3);
-    let only = std::env::var("BENCH_ONLY").ok();
-    let part = std::env::var("BENCH_PART").ok();
+    let (warm_ups, repeats) = (number("BENCH_WARM_UPS", 2), number("BENCH_REPEATS", 3));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .expect("a runtime");
     let servers: Vec<Server> = [Peer::Streamgauge, Peer::Kafka]
         .into_iter()
-        .filter(|peer| only.as_ref().is_none_or(|only| only == peer.name()))
+        .filter(|peer| selects("BENCH_ONLY", peer.name()))
         .filter_map(Server::start)
         .collect();
-    let wanted = |name: &str| part.as_ref().is_none_or(|part| part == name);
+    let wanted = |name: &str| selects("BENCH_PART", name);
     let mut table = Table::default();
     let (mut bare_costs, mut bare_records) = (Vec::new(), Vec::new());
-    // The first round warms up the JVM and the page cache, and its figures are dropped.
-    for round in 0..=repeats {
+    // The first rounds warm up the JVM and the page cache, and their figures are dropped.
+    for round in 0..warm_ups + repeats {
         let mut warm_up = Table::default();
-        let into = if round == 0 { &mut warm_up } else { &mut table };
+        let into = if round < warm_ups {
+            &mut warm_up
+        } else {
+            &mut table
+        };
         let columns = servers.iter().flat_map(|server| {
             let columns = server.peer.columns().iter();
             columns.map(move |column| (server, *column))
@@ -126,18 +124,23 @@ fn main() {
                 runtime: &runtime,
             };
             if wanted("log") {
-                for (size, name) in [(1024, "1 KiB"), (100, "100 B")] {
-                    for partitions in [1, 4] {
-                        measure.produce_and_fetch(round, size, name, partitions, into);
-                    }
+                for (size, name, partitions) in [(1024, "1 KiB", 1), (100, "100 B", 4)] {
+                    measure.produce_and_fetch(round, size, name, partitions, into);
                 }
             }
             if wanted("latency") {
                 measure.latency(round, "one 100 B record in flight", Vec::new(), into);
             }
-            if wanted("latency") && column != Column::KafkaSynced {
+            if wanted("unsynced") && column != Column::KafkaSynced {
                 let unsynced = vec![("flush.ms".to_owned(), "60000".to_owned())];
                 measure.latency(round, "the same, answered before a sync", unsynced, into);
+            }
+            if column != Column::KafkaSynced {
+                into.add(
+                    "memory without mapped files, MiB",
+                    column,
+                    server.anonymous_mib(),
+                );
             }
             if wanted("aggregation") && server.peer == Peer::Streamgauge {
                 for load in &WINDOW_LOADS {
@@ -145,10 +148,10 @@ fn main() {
                 }
             }
         }
-        if round > 0 && wanted("log") {
+        if round >= warm_ups && wanted("log") {
             bare_costs.push(bare::costs());
         }
-        if round > 0 && wanted("latency") {
+        if round >= warm_ups && wanted("latency") {
             bare_records.push(bare::record_cost());
         }
     }
@@ -167,9 +170,7 @@ fn main() {
     }
     let costs = cell(spread(&bare_records));
     println!("bare system calls, one synced record: CPU us {costs}");
-    if let Ok(path) = std::env::var("BENCH_JSON") {
-        std::fs::write(path, table.json().to_string()).expect("the file can be written");
-    }
+    table.record();
 }
 
 struct Measure<'a> {
@@ -300,7 +301,7 @@ impl Measure<'_> {
         self.create(topic, 1, configs);
         let bytes = batch(1, TIME_ZERO_MS, |_| vec![7; 100]);
         let request = produce_request(topic, 0, &bytes);
-        if round == 0 {
+        if round == 0 && column == Column::Kafka {
             latencies(self.server.address(), topic, &request, LATENCY_WARM_UP, 0);
         }
         settle();

@@ -19,7 +19,7 @@ use streamgauge_tests::fetch::kafka_jars;
 use streamgauge_tests::process::{poll, spawn_logged};
 use streamgauge_tests::requests::{self, text};
 
-use crate::server::{Column, KEEP_JIT_THREADS, Peer, cpu_seconds_of, kafka_java_of};
+use crate::server::{Column, Peer, cpu_seconds_without_jit, kafka_java_of};
 
 pub const NODES: usize = 3;
 const TIME_MAX: Duration = Duration::from_secs(120);
@@ -120,7 +120,7 @@ impl Cluster {
             }
             Some(jars) => {
                 let mut command = kafka_java_of(jars);
-                command.args([KEEP_JIT_THREADS, "kafka.Kafka"]);
+                command.arg("kafka.Kafka");
                 command.arg(directory.join("server.properties"));
                 command
             }
@@ -153,13 +153,16 @@ impl Cluster {
         }
     }
 
-    /// User and system time of all running brokers.
+    /// User and system time of all running brokers, without Java's compiler threads.
     pub fn cpu_seconds(&self) -> f64 {
         self.cpu_seconds_of_each().iter().sum()
     }
 
     pub fn cpu_seconds_of_each(&self) -> Vec<f64> {
-        self.process_ids().into_iter().map(cpu_seconds_of).collect()
+        self.process_ids()
+            .into_iter()
+            .map(cpu_seconds_without_jit)
+            .collect()
     }
 
     /// Those of the running brokers.

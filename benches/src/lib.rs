@@ -10,3 +10,4 @@ pub mod table;
 
 pub mod load;
 pub mod server;
+pub mod variables;

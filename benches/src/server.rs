@@ -147,18 +147,14 @@ impl Server {
         Some(Server { peer, broker })
     }
 
-    /// Starts one of several independent Kafka brokers, with [`KEEP_JIT_THREADS`].
+    /// Starts one of several independent Kafka brokers.
     pub fn start_kafka(name: &str) -> Option<Server> {
         Some(Self::start_kafka_of(kafka_jars()?, name, &[]))
     }
 
     /// The same with the jars of another version, and with settings.
     pub fn start_kafka_of(jars: PathBuf, name: &str, settings: &[String]) -> Server {
-        let program = Box::new(move || {
-            let mut java = kafka_java_of(&jars);
-            java.arg(KEEP_JIT_THREADS);
-            java
-        });
+        let program = Box::new(move || kafka_java_of(&jars));
         let (peer, directory) = (Peer::Kafka, empty_directory("benches", name));
         let broker = Broker::start_in(directory, broker::Peer::Kafka, program, settings.to_vec());
         Server { peer, broker }
@@ -185,9 +181,9 @@ impl Server {
         self.broker.pid()
     }
 
-    /// User and system time of all threads so far.
+    /// User and system time so far, of all threads but Java's compilers.
     pub fn cpu_seconds(&self) -> f64 {
-        cpu_seconds_of(self.process_id())
+        cpu_seconds_without_jit(self.process_id())
     }
 
     /// Where Streamgauge's page is.
@@ -273,7 +269,7 @@ pub(crate) fn kafka_java_of(jars: &Path) -> Command {
     let mut command = Command::new("java");
     command
         .args(KAFKA_JVM_OPTIONS)
-        .arg("-cp")
+        .args([KEEP_JIT_THREADS, "-cp"])
         .arg(jars.join("*"));
     command
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::fs::File;
+use std::io::Write as _;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::server::Column;
 
@@ -60,16 +62,31 @@ impl Table {
         text
     }
 
-    /// All repeats of all figures.
-    pub fn json(&self) -> Value {
-        let rows = self.rows.iter().map(|row| {
-            let mut figures = json!({ "figure": row });
-            for column in Column::ALL {
-                figures[column.name()] = json!(self.figures.get(&(row.clone(), column)));
+    /// Passes all repeats of all figures to [`record`].
+    pub fn record(&self) {
+        self.record_beside(Column::Kafka.name());
+    }
+
+    /// The same for another peer, whose figures are in [`Column::Kafka`].
+    pub fn record_beside(&self, peer: &str) {
+        for ((row, column), figures) in &self.figures {
+            let system = match column {
+                Column::Kafka => peer,
+                _ => column.name(),
+            };
+            for figure in figures {
+                record(row, system, *figure);
             }
-            figures
-        });
-        Value::Array(rows.collect())
+        }
+    }
+}
+
+/// Appends one round's figure to the file that `BENCH_JSON` names, from which `run.py` reads it.
+pub fn record(row: &str, system: &str, figure: f64) {
+    if let Some(path) = std::env::var_os("BENCH_JSON") {
+        let file = File::options().create(true).append(true).open(path);
+        file.and_then(|mut file| writeln!(file, "{}", json!([row, system, figure])))
+            .expect("BENCH_JSON can be written");
     }
 }
 

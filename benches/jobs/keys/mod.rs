@@ -197,7 +197,7 @@ pub async fn beside_rocksdb(bench: &mut Bench) {
         }
         topics::delete(server.address(), &topic).await;
     }
-    let flink = bench.wants_others.then(|| Flink::with_rocksdb(memory));
+    let flink = bench.wants_flink.then(|| Flink::with_rocksdb(memory));
     let Some(mut flink) = flink.flatten() else {
         return;
     };
