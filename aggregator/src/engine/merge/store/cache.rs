@@ -275,7 +275,8 @@ impl<C: Cell> Store<C> {
     fn adopt(&mut self, hash: Hash, loaded: Loaded<C>) -> Option<GroupId> {
         let disk = self.disk.as_mut()?;
         let (stamp, bytes) = (loaded.slot.stamp(), loaded.slot.bytes());
-        let id = self.hot.insert(hash, loaded.slot);
+        let Slot { key, serial, cell } = loaded.slot;
+        let id = self.hot.insert(hash, &key, serial, cell);
         disk.uncached = disk.uncached.saturating_sub(1);
         disk.note_stored(id, loaded.end);
         disk.note_use(id);

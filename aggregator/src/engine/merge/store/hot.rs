@@ -9,12 +9,14 @@ use smallvec::SmallVec;
 use super::cold::TimerKind;
 use super::timers::TimerQueue;
 use super::{Cell, Store, Timers};
-use crate::engine::merge::groups::GroupId;
+use crate::engine::merge::groups::{Fetched, GroupId};
 use crate::engine::merge::index::{Hash, Index};
 use crate::types::codec::{put_bytes, put_unsigned};
 
 /// The slots lie in pages, so that a growing store copies none of them.
 const PAGE_SLOTS: usize = if cfg!(test) { 4 } else { 1024 };
+
+const INLINE_KEY_BYTES: usize = 23;
 
 /// The serial of a slot that only hides a deleted cell in the runs.
 pub(super) const TOMBSTONE: u64 = u64::MAX;
@@ -32,7 +34,7 @@ pub(super) struct Hot<C> {
 
 #[derive(Debug, Default)]
 pub(super) struct Slot<C> {
-    pub key: SmallVec<[u8; 23]>,
+    pub key: SmallVec<[u8; INLINE_KEY_BYTES]>,
     pub serial: u64,
     pub cell: C,
 }
@@ -99,12 +101,15 @@ impl<C: Cell> Hot<C> {
     /// Reads the slots that expire next, and their places in the table, into the processor's cache.
     pub fn fetch_expiring(&self, time: i64) {
         let ids = self.queue(TimerKind::Expiry).likely_next(time);
-        let slots = ids.map(|id| self.slot(id));
-        for slot in slots.clone() {
-            black_box((slot.key.len(), slot.serial, slot.cell.bytes()));
+        let slots = Fetched::from_iter(ids.map(|id| self.slot(id)));
+        for slot in &slots {
+            slot.fetch();
+            black_box(slot.cell.bytes());
         }
-        for slot in slots {
-            self.table.fetch(self.hash(&slot.key));
+        slots.iter().for_each(|slot| slot.cell.fetch_expiring());
+        let hashes = slots.iter().map(|slot| self.hash(&slot.key));
+        for hash in Fetched::from_iter(hashes) {
+            self.table.fetch(hash);
         }
     }
 
@@ -113,15 +118,20 @@ impl<C: Cell> Hot<C> {
     pub fn fetch(&self, hashes: &[Hash]) -> Vec<Option<GroupId>> {
         hashes.iter().for_each(|hash| self.table.fetch(*hash));
         let likely = Vec::from_iter(hashes.iter().map(|it| self.table.find(*it, |_| true)));
-        for id in likely.iter().flatten() {
-            let slot = self.slot(*id);
-            black_box((slot.key.first().copied(), slot.serial));
-        }
+        likely
+            .iter()
+            .flatten()
+            .for_each(|id| self.slot(*id).fetch());
+        // New keys take the slots that were freed last.
+        let missing = likely.iter().filter(|id| id.is_none()).count();
+        let free = self.free.iter().rev().take(missing);
+        free.for_each(|id| self.slot(*id).fetch());
         likely
     }
 
     /// Adds a key that is not there.
-    pub fn insert(&mut self, hash: Hash, slot: Slot<C>) -> GroupId {
+    #[inline(always)]
+    pub fn insert(&mut self, hash: Hash, key: &[u8], serial: u64, cell: C) -> GroupId {
         let id = self.free.pop().unwrap_or_else(|| {
             let id = GroupId::from_index(self.table.len());
             match self.pages.last_mut().filter(|it| it.len() < PAGE_SLOTS) {
@@ -130,24 +140,31 @@ impl<C: Cell> Hot<C> {
             }
             id
         });
-        let timers = slot.cell.timers().unwrap_or_default();
-        *self.slot_mut(id) = slot;
+        let timers = cell.timers().unwrap_or_default();
+        // Moving a key that was just copied would stall the processor.
+        let slot = self.slot_mut(id);
+        (slot.serial, slot.cell) = (serial, cell);
+        if key.len() <= INLINE_KEY_BYTES {
+            slot.key = SmallVec::from_buf_and_len([0; INLINE_KEY_BYTES], key.len());
+            slot.key.copy_from_slice(key);
+        } else {
+            slot.key = SmallVec::from_slice(key);
+        }
         self.table.insert(hash, id);
         self.move_timers(id, Timers::default(), timers);
         id
     }
 
     /// Removes a slot, with the timers that its cell has now.
-    pub fn remove(&mut self, id: GroupId) -> Slot<C> {
+    pub fn remove(&mut self, id: GroupId) {
         let timers = self.slot(id).cell.timers().unwrap_or_default();
         self.move_timers(id, timers, Timers::default());
-        let slot = std::mem::take(self.slot_mut(id));
-        self.table.remove(self.hash(&slot.key), id);
+        self.table.remove(self.hash(&self.slot(id).key), id);
+        *self.slot_mut(id) = Slot::default();
         self.free.push(id);
-        slot
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn move_timers(&mut self, id: GroupId, before: Timers, after: Timers) {
         for kind in TimerKind::BOTH {
             let (before, after) = (kind.of(before), kind.of(after));
@@ -170,7 +187,7 @@ impl<C: Cell> Hot<C> {
         let mut old = std::mem::take(self);
         for id in old.ids() {
             let slot = std::mem::take(old.slot_mut(id));
-            self.insert(self.hash(&slot.key), slot);
+            self.insert(self.hash(&slot.key), &slot.key, slot.serial, slot.cell);
         }
     }
 }
@@ -179,6 +196,13 @@ impl<C: Cell> Slot<C> {
     #[inline]
     pub fn bytes(&self) -> usize {
         Store::<C>::KEY_BYTES + self.key.len() + self.cell.bytes()
+    }
+
+    /// Reads the fields that each change needs into the processor's cache.
+    #[inline(always)]
+    fn fetch(&self) {
+        black_box((self.key.first().copied(), self.serial));
+        self.cell.fetch();
     }
 
     /// `None` for a tombstone.

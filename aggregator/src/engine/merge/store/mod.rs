@@ -18,8 +18,6 @@ mod timers;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use super::ClosedState;
 use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 use crate::engine::merge::index::Hash;
@@ -50,6 +48,12 @@ pub(super) trait Cell: Debug + Default + Send + 'static {
 
     /// Approximate memory, besides the value itself. A decoded cell should have the same.
     fn bytes(&self) -> usize;
+
+    /// Reads a cell that spans several lines of the processor's cache into it.
+    fn fetch(&self) {}
+
+    /// The same for the part on the heap that expires next.
+    fn fetch_expiring(&self) {}
 
     fn encode(&self, out: &mut Vec<u8>);
 
@@ -320,21 +324,25 @@ impl<C: Cell> Store<C> {
     }
 
     /// Adds the cell of a key that has none. The key may have a tombstone.
+    #[inline(always)]
     fn insert(&mut self, hash: Hash, key: &[u8], tombstone: Option<GroupId>, serial: u64, cell: C) {
         let Some(timers) = cell.timers() else { return };
-        let key = SmallVec::from_slice(key);
-        let slot = Slot { key, serial, cell };
-        let bytes = slot.bytes();
+        let bytes = Self::KEY_BYTES + key.len() + cell.bytes();
         self.cells += 1;
         self.bytes += bytes;
         self.reserved_bytes += reserve_for(bytes);
         self.next_serial = self.next_serial.max(serial.saturating_add(1));
         match (&mut self.disk, tombstone) {
-            (None, _) => _ = self.unsaved.note_change(self.hot.insert(hash, slot)),
-            (Some(disk), None) => disk.note_added(self.hot.insert(hash, slot), bytes),
+            (None, _) => {
+                _ = self
+                    .unsaved
+                    .note_change(self.hot.insert(hash, key, serial, cell))
+            }
+            (Some(disk), None) => disk.note_added(self.hot.insert(hash, key, serial, cell), bytes),
             (Some(disk), Some(id)) => {
-                let before = std::mem::replace(self.hot.slot_mut(id), slot).bytes();
-                disk.resize_changed(before, bytes);
+                let slot = self.hot.slot_mut(id);
+                disk.resize_changed(slot.bytes(), bytes);
+                (slot.serial, slot.cell) = (serial, cell);
                 self.hot.move_timers(id, Timers::default(), timers);
             }
         }
@@ -350,15 +358,15 @@ impl<C: Cell> Store<C> {
             None => {}
         }
         let outcome = change(&slot.key, &mut slot.cell);
-        let now = slot.cell.timers();
-        let after = now.map_or(0, |_| slot.bytes());
-        self.note_change(id, [before, after], timers, now);
+        self.note_change(id, before, timers);
         outcome
     }
 
     /// The part of [`Store::change`] that is the same for all changes.
-    fn note_change(&mut self, id: GroupId, bytes: [usize; 2], old: Timers, new: Option<Timers>) {
-        let ([before, after], timers) = (bytes, new.unwrap_or_default());
+    fn note_change(&mut self, id: GroupId, before: usize, old: Timers) {
+        let slot = self.hot.slot(id);
+        let new = slot.cell.timers();
+        let (after, timers) = (new.map_or(0, |_| slot.bytes()), new.unwrap_or_default());
         self.bytes = self.bytes.saturating_sub(before) + after;
         self.reserved_bytes = self.reserved_bytes - reserve_for(before) + reserve_for(after);
         self.hot.move_timers(id, old, timers);
@@ -378,7 +386,8 @@ impl<C: Cell> Store<C> {
     fn remove(&mut self, id: GroupId) {
         self.cells = self.cells.saturating_sub(1);
         let Some(disk) = &mut self.disk else {
-            return self.unsaved.note_removal(id, &self.hot.remove(id).key);
+            self.unsaved.note_removal(id, &self.hot.slot(id).key);
+            return self.hot.remove(id);
         };
         if disk.note_removal(id) {
             let slot = self.hot.slot_mut(id);

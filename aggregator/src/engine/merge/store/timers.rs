@@ -76,10 +76,17 @@ impl TimerQueue {
     }
 
     /// The slots of a few timers up to a time that are likely to be next.
-    pub fn likely_next(&self, time: i64) -> impl Iterator<Item = GroupId> + Clone {
-        let rest = self.batches.peek().map_or(&[][..], |(_, rest)| rest);
-        let due = rest.iter().rev().take_while(move |it| it.time <= time);
-        due.take(FETCHED_MAX).map(|it| it.id)
+    pub fn likely_next(&self, time: i64) -> impl Iterator<Item = GroupId> {
+        // The heap begins with the first batch and the two that may be second.
+        let batches = self.batches.as_slice();
+        let last = batches
+            .first()
+            .and_then(|(_, rest)| rest.iter().nth_back(FETCHED_MAX));
+        let time = last.map_or(time, |last| last.time.min(time));
+        batches.iter().take(3).flat_map(move |(_, rest)| {
+            let due = rest.iter().rev().take_while(move |it| it.time <= time);
+            due.take(FETCHED_MAX).map(|it| it.id)
+        })
     }
 
     /// The slot must have no timer.

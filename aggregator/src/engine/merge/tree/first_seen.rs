@@ -73,12 +73,11 @@ impl Stage for FirstSeenStage {
         if self.seen.size().groups >= prefetch::KEYS_MIN {
             self.seen.prefetch(&keys);
         }
-        let mut keys = keys.into_iter();
-        context.feed(inbox, false, |head, row, context| {
-            let Some(key @ [_, ..]) = keys.next() else {
-                return prefetch::take_encoded(self, head, row.bytes, context);
-            };
-            self.pass_if_first(key, head, row.bytes, context.out);
+        prefetch::feed_keyed(inbox, &keys, context, |key, head, row, context| {
+            if key.is_empty() {
+                return prefetch::take_encoded(self, head, row, context);
+            }
+            self.pass_if_first(key, head, row, context.out);
             Ok(())
         });
         self.keys = bytes;

@@ -34,6 +34,31 @@ pub(super) fn plain_keys<'k>(
     ranges.into_iter().map(|range| &bytes[range]).collect()
 }
 
+/// Like [`Context::feed`], with the [`plain_keys`] of the rows instead of their columns.
+#[inline]
+pub(super) fn feed_keyed(
+    inbox: &mut Changes,
+    keys: &[&[u8]],
+    context: &mut Context<'_>,
+    mut take: impl FnMut(&[u8], Head, &[u8], &mut Context<'_>) -> Result<(), String>,
+) {
+    let mut taken = 0;
+    for (at, (head, row)) in inbox.iter().take(STEP_ROWS).enumerate() {
+        let key = keys.get(at).copied().unwrap_or_default();
+        if let (Err(reason), false) = (take(key, head, row, context), head.is_retraction()) {
+            let mut whole = context.loaded();
+            whole.load(&context.node.slots[head.side], row);
+            let record = context.record(head, &whole);
+            context.reporter.unreadable(reason, record);
+        }
+        taken += usize::from(!std::mem::take(&mut context.is_row_unfinished));
+        if context.is_full() {
+            break;
+        }
+    }
+    inbox.discard(taken);
+}
+
 /// Like [`Stage::take`], for a row whose values are not decoded yet.
 pub(super) fn take_encoded(
     stage: &mut dyn Stage,

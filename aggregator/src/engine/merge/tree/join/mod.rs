@@ -4,6 +4,7 @@
 //! retraction takes the same pairs back. An outer join pads a row that has no partner with NULLs:
 //! once no partner is due any more, or after each batch if there is no bound.
 
+mod entry;
 mod partners;
 
 use std::sync::Arc;
@@ -222,15 +223,14 @@ impl Stage for JoinStage {
                 partners.prefetch(&self.join, first);
             }
         }
-        let mut keys = keys.into_iter();
-        context.feed(inbox, false, |head, row, context| match keys.next() {
-            Some(key @ [_, ..]) if head.time() > context.clock.closed_at => {
-                match self.pad_before(head, context) {
-                    true => self.change(key, head, row.bytes, context),
-                    false => Ok(()),
-                }
+        prefetch::feed_keyed(inbox, &keys, context, |key, head, row, context| {
+            if key.is_empty() || head.time() <= context.clock.closed_at {
+                return prefetch::take_encoded(self, head, row, context);
             }
-            _ => prefetch::take_encoded(self, head, row.bytes, context),
+            match self.pad_before(head, context) {
+                true => self.change(key, head, row, context),
+                false => Ok(()),
+            }
         });
         self.keys = bytes;
         true

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 use std::hint::black_box;
 use std::ops::RangeInclusive;
 
-use smallvec::SmallVec;
-
+use super::entry::Entry;
 use super::{Progress, pad};
 use crate::compiled::failures::Inaccuracy;
 use crate::compiled::tree::Join;
@@ -30,14 +29,6 @@ pub(super) struct Partners {
     bytes: usize,
 }
 
-#[derive(Debug)]
-struct Entry {
-    position: Position,
-    row: SmallVec<[u8; 39]>,
-    partners: u32,
-    is_padded: bool,
-}
-
 impl Partners {
     /// Reads into the processor's cache where a row like this one finds its partners.
     #[inline]
@@ -45,22 +36,28 @@ impl Partners {
         let other = 1 - head.side;
         if join.partner_times(head.side, head.time()).0 <= self.last_times[other] {
             for entry in self.sides[other].iter().rev().take(NEAR_END) {
-                black_box((entry.position.event_time, entry.partners));
+                black_box(entry.time);
             }
         }
     }
 
-    fn insert(&mut self, side: usize, entry: Entry) {
-        let (entries, position) = (&mut self.sides[side], entry.position);
-        self.bytes += entry.bytes();
-        if entries.is_empty() {
-            entries.reserve_exact(1);
-        } else if position.event_time <= self.last_times[side] {
-            let at = count_before(entries, |other| other.position <= position);
-            return entries.insert(at, entry);
+    #[inline]
+    fn insert(&mut self, side: usize, position: Position, row: &[u8], partners: u32) -> &Entry {
+        let entries = &mut self.sides[side];
+        let mut at = entries.len();
+        self.bytes += Entry::bytes_with(row);
+        if at > 0 && position.event_time <= self.last_times[side] {
+            at = count_before(entries, |other| other.position() <= position);
+            entries.insert(at, Entry::new(position, partners));
+        } else {
+            if entries.capacity() == 0 {
+                *entries = VecDeque::with_capacity(1);
+            }
+            self.last_times[side] = position.event_time;
+            entries.push_back(Entry::new(position, partners));
         }
-        self.last_times[side] = position.event_time;
-        entries.push_back(entry);
+        entries[at].set_row(row);
+        &entries[at]
     }
 
     /// An error says why a pair with the row could not be evaluated. That pair is left out.
@@ -78,34 +75,32 @@ impl Partners {
             if context.is_row_unfinished {
                 return outcome;
             }
-            let entry = Entry {
-                position,
-                row: SmallVec::from_slice(row),
-                partners: progress.pairs as u32,
-                is_padded: false,
-            };
-            note_if_alone(&mut self.timers, join, side, &entry);
-            let expiry = join.timers(side, position.event_time).1;
-            self.timers.expiry = self.timers.expiry.into_iter().chain(expiry).min();
-            self.insert(side, entry);
+            let (deadline, expiry) = join.timers(side, position.event_time);
+            if progress.pairs == 0 && join.is_outer(side) {
+                self.timers.advance_deadline(deadline);
+            }
+            if let Some(expiry) = expiry {
+                self.timers.expiry = Some(self.timers.expiry.map_or(expiry, |it| it.min(expiry)));
+            }
+            self.insert(side, position, row, progress.pairs as u32);
             return outcome;
         }
         if progress.tried > 0 {
             return self.pair(join, head, row, progress, context);
         }
-        let at = count_before(&self.sides[side], |entry| entry.position <= position);
+        let at = count_before(&self.sides[side], |entry| entry.position() <= position);
         let mut same = self.sides[side]
             .range(..at)
             .rev()
-            .take_while(|it| it.position == position);
-        let found = same.position(|entry| *entry.row == *row);
+            .take_while(|it| it.position() == position);
+        let found = same.position(|entry| entry.row() == row);
         // The row is gone if it was late, or has expired.
         let Some(entry) = found.and_then(|back| self.sides[side].remove(at - 1 - back)) else {
             return Ok(());
         };
-        self.bytes -= entry.bytes();
+        self.bytes -= Entry::bytes_with(entry.row());
         self.measure(join);
-        if entry.is_padded {
+        if entry.is_padded() {
             pad(context.node, side, head, row, context.out);
         }
         self.pair(join, head, row, progress, context)
@@ -122,18 +117,18 @@ impl Partners {
     ) -> Result<(), String> {
         let (node, side, other_side) = (context.node, head.side, 1 - head.side);
         let (earliest, latest) = join.partner_times(side, head.time());
-        let others = &mut self.sides[other_side];
+        let others = &self.sides[other_side];
         if others.is_empty() || self.last_times[other_side] < earliest {
             return Ok(());
         }
-        let from = count_before(others, |other| other.position.event_time < earliest);
+        let from = count_before(others, |other| other.time < earliest);
         let mut pair = (!join.residual.is_empty()).then(|| context.loaded());
         pair.iter_mut()
             .for_each(|pair| pair.load(&node.slots[side], row));
         let (begun_at, mut outcome) = (progress.tried, Ok(()));
         for other in others
-            .range_mut(from + begun_at..)
-            .take_while(|it| it.position.event_time <= latest)
+            .range(from + begun_at..)
+            .take_while(|it| it.time <= latest)
         {
             if progress.tried > begun_at && context.is_full() {
                 context.is_row_unfinished = true;
@@ -141,14 +136,9 @@ impl Partners {
             }
             progress.tried += 1;
             context.pairs_tried += 1;
-            let Entry {
-                position,
-                row: other_row,
-                partners,
-                is_padded,
-            } = other;
+            let (position, other_row) = (other.position(), other.row());
             if position.event_time == earliest || position.event_time == latest {
-                let mut rows = [(head.time(), row), (position.event_time, &**other_row)];
+                let mut rows = [(head.time(), row), (position.event_time, other_row)];
                 rows.swap(0, side);
                 if !join.has_within(node, rows) {
                     continue;
@@ -167,27 +157,28 @@ impl Partners {
                 }
             }
             progress.pairs += 1;
-            *partners = partners.saturating_add_signed(if head.is_retraction() { -1 } else { 1 });
-            if join.updates && *partners > 0 && std::mem::take(is_padded) {
+            other.add_partners(if head.is_retraction() { -1 } else { 1 });
+            if join.updates && other.partners() > 0 && other.is_padded() {
+                other.set_padded(false);
                 pad(
                     node,
                     other_side,
-                    Head::retraction(*position, head.time()),
+                    Head::retraction(position, head.time()),
                     other_row,
                     context.out,
                 );
             }
-            if *is_padded && *partners == 1 && !head.is_retraction() {
+            if other.is_padded() && other.partners() == 1 && !head.is_retraction() {
                 context.reporter.inaccurate(Inaccuracy::OutOfOrder);
             }
-            if *partners == 0 && join.is_outer(other_side) {
+            if other.partners() == 0 && join.is_outer(other_side) {
                 self.timers
                     .advance_deadline(join.timers(other_side, position.event_time).0);
             }
             let of_pair = match join.time_of {
                 Some(timed) if timed == side => head.position,
-                Some(_) => *position,
-                None => head.position.max(*position),
+                Some(_) => position,
+                None => head.position.max(position),
             };
             let parts: [&[u8]; 2] = if side == 0 {
                 [row, other_row]
@@ -208,26 +199,26 @@ impl Partners {
         self.timers.deadline = None;
         for (side, entries) in self
             .sides
-            .iter_mut()
+            .iter()
             .enumerate()
             .filter(|it| join.is_outer(it.0))
         {
-            let deadline = |entry: &Entry| join.timers(side, entry.position.event_time).0;
+            let deadline = |entry: &Entry| join.timers(side, entry.time).0;
             let first = entries.partition_point(|entry| deadline(entry) < *deadlines.start());
             for entry in entries
-                .range_mut(first..)
-                .filter(|it| it.partners == 0 && !it.is_padded)
+                .range(first..)
+                .filter(|it| it.partners() == 0 && !it.is_padded())
             {
                 if deadline(entry) > *deadlines.end() {
-                    note_if_alone(&mut self.timers, join, side, entry);
+                    self.timers.advance_deadline(deadline(entry));
                     break;
                 }
-                entry.is_padded = true;
+                entry.set_padded(true);
                 pad(
                     context.node,
                     side,
-                    Head::insert(entry.position),
-                    &entry.row,
+                    Head::insert(entry.position()),
+                    entry.row(),
                     context.out,
                 );
             }
@@ -237,10 +228,9 @@ impl Partners {
     /// Drops the rows that no partner needs any more.
     fn expire(&mut self, join: &Join, late_at: i64) {
         for (side, entries) in self.sides.iter_mut().enumerate() {
-            let has_expired =
-                |entry: &mut Entry| join.timers(side, entry.position.event_time).1 <= Some(late_at);
+            let has_expired = |entry: &mut Entry| join.timers(side, entry.time).1 <= Some(late_at);
             while let Some(entry) = entries.pop_front_if(has_expired) {
-                self.bytes -= entry.bytes();
+                self.bytes -= Entry::bytes_with(entry.row());
             }
         }
         self.measure(join);
@@ -248,8 +238,7 @@ impl Partners {
 
     fn measure(&mut self, join: &Join) {
         let firsts = self.sides.iter().enumerate();
-        let expiries =
-            firsts.filter_map(|(side, it)| join.timers(side, it.front()?.position.event_time).1);
+        let expiries = firsts.filter_map(|(side, it)| join.timers(side, it.front()?.time).1);
         self.timers.expiry = expiries.min();
     }
 }
@@ -264,23 +253,10 @@ fn count_before(entries: &VecDeque<Entry>, is_before: impl Fn(&Entry) -> bool) -
     }
 }
 
-fn note_if_alone(timers: &mut Timers, join: &Join, side: usize, entry: &Entry) {
-    if entry.partners == 0 && join.is_outer(side) {
-        timers.advance_deadline(join.timers(side, entry.position.event_time).0);
-    }
-}
-
-impl Entry {
-    fn bytes(&self) -> usize {
-        size_of::<Entry>() + self.row.len() + 8
-    }
-}
-
 impl Lifetime<Partners> for Join {
     fn end(&self, partners: &Partners) -> Option<i64> {
         let sides = partners.sides.iter().enumerate();
-        let ends =
-            sides.filter_map(|(side, it)| self.timers(side, it.back()?.position.event_time).1);
+        let ends = sides.filter_map(|(side, it)| self.timers(side, it.back()?.time).1);
         ends.max()
     }
 
@@ -294,6 +270,7 @@ impl Cell for Partners {
 
     const OVERHEAD_BYTES: usize = 64;
 
+    #[inline]
     fn timers(&self) -> Option<Timers> {
         self.sides
             .iter()
@@ -305,15 +282,35 @@ impl Cell for Partners {
         self.bytes
     }
 
+    #[inline]
+    fn fetch(&self) {
+        let [left, right] = &self.sides;
+        black_box((
+            left.len(),
+            right.len(),
+            self.timers.deadline.is_some(),
+            self.bytes,
+        ));
+    }
+
+    #[inline]
+    fn fetch_expiring(&self) {
+        for side in &self.sides {
+            side.iter()
+                .take(NEAR_END)
+                .for_each(|it| _ = black_box(it.time));
+        }
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         self.timers.encode(out);
         for side in &self.sides {
             put_unsigned(out, side.len() as u64);
             for entry in side {
-                entry.position.encode(out);
-                put_bytes(out, &entry.row);
-                put_unsigned(out, entry.partners.into());
-                put_bool(out, entry.is_padded);
+                entry.position().encode(out);
+                put_bytes(out, entry.row());
+                put_unsigned(out, entry.partners().into());
+                put_bool(out, entry.is_padded());
             }
         }
     }
@@ -325,13 +322,9 @@ impl Cell for Partners {
         };
         for side in [0, 1] {
             for _ in 0..reader.count()? {
-                let entry = Entry {
-                    position: Position::decode(reader)?,
-                    row: SmallVec::from_slice(reader.bytes()?),
-                    partners: reader.unsigned32()?,
-                    is_padded: reader.bool()?,
-                };
-                partners.insert(side, entry);
+                let (position, row) = (Position::decode(reader)?, reader.bytes()?);
+                let entry = partners.insert(side, position, row, reader.unsigned32()?);
+                entry.set_padded(reader.bool()?);
             }
         }
         Ok(partners)
