@@ -26,7 +26,7 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchRecords, RecordRef};
 
 use super::broadcast::{LookupStart, TableExtent, Tables};
 use super::tally::Tally;
-use super::{CombineError, Combiner, CombinerConfig, Source};
+use super::{CombineError, Combiner, CombinerConfig, DELTA_SAVED_BYTES, Source};
 use crate::compiled::job::Job;
 use crate::compiled::observed::Observed;
 use crate::engine::version::Scope;
@@ -314,6 +314,9 @@ impl<J: Job> Combiner<J> {
         self.counters.records_in += digest.records_in;
         self.counters.filtered += digest.filtered;
         self.counters.rows_out += digest.rows;
+        if self.job.sends_events() {
+            self.encoded_bytes += digest.rows as usize * DELTA_SAVED_BYTES;
+        }
         if let Some(observed) = digest.observed {
             self.counters.observed.add(observed, now_ms);
         }

@@ -120,6 +120,9 @@ use open_panes::OpenPanes;
 use pending::PendingRows;
 use tally::{Cause, Tallies, Tally};
 
+/// A delta-encoded event counts with so many more pending bytes, which bounds the rows of a flush.
+const DELTA_SAVED_BYTES: usize = 10;
+
 /// Bounds and cadence of one combiner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CombinerConfig {

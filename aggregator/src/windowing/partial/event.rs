@@ -49,7 +49,8 @@ impl PartialBatchBuilder {
     }
 
     /// Like [`PartialBatchBuilder::add_event`], in ten bytes less if the event is close to the one
-    /// before. Earlier releases cannot read it.
+    /// before. This needs `metadata.version` 32.
+    #[inline(always)]
     pub(crate) fn add_delta_event(&mut self, event: &Event<'_>) -> usize {
         let before = self.begin_event(KIND_DELTA_EVENTS);
         let (position, out) = (event.position, &mut self.events);
@@ -113,6 +114,7 @@ impl<'a> Events<'a> {
 }
 
 /// `last` has the position of the event before, and gets that of this one.
+#[inline(always)]
 fn read_delta_event<'a>(
     reader: &mut Reader<'a>,
     last: &mut Position,

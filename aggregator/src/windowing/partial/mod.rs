@@ -30,7 +30,7 @@
 //!                       position | follows a gap u8 | payload bytes
 //!            u8 = 6   a straggler: judged at signed | event time signed | payload bytes
 //!                     | the source record
-//!            u8 = 7   events of a table until the record's end, each
+//!            u8 = 7   events with deltas until the record's end, each
 //!                       payload length * 4 + flags (1 follows a gap, 2 has a source) unsigned
 //!                       | if so: source signed32 | time and offset, less those before, signed
 //!                       | payload

@@ -7,7 +7,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, source_record};
 use crate::compiled::job::Job;
-use crate::engine::combine::Combiner;
+use crate::engine::combine::{Combiner, DELTA_SAVED_BYTES};
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, PartialBatchBuilder, SourceRecord, Straggler};
 use crate::windowing::watermark::SourceWatermark;
@@ -241,6 +241,7 @@ impl<J: Job> Combiner<J> {
             self.defer(partition, &event);
         } else if fold.has_deltas {
             self.append(partition, |builder| builder.add_delta_event(&event));
+            self.encoded_bytes += DELTA_SAVED_BYTES;
         } else {
             self.append_event(partition, &event);
         }

@@ -57,7 +57,7 @@ struct Fold<J> {
     may_split: bool,
     /// See [`Combiner::joins_events`].
     joins_events: bool,
-    /// True if the events are a table's, in the encoding that the current planner adds for those.
+    /// True if the positions of events are delta-encoded, as the current planner allows.
     has_deltas: bool,
     covered_max: i64,
     /// How far the other sources, and the unread history of this one, let the watermark go.
@@ -179,8 +179,7 @@ impl<J: Job> Combiner<J> {
             takes_upserts: self.job.latest().is_some(),
             may_split: self.job.may_split(source_partition),
             joins_events: self.joins_events(source_partition),
-            has_deltas: self.job.is_table(source_partition)
-                && self.job.tree().is_some_and(|tree| !tree.has_legacy_planner),
+            has_deltas: self.job.tree().is_some_and(|tree| !tree.has_legacy_planner),
             covered_max: source.covered_max,
             others: others.min(source.ceiling()),
             state: SourceWatermark {
