@@ -53,7 +53,7 @@ fn main() {
         .unwrap_or(PARTS)
         .split(',')
     {
-        // That part repeats its own rounds, so that the JVMs warm up only once.
+        // The Flink part repeats its own rounds, so that the JVMs warm up only once.
         let runs = if part == "flink" { 1 } else { bench.repeats };
         for _ in 0..runs {
             bench.run(part);

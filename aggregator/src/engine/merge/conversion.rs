@@ -55,7 +55,7 @@ impl Merger<Plan> {
         let times = Times {
             late_at: plan.late_at(self.watermark),
             latest,
-            // One record from the far future must not keep all keys.
+            // A record from the far future must not keep all keys.
             duplicates_to: duplicates_to.min(latest.max(now_ms)),
         };
         let converter = Converter::new(&before, &after, times);

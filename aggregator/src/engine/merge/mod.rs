@@ -432,7 +432,11 @@ impl<J: Job> Merger<J> {
         if let Some(refusal) = (self.refusal(&header))
             .or_else(|| self.omitted_refusal(&header, marks.omitted_covers?))
             .or_else(|| self.floor_refusal(header.combiner_id, marks.floor))
-            .or_else(|| marks.duplicates_to.and_then(|_| self.foreign_refusal(&header)))
+            .or_else(|| {
+                marks
+                    .duplicates_to
+                    .and_then(|_| self.foreign_refusal(&header))
+            })
         {
             self.next_offset = end_offset;
             self.counters.batches_refused += 1;
@@ -765,7 +769,11 @@ impl<J: Job> Merger<J> {
     fn foreign_refusal(&self, header: &PartialHeader) -> Option<Refusal> {
         let (combiner_id, cover) = (header.combiner_id, *header.covers.first()?);
         let known = self.sources.get(&cover.source_partition).copied();
-        (self.sources.values().any(|it| it.combiner_id != combiner_id)).then_some(Refusal {
+        (self
+            .sources
+            .values()
+            .any(|it| it.combiner_id != combiner_id))
+        .then_some(Refusal {
             combiner_id,
             reason: RefusalReason::Cover { cover, known },
         })

@@ -1,5 +1,5 @@
 //! Finds the times in the members of one name by searching the bytes of a batch of JSON records.
-//! That is several times faster than decoding.
+//! The search is several times faster than decoding.
 
 use memchr::{memchr, memchr2, memmem};
 

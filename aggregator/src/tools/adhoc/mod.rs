@@ -17,9 +17,9 @@ mod order;
 mod rows;
 mod run;
 mod scan;
+mod sieve;
 #[doc(hidden)]
 pub mod skipping;
-mod sieve;
 mod spill;
 mod time_pattern;
 

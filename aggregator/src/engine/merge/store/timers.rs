@@ -22,7 +22,7 @@ const CANCELLED_MIN: usize = if cfg!(test) { 2 } else { 256 };
 #[derive(Debug, Default)]
 pub(super) struct TimerQueue {
     unsorted: Vec<Timer>,
-    /// It may be cancelled.
+    /// This timer may have been cancelled.
     first_unsorted: Option<Timer>,
     /// Each has its first timer, and the others in descending order.
     batches: BinaryHeap<(Reverse<Timer>, Vec<Timer>)>,

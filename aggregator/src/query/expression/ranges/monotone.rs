@@ -37,7 +37,7 @@ pub(crate) struct Monotone {
 
 #[derive(Clone, Debug)]
 struct Step {
-    /// Its operand is in slot 0.
+    /// The operand is in slot 0.
     expression: Expression,
     reads_time: bool,
     zone: Option<TimeZone>,

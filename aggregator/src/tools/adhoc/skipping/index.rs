@@ -25,7 +25,7 @@ pub struct Stretch {
     /// The size of the batches that have records.
     pub(super) bytes: u64,
     pub(super) max_timestamp: i64,
-    /// One for each kind of value in the field.
+    /// An extent for each kind of value in the field.
     pub(super) values: Vec<Extent>,
 }
 

@@ -58,7 +58,7 @@ const ORDERS: [&str; 7] = [
     "_timestamp",
 ];
 const SPELLINGS: usize = 9;
-/// They follow `"t":` in a record.
+/// Texts that follow `"t":` in a record.
 const ODD: [&str; 16] = [
     "null",
     "0",
