@@ -109,12 +109,14 @@ impl QueryOptions {
 }
 
 /// A query that has begun. Do not use it again after an error.
+///
+/// The large parts and futures are boxed: unoptimised callers copy them on a worker's stack.
 pub struct Query<'s> {
     session: &'s mut Session,
     options: QueryOptions,
     prepared: Prepared,
     /// Each pass begins with these.
-    input: (Plan, Vec<PartitionScan>),
+    input: Box<(Plan, Vec<PartitionScan>)>,
     has_begun: bool,
     /// `None` if the query reads all its offsets.
     skipping: Option<Skipping>,
@@ -127,7 +129,7 @@ pub struct Query<'s> {
     columns: Option<Vec<String>>,
     is_sorted: bool,
     /// `None` after the end.
-    run: Option<Run>,
+    run: Option<Box<Run>>,
     /// What the run has asked for last.
     step: Step,
     started: Instant,
@@ -159,7 +161,7 @@ impl<'s> Query<'s> {
             .check()
             .map_err(|reason| OperationError::Refused(reason.to_owned()))?;
         let (prepared, plan, scans) = Prepared::new(session, sql, &options, may_wait).await?;
-        let input = (plan, scans);
+        let input = Box::new((plan, scans));
         let run = new_run(session, &prepared, &input, &options);
         if run.cuts_changes() {
             let reason =
@@ -224,12 +226,12 @@ impl<'s> Query<'s> {
             return Ok(None);
         }
         if !std::mem::replace(&mut self.has_begun, true) {
-            return self.begin().await.map(Some);
+            return Box::pin(self.begin()).await.map(Some);
         }
-        let rows = self.advance().await?;
+        let rows = Box::pin(self.advance()).await?;
         Ok(Some(match self.run {
             Some(_) => rows,
-            None => self.conclude(rows).await,
+            None => Box::pin(self.conclude(rows)).await,
         }))
     }
 
@@ -366,7 +368,7 @@ impl<'s> Query<'s> {
     pub async fn collect(&mut self) -> Result<Vec<Row>, OperationError> {
         let (mut all, mut bytes) = (Vec::new(), 0);
         self.keeps_rows = true;
-        self.run.iter_mut().for_each(Run::keep_rows);
+        self.run.iter_mut().for_each(|run| run.keep_rows());
         while let Some(rows) = self.next().await? {
             for row in rows {
                 bytes += row.json.len();
@@ -404,7 +406,7 @@ fn new_run(
     prepared: &Prepared,
     input: &(Plan, Vec<PartitionScan>),
     options: &QueryOptions,
-) -> Run {
+) -> Box<Run> {
     let run_options = RunOptions {
         watermarks: options.watermarks,
         // One more row shows that there are too many.
@@ -414,7 +416,7 @@ fn new_run(
     let (plan, scans) = input.clone();
     let mut run = Run::new(&prepared.statement, plan, scans, run_options, now_ms());
     session.equip(&mut run);
-    run
+    Box::new(run)
 }
 
 fn stalled() -> OperationError {
