@@ -7,7 +7,6 @@ use std::ops::Range;
 use serde_json::{Value, json};
 use streamgauge_tests::broker::{Broker, Peer};
 use streamgauge_tests::cluster::{Cluster, NODES};
-use streamgauge_tests::http::send;
 
 use crate::on;
 use crate::routes::{ok, query};
@@ -65,7 +64,7 @@ fn recent_records_are_exact_past_the_scan_limit() {
     broker.kill_and_restart();
     assert_eq!(on(&bootstrap, &["sql", RECENT], ""), "{\"count\":111}\n");
 
-    assert_eq!(send(address, "DELETE", "/api/topics/big", &[], b"").0, 200);
+    on(&bootstrap, &["topic", "delete", "big"], "");
     on(&bootstrap, &["topic", "create", "big", "-p", "2"], "");
     append(&bootstrap, "1", 7900..8000);
     append(&bootstrap, "1", 0..3900);
