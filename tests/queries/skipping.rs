@@ -68,7 +68,7 @@ fn recent_records_are_exact_past_the_scan_limit() {
     on(&bootstrap, &["topic", "create", "big", "-p", "2"], "");
     append(&bootstrap, "1", 7900..8000);
     append(&bootstrap, "1", 0..3900);
-    check(address, RECENT, json!([[100]]));
+    check(broker.http_address(), RECENT, json!([[100]]));
 }
 
 #[test]
