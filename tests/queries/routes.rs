@@ -144,7 +144,7 @@ fn an_answer_names_the_limit_that_ended_it() {
         ("SELECT id FROM orders LIMIT 101", json!("rows")),
         ("SELECT count(*) FROM orders", json!("bytes")),
         (
-            "SELECT id FROM orders GROUP BY id, TUMBLE(_timestamp, INTERVAL '1' DAY) LIMIT 1",
+            "SELECT id FROM orders ORDER BY id % 7 LIMIT 1 OFFSET 70000",
             json!("memory"),
         ),
     ] {

@@ -24,6 +24,11 @@ fn groups_past_the_memory_limit_are_exact_or_fail_for_want_of_a_disk() {
             "SELECT count(DISTINCT concat(repeat(shop, 90), id)) AS n FROM orders",
             40_000,
         ),
+        (
+            "SELECT count(*) AS n FROM (SELECT count(*) FROM orders \
+             GROUP BY concat(repeat(shop, 200), id), TUMBLE(`time`, INTERVAL '7' DAY))",
+            40_000,
+        ),
     ] {
         let printed = on(&bootstrap, &["sql", sql, "--max-memory", "1"], "");
         assert_eq!(printed.trim(), json!({ "n": n }).to_string(), "{sql}");

@@ -14,11 +14,12 @@ impl Plan {
             return false;
         };
         let has_own_key = tree.logical.as_ref().is_some_and(|it| it.key.is_empty());
-        let has_final_windows = tree.is_plain_window()
+        let last = tree.last_aggregation().pop();
+        let has_windows =
+            |at: usize| matches!(&tree.nodes[at].kind, Kind::Aggregate(it) if it.windows.is_some());
+        let has_final_windows = last.is_some_and(has_windows)
             && (self.emission, self.key) == (Emission::OnClose, ResultKey::Window);
-        let is_deferred = |node: &usize| tree.is_deferred(*node);
-        has_own_key
-            && (has_final_windows || tree.last_aggregation().last().is_some_and(is_deferred))
+        has_own_key && (has_final_windows || last.is_some_and(|it| tree.is_deferred(it)))
     }
 }
 

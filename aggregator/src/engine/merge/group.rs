@@ -23,6 +23,9 @@ pub(super) trait GroupWindows: Debug + Send {
     /// True if small groups may be packed; see [`super::groups`].
     const PACKS: bool = true;
 
+    /// True if [`GroupWindows::panes`] is all that a group holds before its first report.
+    const SPILLS: bool = false;
+
     fn new() -> Self;
 
     /// Drops the whole state, but keeps its memory for that of another group.
@@ -44,6 +47,16 @@ pub(super) trait GroupWindows: Debug + Send {
     /// `None` if such a row may do more than change the aggregates. See [`super::shortcut`].
     fn abridged_time(_rules: &Shared<Self::Assigner>, _pane: Window, _late_at: i64) -> Option<i64> {
         None
+    }
+
+    /// Rows that add up to those which the group has taken, in the order of time.
+    fn panes(&self) -> impl Iterator<Item = (Window, &Aggregates)> {
+        std::iter::empty()
+    }
+
+    /// True if a pane is a window, and part of no other.
+    fn is_whole_window(_assigner: &Self::Assigner, _pane: Window) -> bool {
+        false
     }
 
     /// The first window with something to report.

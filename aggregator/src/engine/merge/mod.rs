@@ -126,6 +126,7 @@ use timeline::Timeline;
 use tree::{LatestOperator, TreeOperator};
 #[doc(hidden)]
 pub use usage::{ClosedState, MergeObserved};
+pub(crate) use windows::PaneSpill;
 use windows::Windows;
 
 /// Bounds of one merger.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::exchange::{Item, Outbox};
 use super::store::{Backing, Cache, Cached};
 use super::usage::MergeObserved;
+use super::windows::PaneSpill;
 use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::Written;
@@ -109,6 +110,17 @@ pub trait Operator: Debug + Send {
     #[doc(hidden)]
     fn set_distinct(&mut self, _name: &[u8], _count: u64) -> Option<()> {
         None
+    }
+
+    /// For a query that ends: moves the panes of windows to disk, unless some were reported.
+    /// `write_key` must be that of the reporter.
+    #[doc(hidden)]
+    fn spill_panes(
+        &mut self,
+        _to: &mut PaneSpill,
+        _write_key: &dyn Fn(&[u8], &mut String),
+    ) -> Result<(), String> {
+        Ok(())
     }
 
     /// True if changed rows wait for the end of a backlog, or for the rest of a report.

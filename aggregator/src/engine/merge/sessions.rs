@@ -264,6 +264,8 @@ impl SessionsOfGroup {
 impl GroupWindows for SessionsOfGroup {
     type Assigner = SessionWindows;
 
+    const SPILLS: bool = true;
+
     fn new() -> SessionsOfGroup {
         SessionsOfGroup {
             parts: Chunked::new(),
@@ -350,6 +352,11 @@ impl GroupWindows for SessionsOfGroup {
         if self.next.is_none_or(|next| next.end() >= start) {
             self.next = self.find_next(sessions, session.start);
         }
+    }
+
+    fn panes(&self) -> impl Iterator<Item = (Window, &Aggregates)> {
+        let parts = self.parts.range(0..self.parts.len());
+        parts.filter_map(|part| Some((part.bounds.span, part.aggregates.as_ref()?)))
     }
 
     fn next(&self) -> Option<Window> {

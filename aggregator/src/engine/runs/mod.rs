@@ -30,6 +30,7 @@ mod compaction;
 mod cursor;
 mod entry;
 mod expiry;
+pub(crate) mod external_sort;
 mod filter;
 mod run;
 mod writer;

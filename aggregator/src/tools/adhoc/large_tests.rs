@@ -196,8 +196,42 @@ proptest! {
     }
 }
 
+const WINDOWS: [&str; 5] = [
+    "TUMBLE(ts, INTERVAL '5' SECOND)",
+    "TUMBLE(ts, INTERVAL '1' DAY)",
+    "HOP(ts, INTERVAL '2' SECOND, INTERVAL '6' SECOND)",
+    "HOP(ts, INTERVAL '2' SECOND, INTERVAL '3' SECOND)",
+    "SESSION(ts, INTERVAL '3' SECOND)",
+];
+
+/// `$` stands for one of those.
+const WINDOWED: [&str; 7] = [
+    "SELECT k, count(*), sum(v) FROM t GROUP BY k, $",
+    "SELECT count(DISTINCT v), median(v), first_value(k) FROM t GROUP BY $",
+    "SELECT k % 9, increase(v), rate(v) FROM t GROUP BY 1, $",
+    "SELECT k FROM t GROUP BY k, $ HAVING max(v) > 2 ORDER BY count(*) DESC LIMIT 9",
+    "SELECT count(*), max(n) FROM (SELECT k, count(*) AS n FROM t GROUP BY k, $)",
+    "SELECT k, n + 1 FROM (SELECT k, count(*) AS n FROM t GROUP BY k, $) WHERE k > 3",
+    "SELECT k, count(*) FROM (SELECT k, ts FROM t UNION ALL SELECT v, ts FROM t) GROUP BY k, $",
+];
+
 proptest! {
     #![proptest_config(test_scale::cases(32))]
+
+    #[test]
+    fn spilled_windows_have_the_same_rows_in_the_same_order(
+        records in prop::collection::vec((0..300u32, 0..200i64, 0..7u32), 300),
+        (partitions, batch, seconds) in (1..4usize, 5..30usize, select(vec![1, 1, 3, 700])),
+    ) {
+        let records = Vec::from_iter(records.iter().map(|(k, time, v)| {
+            json!({ "k": k, "ts": NOW_MS - time * seconds * 1_000, "v": v }).to_string()
+        }));
+        let topic = Topic::new(&records, partitions, batch);
+        for sql in WINDOWS.iter().flat_map(|it| WINDOWED.map(|sql| sql.replace('$', it))) {
+            let expected = topic.answer(&mut topic.start(&sql, 64 << 20), 2);
+            prop_assert_eq!(topic.answer(&mut topic.spilling(&sql), 2), expected, "{}", sql);
+        }
+    }
 
     #[test]
     fn threads_change_neither_rows_nor_their_order(
@@ -239,12 +273,25 @@ proptest! {
             "SELECT max(n) AS n FROM (SELECT count(DISTINCT k) AS n FROM t)",
             "SELECT count(*) AS n FROM (SELECT DISTINCT k FROM t)",
             "SELECT count(*) AS n FROM (SELECT k FROM t GROUP BY k)",
+            "SELECT count(*) AS n FROM (SELECT k FROM t GROUP BY k, TUMBLE(_timestamp, INTERVAL '1' DAY))",
         ] {
             let without = topic.answer(&mut topic.start(sql, SMALL_BYTES), 2);
             prop_assert_eq!(without.step, Step::MemoryFull, "{}", sql);
             prop_assert_eq!(topic.answer(&mut topic.spilling(sql), 2).rows, [&*expected], "{}", sql);
         }
     }
+}
+
+#[test]
+fn overlapping_windows_that_exceed_the_memory_warn_of_missing_rows() {
+    let topic = Topic::new(&events(&Vec::from_iter(0..300)), 1, 20);
+    let mut run = topic.spilling(
+        "SELECT count(*) FROM t \
+         GROUP BY repeat(k, 3000), HOP(_timestamp, INTERVAL '1' DAY, INTERVAL '2' DAY)",
+    );
+    assert_eq!(topic.answer(&mut run, 2).step, Step::MemoryFull);
+    let warnings = format!("{:?}", run.warnings());
+    assert!(warnings.contains("the memory ran out"), "{warnings}");
 }
 
 #[test]

@@ -12,13 +12,13 @@ use indexmap::IndexMap;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use super::columns::in_zone;
-use super::external_sort::ExternalSort;
 use super::order::{Keys, Kinds, compare, is_ambiguous, key_of, owned};
 use super::sieve::Sieve;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
 use crate::engine::health::{SortedValues, Warning};
 use crate::engine::merge::ResultRecord;
+use crate::engine::runs::external_sort::ExternalSort;
 use crate::formats::decode::{children, compact};
 use crate::parser::{AdHocStatement, OrderKey};
 use crate::query::expression::{unescaped, value_of};

@@ -2,17 +2,18 @@
 //!
 //! Keyed state goes to [runs](crate::engine::runs), as in a job. The values of `count(DISTINCT x)`
 //! would make one cell of any size. So they are taken out of their groups, sorted externally, and
-//! counted before the groups are emitted.
+//! counted before the groups are emitted. Windows sort their panes in the same way.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use streamgauge_protocol::memory::BUDGET;
 
-use super::external_sort::{ExternalSort, SpillStore};
+use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
-use crate::engine::merge::Merger;
+use crate::engine::merge::{Merger, PaneSpill};
 use crate::engine::runs::CompactionScope;
+use crate::engine::runs::external_sort::{ExternalSort, SpillStore};
 use crate::types::codec::{Reader, put_bytes};
 
 /// A cell is read and written whole for each change, so larger ones, on average, stay in memory.
@@ -28,12 +29,13 @@ pub(super) struct Spill {
     store: Arc<dyn SpillStore>,
     memory_bytes_max: usize,
     cache_bytes: usize,
+    panes: PaneSpill,
     /// Each item is the length-prefixed name of a count, and one of its values.
     values: ExternalSort<Bytes>,
     /// Set once counting has begun: the last item, and the distinct values of its name so far.
     counted: Option<(Bytes, u64)>,
     /// Why the store had no room when it was last asked.
-    pub shortage: Option<String>,
+    shortage: Option<String>,
 }
 
 /// Lets the batch that passes the limit end, and the windows be reported.
@@ -72,6 +74,7 @@ impl Spill {
         merger.set_cache_bytes_max(cache_bytes);
         Spill {
             values: ExternalSort::new(&store, 0),
+            panes: PaneSpill::new(Arc::clone(&store), cache_bytes / 8),
             store,
             memory_bytes_max,
             cache_bytes,
@@ -81,7 +84,11 @@ impl Spill {
     }
 
     pub fn bytes(&self) -> usize {
-        self.values.bytes()
+        self.values.bytes() + self.panes.bytes()
+    }
+
+    pub fn take_shortage(&mut self) -> Option<String> {
+        self.shortage.take().or(self.panes.shortage.take())
     }
 
     pub fn has_room(&mut self, bytes: usize) -> bool {
@@ -97,6 +104,10 @@ impl Spill {
     ) -> Result<(), String> {
         // Once there are runs, half of the cache is for the cells that are read from them.
         let room = self.cache_bytes / if merger.index_bytes() > 0 { 2 } else { 1 };
+        if unwritten_bytes(merger) > room {
+            let write_key = |group: &[u8], key: &mut String| merger.job.write_group_key(group, key);
+            merger.operator.spill_panes(&mut self.panes, &write_key)?;
+        }
         let changed = merger.operator.cached().changed_bytes;
         let is_due = unwritten_bytes(merger) > room && changed > room / 4;
         if !is_due || self.values.is_full() || !self.has_room(changed) {

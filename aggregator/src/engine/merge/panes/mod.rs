@@ -264,6 +264,8 @@ impl PanesOfGroup {
 impl GroupWindows for PanesOfGroup {
     type Assigner = PaneRules;
 
+    const SPILLS: bool = true;
+
     fn new() -> PanesOfGroup {
         PanesOfGroup {
             panes: VecDeque::new(),
@@ -316,13 +318,21 @@ impl GroupWindows for PanesOfGroup {
     }
 
     fn abridged_time(rules: &Shared<PaneRules>, span: Window, late_at: i64) -> Option<i64> {
-        let pane = rules.assigner.pane_at(span.start())?;
         let is_open_window =
-            [pane.span, pane.first, pane.last] == [span; 3] && !span.is_closed_at(late_at);
+            Self::is_whole_window(&rules.assigner, span) && !span.is_closed_at(late_at);
         let bytes = size_of::<PaneRow>() + rules.layout.summaries * size_of::<Summary>();
         let is_packed = rules.layout.own.is_empty() && bytes <= PACKED_BYTES_MAX;
         (is_open_window && is_packed && rules.assigner.forget_after_ms.is_none())
             .then(|| late_at.saturating_add(1))
+    }
+
+    fn panes(&self) -> impl Iterator<Item = (Window, &Aggregates)> {
+        self.panes.iter().map(|row| (row.span, &row.aggregates))
+    }
+
+    fn is_whole_window(rules: &PaneRules, span: Window) -> bool {
+        let pane = rules.pane_at(span.start());
+        pane.is_some_and(|pane| [pane.span, pane.first, pane.last] == [span; 3])
     }
 
     fn next(&self) -> Option<Window> {

@@ -14,12 +14,12 @@ use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::{Written, split_source};
 use crate::compiled::observed::{Observed, Place};
 use crate::compiled::tree::{Action, BROADCAST_COUNTS, Kind, Node, Upsert};
-use crate::engine::merge::ClosedState;
 use crate::engine::merge::exchange::Item;
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::AnyStore;
 use crate::engine::merge::store::{Backing, Cache, Cached, put_item, put_items};
+use crate::engine::merge::{ClosedState, PaneSpill};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
 use crate::query::logical::{Firing, JoinBound};
@@ -327,6 +327,22 @@ impl Operator for TreeOperator {
 
     fn set_distinct(&mut self, name: &[u8], count: u64) -> Option<()> {
         self.set_distinct_count(name, count)
+    }
+
+    fn spill_panes(
+        &mut self,
+        to: &mut PaneSpill,
+        write_key: &dyn Fn(&[u8], &mut String),
+    ) -> Result<(), String> {
+        for (node, state) in self.states_mut() {
+            if let (Kind::Aggregate(it), StateMut::Operator(windows)) = (&node.kind, state) {
+                windows.spill_panes(to, &|group, key| match node.parent {
+                    None => write_key(group, key),
+                    Some(_) => it.aggregation.write_group_key(group, key),
+                })?;
+            }
+        }
+        Ok(())
     }
 
     fn holds_back_rows(&self) -> bool {

@@ -93,7 +93,7 @@ impl Stage for WindowStage {
         self.fold.flush(&mut *self.windows, clock.closed_at);
         let due = clock.due(self.firing);
         let is_done = self.windows.report(due, clock.late_at, context.results());
-        // Revisions load closed panes, which only a flush can free.
+        // Closed or spilled panes are being loaded, so the limits on memory must get their turn.
         context.is_paused = self.windows.holds_back_rows() && !context.is_full();
         !is_done
     }

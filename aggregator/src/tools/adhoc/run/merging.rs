@@ -119,7 +119,7 @@ impl Run {
             || !self.has_memory()
         {
             self.is_interrupted = !self.merger.is_done();
-            if let Some(reason) = self.spill.as_mut().and_then(|it| it.shortage.take()) {
+            if let Some(reason) = self.spill.as_mut().and_then(Spill::take_shortage) {
                 self.cut_reason.get_or_insert(reason);
             }
             return Ok(Some(Step::MemoryFull));

@@ -12,7 +12,6 @@ use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 
 use super::AdHoc;
 use super::ahead::{ReadAhead, Spawn, Stretch};
-use super::external_sort::{ExternalSort, SpillStore};
 use super::memory::Memory;
 use super::one_row::OneRow;
 use super::rows::{DELETED, Row, Rows};
@@ -23,6 +22,7 @@ use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::health::{self, Warning};
 use crate::engine::merge::{Merger, MergerConfig};
+use crate::engine::runs::external_sort::{ExternalSort, SpillStore};
 use crate::formats::decode::DecodeError;
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::tools::trial::{Unreadable, counters_of, may_be_revised, unreadable_in};
@@ -33,8 +33,8 @@ use crate::windowing::watermark::{END_OF_TIME, UNORDERED};
 /// While a query follows its topics, a partition is idle after this time.
 const IDLE_TIMEOUT_MS: i64 = 1_000;
 
-const UNFINISHED: &str = "the time ran out before all rows were computed, so they do not cover all \
-                          records that were read";
+const UNFINISHED: &str =
+    "ran out before all rows were computed, so they do not cover all records that were read";
 
 /// How the watermark of a query advances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -347,7 +347,10 @@ impl Run {
             false => self.conclude(now_ms, is_stopped)?,
         };
         if step == Step::Stopped {
-            self.cut_reason = Some(UNFINISHED.to_owned());
+            self.cut_reason = Some(format!("the time {UNFINISHED}"));
+        } else if self.is_interrupted {
+            self.cut_reason
+                .get_or_insert(format!("the memory {UNFINISHED}"));
         }
         match self.rows.read_spilled(self.options.memory_bytes_max)? {
             true => step = Step::MemoryFull,

@@ -3,6 +3,8 @@
 //! A group knows its own windows ([`GroupWindows`]) and says which one it must report next. `due`
 //! lists the groups by that window. So a report costs as much as there is to report.
 
+mod spill;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -23,6 +25,8 @@ use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::partial::{LossMark, RowBytes};
 use crate::windowing::window::Window;
+pub(crate) use spill::PaneSpill;
+use spill::Spilled;
 
 /// The memory for the keys of a window's groups, beside a quarter of the size of the state.
 const KEYS_BYTES_MIN: usize = 16 << 20;
@@ -52,6 +56,9 @@ pub(super) struct Windows<G: GroupWindows, A: Archive = ()> {
     ended: Vec<GroupId>,
     /// Open windows up to this one have been reported in the current report.
     open_reported: Option<Window>,
+    /// False while the groups hold nothing but their panes.
+    has_reported: bool,
+    spilled: Option<Box<Spilled>>,
     unsaved: Unsaved,
     shortcut: Shortcut,
     /// Memory for an item of a snapshot.
@@ -92,6 +99,8 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             changing: None,
             ended: Vec::new(),
             open_reported: None,
+            has_reported: false,
+            spilled: None,
             unsaved: Unsaved::default(),
             shortcut: Shortcut::default(),
             item: Vec::new(),
@@ -276,6 +285,41 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             .remove(&ended, |id, name| self.unsaved.note_removal(id, name));
     }
 
+    /// Like [`Operator::report`], but idle groups stay.
+    fn report_due(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
+        let mut reports = 0;
+        while self.reporting.is_some() || self.begin_next(due, reporter) {
+            let Some((window, groups, mut done)) = self.reporting.take() else {
+                break;
+            };
+            let is_full = groups.iter_from(done).any(|(key, id)| {
+                if done % FETCHED_MAX == 0 {
+                    let next = groups.fetch_from(done);
+                    self.unsaved.fetch(next.clone());
+                    self.groups.fetch(next);
+                }
+                let key = &*self.key_of(key, id, reporter);
+                let is_last = window.is_closed_at(late_at);
+                if !is_last
+                    || self
+                        .report_packed(id, key, window, due.over_at, reporter)
+                        .is_none()
+                {
+                    self.report_group(id, key, due.over_at, late_at, reporter);
+                }
+                (done, reports) = (done + 1, reports + 1);
+                reporter.is_full(reports)
+            });
+            if is_full {
+                self.reporting = Some((window, groups, done));
+                return false;
+            }
+            self.remove_ended();
+        }
+        self.open_reported = None;
+        true
+    }
+
     /// Takes the next window that is due, with its groups in the order of their keys.
     fn begin_next(&mut self, due: Due, reporter: &dyn Reporter) -> bool {
         loop {
@@ -309,6 +353,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             if !ids.is_empty() {
                 let is_due = |id| self.groups.next(id) == Some(window);
                 self.reporting = Some((window, self.in_order(&ids, is_due, reporter), 0));
+                self.has_reported = true;
                 return true;
             }
         }
@@ -526,38 +571,24 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
     }
 
     fn report(&mut self, due: Due, late_at: i64, reporter: &mut dyn Reporter) -> bool {
-        let mut reports = 0;
-        while self.reporting.is_some() || self.begin_next(due, reporter) {
-            let Some((window, groups, mut done)) = self.reporting.take() else {
-                break;
-            };
-            let is_full = groups.iter_from(done).any(|(key, id)| {
-                if done % FETCHED_MAX == 0 {
-                    let next = groups.fetch_from(done);
-                    self.unsaved.fetch(next.clone());
-                    self.groups.fetch(next);
-                }
-                let key = &*self.key_of(key, id, reporter);
-                let is_last = window.is_closed_at(late_at);
-                if !is_last
-                    || self
-                        .report_packed(id, key, window, due.over_at, reporter)
-                        .is_none()
-                {
-                    self.report_group(id, key, due.over_at, late_at, reporter);
-                }
-                (done, reports) = (done + 1, reports + 1);
-                reporter.is_full(reports)
-            });
-            if is_full {
-                self.reporting = Some((window, groups, done));
-                return false;
-            }
-            self.remove_ended();
+        let is_done = (self.spilled.is_none() || self.unspill(due, late_at, reporter))
+            && self.report_due(due, late_at, reporter);
+        if is_done {
+            self.forget(late_at);
         }
-        self.open_reported = None;
-        self.forget(late_at);
-        true
+        is_done
+    }
+
+    fn spill_panes(
+        &mut self,
+        to: &mut PaneSpill,
+        write_key: &dyn Fn(&[u8], &mut String),
+    ) -> Result<(), String> {
+        self.spill(to, write_key)
+    }
+
+    fn holds_back_rows(&self) -> bool {
+        self.spilled.as_deref().is_some_and(Spilled::is_returning)
     }
 
     fn has_due(&self, over_at: i64, late_at: i64) -> bool {

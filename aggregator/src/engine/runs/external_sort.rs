@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::engine::runs::{RunChunk, RunId, RunSource};
+use super::{RunChunk, RunId, RunSource};
 
 /// The merge has a buffer of this size, and one item, for each run.
-const BUFFER_BYTES: usize = 8 << 10;
+pub(crate) const BUFFER_BYTES: usize = 8 << 10;
 const RUNS_MAX: usize = 4_096;
 
 /// Temporary storage for the runs of one query.
@@ -30,7 +30,7 @@ pub trait SpillStore: RunSource {
 
 /// See the top of this file. No run may be added once the merge has begun.
 #[derive(Debug)]
-pub(super) struct ExternalSort<T> {
+pub(crate) struct ExternalSort<T> {
     store: Arc<dyn SpillStore>,
     first_id: u64,
     runs: Vec<Reader>,
