@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use streamgauge_tests::broker::{Broker, Peer};
@@ -99,6 +100,36 @@ fn a_limited_answer_has_the_newest_records_and_names_their_period() {
         warning.contains("in sampled records, t is 1700007"),
         "{none}"
     );
+}
+
+#[test]
+fn a_timestamp_from_a_wrong_clock_does_not_end_a_period() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-clock", &[SCAN_LIMIT]);
+    let bootstrap = broker.bootstrap();
+    on(&bootstrap, &["topic", "create", "big", "-p", "1"], "");
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+    let first_ms = now.as_millis() as i64 - 60_000;
+    let records = String::from_iter((0..20_000).map(|id| {
+        let value = json!({ "id": id, "padding": "x".repeat(300) }).to_string();
+        let timestamp = first_ms + if id == 5 { 50_000 } else { id };
+        format!("{}\n", json!({ "value": value, "timestamp": timestamp }))
+    }));
+    on(
+        &bootstrap,
+        &["produce", "big", "--format", "json"],
+        &records,
+    );
+    for end in [19_000, 30_000] {
+        let sql = "SELECT id FROM big ORDER BY _timestamp DESC LIMIT 1";
+        let body = json!({ "sql": sql, "to": first_ms + end });
+        let answer = ok(broker.http_address(), "/api/queries", &body);
+        let found = (&answer["rows"], &answer["summary"]["limit"]);
+        assert_eq!(
+            found,
+            (&json!([[end.min(20_000) - 1]]), &Value::Null),
+            "{answer}"
+        );
+    }
 }
 
 #[test]

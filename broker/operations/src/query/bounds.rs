@@ -1,16 +1,20 @@
 //! Asks the brokers for the bounds by which a query skips stretches of its topics.
 
+use std::ops::Range;
+
 use streamgauge_aggregator::adhoc::skipping::{Need, Skipping};
-use streamgauge_aggregator::adhoc::{PartitionScan, Watermarks};
+use streamgauge_aggregator::adhoc::{PAST_PERIOD_RECORDS_MAX, PartitionScan, Watermarks};
 use streamgauge_aggregator::flow::split_source;
 use streamgauge_aggregator::plan::Plan;
-use streamgauge_client::StartOffset;
+use streamgauge_client::{StartOffset, TopicPartition};
 
-use super::QueryOptions;
 use super::prepare::Prepared;
 use super::session::Session;
+use super::{FETCH_WAIT, QueryOptions};
 use crate::ask;
 use crate::error::OperationError;
+
+const PROBE_BYTES: i32 = 16 << 10;
 
 /// `None` if the query reads all its offsets from the oldest on.
 pub(super) async fn skipping(
@@ -39,7 +43,8 @@ pub(super) async fn skipping(
         }
         let partition = prepared.partition_of(scan.source)?;
         // The run stops by itself soon after this time, so the later offsets need no survey.
-        let end_ms = match prepared.traits_of(partition).has_append_times {
+        let has_append_times = prepared.traits_of(partition).has_append_times;
+        let end_ms = match has_append_times {
             true => scan.period.end.min(scan.last_ms.saturating_add(1)),
             false => scan.period.end,
         };
@@ -48,9 +53,54 @@ pub(super) async fn skipping(
             _ => StartOffset::Time(end_ms),
         };
         let end = session.consumer.offset_of(partition, end).await?;
-        skipping.add_source(scan.source, scan.offsets.start..end.min(scan.offsets.end));
+        let mut end = end.clamp(scan.offsets.start, scan.offsets.end);
+        if !has_append_times && end < scan.offsets.end {
+            end = end_of_period(session, partition, end_ms, end..scan.offsets.end).await?;
+        }
+        skipping.add_source(scan.source, scan.offsets.start..end);
     }
     Ok(Some(skipping))
+}
+
+/// About the offset from which the records have this timestamp or a later one. `offsets` begin
+/// with the first such record, which may be from a wrong clock. Any result gives correct rows.
+async fn end_of_period(
+    session: &mut Session,
+    partition: &TopicPartition,
+    end_ms: i64,
+    offsets: Range<i64>,
+) -> Result<i64, OperationError> {
+    let mut past = offsets.end;
+    let mut within = (past - 1).min(offsets.start.saturating_add(PAST_PERIOD_RECORDS_MAX as i64));
+    if is_past(session, partition, within, end_ms).await? {
+        return Ok(offsets.start);
+    }
+    while within + 1 < past {
+        let probe = within.midpoint(past);
+        match is_past(session, partition, probe, end_ms).await? {
+            true => past = probe,
+            false => within = probe,
+        }
+    }
+    Ok(past)
+}
+
+/// False if the batch at an offset begins before this time.
+async fn is_past(
+    session: &mut Session,
+    partition: &TopicPartition,
+    offset: i64,
+    time_ms: i64,
+) -> Result<bool, OperationError> {
+    let consumer = &mut session.consumer;
+    consumer.unassign_all();
+    consumer.set_partition_bytes_max(PROBE_BYTES);
+    consumer
+        .assign(partition.clone(), StartOffset::At(offset))
+        .await?;
+    let fetched = consumer.poll_batches(FETCH_WAIT).await?;
+    let first = fetched.iter().find_map(|it| it.batches.first());
+    Ok(first.is_none_or(|(it, _)| it.base_timestamp.min(it.max_timestamp) >= time_ms))
 }
 
 /// Why [`survey`] has returned.

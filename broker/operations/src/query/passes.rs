@@ -102,7 +102,8 @@ impl Query<'_> {
                 return rows;
             }
             (Some(it), Some(Limit::Time | Limit::Memory)) if it.is_cut() => {
-                let text = "the query has left out older records, and ended before the newest";
+                let text = "the query ran out of time or memory, and no period is complete; \
+                            narrow it with WHERE or a smaller LIMIT";
                 self.warn(text.to_owned());
                 return rows;
             }
