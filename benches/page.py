@@ -40,7 +40,7 @@ HEADLINES = [
     ("Their memory, MiB", "live", "20 jobs, MiB"),
     ("Tumbling windows over a million JSON records, CPU s", "jobs", "sums"),
     ("An interval join of these records, CPU s", "jobs", "interval"),
-    ("Nexmark q5, CPU s per million events", "nexmark", "q5-chained"),
+    ("Nexmark q5, CPU s per million events", "nexmark", "q5"),
     ("Produce, synced to disk, CPU s per GB", "broker", "produce 1 KiB, 1 p: broker CPU s/GB"),
     (
         "From `kill -9` of a leader to the next write, s",
