@@ -222,12 +222,13 @@ proptest! {
     fn spilled_windows_have_the_same_rows_in_the_same_order(
         records in prop::collection::vec((0..300u32, 0..200i64, 0..7u32), 300),
         (partitions, batch, seconds) in (1..4usize, 5..30usize, select(vec![1, 1, 3, 700])),
+        window in select(WINDOWS.to_vec()),
     ) {
         let records = Vec::from_iter(records.iter().map(|(k, time, v)| {
             json!({ "k": k, "ts": NOW_MS - time * seconds * 1_000, "v": v }).to_string()
         }));
         let topic = Topic::new(&records, partitions, batch);
-        for sql in WINDOWS.iter().flat_map(|it| WINDOWED.map(|sql| sql.replace('$', it))) {
+        for sql in WINDOWED.map(|sql| sql.replace('$', window)) {
             let expected = topic.answer(&mut topic.start(&sql, 64 << 20), 2);
             prop_assert_eq!(topic.answer(&mut topic.spilling(&sql), 2), expected, "{}", sql);
         }
