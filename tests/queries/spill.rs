@@ -25,9 +25,9 @@ fn groups_past_the_memory_limit_are_exact_or_fail_for_want_of_a_disk() {
             40_000,
         ),
         (
-            "SELECT count(*) AS n FROM (SELECT count(*) FROM orders \
-             GROUP BY concat(repeat(shop, 200), id), TUMBLE(`time`, INTERVAL '7' DAY))",
-            40_000,
+            "SELECT count(*) AS n FROM (SELECT count(*) FROM orders WHERE _offset < 4000 \
+             GROUP BY concat(repeat(shop, 900), id), TUMBLE(`time`, INTERVAL '7' DAY))",
+            4_000,
         ),
     ] {
         let printed = on(&bootstrap, &["sql", sql, "--max-memory", "1"], "");
