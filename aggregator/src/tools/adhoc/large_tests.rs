@@ -215,6 +215,11 @@ const WINDOWED: [&str; 7] = [
     "SELECT k, count(*) FROM (SELECT k, ts FROM t UNION ALL SELECT v, ts FROM t) GROUP BY k, $",
 ];
 
+/// This window exists only as a table function.
+const CUMULATED: &str = "SELECT k, window_end, count(*), sum(v) \
+    FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '2' SECOND, INTERVAL '6' SECOND)) \
+    GROUP BY k, window_start, window_end";
+
 proptest! {
     #![proptest_config(test_scale::cases(32))]
 
@@ -228,7 +233,7 @@ proptest! {
             json!({ "k": k, "ts": NOW_MS - time * seconds * 1_000, "v": v }).to_string()
         }));
         let topic = Topic::new(&records, partitions, batch);
-        for sql in WINDOWED.map(|sql| sql.replace('$', window)) {
+        for sql in WINDOWED.iter().chain([&CUMULATED]).map(|sql| sql.replace('$', window)) {
             let expected = topic.answer(&mut topic.start(&sql, 64 << 20), 2);
             prop_assert_eq!(topic.answer(&mut topic.spilling(&sql), 2), expected, "{}", sql);
         }
