@@ -143,8 +143,8 @@ impl Budget {
         self.lock().limit = bytes.max(LIMIT_BYTES_MIN);
     }
 
-    /// `headroom` measures how much more memory the process can take. It is called only while a
-    /// good part of the budget is in use.
+    /// `headroom` measures how much more memory the process can take. Reservations call it only
+    /// while a good part of the budget is in use.
     pub fn set_headroom(&self, headroom: fn() -> usize) {
         self.lock().headroom = headroom;
     }
@@ -152,6 +152,13 @@ impl Budget {
     /// `usize::MAX` if there is none.
     pub fn limit(&self) -> usize {
         self.lock().limit
+    }
+
+    /// The limit, or less if the process cannot take that much before reservations must wait.
+    pub fn effective_limit(&self) -> usize {
+        let headroom = self.lock().headroom;
+        let spare_bytes = headroom().saturating_sub(HEADROOM_BYTES_MIN);
+        self.limit().min(spare_bytes)
     }
 
     /// The size of the largest reservation.

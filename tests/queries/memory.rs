@@ -262,3 +262,22 @@ fn large_batches_of_every_codec_are_recompressed_aggregated_and_compacted() {
     assert!(poll(TIME_MAX, || (total() == json!([[400]])).then_some(())).is_some());
     assert_all_memory_is_freed(&mut broker);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn close_to_the_real_limit_a_query_spills_sooner() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+    use streamgauge_tests::process::status_bytes;
+
+    let mut broker = start("memory-headroom", &["streamgauge.query.time.max.ms=60000"]);
+    crate::fill(&broker.bootstrap(), "orders", "1", 8_000);
+    // The budget stays that of 500 MiB, as if other memory had grown.
+    let current = Some(status_bytes(broker.pid(), "VmData:") + (48 << 20));
+    let (pid, maximum) = (Pid::from_raw(broker.pid() as i32), current);
+    prlimit(pid, Resource::Data, Rlimit { current, maximum }).unwrap();
+
+    let sql = "SELECT count(*) FROM (SELECT DISTINCT concat(repeat(shop, 6000), id) FROM orders)";
+    let answer = query(&broker, sql);
+    assert_eq!(answer["rows"], json!([[8_000]]), "{answer}");
+    assert_all_memory_is_freed(&mut broker);
+}

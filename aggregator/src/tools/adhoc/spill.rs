@@ -1,4 +1,4 @@
-//! Moves a query's state to disk once it exceeds the memory limit, and not before.
+//! Moves a query's state to disk once it exceeds the memory limit, or its share of the broker's.
 //!
 //! Keyed state goes to [runs](crate::engine::runs), as in a job. The values of `count(DISTINCT x)`
 //! would make one cell of any size. So they are taken out of their groups, sorted externally, and
@@ -16,6 +16,8 @@ use crate::engine::runs::CompactionScope;
 use crate::engine::runs::external_sort::{ExternalSort, SpillStore};
 use crate::types::codec::{Reader, put_bytes};
 
+/// A query may keep this much state in memory, however little the process has left.
+const SHARE_BYTES_MIN: usize = 4 << 20;
 /// A cell is read and written whole for each change, so larger ones, on average, stay in memory.
 const CELL_BYTES_MAX: usize = 16 << 10;
 /// The indexes of the runs may take the memory limit once more, or this much if that is more.
@@ -69,7 +71,9 @@ impl Spill {
         merger: &mut Merger<Plan>,
         memory_bytes_max: usize,
     ) -> Spill {
-        let cache_bytes = memory_bytes_max.min(BUDGET.limit() / 4);
+        // Writing a run takes about half of the cache again, and the process must have that.
+        let share_bytes = (BUDGET.effective_limit() / 4).max(SHARE_BYTES_MIN);
+        let cache_bytes = memory_bytes_max.min(share_bytes);
         merger.use_runs(store.clone(), seed);
         merger.set_cache_bytes_max(cache_bytes);
         Spill {
