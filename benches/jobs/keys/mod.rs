@@ -90,17 +90,14 @@ async fn new_keys(users: &mut Users, topic: &str) -> Cost {
 }
 
 /// The CPU from `kill -9` to the next result, with all keys and with a tenth of them.
+/// Each round builds the state anew, since the cost depends on where the last checkpoint fell.
 pub async fn resume(bench: &mut Bench) {
-    let mut sizes = Vec::new();
-    for keys in [bench.events / 10, bench.events] {
-        let users = Users::new(with_defaults(bench), keys).await;
-        users.start(TOTALS, "", "totals").await;
-        users.await_results("totals", keys, |_| ()).await;
-        sizes.push(users);
-    }
     for _ in 0..bench.repeats {
         let mut costs = Vec::new();
-        for (users, name) in sizes.iter_mut().zip(["a tenth of the keys", "all keys"]) {
+        for (divisor, name) in [(10, "a tenth of the keys"), (1, "all keys")] {
+            let mut users = Users::new(with_defaults(bench), bench.events / divisor).await;
+            users.start(TOTALS, "", "totals").await;
+            users.await_results("totals", users.keys(), |_| ()).await;
             users.server.kill();
             let begun = Instant::now();
             users.server.start_again();
