@@ -102,6 +102,43 @@ fn a_limited_answer_has_the_newest_records_and_names_their_period() {
     );
 }
 
+/// Creates a topic whose records have these timestamps, counted from the one that it returns.
+fn fill_with_times(bootstrap: &str, padding: usize, times: impl Iterator<Item = i64>) -> i64 {
+    on(bootstrap, &["topic", "create", "big", "-p", "1"], "");
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
+    let first_ms = now.as_millis() as i64 - 60_000;
+    let records = String::from_iter(times.enumerate().map(|(id, time)| {
+        let value = json!({ "id": id, "padding": "x".repeat(padding) }).to_string();
+        format!(
+            "{}\n",
+            json!({ "value": value, "timestamp": first_ms + time })
+        )
+    }));
+    on(bootstrap, &["produce", "big", "--format", "json"], &records);
+    first_ms
+}
+
+#[test]
+fn a_top_n_that_hits_a_limit_keeps_its_newest_rows() {
+    let limit = ["streamgauge.query.state.bytes.max=4194304"];
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-fallback", &limit);
+    let first_ms = fill_with_times(&broker.bootstrap(), 4000, 0..2500);
+    // The second query has more rows than are kept between two passes.
+    for (copies, is_covered) in [(1, true), (3, false)] {
+        let sql = format!("SELECT id, repeat(padding, {copies}) FROM big ORDER BY _timestamp DESC");
+        let answer = query(broker.http_address(), &sql);
+        let (summary, rows) = (&answer["summary"], answer["rows"].as_array().unwrap());
+        let ids = Vec::from_iter(rows.iter().map(|row| row[0].as_i64().unwrap()));
+        let oldest = *ids.last().unwrap();
+        assert_eq!(ids, Vec::from_iter((oldest..2500).rev()), "{summary}");
+        let covered = json!({ "from": first_ms + oldest, "to": first_ms + 2500 });
+        assert_eq!(
+            (&summary["limit"], &summary["covered"]),
+            (&json!("memory"), &json!(is_covered.then_some(covered)))
+        );
+    }
+}
+
 #[test]
 fn a_timestamp_from_a_wrong_clock_does_not_end_a_period() {
     let broker = Broker::start_peer(Peer::Streamgauge, "queries-clock", &[SCAN_LIMIT]);

@@ -41,6 +41,7 @@ pub use summary::{Limit, Summary};
 
 use crate::error::{OperationError, blocking};
 use fetch::{Round, fetch};
+use passes::Fallback;
 use prepare::Prepared;
 use session::FETCH_BYTES_MAX;
 
@@ -123,6 +124,7 @@ pub struct Query<'s> {
     choice: Choice,
     is_survey_late: bool,
     last_key: LastKey,
+    fallback: Option<Box<Fallback>>,
     /// See [`Run::keep_rows`].
     keeps_rows: bool,
     plan: Arc<Plan>,
@@ -178,6 +180,7 @@ impl<'s> Query<'s> {
             choice: Choice::default(),
             is_survey_late: false,
             last_key: LastKey::default(),
+            fallback: None,
             keeps_rows: false,
             plan: Arc::clone(run.plan()),
             columns: run.columns(),

@@ -1,5 +1,6 @@
 //! Runs a query over the stretches that [`Skipping`] chooses, and again if those prove too few.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -16,6 +17,38 @@ use crate::error::OperationError;
 /// its filter can skip, and so many of records and rows in all.
 const FIRST_ROW_BYTES: u64 = 512 << 10;
 const TRIAL_BYTES: u64 = 16 << 20;
+/// The most memory for the rows of a [`Fallback`]. It is not reserved, since a query must hold no
+/// working memory while it waits for bounds.
+const FALLBACK_BYTES_MAX: usize = 1 << 20;
+
+/// The last complete pass of a top-N. A pass reads forwards, so one that runs out of time or memory
+/// lacks the newest records, which are often the very ones that the query asks for.
+pub(super) struct Fallback {
+    rows: Vec<Row>,
+    summary: Summary,
+    covered: Range<i64>,
+}
+
+impl Fallback {
+    /// Keeps the first rows. `None` if there is none to keep.
+    fn new(mut rows: Vec<Row>, mut summary: Summary, covered: Range<i64>) -> Option<Box<Fallback>> {
+        let mut bytes = 0;
+        rows.retain(|row| {
+            bytes += size_of::<Row>() + row.json.len();
+            bytes <= FALLBACK_BYTES_MAX
+        });
+        rows.shrink_to_fit();
+        if rows.len() < summary.rows {
+            (summary.rows, summary.limit) = (rows.len(), Some(Limit::Rows));
+        }
+        let fallback = Fallback {
+            rows,
+            summary,
+            covered,
+        };
+        (!fallback.rows.is_empty()).then(|| Box::new(fallback))
+    }
+}
 
 impl Query<'_> {
     /// Chooses the records of the first pass. Returns the rows that are known by then.
@@ -94,6 +127,15 @@ impl Query<'_> {
 
     /// Takes the last rows of a pass, and returns them unless another pass must follow.
     pub(super) async fn conclude(&mut self, rows: Vec<Row>) -> Vec<Row> {
+        if let Some(limit @ (Limit::Time | Limit::Memory)) = self.summary.limit
+            && let Some(fallback) = self.fallback.take()
+        {
+            let shortage = self.summary.shortage;
+            self.summary = fallback.summary;
+            self.summary.shortage = shortage;
+            self.mark_incomplete(limit, fallback.covered);
+            return fallback.rows;
+        }
         let verdict = match (&mut self.skipping, self.summary.limit) {
             (Some(it), None) => it.conclude(self.summary.rows, self.last_key),
             (Some(it), Some(Limit::Rows)) => it.conclude(self.summary.rows + 1, self.last_key),
@@ -117,25 +159,18 @@ impl Query<'_> {
             }
             Verdict::Complete => {}
             Verdict::Again => {
-                drop((rows, self.take_memory()));
+                let covered = self.skipping.as_ref().and_then(Skipping::covered);
+                let summary = std::mem::take(&mut self.summary);
+                self.fallback = Fallback::new(rows, summary, covered.unwrap_or_default());
+                drop(self.take_memory());
                 self.choose().await;
                 self.restart();
                 return Vec::new();
             }
-            Verdict::Limited(period) => {
-                let from = period.start.max(self.options.from_ms.unwrap_or(i64::MIN));
-                let to = period.end.min(self.options.to_ms.unwrap_or(i64::MAX));
-                let has_all_rows = self.summary.limit.is_none();
-                self.summary.covered = (from < to && has_all_rows).then_some(Period { from, to });
-                self.summary.limit = Some(match self.is_survey_late {
-                    true => Limit::Time,
-                    false => Limit::Bytes,
-                });
-                if self.summary.covered.is_none() {
-                    let text = "only some of the records were read, and no period is complete";
-                    self.warn(text.to_owned());
-                }
+            Verdict::Limited(period) if self.is_survey_late => {
+                self.mark_incomplete(Limit::Time, period);
             }
+            Verdict::Limited(period) => self.mark_incomplete(Limit::Bytes, period),
         }
         if self.choice.skips_bad_values {
             let text = "WHERE has skipped records that are unreadable, or have no time in the \
@@ -143,6 +178,18 @@ impl Query<'_> {
             self.warn(text.to_owned());
         }
         rows
+    }
+
+    /// Says that a limit has left out records, but none with a timestamp in `covered`.
+    fn mark_incomplete(&mut self, limit: Limit, covered: Range<i64>) {
+        let from = covered.start.max(self.options.from_ms.unwrap_or(i64::MIN));
+        let to = covered.end.min(self.options.to_ms.unwrap_or(i64::MAX));
+        let has_all_rows = self.summary.limit.replace(limit).is_none();
+        self.summary.covered = (from < to && has_all_rows).then_some(Period { from, to });
+        if self.summary.covered.is_none() {
+            let text = "only some of the records were read, and no period is complete";
+            self.warn(text.to_owned());
+        }
     }
 
     fn warn(&mut self, text: String) {

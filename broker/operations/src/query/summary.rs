@@ -117,10 +117,15 @@ impl Summary {
         let mut texts = Vec::from_iter(unreadable);
         if let Some(Period { from, to }) = self.covered {
             let (from, to) = (timestamp_text(from), timestamp_text(to));
+            // The command has a memory limit too.
+            let remedy = match self.limit {
+                Some(Limit::Memory) => "select fewer rows or columns",
+                _ => "narrow the query, or use `streamgauge sql`",
+            };
             texts.push(format!(
                 "only the newest records were read: the answer covers the record timestamps from \
                  {from} to {to}, and lacks some or all of the earlier records, also in joins and \
-                 window functions; narrow the query, or use `streamgauge sql`"
+                 window functions; {remedy}"
             ));
         }
         if let Some(shortage) = self.shortage {

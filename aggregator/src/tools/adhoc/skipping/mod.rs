@@ -286,21 +286,16 @@ impl Skipping {
         let mut inputs = self.inputs.iter();
         let cutoff = inputs.find_map(|it| it.demand.least_score(last.0?));
         self.cutoff = cutoff.unwrap_or(Score::MIN);
-        let missed = self.inputs.iter().flat_map(|it| it.missed(self.cutoff));
         let has_ended_early = self.early_limit.is_some_and(|it| rows >= it);
-        let Some(missed_ms) = missed
-            .max()
-            .filter(|_| !(has_ended_early && self.is_stateless))
-        else {
+        let covered = self.covered();
+        let Some(period) = covered.filter(|_| !(has_ended_early && self.is_stateless)) else {
             return Verdict::Complete;
         };
         if self.is_cut && self.budget() == self.bytes_max {
-            let newest_ms = self.stretches().map(|it| it.max_timestamp).max();
-            let end = newest_ms
-                .filter(|_| !has_ended_early)
-                .unwrap_or(i64::MIN)
-                .saturating_add(1);
-            return Verdict::Limited(missed_ms.saturating_add(1)..end);
+            return Verdict::Limited(match has_ended_early {
+                true => period.start..period.start,
+                false => period,
+            });
         }
         let read = total(self.stretches().filter(|it| it.is_chosen));
         self.pass_bytes = self.pass_bytes.max(read).saturating_mul(PASS_GROWTH);
@@ -309,6 +304,14 @@ impl Skipping {
             self.pass_bytes = u64::MAX;
         }
         Verdict::Again
+    }
+
+    /// After [`Skipping::conclude`]: the period, possibly empty, in which no unread record could
+    /// change the rows of the pass. `None` if there is no such record at any time.
+    pub fn covered(&self) -> Option<Range<i64>> {
+        let missed = self.inputs.iter().flat_map(|it| it.missed(self.cutoff));
+        let newest_ms = self.stretches().map(|it| it.max_timestamp).max();
+        Some(missed.max()?.saturating_add(1)..newest_ms.unwrap_or(i64::MIN).saturating_add(1))
     }
 
     fn stretches(&self) -> impl Iterator<Item = &Rated> {

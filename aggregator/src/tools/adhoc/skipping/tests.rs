@@ -190,6 +190,20 @@ impl Topic {
         (run.take_rows().into_iter().map(|it| it.json).collect(), run)
     }
 
+    /// Checks that the skipped batches of a period would not change the rows.
+    fn check_covered(&self, query: &(AdHoc, Plan), choice: &Choice, period: Range<i64>) {
+        let mut wider = choice.clone();
+        for (source, skipped) in &mut wider.skipped {
+            let headers = self.logs[*source as usize].iter().map(|it| &it.0);
+            let older = headers.filter(|it| !period.contains(&it.max_timestamp));
+            let older = older.map(|it| it.base_offset..it.next_offset());
+            *skipped = older
+                .filter(|batch| skipped.iter().any(|it| it.contains(&batch.start)))
+                .collect();
+        }
+        assert_eq!(self.pass(query, choice).0, self.pass(query, &wider).0);
+    }
+
     /// The rows, and the number of records that all passes have read.
     fn answer(&mut self, query: &(AdHoc, Plan), bytes_max: u64) -> (Vec<String>, u64, Verdict) {
         let (settings, limits) = (Settings::default(), (usize::MAX, bytes_max));
@@ -202,10 +216,11 @@ impl Topic {
                     self.serve(&mut skipping, source, need);
                 }
             }
-            let (rows, run) = self.pass(query, &skipping.choose());
+            let choice = skipping.choose();
+            let (rows, run) = self.pass(query, &choice);
             records += run.tally().records;
             match skipping.conclude(rows.len(), LastKey::of(&run)) {
-                Verdict::Again => {}
+                Verdict::Again => self.check_covered(query, &choice, skipping.covered().unwrap()),
                 verdict => return (rows, records, verdict),
             }
         }
