@@ -140,22 +140,27 @@ fn a_top_n_that_hits_a_limit_keeps_its_newest_rows() {
 }
 
 #[test]
+fn the_warning_of_an_end_time_names_the_query_that_finds_late_records() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "queries-late", &[]);
+    let end = fill_with_times(&broker.bootstrap(), 100, (0..20_000).chain(0..5)) + 10;
+    let (address, sql) = (broker.http_address(), "SELECT count(*) FROM big");
+    let answer = ok(address, "/api/queries", &json!({ "sql": sql, "to": end }));
+    let warnings = answer["warnings"].to_string();
+    assert!(warnings.contains("`_timestamp` in WHERE"), "{answer}");
+    check(
+        address,
+        &format!("{sql} WHERE _timestamp < {end}"),
+        json!([[15]]),
+    );
+}
+
+#[test]
 fn a_timestamp_from_a_wrong_clock_does_not_end_a_period() {
     let broker = Broker::start_peer(Peer::Streamgauge, "queries-clock", &[SCAN_LIMIT]);
-    let bootstrap = broker.bootstrap();
-    on(&bootstrap, &["topic", "create", "big", "-p", "1"], "");
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
-    let first_ms = now.as_millis() as i64 - 60_000;
-    let records = String::from_iter((0..20_000).map(|id| {
-        let value = json!({ "id": id, "padding": "x".repeat(300) }).to_string();
-        let timestamp = first_ms + if id == 5 { 50_000 } else { id };
-        format!("{}\n", json!({ "value": value, "timestamp": timestamp }))
-    }));
-    on(
-        &bootstrap,
-        &["produce", "big", "--format", "json"],
-        &records,
-    );
+    // Almost every batch in this range begins with such a timestamp.
+    let is_wrong = |id| id == 5 || (8_000..10_500).contains(&id) && id % 41 != 0;
+    let times = (0..20_000).map(|id| if is_wrong(id) { 50_000 } else { id });
+    let first_ms = fill_with_times(&broker.bootstrap(), 300, times);
     for end in [19_000, 30_000] {
         let sql = "SELECT id FROM big ORDER BY _timestamp DESC LIMIT 1";
         let body = json!({ "sql": sql, "to": first_ms + end });

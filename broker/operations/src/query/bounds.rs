@@ -9,10 +9,10 @@ use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::{StartOffset, TopicPartition};
 
 use super::prepare::Prepared;
-use super::session::Session;
+use super::session::{Session, break_if};
 use super::{FETCH_WAIT, QueryOptions};
 use crate::ask;
-use crate::error::OperationError;
+use crate::error::{OperationError, blocking};
 
 const PROBE_BYTES: i32 = 16 << 10;
 
@@ -85,7 +85,7 @@ async fn end_of_period(
     Ok(past)
 }
 
-/// False if the batch at an offset begins before this time.
+/// False if the batches from an offset on, as far as one fetch goes, have a record before this time.
 async fn is_past(
     session: &mut Session,
     partition: &TopicPartition,
@@ -99,8 +99,15 @@ async fn is_past(
         .assign(partition.clone(), StartOffset::At(offset))
         .await?;
     let fetched = consumer.poll_batches(FETCH_WAIT).await?;
-    let first = fetched.iter().find_map(|it| it.batches.first());
-    Ok(first.is_none_or(|(it, _)| it.base_timestamp.min(it.max_timestamp) >= time_ms))
+    blocking(move || {
+        Ok(!fetched.into_iter().any(|mut batches| {
+            batches.offset = 0;
+            let found = batches.visit(|_, record| Ok(break_if(record.timestamp < time_ms)));
+            // The run reports an unreadable batch if it needs it.
+            found.is_ok_and(|it| it.is_break())
+        }))
+    })
+    .await
 }
 
 /// Why [`survey`] has returned.

@@ -139,7 +139,8 @@ impl Summary {
         if self.tally.has_skipped_tail {
             texts.push(format!(
                 "a partition was read until {PAST_PERIOD_RECORDS_MAX} records in a row were past \
-                 the period; records that were appended even later are missing"
+                 the period; records that were appended even later are missing; to include them, \
+                 compare `_timestamp` in WHERE instead of setting an end time"
             ));
         }
         self.warnings
