@@ -118,24 +118,39 @@ pub(super) enum Surveyed {
     Unsupported,
 }
 
+/// Calls [`Skipping`] on a blocking thread, since it evaluates the query's expressions for each
+/// stretch, and sorts the stretches. A panic leaves `None`.
+pub(super) async fn with_skipping<T: Send + 'static>(
+    skipping: &mut Option<Skipping>,
+    work: impl FnOnce(&mut Skipping) -> T + Send + 'static,
+) -> Result<T, OperationError> {
+    let lost = || OperationError::Refused("an internal error occurred".to_owned());
+    let mut taken = skipping.take().ok_or_else(lost)?;
+    let (outcome, taken) = blocking(move || Ok((work(&mut taken), taken))).await?;
+    *skipping = Some(taken);
+    Ok(outcome)
+}
+
 /// Gets what the next pass needs.
 pub(super) async fn survey(
     session: &mut Session,
     prepared: &Prepared,
-    skipping: &mut Skipping,
+    skipping: &mut Option<Skipping>,
     is_late: impl Fn() -> bool,
 ) -> Result<Surveyed, OperationError> {
-    while let needs @ [_, ..] = &skipping.needs()[..] {
-        for (source, need) in needs {
+    while let needs @ [_, ..] = &with_skipping(skipping, Skipping::needs).await?[..] {
+        for &(source, ref need) in needs {
             if is_late() {
                 return Ok(Surveyed::Late);
             }
-            let partition = prepared.partition_of(*source)?;
+            let partition = prepared.partition_of(source)?;
             let target = match need {
                 Need::Offset { time_ms } => {
                     let first = StartOffset::Time(*time_ms);
                     let offset = session.consumer.offset_of(partition, first).await?;
-                    skipping.add_offset(*source, *time_ms, offset);
+                    if let Some(skipping) = skipping {
+                        skipping.add_offset(source, *time_ms, offset);
+                    }
                     continue;
                 }
                 Need::Page {
@@ -153,13 +168,15 @@ pub(super) async fn survey(
                 ),
             };
             let answer = session.client().ask_leader(partition, &target).await?;
-            let page = match answer.status {
-                200 => ask::parse(&answer.body)?,
+            let body = match answer.status {
+                200 => answer.body,
                 // An earlier release lacks the route, and wants all rights for an unknown one.
                 403 | 404 => return Ok(Surveyed::Unsupported),
                 status => return Err(ask::refusal(status, &answer.body)),
             };
-            if !skipping.add_page(*source, page) {
+            let add =
+                move |it: &mut Skipping| ask::parse(&body).map(|page| it.add_page(source, page));
+            if !with_skipping(skipping, add).await?? {
                 let reason = format!("the bounds of {partition} have a gap");
                 return Err(OperationError::Refused(reason));
             }

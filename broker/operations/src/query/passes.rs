@@ -8,7 +8,7 @@ use streamgauge_aggregator::adhoc::skipping::{Choice, Skipping, Verdict};
 use streamgauge_aggregator::adhoc::{Row, Step};
 use streamgauge_aggregator::health::Warning;
 
-use super::bounds::{Surveyed, skipping, survey};
+use super::bounds::{Surveyed, skipping, survey, with_skipping};
 use super::summary::Period;
 use super::{Limit, Query, Summary, new_run};
 use crate::error::OperationError;
@@ -88,31 +88,31 @@ impl Query<'_> {
 
     /// Without bounds, the query reads all its records.
     async fn choose(&mut self) {
-        let Some(mut skipping) = self.skipping.take() else {
+        if self.skipping.is_none() {
             return;
-        };
+        }
         let (options, started) = (&self.options, self.started);
         // The other half of the time is for the records.
         let is_late = || {
             options.cancel.load(Ordering::Relaxed)
                 || (options.time_max).is_some_and(|it| started.elapsed() >= it / 2)
         };
-        self.choice = Choice::default();
-        match survey(self.session, &self.prepared, &mut skipping, is_late).await {
-            Ok(Surveyed::Unsupported) => {}
+        let surveyed = survey(self.session, &self.prepared, &mut self.skipping, is_late).await;
+        let chosen = with_skipping(&mut self.skipping, Skipping::choose).await;
+        self.choice = chosen.unwrap_or_default();
+        let may_skip = match surveyed {
             Ok(surveyed) => {
                 self.is_survey_late = surveyed == Surveyed::Late;
-                self.choice = skipping.choose();
-                self.skipping = Some(skipping);
+                surveyed != Surveyed::Unsupported
             }
             Err(error) => {
                 self.warn(format!("bounds for skipping records are missing: {error}"));
                 // Under a limit, the newest records are of more use than the oldest.
-                let choice = skipping.choose();
-                if self.options.bytes_max < u64::MAX && choice.bytes > 0 {
-                    (self.choice, self.skipping) = (choice, Some(skipping));
-                }
+                self.options.bytes_max < u64::MAX && self.choice.bytes > 0
             }
+        };
+        if !may_skip {
+            (self.choice, self.skipping) = (Choice::default(), None);
         }
         self.progressed = Instant::now();
     }
