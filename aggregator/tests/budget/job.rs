@@ -58,6 +58,8 @@ impl Case {
                 portions_left: self.portions_max,
                 outcome: Outcome::default(),
             };
+            job.combiner
+                .deduplicate(limits.state_bytes.unwrap_or(0) / 4);
             job.merger.set_limits(limits);
             job.read(&batches);
             let reasons = job.combiner.counters().bad.keys();

@@ -120,6 +120,15 @@ fn each_operator_of_a_tree_stops_at_the_limit() {
 }
 
 #[test]
+fn a_deduplication_computes_large_keys_in_portions() {
+    let sql = "sql: SELECT DISTINCT upper(x) AS y \
+               FROM (SELECT repeat(CAST(k AS STRING), 16000) AS x FROM s) WHERE x <> 'a'";
+    let outcome = run(sql, texts(3_000, 0));
+    assert_eq!((outcome.results, outcome.is_at_limit), (1, false));
+    assert!(outcome.peak_bytes <= PEAK_BYTES_MAX, "{outcome:?}");
+}
+
+#[test]
 fn the_pairs_of_an_unbounded_join_are_written_in_portions() {
     let sql = "sql: SELECT a.s, b.s AS t FROM s a JOIN s b ON a.k = b.k";
     let outcome = run(sql, texts(300, 1_000));

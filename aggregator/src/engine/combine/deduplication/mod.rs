@@ -33,6 +33,8 @@ const UNUSED_MS_MAX: u64 = 10_000;
 const TABLE_BYTES_MAX: usize = 128 << 20;
 /// The memory of a key with the table's spare room, beside the bytes of a long one.
 const KEY_BYTES: usize = 160;
+/// So many events are examined at a time, since their computed rows and keys can be far larger.
+const EXAMINED_EVENTS_MAX: usize = if cfg!(test) { 7 } else { 256 };
 /// The gain is measured over so many events.
 const TRIAL_EVENTS: u64 = if cfg!(test) { 200 } else { 256 << 10 };
 /// After a trial without gain, so many events are sent unexamined.
@@ -139,7 +141,8 @@ impl Deduplication {
                 builder.add_encoded(record.clone());
                 continue;
             }
-            for run in events.chunk_by(|one, next| input_of(one) == input_of(next)) {
+            let runs = events.chunk_by(|one, next| input_of(one) == input_of(next));
+            for run in runs.flat_map(|it| it.chunks(EXAMINED_EVENTS_MAX)) {
                 self.examine(tree, run, &mut contenders, &mut candidates);
             }
         }
