@@ -137,6 +137,17 @@ fn a_top_n_that_hits_a_limit_keeps_its_newest_rows() {
             (&json!("memory"), &json!(is_covered.then_some(covered)))
         );
     }
+    // The interrupted pass has all rows of the one before, and more.
+    for clauses in [
+        "ORDER BY _timestamp",
+        "WHERE id < 2000 ORDER BY _timestamp DESC",
+    ] {
+        let sql = format!("SELECT id, padding FROM big {clauses}");
+        let answer = query(broker.http_address(), &sql);
+        let (summary, warnings) = (&answer["summary"], answer["warnings"].to_string());
+        assert!(summary["rows"].as_u64() > Some(900), "{sql}: {summary}");
+        assert!(warnings.contains("before its newest"), "{sql}: {warnings}");
+    }
 }
 
 #[test]

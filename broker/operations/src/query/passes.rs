@@ -30,8 +30,8 @@ pub(super) struct Fallback {
 }
 
 impl Fallback {
-    /// Keeps the first rows. `None` if there is none to keep.
-    fn new(mut rows: Vec<Row>, mut summary: Summary, covered: Range<i64>) -> Option<Box<Fallback>> {
+    /// Keeps the first rows.
+    fn new(mut rows: Vec<Row>, mut summary: Summary, covered: Range<i64>) -> Fallback {
         let mut bytes = 0;
         rows.retain(|row| {
             bytes += size_of::<Row>() + row.json.len();
@@ -41,12 +41,17 @@ impl Fallback {
         if rows.len() < summary.rows {
             (summary.rows, summary.limit) = (rows.len(), Some(Limit::Rows));
         }
-        let fallback = Fallback {
+        Fallback {
             rows,
             summary,
             covered,
-        };
-        (!fallback.rows.is_empty()).then(|| Box::new(fallback))
+        }
+    }
+
+    /// True if a later pass has found all these rows too, as it soon does in an ascending order.
+    fn is_within(&self, later: &[Row]) -> bool {
+        let mut later = later.iter();
+        (self.rows.iter()).all(|row| later.any(|it| it.json == row.json))
     }
 }
 
@@ -130,6 +135,12 @@ impl Query<'_> {
         if let Some(limit @ (Limit::Time | Limit::Memory)) = self.summary.limit
             && let Some(fallback) = self.fallback.take()
         {
+            if fallback.is_within(&rows) {
+                let text = "the query ended before its newest records, so rows can be missing \
+                            anywhere in the order; narrow it by time, or use a smaller LIMIT";
+                self.warn(text.to_owned());
+                return rows;
+            }
             let shortage = self.summary.shortage;
             self.summary = fallback.summary;
             self.summary.shortage = shortage;
@@ -161,7 +172,8 @@ impl Query<'_> {
             Verdict::Again => {
                 let covered = self.skipping.as_ref().and_then(Skipping::covered);
                 let summary = std::mem::take(&mut self.summary);
-                self.fallback = Fallback::new(rows, summary, covered.unwrap_or_default());
+                let fallback = Fallback::new(rows, summary, covered.unwrap_or_default());
+                self.fallback = Some(Box::new(fallback));
                 drop(self.take_memory());
                 self.choose().await;
                 self.restart();
