@@ -33,6 +33,11 @@ keep)
   29) set -- --exact keep ;;
   30) set -- --exact keep features::keep ;;
   31) set -- --exact keep features::keep operators::keep groups::keep links::keep ;;
+  32)
+    set -- --exact keep features::keep operators::keep groups::keep links::keep \
+      operators::counters::keep operators::planner::keep operators::stages::keep \
+      dashboards::keep routes::keep shares::keep tiers::keep
+    ;;
   *) set -- keep --skip legacy:: ;;
   esac
   STREAMGAUGE_BIN=$STREAMGAUGE_OLD_BIN STREAMGAUGE_KEPT_LEVEL=$level \

@@ -14,7 +14,7 @@ use streamgauge_tests::process::poll;
 use streamgauge_tests::wire::Wire;
 
 use crate::scenario::{Scenario, all_records};
-use crate::{TIME_MAX, levels_from, say};
+use crate::{TIME_MAX, levels_from, say, values};
 
 const FIRST_LEVEL: i16 = 30;
 
@@ -112,6 +112,8 @@ fn scenario(level: i16) -> Scenario {
         },
         rest: |broker| {
             say(broker, "job resume paused", "");
+            // From level 33 on, the late minute revises this result, or else would be part of it.
+            values(broker, "paused", 1);
             produce(broker, &[7, 1, 8, 11, 2_000]);
         },
     }

@@ -8,7 +8,7 @@ use streamgauge_protocol::messages::ListOffsetsRequest;
 use streamgauge_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
-use streamgauge_tests::broker::{Broker, Peer, only_streamgauge};
+use streamgauge_tests::broker::{Broker, Peer, only_streamgauge, streamgauge};
 use streamgauge_tests::http::{get_json, send};
 use streamgauge_tests::process::{poll, run};
 use streamgauge_tests::requests::text;
@@ -20,6 +20,8 @@ use crate::scenario::{ENDINGS, end, steady};
 use crate::{SETTINGS, TIME_MAX, here, kept_level, levels_from, pack, pack_folder, say, unpack};
 
 const FIRST_LEVEL: i16 = 32;
+/// Below this level, a store has no state of jobs, so they are restored as paused.
+const SAVE_POINTS_LEVEL: i16 = 33;
 
 const REMOTE_SETTINGS: [&str; 7] = [
     "remote.log.storage.system.enable=true",
@@ -56,10 +58,33 @@ fn archives(level: i16, ending: &str) -> [PathBuf; 2] {
     ["tiers", "tiers-store"].map(|name| here().join(format!("{level}-{name}-{ending}.tar.gz")))
 }
 
-fn start(name: &str, store: &Path, more: &[&str], prepare: impl FnOnce(&Path)) -> Broker {
+fn settings(store: &Path, more: &[&str]) -> Vec<String> {
     let url = format!("streamgauge.remote.url=file://{}", store.display());
     let settings = [&SETTINGS[..], &REMOTE_SETTINGS, &[&url], more].concat();
+    settings.into_iter().map(str::to_owned).collect()
+}
+
+pub fn start(name: &str, store: &Path, more: &[&str], prepare: impl FnOnce(&Path)) -> Broker {
+    let settings = settings(store, more);
+    let settings = Vec::from_iter(settings.iter().map(String::as_str));
     Broker::start_prepared(Peer::Streamgauge, name, &settings, prepare)
+}
+
+/// Starts the broker whose store is kept. From level 33 on, the store has the path of its data
+/// directory, which therefore lies outside the checkout. Drop the broker before its archives are
+/// opened: a copy uploads nothing while the original directory exists.
+pub fn start_original(store: &Path, more: &[&str]) -> Broker {
+    let directory = tempfile::tempdir_in("/tmp").expect("a directory").keep();
+    let settings = settings(
+        store,
+        &[more, &["group.initial.rebalance.delay.ms=0"]].concat(),
+    );
+    Broker::start_in(
+        directory,
+        Peer::Streamgauge,
+        Box::new(streamgauge),
+        settings,
+    )
 }
 
 /// Waits until ListOffsets finds this offset of `orders` for a timestamp.
@@ -129,7 +154,9 @@ fn restore(level: i16, ending: &str) {
     unpack(&of_store, store.path());
     let restore = ["streamgauge.remote.restore=true"];
     let mut broker = start("releases-restore", store.path(), &restore, |_| ());
-    say(&broker, "job resume totals", "");
+    if level < SAVE_POINTS_LEVEL {
+        say(&broker, "job resume totals", "");
+    }
     check(&mut broker);
 }
 
@@ -166,11 +193,16 @@ fn check(broker: &mut Broker) {
 fn keep() {
     for ending in ENDINGS {
         let store = tempfile::tempdir().expect("a directory");
-        let mut broker = start("releases-keep-tiers", store.path(), &[], |_| ());
+        let mut broker = start_original(store.path(), &[]);
         fill(&broker);
         let objects = steady(&broker, |_| {
             let mut find = Command::new("find");
             find.arg(store.path());
+            // These are replaced for as long as the broker runs.
+            for folder in ["heartbeats", "points"] {
+                find.args(["-name", folder, "-prune", "-o"]);
+            }
+            find.arg("-print");
             run(find, TIME_MAX).stdout
         });
         assert!(objects.contains(".page"), "{objects}");
@@ -178,16 +210,18 @@ fn keep() {
         let [of_data, of_store] = archives(kept_level(), ending);
         pack(&broker, &of_data);
         pack_folder(store.path(), &of_store);
+        drop(broker);
         upgrade(kept_level(), ending);
         restore(kept_level(), ending);
     }
 }
 
-fn for_each_archive(test: fn(i16, &str)) {
+/// Runs a test for both endings of each release from a level on.
+pub fn for_each_archive(first_level: i16, test: fn(i16, &str)) {
     if only_streamgauge("data of its earlier versions") {
         return;
     }
-    for level in levels_from(FIRST_LEVEL) {
+    for level in levels_from(first_level) {
         for ending in ENDINGS {
             test(level, ending);
         }
@@ -196,10 +230,10 @@ fn for_each_archive(test: fn(i16, &str)) {
 
 #[test]
 fn a_tiered_topic_continues_with_its_store() {
-    for_each_archive(upgrade);
+    for_each_archive(FIRST_LEVEL, upgrade);
 }
 
 #[test]
 fn a_new_cluster_is_restored_from_the_store_of_a_release() {
-    for_each_archive(restore);
+    for_each_archive(FIRST_LEVEL, restore);
 }

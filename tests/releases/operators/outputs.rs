@@ -35,6 +35,8 @@ pub fn read(broker: &Broker, files: &[&str]) -> String {
     for (topic, comparison) in files.iter().flat_map(|file| topics(file)) {
         let mut records = Vec::from_iter(reader.records(topic).iter().map(Record::of));
         records.retain(|it| it.stall_state().is_none());
+        // This alert is about the last hour of the clock, so it depends on the directory's age.
+        records.retain(|it| !it.key.contains("ResultsIncomplete"));
         for line in comparison.lines(records) {
             outputs += &format!("{topic} {line}\n");
         }
