@@ -3,14 +3,20 @@
 //! release's own program. [`legacy`], [`features`] and [`operators`] do the same for jobs of every
 //! kind, and the other scenarios for one feature each.
 
+mod cache;
 mod dashboards;
 mod features;
 mod groups;
+mod imports;
+mod journal;
 mod legacy;
 mod links;
+mod losses;
 mod operators;
+mod posted;
 mod reader;
 mod routes;
+mod save_points;
 mod scenario;
 mod shares;
 mod tiers;

@@ -30,7 +30,7 @@ rules: [{ alert: Fault, expr: open > 0 }]
 ";
 
 /// The `repeat_interval` below, which is the longest possible.
-const REPEAT_DAYS: u64 = 366;
+pub const REPEAT_DAYS: u64 = 366;
 
 /// Built-in alerts are discarded.
 const RECEIVERS: &str = "\
@@ -74,19 +74,29 @@ fn expected(level: i16) -> PathBuf {
     here().join(format!("{level}-routes.expected"))
 }
 
-/// Returns the broker and its receivers file.
 fn start(
     server: &WebServer,
     muted_years: &str,
     prepare: impl FnOnce(&Path),
 ) -> (Broker, NamedTempFile) {
+    let receivers = RECEIVERS.replace("YEARS", muted_years);
+    start_notifying("releases-routes", server, &receivers, prepare)
+}
+
+/// Returns the broker and its receivers file, in which `ADDRESS` stands for that of the server.
+pub fn start_notifying(
+    name: &str,
+    server: &WebServer,
+    receivers: &str,
+    prepare: impl FnOnce(&Path),
+) -> (Broker, NamedTempFile) {
     let file = NamedTempFile::new().expect("a file");
-    let receivers = RECEIVERS.replace("ADDRESS", &server.address.to_string());
-    fs::write(&file, receivers.replace("YEARS", muted_years)).expect("the file can be written");
+    let receivers = receivers.replace("ADDRESS", &server.address.to_string());
+    fs::write(&file, receivers).expect("the file can be written");
     let setting = format!("alert.receivers.file={}", file.path().display());
     let at_once = "streamgauge.aggregation.combine.interval.ms=20";
     let settings = [&SETTINGS[..], &[&setting, at_once]].concat();
-    let broker = Broker::start_prepared(Peer::Streamgauge, "releases-routes", &settings, prepare);
+    let broker = Broker::start_prepared(Peer::Streamgauge, name, &settings, prepare);
     (broker, file)
 }
 
@@ -95,7 +105,7 @@ fn change_faults(broker: &Broker, host: &str, severity: &str, change: i32) {
     say(broker, "produce checks", &format!("{check}\n"));
 }
 
-fn wait_for_status(broker: &Broker, host: &str, severity: &str, status: &str) {
+pub fn wait_for_status(broker: &Broker, host: &str, severity: &str, status: &str) {
     let alerts = || get_json(broker.http_address(), "/api/alerts");
     let found = poll(TIME_MAX, || {
         alerts()["now"].as_array()?.iter().position(|alert| {
@@ -108,7 +118,7 @@ fn wait_for_status(broker: &Broker, host: &str, severity: &str, status: &str) {
 }
 
 /// The next notifications, as sorted lines.
-fn notifications(server: &WebServer, count: usize) -> Vec<String> {
+pub fn notifications(server: &WebServer, count: usize) -> Vec<String> {
     let mut lines = Vec::from_iter((0..count).map(|_| {
         let message = server.next().json();
         let [receiver, status, key] = ["receiver", "status", "groupKey"].map(|it| &message[it]);

@@ -4,11 +4,13 @@
 //! phases. The release reads the first two, and the version under test the others. The results of
 //! each job depend on state that the release has written.
 //!
-//! [`counters`], [`planner`] and [`stages`] need level 32, and so have directories of their own.
+//! [`counters`], [`planner`] and [`stages`] need level 32, and [`lateness`] needs level 33. So they
+//! have directories of their own.
 
 mod counters;
 mod in_place;
-mod inputs;
+pub mod inputs;
+mod lateness;
 mod migration;
 mod outputs;
 mod planner;
@@ -142,7 +144,7 @@ fn scenario(level: i16) -> Scenario {
 }
 
 /// Waits until all jobs run and report no lag.
-fn wait_until_read(broker: &Broker) {
+pub fn wait_until_read(broker: &Broker) {
     let mut behind = Vec::new();
     let done = poll(TIME_MAX, || {
         let jobs = get_json(broker.http_address(), "/api/jobs");
