@@ -435,8 +435,9 @@ pub mod controller {
         };
     }
     pub mod levels {
+        pub use streamgauge_cluster::compat::Format;
         pub use streamgauge_cluster::controller::levels::{
-            Direction, FIRST, Format, KNOWN, Levels, METADATA_VERSION, SHARE_GROUPS_NEED_LEVEL,
+            Direction, FIRST, KNOWN, Levels, METADATA_VERSION, SHARE_GROUPS_NEED_LEVEL,
             change_level, check, invalid,
         };
     }

@@ -123,7 +123,7 @@ fn no_import_cycle_has_many_files() {
         for cycle in Imports::of(&root().join(&member).join("src")).cycles() {
             let larger = LARGER
                 .iter()
-                .find(|it| member == "aggregator" && it.0 == cycle[0][0]);
+                .find(|it| member == "aggregator/engine" && it.0 == cycle[0][0]);
             let names = Vec::from_iter(cycle.iter().map(|it| it.join("/")));
             assert!(
                 names.len() <= larger.map_or(FILES_MAX, |it| it.1),

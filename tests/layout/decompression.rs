@@ -4,26 +4,35 @@ use crate::{files, read, root};
 
 /// The files that decompress by themselves, each with what bounds their memory.
 const EXCEPTIONS: [(&str, &str); 16] = [
-    ("aggregator/src/engine/combine/digest.rs", "uncompressed"),
     (
-        "aggregator/src/engine/combine/mod.rs",
+        "aggregator/engine/src/engine/combine/digest.rs",
+        "uncompressed",
+    ),
+    (
+        "aggregator/engine/src/engine/combine/mod.rs",
         "8 MiB for each thread",
     ),
-    ("aggregator/src/engine/merge/budget.rs", "an internal topic"),
     (
-        "aggregator/src/engine/merge/exchange/mod.rs",
+        "aggregator/engine/src/engine/merge/budget.rs",
         "an internal topic",
     ),
     (
-        "aggregator/src/engine/merge/lookahead.rs",
+        "aggregator/engine/src/engine/merge/exchange/mod.rs",
         "an internal topic",
     ),
-    ("aggregator/src/engine/merge/mod.rs", "an internal topic"),
     (
-        "aggregator/src/formats/decode/columns.rs",
+        "aggregator/engine/src/engine/merge/lookahead.rs",
+        "an internal topic",
+    ),
+    (
+        "aggregator/engine/src/engine/merge/mod.rs",
+        "an internal topic",
+    ),
+    (
+        "aggregator/engine/src/formats/decode/columns.rs",
         "the jobs' chunks",
     ),
-    ("aggregator/src/tools/adhoc/scan.rs", "uncompressed"),
+    ("aggregator/engine/src/tools/adhoc/scan.rs", "uncompressed"),
     (
         "broker/cluster/src/controller/applier/read.rs",
         "the metadata log",
@@ -43,7 +52,7 @@ const EXCEPTIONS: [(&str, &str); 16] = [
 #[test]
 fn nothing_else_decompresses_outside_the_budget() {
     let mut found = Vec::new();
-    for folder in ["aggregator/src", "broker", "storage/src"] {
+    for folder in ["aggregator/engine/src", "broker", "storage/src"] {
         for file in files(&root().join(folder), "rs") {
             let name = file.strip_prefix(root()).unwrap().display().to_string();
             let source = read(&file);

@@ -208,7 +208,7 @@ fn an_upward_import_is_found_however_it_is_written() {
 
 #[test]
 fn only_the_parsers_use_sqlparser() {
-    let source = root().join("aggregator/src");
+    let source = root().join("aggregator/engine/src");
     let parsers = ["parser/sql/syntax", "query/expression/parse"].map(|it| source.join(it));
     let mut others = files(&source, "rs");
     others.retain(|file| {

@@ -5,11 +5,13 @@ mod builds;
 mod cycles;
 mod decompression;
 mod layers;
+mod levels;
 mod links;
 mod log_targets;
 mod planted;
 mod scripts;
 mod steps;
+mod versions;
 
 use std::fs;
 use std::path::{Path, PathBuf};

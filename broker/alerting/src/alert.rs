@@ -1,7 +1,7 @@
 //! The records of alert topics. The aggregator defines them, because its jobs write them.
 
-pub(crate) use streamgauge_aggregator::alert::bounds;
-pub use streamgauge_aggregator::alert::change::{
+pub(crate) use streamgauge_engine::alert::bounds;
+pub use streamgauge_engine::alert::change::{
     ALERT, ALERT_NAME, AlertId, Change, NULL, NULL_COLUMNS, State, Time, digest, rounded_text, text,
 };
 

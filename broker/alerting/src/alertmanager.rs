@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::regexp::RegexBudget;
+use streamgauge_engine::regexp::RegexBudget;
 use streamgauge_protocol::error::ErrorCode;
 use tokio::sync::oneshot;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::declaration::yaml::{self, Kind, Node as Yaml};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_config::AGGREGATION;
+use streamgauge_engine::declaration::yaml::{self, Kind, Node as Yaml};
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;
 

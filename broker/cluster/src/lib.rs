@@ -3,4 +3,6 @@
 pub mod built_in_alert;
 pub mod cluster;
 
+pub mod compat;
+
 pub mod controller;

@@ -1,7 +1,7 @@
 //! Converts rows to JSON records, by the decisions of `schema`.
 
 use indexmap::IndexMap;
-use streamgauge_aggregator::value::write_json_string;
+use streamgauge_engine::value::write_json_string;
 
 use crate::error::{Place, quoted};
 use crate::number::{Number, boolean, is_placeholder};

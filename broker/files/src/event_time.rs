@@ -1,8 +1,8 @@
 //! Chooses the columns with the event time, by the ranking that `topic fields` uses.
 
 use serde_json::{Map, Value};
-use streamgauge_aggregator::adhoc::table::has_word;
-use streamgauge_aggregator::adhoc::{Fields, Row};
+use streamgauge_engine::adhoc::table::has_word;
+use streamgauge_engine::adhoc::{Fields, Row};
 
 use crate::error::{Error, flag, quoted};
 use crate::options::{Conventions, Options, Type};

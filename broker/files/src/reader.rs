@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use indexmap::IndexMap;
-use streamgauge_aggregator::diagnostic::did_you_mean;
-use streamgauge_aggregator::health::count_text;
-use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_engine::health::count_text;
+use streamgauge_engine::plan::timestamp_text;
 
 use crate::convert::{Context, Converter, Field, Pass, Record};
 use crate::error::{Error, Place, flag, quoted};

@@ -4,7 +4,7 @@
 //! other columns, and then from the topic. Whatever remains open is an error that names its flag.
 
 use indexmap::IndexMap;
-use streamgauge_aggregator::adhoc::table::{has_word, names_code};
+use streamgauge_engine::adhoc::table::{has_word, names_code};
 
 use crate::error::{Error, flag, quoted};
 use crate::options::{Conventions, DateOrder, Decimal, Options, Type, name_of};

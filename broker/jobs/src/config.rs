@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_engine::merge::MergerConfig;
 
 pub use crate::clock::Clock;
 use crate::source::schemas::SchemaRegistry;

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::levels::LevelError;
+use streamgauge_engine::levels::LevelError;
 use thiserror::Error;
 
 use crate::partitions::log::LogError;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::declaration::Limits;
-use streamgauge_aggregator::declaration::planner::if_any_as_stored;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Duty, Gate, Version};
+use streamgauge_engine::declaration::Limits;
+use streamgauge_engine::declaration::planner::if_any_as_stored;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Duty, Gate, Version};
 use streamgauge_replica::topics::aggregation_topic;
 
 use crate::config::JobsConfig;

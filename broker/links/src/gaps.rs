@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::gaps::{GapChange, GapKind};
-use streamgauge_cluster::controller::levels::Format;
 use uuid::Uuid;
 
 use crate::board::Failure;
@@ -102,7 +102,7 @@ async fn change(
     topic_id: Uuid,
     change: GapChange,
 ) -> Result<(), String> {
-    if !node.controller.read(|it| it.may_write(Format::LinkGaps)) {
+    if !node.controller.read(|it| it.supports(Feature::LinkGaps)) {
         return Ok(());
     }
     let command = Command::Gaps {

@@ -5,7 +5,7 @@
 
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::levels::Format;
+use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::mirrors::ManagedConfigs;
 use streamgauge_config::{
     AGGREGATION, BrokerLayers, ConfigMap, ConfigValue, RETENTION_CLOCK, TOPIC_DEFINITIONS,
@@ -82,7 +82,7 @@ pub fn defaults(node: &Node) -> ConfigMap {
             let value = inherited_value(it, &layers).ok()?;
             Some((it.definition.name.to_owned(), value.to_string()))
         });
-        let has_clock = image.may_write(Format::RetentionClock);
+        let has_clock = image.supports(Feature::RetentionClock);
         let values = values.filter(|(name, _)| has_clock || name != RETENTION_CLOCK);
         values.collect()
     })

@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
-use streamgauge_aggregator::alert::{PastResult, Rules, backtest_within};
-use streamgauge_aggregator::check::rules_plan;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::health::{self, Warning};
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_alerting::alert::{Change, State};
 use streamgauge_client::{
     Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, StartOffset,
 };
 use streamgauge_config::AGGREGATION;
+use streamgauge_engine::alert::{PastResult, Rules, backtest_within};
+use streamgauge_engine::check::rules_plan;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::health::{self, Warning};
+use streamgauge_engine::plan::Plan;
 use streamgauge_jobs::status::JobStatus;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};

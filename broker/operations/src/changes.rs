@@ -2,12 +2,12 @@
 
 use serde::Deserialize;
 use serde_json::json;
-use streamgauge_aggregator::check::parse;
-use streamgauge_aggregator::declaration::{Declaration, PlainTopic, Rule};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, ClientError};
 pub use streamgauge_cluster::cluster::topic_changes::TopicChange;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, ConfigMap, is_job_setting};
+use streamgauge_engine::check::parse;
+use streamgauge_engine::declaration::{Declaration, PlainTopic, Rule};
 use streamgauge_jobs::declared::{HAS_JOB, differing};
 
 use crate::ask;

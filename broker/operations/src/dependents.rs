@@ -1,9 +1,9 @@
 //! Names the jobs and the alert rules that a change of a job affects.
 
 use serde::Deserialize;
-use streamgauge_aggregator::check::{SourceTopic, parse, remove_misfits_over, series_plan};
-use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_client::Client;
+use streamgauge_engine::check::{SourceTopic, parse, remove_misfits_over, series_plan};
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_jobs::status::JobSummary;
 
 use crate::ask;

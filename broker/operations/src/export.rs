@@ -1,9 +1,9 @@
 //! Writes what a cluster has as declarations, of which `apply` finds each unchanged.
 
 use serde_json::Value;
-use streamgauge_aggregator::check::parse;
 use streamgauge_client::Client;
 use streamgauge_config::{AGGREGATION_ADOPTED, ConfigMap};
+use streamgauge_engine::check::parse;
 use streamgauge_jobs::declared::differing;
 
 use crate::ask;

@@ -1,17 +1,18 @@
 //! Creates, changes, pauses and deletes jobs. Each of these is a change of a topic or its configs.
 
-use streamgauge_aggregator::check::{compile, parse, parts_for_new_version, reset_clears};
-use streamgauge_aggregator::declaration::{Clock, Declaration};
-use streamgauge_aggregator::in_place;
-use streamgauge_aggregator::version::{Position, is_cut_by_time};
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_versions::FORCE;
-use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED,
 };
+use streamgauge_engine::check::{compile, parse, parts_for_new_version, reset_clears};
+use streamgauge_engine::declaration::{Clock, Declaration};
+use streamgauge_engine::in_place;
+use streamgauge_engine::version::{Position, is_cut_by_time};
 use streamgauge_jobs::declared::{ADOPTION_REFUSED, configs_of};
 
 pub use crate::changes::Applied;
@@ -109,7 +110,7 @@ pub async fn plan(
     let mut in_place = in_place.filter(|_| may_hand_over);
     // Below this level, the broker accepts the change only if the job has not run yet.
     if in_place.is_some()
-        && client.feature_level(METADATA_VERSION).await? < Some(Format::ChangesInPlace.level())
+        && !(client.feature_level(METADATA_VERSION).await?).supports(Feature::ChangesInPlace)
     {
         in_place = None;
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use streamgauge_aggregator::plan::read_timestamp;
 use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset, TopicPartition};
+use streamgauge_engine::plan::read_timestamp;
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::error::OperationError;

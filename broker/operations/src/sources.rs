@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_aggregator::binding::{bind, bound, rebind, unmatched_pattern};
-use streamgauge_aggregator::check::{
-    CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
-};
-use streamgauge_aggregator::declaration::{Clock, Declaration};
-use streamgauge_aggregator::health::Warning;
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::Client;
 use streamgauge_config::AGGREGATION;
+use streamgauge_engine::binding::{bind, bound, rebind, unmatched_pattern};
+use streamgauge_engine::check::{
+    CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
+};
+use streamgauge_engine::declaration::{Clock, Declaration};
+use streamgauge_engine::health::Warning;
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::error::OperationError;

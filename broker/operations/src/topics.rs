@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use streamgauge_aggregator::binding::with_retention;
-use streamgauge_aggregator::check::SourceTopic;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_retention::default_retention;
@@ -13,6 +11,8 @@ use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, BrokerLayers, CleanupPolicy, ConfigMap, RETENTION_CLOCK,
     StaticSettings, is_job_setting,
 };
+use streamgauge_engine::binding::with_retention;
+use streamgauge_engine::check::SourceTopic;
 use streamgauge_protocol::error::ErrorCode;
 
 #[derive(Debug, Default)]

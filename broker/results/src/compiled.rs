@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use streamgauge_aggregator::check::{SourceTopic, compile, parse, series_plan};
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::check::{SourceTopic, compile, parse, series_plan};
+use streamgauge_engine::plan::Plan;
 use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
 
 use super::topic::ResultTopic;

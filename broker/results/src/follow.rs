@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use streamgauge_aggregator::plan::ResultReader;
+use streamgauge_engine::plan::ResultReader;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
 use streamgauge_protocol::memory::{BUDGET, Reservation};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::incomplete::{Incomplete, Loss};
+use streamgauge_engine::incomplete::{Incomplete, Loss};
 
 use super::Results;
 

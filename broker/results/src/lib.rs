@@ -54,7 +54,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use streamgauge_aggregator::check::SourceTopic;
+use streamgauge_engine::check::SourceTopic;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
 use streamgauge_protocol::memory::BUDGET;

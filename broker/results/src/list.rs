@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use streamgauge_aggregator::plan::ResultReader;
+use streamgauge_engine::plan::ResultReader;
 
 use super::batches::read_results;
 use super::filter::GroupFilter;

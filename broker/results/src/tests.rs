@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::test_util::Random;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;

@@ -1,13 +1,13 @@
 //! A derived topic as readers of its results need it.
 
 use serde::Serialize;
-use streamgauge_aggregator::accumulator::AggregateFunction;
-use streamgauge_aggregator::check::{CompileFailure, SourceTopic, compile_over};
-use streamgauge_aggregator::expression::{StaticType, result_type};
-use streamgauge_aggregator::job::Emission;
-use streamgauge_aggregator::plan::ResultReader;
-use streamgauge_aggregator::plan::{Fold, Plan, Recipe, ResultSource};
-use streamgauge_aggregator::window::WindowAssigner;
+use streamgauge_engine::accumulator::AggregateFunction;
+use streamgauge_engine::check::{CompileFailure, SourceTopic, compile_over};
+use streamgauge_engine::expression::{StaticType, result_type};
+use streamgauge_engine::job::Emission;
+use streamgauge_engine::plan::ResultReader;
+use streamgauge_engine::plan::{Fold, Plan, Recipe, ResultSource};
+use streamgauge_engine::window::WindowAssigner;
 use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
@@ -259,7 +259,7 @@ fn merge_of(recipe: Option<Recipe>, function: Option<AggregateFunction>, overlap
 
 #[cfg(test)]
 pub(super) mod tests {
-    use streamgauge_aggregator::version::Versions;
+    use streamgauge_engine::version::Versions;
     use uuid::Uuid;
 
     use super::*;

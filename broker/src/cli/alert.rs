@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::Value;
-use streamgauge_aggregator::alert::change::rounded_for;
+use streamgauge_engine::alert::change::rounded_for;
 use streamgauge_process::clock;
 
 use super::alert_route::Recipients;

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::plan::read_timestamp;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::plan::read_timestamp;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::backtest::{Report, Tested, test};
 use streamgauge_operations::sources::Sources;

@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
-use streamgauge_aggregator::decode::Schemas;
 use streamgauge_client::consumer::ReadFailure;
 use streamgauge_client::{
     ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
     StartOffset, TopicPartition,
 };
+use streamgauge_engine::decode::Schemas;
 use tokio::time::Instant;
 
 use super::ConnectArgs;

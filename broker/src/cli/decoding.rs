@@ -1,8 +1,8 @@
 //! `consume --decode`: turns values with a schema id into JSON. The broker supplies the schemas.
 
-use streamgauge_aggregator::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
-use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_client::ConsumedRecord;
+use streamgauge_engine::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
+use streamgauge_engine::schema::SchemaText;
 
 use super::error::CommandError;
 use super::{ConnectArgs, ask};

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use streamgauge_aggregator::check::{SourceTopic, compile, compile_over};
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::health::{self, Fates, Warning, WarningKind};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::remedy::{cause, remedy_for};
-use streamgauge_aggregator::trial::Outcome;
 use streamgauge_client::Client;
+use streamgauge_engine::check::{SourceTopic, compile, compile_over};
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::health::{self, Fates, Warning, WarningKind};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::remedy::{cause, remedy_for};
+use streamgauge_engine::trial::Outcome;
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
 use tokio::time::{Instant, timeout_at};

@@ -1,7 +1,7 @@
 //! Names the format that a job lacks, in `apply` and `job test`.
 
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::plan::Plan;
 use streamgauge_operations::query::{Session, preview};
 
 use super::ConnectArgs;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use streamgauge_aggregator::health::count_text;
+use streamgauge_engine::health::count_text;
 use streamgauge_files::ImportOptions;
 use streamgauge_operations::import::{Destination, OPERATION_TIME_MAX, Sender};
 use tokio::task::block_in_place;

@@ -5,8 +5,8 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
-use streamgauge_aggregator::remedy::cause;
 use streamgauge_config::AGGREGATION_DISK_BYTES_MAX;
+use streamgauge_engine::remedy::cause;
 use streamgauge_jobs::limits::{Usage, usages};
 use streamgauge_jobs::status::{Account, JobState, JobStatus, JobSummary, SourceStatus};
 use streamgauge_web::monitoring::Listed;

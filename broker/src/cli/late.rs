@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::trial::Outcome;
 use streamgauge_client::Client;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::trial::Outcome;
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_process::clock;
 use tokio::time::Instant;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::Value;
-use streamgauge_aggregator::check::reset_clears;
-use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
 use streamgauge_config::{AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, CleanupPolicy};
+use streamgauge_engine::check::reset_clears;
+use streamgauge_engine::version::Position;
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs::{self, declaration_of, reset_text, reset_value};

@@ -1,15 +1,16 @@
 //! Notes on a topic for whoever made, changed or looks at it: settings that do not do what they
 //! seem to, and what its aggregation waits for. They go to stderr.
 
-use streamgauge_aggregator::binding::{bind, unmatched_pattern};
-use streamgauge_aggregator::check::SourceTopic;
-use streamgauge_aggregator::declaration::{Clock, Declaration, Within, planner};
-use streamgauge_aggregator::version::{Begin, Migration, Version};
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_client::{Client, ClientError, TopicMetadata};
 use streamgauge_cluster::cluster::append_times::without_append_times;
-use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::{AGGREGATION, ConfigMap, advice};
+use streamgauge_engine::binding::{bind, unmatched_pattern};
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::declaration::{Clock, Declaration, Within, planner};
+use streamgauge_engine::version::{Begin, Migration, Version};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::METRICS_TOPIC;
 
@@ -52,9 +53,9 @@ pub(super) async fn tell_of(
 
 /// Names the jobs that get another plan than `job test` shows, because the cluster's level is low.
 pub(super) async fn tell_of_planner(client: &mut Client, jobs: &[Declaration]) {
-    let needed = Format::Planner.level();
+    let needed = Feature::Planner.level();
     let level = client.feature_level(METADATA_VERSION).await;
-    if !level.is_ok_and(|level| level < Some(needed)) {
+    if !level.is_ok_and(|level| !level.supports(Feature::Planner)) {
         return;
     }
     for Declaration { topic, text, .. } in jobs {

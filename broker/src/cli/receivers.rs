@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_aggregator::declaration::{Declaration, Rule};
-use streamgauge_aggregator::diagnostic::did_you_mean;
+use streamgauge_engine::declaration::{Declaration, Rule};
+use streamgauge_engine::diagnostic::did_you_mean;
 
 use super::alert_route::Recipients;
 use super::terminal::printable;

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::plan::{EventTime, Plan};
-use streamgauge_aggregator::version::{Position, flow_reach_ms};
 use streamgauge_client::list_offsets::EARLIEST_TIMESTAMP;
 use streamgauge_client::{Client, ClientError};
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_engine::version::{Position, flow_reach_ms};
 use streamgauge_operations::OperationError;
 use streamgauge_operations::jobs::{Change, declaration_of};
 use streamgauge_operations::sources::Sources;

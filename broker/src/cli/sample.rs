@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_aggregator::declaration::Format;
-use streamgauge_aggregator::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
-use streamgauge_aggregator::flow::source_id;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::schema::SchemaText;
-use streamgauge_aggregator::trial::{Outcome, Trial};
 use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_engine::declaration::Format;
+use streamgauge_engine::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
+use streamgauge_engine::flow::source_id;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::schema::SchemaText;
+use streamgauge_engine::trial::{Outcome, Trial};
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::error::CommandError;

@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use streamgauge_aggregator::binding::with_default_lateness;
-use streamgauge_aggregator::check::{compile_over, parse};
-use streamgauge_aggregator::declaration::{Clock, Declaration};
-use streamgauge_aggregator::flow::{source_id, split_source};
-use streamgauge_aggregator::health::Fates;
-use streamgauge_aggregator::plan::{EventTime, Plan};
-use streamgauge_aggregator::trial::{Outcome, Trial};
 use streamgauge_client::ConsumedRecord;
+use streamgauge_engine::binding::with_default_lateness;
+use streamgauge_engine::check::{compile_over, parse};
+use streamgauge_engine::declaration::{Clock, Declaration};
+use streamgauge_engine::flow::{source_id, split_source};
+use streamgauge_engine::health::Fates;
+use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_engine::trial::{Outcome, Trial};
 use streamgauge_operations::backtest::{Report, test_on};
 use streamgauge_operations::sources::Sources;
 

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use indexmap::IndexSet;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::diagnostic::Diagnostic;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::diagnostic::Diagnostic;
 
 use super::error::CommandError;
 
@@ -125,8 +125,8 @@ fn in_arguments(mut mistake: Diagnostic) -> String {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::state_warnings;
-    use streamgauge_aggregator::declaration::Documents;
+    use streamgauge_engine::check::state_warnings;
+    use streamgauge_engine::declaration::Documents;
 
     use super::*;
 

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
-use streamgauge_aggregator::diagnostic::did_you_mean;
-use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, TopicMetadata};
 use streamgauge_config::remote::BACKUP;
+use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_engine::plan::timestamp_text;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::topics::{StoredTopic, losses, retained_offsets};
 

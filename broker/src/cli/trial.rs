@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::health::count_text;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::remedy::{cause, remedy_for};
-use streamgauge_aggregator::trial::Outcome;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::health::count_text;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::remedy::{cause, remedy_for};
+use streamgauge_engine::trial::Outcome;
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
 use streamgauge_process::clock::now_ms;
@@ -75,7 +75,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
         plans.push(match job.rules.len() {
             0 => {
                 let job = sources.bound(job)?;
-                streamgauge_aggregator::explain::explain(&job, &sources.plan_as_declared(&job)?)
+                streamgauge_engine::explain::explain(&job, &sources.plan_as_declared(&job)?)
             }
             rules => format!(
                 "judge {rules} rules on each result in {}\nwrite {}\n",

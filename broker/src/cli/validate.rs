@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_aggregator::check::{SourceTopic, state_warnings};
+use streamgauge_engine::check::{SourceTopic, state_warnings};
 use streamgauge_jobs::declaration_files::{is_script, skipped_files};
 use streamgauge_jobs::declared::Resources;
 use streamgauge_results::panel::{ChartedTopic, Review};

@@ -24,8 +24,8 @@ const RELEASED: [&str; 4] = [
     "streamgauge_storage",
 ];
 
-/// The digest of `public.txt` as of 42e796b5. A release appends `unreleased.txt` to that list.
-const RELEASED_DIGEST: &str = "f58a98dd7849f3d8";
+/// The digest of `public.txt` as of 0.1.5. A release appends `unreleased.txt` to that list.
+const RELEASED_DIGEST: &str = "f6c489c76e6340db";
 
 const ON_BROKEN: &str = "\
 These public items were removed or changed, which breaks programs written against a release.
@@ -34,8 +34,9 @@ Give the inside a type of its own, and convert at the border.";
 
 const ON_ADDED: &str = "\
 The additions since the last release differ from tests/api/unreleased.txt. The next release would
-have to keep them, so prefer `pub(crate)`, or an item that broker/src/lib.rs does not list. If other
-programs are meant to use them, give new types `#[non_exhaustive]` and a constructor, and run
+have to keep them. Keep an item out of broker/src/lib.rs and aggregator/src/lib.rs, and put a new
+method of a released type into an extension trait that they do not list. If other programs are meant
+to use them, give new types `#[non_exhaustive]` and a constructor, and run
 `UPDATE_API=1 cargo test --workspace --test api`.";
 
 #[test]
@@ -63,18 +64,26 @@ fn the_public_items_are_those_of_the_list() {
 
 /// A re-exported module would make each new `pub` item in it public.
 fn assert_no_whole_module_is_exported(modules: &Modules) {
-    assert!(!include_str!("../../../broker/src/lib.rs").contains("*;"));
-    let library = modules.crates["streamgauge"];
-    let mut pending = vec![library];
-    while let Some(module) = pending.pop() {
-        for (name, target) in modules.exports(module) {
-            if let Target::Module(inner) = target {
-                assert_eq!(
-                    modules.root_of(inner),
-                    library,
-                    "list the items of `{name}`"
-                );
-                pending.push(inner);
+    for (name, source) in [
+        ("streamgauge", include_str!("../../../broker/src/lib.rs")),
+        (
+            "streamgauge_aggregator",
+            include_str!("../../../aggregator/src/lib.rs"),
+        ),
+    ] {
+        assert!(!source.contains("*;"), "{name} has a glob import");
+        let library = modules.crates[name];
+        let mut pending = vec![library];
+        while let Some(module) = pending.pop() {
+            for (name, target) in modules.exports(module) {
+                if let Target::Module(inner) = target {
+                    assert_eq!(
+                        modules.root_of(inner),
+                        library,
+                        "list the items of `{name}`"
+                    );
+                    pending.push(inner);
+                }
             }
         }
     }

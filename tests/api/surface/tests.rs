@@ -130,6 +130,25 @@ fn moves_and_private_changes_are_not_reported() {
 }
 
 #[test]
+fn an_internal_crate_grows_without_a_release() {
+    let list_with = |addition: &str| {
+        let mut modules = Modules::default();
+        let engine = format!("pub mod plan {{ pub struct Plan; {addition} }}");
+        modules.add_crate("engine", &engine, Path::new("engine"));
+        modules.add_crate("a", "pub use engine::plan::Plan;", Path::new("a"));
+        list::write(&modules, &["a"])
+    };
+    for addition in [
+        "pub fn helper(plan: &Plan) {}",
+        "pub enum Cause { Late }",
+        "pub trait Causes { fn causes(&self); } impl Causes for Plan { fn causes(&self) {} }",
+    ] {
+        assert_eq!(list_with(addition), list_with(""), "{addition}");
+    }
+    assert_ne!(list_with("impl Plan { pub fn f() {} }"), list_with(""));
+}
+
+#[test]
 fn an_update_accepts_additions_and_no_change_of_a_released_item() {
     let released = listed("pub enum E { A }");
     let complaint = check(&released, None, &listed("pub enum E { A, B }")).unwrap_err();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use streamgauge_aggregator::health::Sight;
+use streamgauge_engine::health::Sight;
 use streamgauge_jobs::status::progress::Progress;
 use streamgauge_jobs::status::{JobState, JobSummary};
 

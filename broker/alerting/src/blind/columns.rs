@@ -6,12 +6,12 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_aggregator::alert::Rules;
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::decode::PathStep;
-use streamgauge_aggregator::health::Sight;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::alert::Rules;
+use streamgauge_engine::check::compile;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::decode::PathStep;
+use streamgauge_engine::health::Sight;
+use streamgauge_engine::plan::Plan;
 use streamgauge_jobs::status::JobSummary;
 use streamgauge_jobs::status::progress::Progress;
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use serde_json::json;
-use streamgauge_aggregator::alert::rule_title;
-use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_engine::alert::rule_title;
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_jobs::status::{JobSummary, LateShare};
 
 use super::{Cause, Fault, RULE, SEE, fired, is_news, resolved};

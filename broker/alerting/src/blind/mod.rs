@@ -26,9 +26,9 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use streamgauge_aggregator::alert::rule_title;
-use streamgauge_aggregator::declaration::{Declaration, Rule};
-use streamgauge_aggregator::health::{Sight, rule_error_summary};
+use streamgauge_engine::alert::rule_title;
+use streamgauge_engine::declaration::{Declaration, Rule};
+use streamgauge_engine::health::{Sight, rule_error_summary};
 use streamgauge_jobs::status::JobSummary;
 
 use super::alert::{ALERT, Change, State, Time, bounds};

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use percent_encoding::utf8_percent_encode;
 use regex::Regex;
-use streamgauge_aggregator::regexp::{RegexBudget, from_go};
+use streamgauge_engine::regexp::{RegexBudget, from_go};
 
 use super::value::{Origin, Value, formatted};
 use crate::template::IN_URL;

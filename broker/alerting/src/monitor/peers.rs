@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::levels::Format;
+use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_coordinators::coordinator::machine::LogRecord;
 
 use crate::built_in::Machine;
@@ -83,7 +83,7 @@ pub async fn poll(node: &Node) -> BTreeMap<i32, Peer> {
         let levels = node.registered(id).map(|known| known.known_levels());
         let peer = match levels {
             _ if !node.cluster.is_there(id) => None,
-            Some(levels) if levels.max < Format::SelfMonitoring.level() => Some(Peer::Older),
+            Some(levels) if !levels.max.supports(Feature::SelfMonitoring) => Some(Peer::Older),
             _ => ask(node, id, &Question::Health).await.map(Peer::Up),
         };
         (id, peer.unwrap_or(Peer::Down))

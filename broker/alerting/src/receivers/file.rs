@@ -17,7 +17,7 @@ use hyper::header::HeaderValue;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-use streamgauge_aggregator::declaration::yaml::{Kind, Node};
+use streamgauge_engine::declaration::yaml::{Kind, Node};
 use streamgauge_security::Secret;
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::Proxy;
@@ -223,7 +223,7 @@ fn routing(
     Ok(routing)
 }
 
-type Entries = [(streamgauge_aggregator::declaration::Text, Node)];
+type Entries = [(streamgauge_engine::declaration::Text, Node)];
 
 /// The entries of a mapping; nothing counts as an empty one.
 fn entries(node: &Node) -> Option<&Entries> {

@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use jiff::tz::TimeZone;
-use streamgauge_aggregator::declaration::yaml::Node;
+use streamgauge_engine::declaration::yaml::Node;
 
 use super::settings::{Mistake, Notes, Settings, items, scalar};
 use crate::matcher::Dialect;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::declaration::yaml::{Kind, Node};
-use streamgauge_aggregator::regexp::RegexBudget;
+use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::regexp::RegexBudget;
 
 use super::file::{Flag, Labels, Span};
 use super::intervals::Intervals;

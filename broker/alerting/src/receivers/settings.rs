@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
-use streamgauge_aggregator::declaration::Text;
-use streamgauge_aggregator::declaration::yaml::{Kind, Node};
-use streamgauge_aggregator::diagnostic::did_you_mean;
+use streamgauge_engine::declaration::Text;
+use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::diagnostic::did_you_mean;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Mistake {

@@ -1,9 +1,9 @@
 //! Whether a topic gives its records the time of their append, which aggregations with
 //! `time: append` depend on.
 
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::plan::EventTime;
 use streamgauge_config::{BrokerConfig, BrokerLayers, TimestampType, TopicConfig};
+use streamgauge_engine::check::compile;
+use streamgauge_engine::plan::EventTime;
 
 use crate::controller::image::Image;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::check::as_written;
 use streamgauge_config::AGGREGATION;
+use streamgauge_engine::check::as_written;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::audit::Event;
 use streamgauge_security::policy::Change;
@@ -12,8 +12,9 @@ use streamgauge_security::{Caller, Operation, Policy, Resource, Rights};
 
 use super::node::Node;
 use crate::controller::decide::Refusal;
+use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
-use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::levels::METADATA_VERSION;
 use crate::controller::record::MetadataRecord;
 
 /// The most changes of the policy that one request may make, as in Kafka.
@@ -123,7 +124,7 @@ impl Node {
             let refuse = |code, reason: String| (Vec::new(), Err(Refusal::new(code, reason)));
             if changes.is_empty() {
                 (Vec::new(), Ok(answer))
-            } else if !image.may_write(Format::Security) {
+            } else if !image.supports(Feature::Security) {
                 let reason =
                     format!("{METADATA_VERSION} is too low for this; raise it with kafka-features");
                 refuse(ErrorCode::UnsupportedVersion, reason)
@@ -152,7 +153,7 @@ fn new_owner(image: &Image, record: &MetadataRecord, caller: &Caller) -> Option<
         .topic_by_id(*topic_id)
         .and_then(|topic| topic.configs.get(AGGREGATION));
     let is_changed = Some(configs.get(AGGREGATION)?) != before;
-    (is_changed && image.may_write(Format::Security)).then(|| MetadataRecord::Owner {
+    (is_changed && image.supports(Feature::Security)).then(|| MetadataRecord::Owner {
         topic_id: *topic_id,
         owner: caller.clone(),
     })

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::check::{check_aggregation, parse};
-use streamgauge_aggregator::cycle::check_cycles;
-use streamgauge_aggregator::version::Offsets;
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
+use streamgauge_engine::check::{check_aggregation, parse};
+use streamgauge_engine::cycle::check_cycles;
+use streamgauge_engine::version::Offsets;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::topic_id_for;
 use streamgauge_security::Caller;

@@ -1,26 +1,27 @@
 //! Refuses jobs that some broker of the cluster could not run, since a job may move to any of them.
 
-use streamgauge_aggregator::check::compile_over;
-use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_RESUME_BLOCKED, ConfigMap, RETENTION_CLOCK,
 };
+use streamgauge_engine::check::compile_over;
+use streamgauge_engine::declaration::Declaration;
 
 use super::create_topics::declaration_of;
+use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
-use crate::controller::levels::{FIRST, Format, JOB_GUARDS, KNOWN, METADATA_VERSION};
+use crate::controller::levels::{FIRST, KNOWN, METADATA_VERSION};
 
 /// Checks the configs that a topic is to have.
 pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String> {
     if image.level() >= KNOWN.max {
         return Ok(());
     }
-    if configs.contains_key(RETENTION_CLOCK) && !image.may_write(Format::RetentionClock) {
+    if configs.contains_key(RETENTION_CLOCK) && !image.supports(Feature::RetentionClock) {
         return Err(format!(
             "{METADATA_VERSION} is too low for {RETENTION_CLOCK}; raise it to {} with \
              kafka-features",
-            Format::RetentionClock.level()
+            Feature::RetentionClock.level()
         ));
     }
     let declared = configs
@@ -33,11 +34,11 @@ pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String>
         job.required_level().max(of_plan)
     });
     let of_configs = [
-        (AGGREGATION_PAUSED, Format::NewerJobs.level()),
-        (AGGREGATION_PAUSED_REASON, Format::JobLimits.level()),
-        (AGGREGATION_ADOPTED, JOB_GUARDS),
-        (AGGREGATION_DETACH, JOB_GUARDS),
-        (AGGREGATION_RESUME_BLOCKED, JOB_GUARDS),
+        (AGGREGATION_PAUSED, Feature::NewerJobs.level()),
+        (AGGREGATION_PAUSED_REASON, Feature::JobLimits.level()),
+        (AGGREGATION_ADOPTED, Feature::JobGuards.level()),
+        (AGGREGATION_DETACH, Feature::JobGuards.level()),
+        (AGGREGATION_RESUME_BLOCKED, Feature::JobGuards.level()),
     ];
     let of_configs = of_configs.iter().filter(|it| configs.contains_key(it.0));
     match of_jobs.chain(of_configs.map(|it| it.1)).max() {

@@ -1,9 +1,9 @@
 //! The default retention of new derived topics.
 
-use streamgauge_aggregator::check::{SourceTopic, parse, series_plan};
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_config::{AGGREGATION, BrokerLayers, ConfigMap, topic_definition};
+use streamgauge_engine::check::{SourceTopic, parse, series_plan};
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::plan::Plan;
 
 const RETENTION_MS: &str = "retention.ms";
 

@@ -3,14 +3,14 @@
 //! The job may start much later: its source may not exist yet, or its broker may be busy or down.
 //! All records that are produced after the declaration count nevertheless.
 
-use streamgauge_aggregator::check::parse;
-use streamgauge_aggregator::declaration::Start;
-use streamgauge_aggregator::version::{Begin, Offsets, Position, Versions};
 use streamgauge_config::{AGGREGATION, ConfigMap};
+use streamgauge_engine::check::parse;
+use streamgauge_engine::declaration::Start;
+use streamgauge_engine::version::{Begin, Offsets, Position, Versions};
 
+use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
 use crate::controller::job_steps::producer_ids_of;
-use crate::controller::levels::Format;
 use crate::controller::record::MetadataRecord;
 
 /// Stands for an end offset that is not known. The job then begins at the end that it finds.
@@ -40,7 +40,7 @@ pub fn with_latest(
     next_producer_id: &mut i64,
 ) -> Vec<MetadataRecord> {
     let (topic_id, partitions, configs) = match records.last() {
-        _ if !image.may_write(Format::Upserts) => return records,
+        _ if !image.supports(Feature::Upserts) => return records,
         Some(MetadataRecord::Topic {
             topic_id,
             partitions,

@@ -3,31 +3,30 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::binding::{
-    bind, with_bindings_of, with_default_lateness, with_retention,
-};
-use streamgauge_aggregator::changelog::Changelog;
-use streamgauge_aggregator::check::{
-    check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
-};
-use streamgauge_aggregator::declaration::{Clock, Declaration, legacy, planner};
-use streamgauge_aggregator::in_place;
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::parallelism::with_layout_of;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
+use streamgauge_engine::binding::{bind, with_bindings_of, with_default_lateness, with_retention};
+use streamgauge_engine::changelog::Changelog;
+use streamgauge_engine::check::{
+    check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
+};
+use streamgauge_engine::declaration::{Clock, Declaration, legacy, planner};
+use streamgauge_engine::in_place;
+use streamgauge_engine::job::Job;
+use streamgauge_engine::parallelism::with_layout_of;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Begin, Position, Revisions, Version, Versions};
 use streamgauge_process::clock;
 
 use super::create_topics::{check_job_cycles, declaration_of};
 use super::job_detach::detach;
 use super::restored_jobs::{check_resume, unblock_for_reset};
 use crate::controller::decide::{Placement, create_partitions};
+use crate::controller::features::{Feature, Supports};
 use crate::controller::image::{Image, Topic};
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
-use crate::controller::levels::{CONVERGENCE, Format, METADATA_VERSION};
+use crate::controller::levels::{METADATA_VERSION, with_newest_planner};
 use crate::controller::record::MetadataRecord;
 
 /// Precedes the position of a reset that is wanted although other jobs read the results.
@@ -137,7 +136,7 @@ pub fn with_versions(
             record,
         ]);
     }
-    if !image.may_write(Format::JobVersions) {
+    if !image.supports(Feature::JobVersions) {
         return Err(format!(
             "{METADATA_VERSION} is too low for a new version of a job; raise it with kafka-features"
         ));
@@ -154,12 +153,12 @@ pub fn with_versions(
     let has_run = stored.is_some() || topic.is_some_and(|it| it.aggregation_producer_id.is_some());
     if reset.is_none() && has_run {
         check_handover(name, old, new).map_err(|refusal| {
-            let needs_level = !image.may_write(Format::ChangesInPlace)
+            let needs_level = !image.supports(Feature::ChangesInPlace)
                 && in_place::changed_text(name, old, new, partitions).is_some();
             match needs_level {
                 true => format!(
                     "{refusal}; to keep the state, first raise {METADATA_VERSION} to {}",
-                    Format::ChangesInPlace.level()
+                    Feature::ChangesInPlace.level()
                 ),
                 false => match in_place::obstacle(name, old, new, partitions) {
                     Some(why) => format!("the state cannot be kept, because {why}; {refusal}"),
@@ -188,9 +187,9 @@ pub fn with_versions(
             && !plan
                 .as_ref()
                 .is_some_and(|it| may_have_lost_any_record(image, it));
-    let replacing = plan
-        .as_ref()
-        .filter(|it| may_delete && image.level() >= CONVERGENCE && !it.writes_records());
+    let replacing = plan.as_ref().filter(|it| {
+        may_delete && image.supports(Feature::ResetTombstones) && !it.writes_records()
+    });
     if let Some(position) = &reset {
         check_position(image, &declared, position)?;
         let keeps_results = !clears_topic && *position != Position::Earliest;
@@ -221,7 +220,7 @@ pub fn with_versions(
         revisions.origin_version =
             before.map_or(revisions.origin_version, |old| old.origin_version);
     }
-    let ends_gaps = reset.is_some() && has_run && image.may_write(Format::JobGaps);
+    let ends_gaps = reset.is_some() && has_run && image.supports(Feature::JobGaps);
     let mut version = Version::new(
         new.clone(),
         wanted,
@@ -233,7 +232,7 @@ pub fn with_versions(
         version.replace_results(plan, is_forced);
     }
     versions.add(version, plan.as_ref())?;
-    if image.may_write(Format::Upserts) {
+    if image.supports(Feature::Upserts) {
         versions.note_reset();
         versions.has_changed_keys = !clears_topic && (versions.has_changed_keys || changes_keys);
     }
@@ -274,8 +273,8 @@ pub fn text_for(
         .map(String::as_str)
         .filter(|text| !text.trim().is_empty());
     let text = text_to_store(name, old, new, partitions);
-    let text = planner::for_level(&text, image.level());
-    if !image.may_write(Format::Upserts) || legacy::is_marked(&text) {
+    let text = with_newest_planner(image, &text);
+    if !image.supports(Feature::Upserts) || legacy::is_marked(&text) {
         return Ok(text);
     }
     let kept = old.filter(|_| !is_reset);
@@ -296,7 +295,7 @@ pub fn text_for(
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
     // A job from before the default keeps its meaning until a reset. A rollup follows its source.
-    let gets_default = image.level() >= CONVERGENCE
+    let gets_default = image.supports(Feature::AutoLateness)
         && kept.is_none_or(|old| {
             !planner::is_legacy(old) && with_default_lateness(old.to_owned()) == old
         })
@@ -314,7 +313,7 @@ pub fn text_for(
     }
     let declared = parse(&bound).ok().and_then(|job| job.partitions);
     let targets = declared.unwrap_or(partitions);
-    let bound = match image.may_write(Format::RetentionClock) {
+    let bound = match image.supports(Feature::RetentionClock) {
         true => with_retention(bound),
         false => bound,
     };
@@ -328,7 +327,7 @@ fn may_change_in_place(image: &Image, name: &str) -> bool {
         Some(versions) => versions.all().len() == 1,
         None => topic.aggregation_producer_id.is_some(),
     };
-    image.may_write(Format::ChangesInPlace) && image.topic(name).is_some_and(is_settled)
+    image.supports(Feature::ChangesInPlace) && image.topic(name).is_some_and(is_settled)
 }
 
 /// [`text_for`] with the partitions that the topic has. The controller refuses a text that cannot
@@ -387,7 +386,7 @@ fn check_position(
 
 /// How a new version of a job takes the revisions of its source; `None` if it appends.
 pub(super) fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisions> {
-    if !image.may_write(Format::Upserts) {
+    if !image.supports(Feature::Upserts) {
         return None;
     }
     let plan = compile(topic, declaration).ok()?;

@@ -30,8 +30,9 @@ use crate::controller::Controller;
 use crate::controller::command::{self, Command, CommandAnswer};
 use crate::controller::cordon;
 use crate::controller::decide::{Placement, Refusal};
+use crate::controller::features::{Feature, Supports};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
-use crate::controller::levels::{Format, Levels};
+use crate::controller::levels::Levels;
 use crate::controller::mirrors::{self, MirrorUpdate};
 
 /// How long a broker waits for its own image to show a change that the controller has made for it.
@@ -236,7 +237,7 @@ impl Node {
     /// Whether all brokers of the cluster know the entries that compaction leaves in place of others.
     /// Logs must not be compacted before, since a replica elsewhere may have to take such entries.
     pub fn brokers_know_gaps(&self) -> bool {
-        self.controller.read(|image| image.may_write(Format::Gap))
+        self.controller.read(|image| image.supports(Feature::Gap))
     }
 
     /// Warns in the log of settings of a topic that do not do what they seem to.

@@ -16,8 +16,9 @@ use uuid::Uuid;
 use super::node::Node;
 use super::request::{REJOIN, decode_json, encode_json};
 use crate::controller::Controller;
+use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
-use crate::controller::levels::{Format, METADATA_VERSION};
+use crate::controller::levels::METADATA_VERSION;
 use crate::controller::rejoin::{granted, is_expendable, readmit, replace};
 
 /// The broker must have been down for this long. By then, leaders that needed it have stepped down.
@@ -92,11 +93,11 @@ fn precheck(image: &Image, Request { node_id, .. }: Request) -> Option<Answer> {
     if image.directory_of(node_id).is_none() {
         return Some(Answer::Unknown);
     }
-    (!image.may_write(Format::Rejoin)).then(|| {
+    (!image.supports(Feature::Rejoin)).then(|| {
         Answer::Refused(format!(
             "broker {node_id} is known with another data directory, and can come back with an \
              empty one only from {METADATA_VERSION} {} on; give the new broker another node.id",
-            Format::Rejoin.level()
+            Feature::Rejoin.level()
         ))
     })
 }

@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::check::{compile, parse};
-use streamgauge_aggregator::declaration::{Clock, Declaration, Start};
-use streamgauge_aggregator::in_place;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Begin, Position};
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{
     AGGREGATION_ADOPTED, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESUME_BLOCKED,
     ConfigMap,
 };
+use streamgauge_engine::check::{compile, parse};
+use streamgauge_engine::declaration::{Clock, Declaration, Start};
+use streamgauge_engine::in_place;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Begin, Position};
 
 use super::job_versions::{check_readers, revisions_of};
 use crate::controller::image::{Image, Topic};

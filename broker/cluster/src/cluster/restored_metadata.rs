@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use streamgauge_aggregator::check::{parse, reset_clears};
-use streamgauge_aggregator::declaration::Clock;
-use streamgauge_aggregator::version::{Begin, Position, Version, Versions};
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap, is_dynamic_only,
 };
+use streamgauge_engine::check::{parse, reset_clears};
+use streamgauge_engine::declaration::Clock;
+use streamgauge_engine::version::{Begin, Position, Version, Versions};
 use streamgauge_replica::topics::job_of;
 use uuid::Uuid;
 
@@ -250,8 +250,8 @@ fn pause_job(
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::version::Duty;
     use streamgauge_config::{AGGREGATION_RESET, CORDONED_BROKERS, ConfigImage};
+    use streamgauge_engine::version::Duty;
 
     use super::*;
     use crate::cluster::job_versions::with_versions;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_engine::plan::timestamp_text;
 use streamgauge_process::ids::to_base64;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::node::Node;
 use super::request::{SAVE_POINT, encode_json};
 use super::{Cluster, ClusterAnswer};
-use crate::controller::levels::SAVE_POINTS;
+use crate::controller::features::{Feature, Supports};
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const REQUESTS_MAX: usize = 16;
@@ -63,7 +63,8 @@ pub fn progress(node: &Node) -> MutexGuard<'_, Progress> {
 
 /// Whether this broker has a store, and the cluster's level allows save points.
 pub fn are_expected(node: &Node) -> bool {
-    node.controller.read(|image| image.level() >= SAVE_POINTS)
+    node.controller
+        .read(|image| image.supports(Feature::SavePoints))
         && node.config.remote().store.is_some()
 }
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::check::parse;
-use streamgauge_aggregator::version::Versions;
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED};
+use streamgauge_engine::check::parse;
+use streamgauge_engine::version::Versions;
 use streamgauge_replica::topics::job_of;
 
 use crate::controller::image::{Image, Topic};

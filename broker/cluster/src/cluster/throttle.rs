@@ -14,7 +14,7 @@ use streamgauge_process::clock;
 use streamgauge_replica::replication::throttle::Rates;
 
 use super::node::Node;
-use crate::controller::levels::Format;
+use crate::controller::features::{Feature, Supports};
 
 /// How often the leaders are looked at while any replica is throttled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ pub async fn follow(node: Arc<Node>) {
         metadata.borrow_and_update();
         let may_journal = node
             .controller
-            .read(|image| image.may_write(Format::Journal));
+            .read(|image| image.supports(Feature::Journal));
         node.cluster
             .may_journal
             .store(may_journal, Ordering::Relaxed);

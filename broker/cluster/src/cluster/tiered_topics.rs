@@ -7,9 +7,10 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal, job_of};
 
 use crate::controller::decide::Refusal;
+use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
 use crate::controller::job_cleanup::default_cleanup_policy;
-use crate::controller::levels::{Format, METADATA_VERSION, SAVE_POINTS};
+use crate::controller::levels::METADATA_VERSION;
 use crate::controller::record::MetadataRecord;
 
 const ENABLE: &str = "remote.storage.enable";
@@ -30,7 +31,7 @@ pub fn check_tiering(
 /// does not apply to the results of jobs, since save points have a copy of those.
 pub fn takes_backup(image: &Image, name: &str) -> bool {
     let is_in_points = |it: &ConfigMap| {
-        image.level() >= SAVE_POINTS && job_in(it).is_some() && !is_true(it, BACKUP)
+        image.supports(Feature::SavePoints) && job_in(it).is_some() && !is_true(it, BACKUP)
     };
     !is_never_backed_up(name)
         && image
@@ -171,11 +172,11 @@ fn check_store(config: &BrokerConfig, name: &str) -> Result<(), String> {
 }
 
 fn check_level(image: &Image, name: &str) -> Result<(), String> {
-    match image.may_write(Format::TieredStorage) {
+    match image.supports(Feature::TieredStorage) {
         true => Ok(()),
         false => Err(format!(
             "{METADATA_VERSION} is too low for {name}; raise it to {} with kafka-features",
-            Format::TieredStorage.level()
+            Feature::TieredStorage.level()
         )),
     }
 }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::check::check_aggregation;
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, ConfigMap, TopicConfig};
+use streamgauge_engine::check::check_aggregation;
 
 use super::append_times::check_source_times;
 use super::create_topics::{self, check_job_cycles, declaration_of};

@@ -2,8 +2,8 @@
 //! forwarded as they are.
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::version::Step;
 use streamgauge_config::{AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON};
+use streamgauge_engine::version::Step;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;

@@ -11,8 +11,9 @@ use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use super::decide::Refusal;
+use super::features::{Feature, Supports};
 use super::image::Image;
-use super::levels::{Format, METADATA_VERSION};
+use super::levels::METADATA_VERSION;
 use super::record::MetadataRecord;
 
 /// The most gaps of one link and kind in a partition. Past it, the two oldest are merged.
@@ -75,8 +76,8 @@ pub(super) fn decide(
     link: &str,
     change: &GapChange,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
-    if !image.may_write(Format::LinkGaps) {
-        let level = Format::LinkGaps.level();
+    if !image.supports(Feature::LinkGaps) {
+        let level = Feature::LinkGaps.level();
         let reason = format!("the gaps of links need {METADATA_VERSION} {level}");
         return Err(Refusal::new(ErrorCode::InvalidRequest, reason));
     }

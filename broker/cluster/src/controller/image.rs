@@ -6,20 +6,21 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::version::Versions;
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{ConfigImage, ConfigMap};
+use streamgauge_engine::version::Versions;
 use streamgauge_process::ids::base64;
 use streamgauge_security::policy::Change;
 use streamgauge_security::{Caller, Policy};
 use uuid::Uuid;
 
 use super::assignment::Moved;
+use super::features::{Feature, Supports};
 use super::gaps::Gap;
 use super::job_gaps::JobGaps;
 use super::job_producers;
 use super::legacy_jobs;
-use super::levels::{self, Format, Levels};
+use super::levels::{self, Levels};
 use super::mirrors::Mirror;
 use super::record::MetadataRecord;
 use super::rejoin::Rejoins;
@@ -639,7 +640,7 @@ impl Image {
     pub fn cores(&self) -> Option<i32> {
         let own = self
             .own_cores
-            .filter(|_| self.level() >= super::levels::CONVERGENCE)?;
+            .filter(|_| self.supports(Feature::CoreParallelism))?;
         Some(own.saturating_mul(i32::try_from(self.brokers.len()).ok()?))
     }
 
@@ -789,16 +790,16 @@ impl ConfigImage for Image {
     }
 
     fn takes_subscriptions(&self) -> bool {
-        self.may_write(Format::ClientMetrics)
+        self.supports(Feature::ClientMetrics)
     }
 
     fn group_overrides(&self) -> Option<&BTreeMap<String, ConfigMap>> {
-        self.may_write(Format::ConsumerGroups)
+        self.supports(Feature::ConsumerGroups)
             .then_some(&*self.group_configs)
     }
 
     fn has_share_groups(&self) -> bool {
-        self.may_write(Format::ShareGroups)
+        self.supports(Feature::ShareGroups)
     }
 }
 

@@ -1,9 +1,9 @@
 //! The cleanup policy and the retention that a job's query implies for its topic.
 
-use streamgauge_aggregator::check::parse;
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, ConfigMap, RETENTION_CLOCK};
+use streamgauge_engine::check::parse;
+use streamgauge_engine::plan::Plan;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACT_AND_DELETE: &str = "compact,delete";
@@ -75,7 +75,7 @@ fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::binding::with_retention;
+    use streamgauge_engine::binding::with_retention;
 
     use super::*;
 

@@ -10,16 +10,17 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::combine::tally::Missed;
-use streamgauge_aggregator::incomplete::Incomplete;
-use streamgauge_aggregator::version::VERSIONS_MAX;
+use streamgauge_engine::combine::tally::Missed;
+use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_engine::version::VERSIONS_MAX;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use super::decide::Refusal;
+use super::features::{Feature, Supports};
 use super::image::Image;
-use super::levels::{Format, METADATA_VERSION};
+use super::levels::METADATA_VERSION;
 use super::record::MetadataRecord;
 
 /// The gaps of one job: at most one entry for each source partition.
@@ -225,8 +226,8 @@ pub(super) fn decide(
     topic_id: Uuid,
     change: &JobGapChange,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
-    if !image.may_write(Format::JobGaps) {
-        let level = Format::JobGaps.level();
+    if !image.supports(Feature::JobGaps) {
+        let level = Feature::JobGaps.level();
         let reason = format!(
             "accepting a job's gap needs {METADATA_VERSION} {level}; raise it with kafka-features"
         );
@@ -244,7 +245,7 @@ pub(super) fn decide(
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::combine::tally::Cause;
+    use streamgauge_engine::combine::tally::Cause;
 
     use super::*;
 

@@ -8,9 +8,9 @@ use std::ops::Range;
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
+use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
 use super::job_steps::{producer_ids, producer_ids_of};
-use super::levels::JOB_GUARDS;
 
 /// Ids that a broker takes for its clients at once (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub(crate) const BLOCK_SIZE: i64 = 1000;
@@ -41,7 +41,7 @@ pub fn of(image: &Image, topic: &Topic) -> Vec<Range<i64>> {
 pub(super) fn to_remember(image: &Image, topic_id: Uuid) -> Option<Vec<Range<i64>>> {
     let mut ranges = of(image, image.topic_by_id(topic_id)?);
     ranges.drain(..ranges.len().saturating_sub(RANGES_MAX));
-    (image.level() >= JOB_GUARDS && !ranges.is_empty()).then_some(ranges)
+    (image.supports(Feature::JobGuards) && !ranges.is_empty()).then_some(ranges)
 }
 
 /// Joins ranges between which no block of clients fits. That covers the versions in between.

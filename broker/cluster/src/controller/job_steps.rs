@@ -1,24 +1,20 @@
 //! Decides about the steps that the versions of a job report.
 
-use streamgauge_aggregator::binding;
-use streamgauge_aggregator::changelog::Upserts;
-use streamgauge_aggregator::check::{SourceTopic, compile, parse};
-use streamgauge_aggregator::cycle::fed_by;
-use streamgauge_aggregator::declaration::planner;
-use streamgauge_aggregator::parallelism::{
-    lay_out_in_order, lay_out_on, layout_of, with_layout_of,
-};
-use streamgauge_aggregator::version::{
-    Begin, Migration, Position, Revisions, Step, Version, Versions,
-};
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED};
+use streamgauge_engine::binding;
+use streamgauge_engine::changelog::Upserts;
+use streamgauge_engine::check::{SourceTopic, compile, parse};
+use streamgauge_engine::cycle::fed_by;
+use streamgauge_engine::parallelism::{lay_out_in_order, lay_out_on, layout_of, with_layout_of};
+use streamgauge_engine::version::{Begin, Migration, Position, Revisions, Step, Version, Versions};
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
+use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
 pub use super::job_cleanup::default_cleanup_policy;
-use super::levels::{CONVERGENCE, Format, METADATA_VERSION};
+use super::levels::{METADATA_VERSION, with_newest_planner};
 use super::record::MetadataRecord;
 
 /// The number of kinds of output: results, late records and dead letters.
@@ -42,7 +38,7 @@ pub(crate) fn with_new_layout(
     upserts: Option<Upserts>,
     partitions: i32,
 ) -> String {
-    match image.may_write(Format::Stages) {
+    match image.supports(Feature::Stages) {
         true => lay_out_on(image.cores(), text, upserts, partitions, |it| {
             partitions_of(image, it)
         }),
@@ -88,10 +84,10 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
     let has_begun = image
         .topic(&aggregation_topic(&topic.name, number))
         .is_some();
-    if has_begun && image.may_write(Format::Planner) {
+    if has_begun && image.supports(Feature::Planner) {
         return Ok(migrate(image, topic, old, number).unwrap_or_default());
     }
-    if !is_only || has_begun || !image.may_write(Format::Upserts) {
+    if !is_only || has_begun || !image.supports(Feature::Upserts) {
         return Ok(Vec::new());
     }
     let new = binding::rebind(old, &|source| declaration_of(image, source))?;
@@ -127,7 +123,7 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
     let partitions = version.partitions;
     let find = |source: &str| declaration_of(image, source);
     let migration = Migration::of(&topic.name, version, &find)?;
-    let new = planner::for_level(&versions.migrate(migration, producer_id)?, image.level());
+    let new = with_newest_planner(image, &versions.migrate(migration, producer_id)?);
     if new == old {
         return None;
     }
@@ -135,7 +131,7 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
         return Some(amend(image, topic, new));
     }
     // The new version begins without state, so it can have stages.
-    let new = match image.may_write(Format::Stages) {
+    let new = match image.supports(Feature::Stages) {
         true => lay_out_in_order(&new, partitions, |source| partitions_of(image, source)),
         false => new,
     };
@@ -222,7 +218,7 @@ fn replan(
     revisions: Revisions,
     from: Option<Position>,
 ) -> Result<Vec<MetadataRecord>, String> {
-    if !image.may_write(Format::Upserts) {
+    if !image.supports(Feature::Upserts) {
         return Err(format!(
             "{METADATA_VERSION} is too low for a job that takes revisions"
         ));
@@ -256,7 +252,8 @@ fn replan(
     let mut new = Version::new(text, old.partitions, Some(producer_id), begin);
     new.revisions = Some(revisions);
     new.latest = old.latest.filter(|_| !has_begun);
-    let may_delete = image.level() >= CONVERGENCE && !is_true(&configs, AGGREGATION_ADOPTED);
+    let may_delete =
+        image.supports(Feature::ResetTombstones) && !is_true(&configs, AGGREGATION_ADOPTED);
     if let Some(plan) = plan.as_ref().filter(|_| may_delete) {
         new.replace_results(plan, false);
     }

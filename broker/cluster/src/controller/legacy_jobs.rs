@@ -7,15 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::declaration::{legacy, planner};
 use streamgauge_config::AGGREGATION;
+use streamgauge_engine::declaration::{legacy, planner};
 use uuid::Uuid;
 
+use super::features::{Feature, Supports};
 use super::image::{BrokerInfo, Image};
 use super::record::MetadataRecord;
-
-/// The first level whose brokers run legacy jobs. Those between it and the first release fail them.
-const RUNS_LEGACY_JOBS: i16 = 31;
 
 /// Returns the record as it is to be applied to the image.
 pub(super) fn with_mark(image: &Image, mut record: MetadataRecord) -> MetadataRecord {
@@ -38,7 +36,7 @@ pub(super) fn with_mark(image: &Image, mut record: MetadataRecord) -> MetadataRe
 /// Call this when a job begins. Returns the topic's configs if the job loses its mark: a release
 /// that knows no marks begins it, and so makes its state with current semantics.
 pub(super) fn unmarked_at_start(image: &Image, topic_id: Uuid) -> Option<BTreeMap<String, String>> {
-    let knows_marks = |broker: &BrokerInfo| broker.known_levels().max >= RUNS_LEGACY_JOBS;
+    let knows_marks = |broker: &BrokerInfo| broker.known_levels().max.supports(Feature::LegacyJobs);
     if is_first_release(image) || image.brokers().any(knows_marks) {
         return None;
     }
@@ -90,7 +88,7 @@ pub(super) mod stored_configs {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::version::Versions;
+    use streamgauge_engine::version::Versions;
 
     use super::super::image::{Piece, Topic};
     use super::*;

@@ -1,7 +1,7 @@
 //! The level of the cluster's formats: Kafka's feature `metadata.version` (KIP-584, KIP-778).
 //!
 //! While a cluster is upgraded, brokers of two versions work together. So a broker may write what
-//! earlier versions cannot read only once the cluster's level allows it: see [`Format`]. An
+//! earlier versions cannot read only once the cluster's level allows it: see [`Feature`]. An
 //! operator raises the level when all brokers know it. It never falls, because the logs hold the
 //! new formats from then on.
 //!
@@ -18,9 +18,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_engine::declaration::planner::Semantics;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::decide::Refusal;
+use super::features::{Feature, Supports};
 use super::image::{BrokerInfo, Image};
 use super::record::MetadataRecord;
 
@@ -33,128 +35,12 @@ pub const KNOWN: Levels = Levels {
     max: 33,
 };
 
-/// Why a cluster below the level of [`Format::ShareGroups`] refuses them and their settings.
+/// Why a cluster below the level of [`Feature::ShareGroups`] refuses them and their settings.
 pub const SHARE_GROUPS_NEED_LEVEL: &str = "share groups need metadata.version 32: upgrade all \
                                            brokers, then raise it with kafka-features.sh";
 
-/// The first level with the topic configs that adopt a topic, detach a job and block its resume.
-pub const JOB_GUARDS: i16 = 33;
-
-/// The first level at which jobs revise windows by default, mark their losses, and delete the stale
-/// results of a reset.
-pub const CONVERGENCE: i16 = 33;
-
-/// The first level with save points in the remote store, and the requests that take them.
-pub const SAVE_POINTS: i16 = 33;
-
-/// The first level with posted alerts in the notifier's log. Earlier brokers would resolve them.
-pub const POSTED_ALERTS: i16 = 33;
-
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;
-
-/// A format that some version of this program cannot read. A new one belongs to the highest level,
-/// or to a new level if that one has been released.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
-    /// Snapshots in the metadata log; see [`super::snapshot`].
-    MetadataSnapshot,
-    /// What compaction leaves in the place of entries that it has removed.
-    Gap,
-    /// The settings of a subscription to client metrics, in the metadata log.
-    ClientMetrics,
-    /// ACLs, users, quotas and the owners of jobs in the metadata log; forwarded requests that name
-    /// their caller.
-    Security,
-    /// Versions of jobs, and the requests by which brokers share the work of a job.
-    JobVersions,
-    /// Jobs with joins, patterns, single records, limits or other formats than JSON; paused jobs.
-    NewerJobs,
-    /// Witnesses in assignments, in the memberships of groups, and among the hard states.
-    Witness,
-    /// Records that only a shard's journal has made durable.
-    Journal,
-    /// Versions of jobs with upserts, past resets or the offsets of `latest`; declarations with
-    /// fields, formats or functions that brokers of level 30 refuse.
-    Upserts,
-    /// The limit on the size of results in a job's internal topic; jobs that a broker has paused.
-    JobLimits,
-    /// The records of groups of the consumer protocol; the settings of groups in the metadata log.
-    ConsumerGroups,
-    /// An internal topic of several partitions for a job with joins.
-    PartitionedJoins,
-    /// Mirrors in the metadata log, and the requests between brokers about links.
-    Links,
-    /// The metrics topic, which earlier versions let clients write to; health requests between
-    /// brokers.
-    SelfMonitoring,
-    /// Mirrors whose name differs from that of their source topic.
-    MirrorPrefix,
-    /// The gaps of mirrors and exports in the metadata log.
-    LinkGaps,
-    /// The source records that jobs have missed, in the metadata log.
-    JobGaps,
-    /// In the internal topic of alert rules: rules of which some do not fit their source, and the
-    /// time from which a first result is expected.
-    RuleMarks,
-    /// Versions of jobs that the current planner compiles.
-    Planner,
-    /// The topic setting `retention.clock`.
-    RetentionClock,
-    /// Sorted runs in a job's internal topic, and the checkpoints that list them.
-    StateRuns,
-    /// The parallelism of a job's version, and the exchanges between its stages.
-    Stages,
-    /// Fences at which a job converts its state for another declaration.
-    ChangesInPlace,
-    /// Dashboards with variables, or with charts that have a type, unit, `by` or comparison.
-    ChartOptions,
-    /// Cordoned brokers, to which a controller of an earlier version would give new replicas.
-    Cordon,
-    /// Replaced data directories in the metadata log; the generations that brokers exchange.
-    Rejoin,
-    /// The remote log of a partition: in its Raft log, its Raft snapshots and its start checkpoint.
-    /// The cluster's claim on the remote store, in the metadata log.
-    TieredStorage,
-    /// The records and settings of share groups, the topic of their state, and the requests for it.
-    ShareGroups,
-}
-
-impl Format {
-    /// The first level at which the format may be written.
-    pub const fn level(self) -> i16 {
-        match self {
-            Self::MetadataSnapshot
-            | Self::JobVersions
-            | Self::Gap
-            | Self::ClientMetrics
-            | Self::Security
-            | Self::NewerJobs
-            | Self::Journal
-            | Self::Witness => 30,
-            Self::Upserts
-            | Self::JobLimits
-            | Self::ConsumerGroups
-            | Self::PartitionedJoins
-            | Self::Links => 31,
-            Self::SelfMonitoring
-            | Self::MirrorPrefix
-            | Self::LinkGaps
-            | Self::JobGaps
-            | Self::RuleMarks
-            | Self::Rejoin
-            | Self::StateRuns
-            | Self::RetentionClock
-            | Self::Stages
-            | Self::ChangesInPlace
-            | Self::ChartOptions
-            | Self::Cordon
-            | Self::TieredStorage
-            | Self::ShareGroups
-            | Self::Planner => 32,
-        }
-    }
-}
 
 /// The levels that a broker knows, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,11 +68,22 @@ impl BrokerInfo {
     }
 }
 
-impl Image {
-    /// Whether every broker of the cluster can read that format.
-    pub fn may_write(&self, format: Format) -> bool {
-        self.level() >= format.level()
+impl Supports for Image {
+    fn supports(&self, feature: Feature) -> bool {
+        self.level().supports(feature)
     }
+}
+
+/// The same declaration for the newest planner that all brokers have.
+pub(crate) fn with_newest_planner(image: &Image, text: &str) -> String {
+    let semantics = if image.supports(Feature::ExactTimes) {
+        Semantics::CURRENT
+    } else if image.supports(Feature::Planner) {
+        Semantics::LEVEL_32
+    } else {
+        Semantics::LEGACY
+    };
+    semantics.apply_to(text)
 }
 
 /// The way that a level is allowed to go (Kafka's `UpgradeType`).
@@ -308,7 +205,7 @@ mod tests {
     fn a_format_is_written_only_once_all_brokers_know_it() {
         let old = broker(2, None);
         let mut mixed = image(&[broker(1, Some(KNOWN)), old]);
-        assert!(!mixed.may_write(Format::MetadataSnapshot));
+        assert!(!mixed.supports(Feature::MetadataSnapshot));
         let refusal = change(&mixed, KNOWN.max, Direction::Up).unwrap_err();
         assert!(
             refusal
@@ -318,8 +215,19 @@ mod tests {
         mixed.apply(MetadataRecord::Broker(broker(2, Some(KNOWN))));
         let record = change(&mixed, KNOWN.max, Direction::Up).unwrap();
         mixed.apply(record.unwrap());
-        assert!(mixed.may_write(Format::MetadataSnapshot));
+        assert!(mixed.supports(Feature::MetadataSnapshot));
         assert_eq!(change(&mixed, KNOWN.max, Direction::Up), Ok(None));
+    }
+
+    #[test]
+    fn the_released_choice_of_a_planner_agrees_with_the_table() {
+        let text = "topic: t\nsql: SELECT x FROM a";
+        for level in KNOWN.min..=KNOWN.max {
+            let mut image = Image::default();
+            image.apply(MetadataRecord::Level { level });
+            let released = streamgauge_engine::declaration::planner::for_level(text, level);
+            assert_eq!(with_newest_planner(&image, text), released, "{level}");
+        }
     }
 
     #[test]

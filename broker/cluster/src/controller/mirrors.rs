@@ -10,8 +10,9 @@ use streamgauge_replica::shard::mirror::read_only;
 use uuid::Uuid;
 
 use super::decide::{NewTopic, Placement, Refusal, create_partitions, create_topic};
+use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
-use super::levels::{Format, METADATA_VERSION};
+use super::levels::METADATA_VERSION;
 use super::namesakes::check_directories;
 use super::record::MetadataRecord;
 use super::witnesses;
@@ -223,11 +224,11 @@ impl Image {
     }
 
     pub fn check_link_level(&self) -> Result<(), String> {
-        match self.may_write(Format::Links) {
+        match self.supports(Feature::Links) {
             true => Ok(()),
             false => Err(format!(
                 "{METADATA_VERSION} is too low for links; raise it to {} with kafka-features",
-                Format::Links.level()
+                Feature::Links.level()
             )),
         }
     }
@@ -245,11 +246,11 @@ pub fn decide(
     let mirror = image.mirror(topic_id).filter(|it| !it.is_promoted());
     let record = match (change, image.topic_by_id(topic_id).zip(mirror)) {
         (MirrorChange::Create(new, mirror), _) => {
-            if mirror.source_topic.is_some() && !image.may_write(Format::MirrorPrefix) {
+            if mirror.source_topic.is_some() && !image.supports(Feature::MirrorPrefix) {
                 return Err(invalid(format!(
                     "{METADATA_VERSION} is too low for a prefix; raise it to {} with \
                      kafka-features",
-                    Format::MirrorPrefix.level()
+                    Feature::MirrorPrefix.level()
                 )));
             }
             check_room(image, &mirror.link, new.partitions.unsigned_abs() as usize)?;

@@ -14,6 +14,7 @@ pub mod assignment;
 pub mod command;
 pub mod cordon;
 pub mod decide;
+pub mod features;
 pub mod gaps;
 pub mod image;
 pub(crate) mod job_cleanup;

@@ -6,8 +6,8 @@
 
 use super::cordon::cordoned;
 use super::decide::Placement;
+use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
-use super::levels::Format;
 use super::record::MetadataRecord;
 
 /// The most partitions that get another witness at the same time.
@@ -20,7 +20,7 @@ pub fn choose(image: &Image, fenced: &[i32], replicas: &[i32]) -> Option<i32> {
     let [first, second] = *replicas else {
         return None;
     };
-    if !image.may_write(Format::Witness) {
+    if !image.supports(Feature::Witness) {
         return None;
     }
     let rack = |id| image.broker(id).and_then(|known| known.rack.as_ref());

@@ -17,8 +17,9 @@ use uuid::Uuid;
 
 use super::applier::Applier;
 use super::decide::Refusal;
+use super::features::{Feature, Supports};
 use super::image::Image;
-use super::levels::{self, Format};
+use super::levels;
 use super::opening::{Members, Placed, wait_until_serving};
 use super::record::MetadataRecord;
 use super::rejoin::Member;
@@ -246,7 +247,7 @@ impl Writer {
         if contents.wants_snapshot(bytes_max.unsigned_abs().into())
             && self
                 .image
-                .read(|image| image.may_write(Format::MetadataSnapshot))
+                .read(|image| image.supports(Feature::MetadataSnapshot))
             && let Err(error) = self.write_snapshot().await
         {
             logging::warn!(%error, "no snapshot of the metadata was written");

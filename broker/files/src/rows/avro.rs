@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
-use streamgauge_aggregator::decode::split_avro;
-use streamgauge_aggregator::schema::avro::Schema;
+use streamgauge_engine::decode::split_avro;
+use streamgauge_engine::schema::avro::Schema;
 use streamgauge_protocol::compression::{Compression, decompress};
 
 use super::json::Objects;

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use streamgauge_aggregator::adhoc::table::{Cells, is_total};
-use streamgauge_aggregator::health::count_text;
+use streamgauge_engine::adhoc::table::{Cells, is_total};
+use streamgauge_engine::health::count_text;
 
 use super::csv_layout::{
     CsvLayout, Split, directive, is_permutation, split, split_unquoted, unique_names,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_aggregator::adhoc::table::{Cells, DELIMITERS, cells, is_header, is_typed};
+use streamgauge_engine::adhoc::table::{Cells, DELIMITERS, cells, is_header, is_typed};
 
 use super::row::trimmed;
 use crate::error::{Error, quoted};

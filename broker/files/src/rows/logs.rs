@@ -1,10 +1,10 @@
 //! The lines of logs as rows, through the decoders of jobs or a regular expression.
 
 use regex::Regex;
-use streamgauge_aggregator::declaration::{Format, LineFormat};
-use streamgauge_aggregator::decode::{DecodeError, Decoder, Projection, Schemas};
-use streamgauge_aggregator::plan::read_timestamp;
-use streamgauge_aggregator::value::write_json_string;
+use streamgauge_engine::declaration::{Format, LineFormat};
+use streamgauge_engine::decode::{DecodeError, Decoder, Projection, Schemas};
+use streamgauge_engine::plan::read_timestamp;
+use streamgauge_engine::value::write_json_string;
 
 use super::json::Members;
 use super::row::{Cell, Item, Visitor, each_line};

@@ -12,7 +12,7 @@ use std::fs::File;
 
 use clap::ValueEnum;
 use encoding_rs::{Encoding, UTF_8};
-use streamgauge_aggregator::adhoc::Detection;
+use streamgauge_engine::adhoc::Detection;
 use streamgauge_ingest::{Container, detect_archive, detect_container};
 
 use crate::error::{Error, Place};

@@ -10,8 +10,8 @@ use ::parquet::record::{Field, Row};
 use ::parquet::schema::types::ColumnDescPtr;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use num_bigint::{BigInt, Sign};
-use streamgauge_aggregator::plan::timestamp_text;
-use streamgauge_aggregator::value::write_json_string;
+use streamgauge_engine::plan::timestamp_text;
+use streamgauge_engine::value::write_json_string;
 
 use super::json::Objects;
 use crate::error::{Error, Place, quoted};

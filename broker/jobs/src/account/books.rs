@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use streamgauge_aggregator::combine::tally::{Cause, Disorder, Missed};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::health::{Warning, WarningKind};
-use streamgauge_aggregator::incomplete::Incomplete;
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInput};
+use streamgauge_engine::combine::tally::{Cause, Disorder, Missed};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::health::{Warning, WarningKind};
+use streamgauge_engine::incomplete::Incomplete;
 use uuid::Uuid;
 
 use super::ledger::{Entry, Ledger, distance};
@@ -102,7 +102,7 @@ impl Books {
         all
     }
 
-    /// See [`streamgauge_aggregator::merge::Dropped`].
+    /// See [`streamgauge_engine::merge::Dropped`].
     pub fn dropped(&self) -> u64 {
         self.losses.values().map(|it| it.dropped).sum()
     }

@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::combine::SourceCover;
-use streamgauge_aggregator::combine::broadcast::TableSummary;
-use streamgauge_aggregator::combine::tally::{Tallies, Tally};
-use streamgauge_aggregator::incomplete::{Incomplete, Loss};
-use streamgauge_aggregator::merge::{Dropped, Outputs};
-use streamgauge_aggregator::partial::SourceRecord;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::SourceCover;
+use streamgauge_engine::combine::broadcast::TableSummary;
+use streamgauge_engine::combine::tally::{Tallies, Tally};
+use streamgauge_engine::incomplete::{Incomplete, Loss};
+use streamgauge_engine::merge::{Dropped, Outputs};
+use streamgauge_engine::partial::SourceRecord;
+use streamgauge_engine::plan::Plan;
 
 use super::{LateShare, Losses};
 
@@ -281,7 +281,7 @@ pub(super) fn distance(from: i64, to: i64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::watermark::SourceWatermark;
+    use streamgauge_engine::watermark::SourceWatermark;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::incomplete::Incomplete;
+use streamgauge_engine::incomplete::Incomplete;
 
 /// Late records are recent for this long, and for the rest of their interval.
 const RECENT_MS: i64 = 3_600_000;
@@ -16,7 +16,7 @@ const INTERVAL_MS: i64 = 300_000;
 #[serde(default)]
 pub struct Losses {
     pub(super) windows: Incomplete,
-    /// See [`streamgauge_aggregator::merge::Dropped`].
+    /// See [`streamgauge_engine::merge::Dropped`].
     pub(super) dropped: u64,
     /// By the end of an interval of the broker's clock.
     recent: Vec<(i64, LateShare)>,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::flow::split_source;
+use streamgauge_engine::flow::split_source;
 use tokio::time::Instant;
 
 use super::read_ahead::{Digesting, Origin, Stretch, Stretches, bytes_of, more_from};

@@ -1,7 +1,7 @@
 //! Raises the floor of a job with `allowed_lateness: auto`.
 
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::version::{Begin, Position, Version};
+use streamgauge_engine::job::Job;
+use streamgauge_engine::version::{Begin, Position, Version};
 
 use super::Running;
 

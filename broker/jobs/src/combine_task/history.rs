@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_aggregator::combine::survey::Survey;
-use streamgauge_aggregator::declaration::Limits;
+use streamgauge_engine::combine::survey::Survey;
+use streamgauge_engine::declaration::Limits;
 
 use super::{QUIET_TICK_MS, Running};
 use crate::error::JobError;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use streamgauge_aggregator::combine::CombineError;
-use streamgauge_aggregator::combine::broadcast::{TableLoader, TableSummary, Tables};
-use streamgauge_aggregator::job::Job as _;
-use streamgauge_aggregator::version::Gate;
+use streamgauge_engine::combine::CombineError;
+use streamgauge_engine::combine::broadcast::{TableLoader, TableSummary, Tables};
+use streamgauge_engine::job::Job as _;
+use streamgauge_engine::version::Gate;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;

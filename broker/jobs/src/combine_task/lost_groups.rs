@@ -1,8 +1,8 @@
 //! Passes lost groups from upstream jobs to the combiner, and from there to downstream jobs.
 
-use streamgauge_aggregator::check::{CHAIN_JOBS_MAX, compile};
-use streamgauge_aggregator::health::has_conditional_values;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::check::{CHAIN_JOBS_MAX, compile};
+use streamgauge_engine::health::has_conditional_values;
+use streamgauge_engine::plan::Plan;
 
 use super::Running;
 use crate::partitions::cluster::JobCluster;

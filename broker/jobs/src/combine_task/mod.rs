@@ -22,12 +22,13 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesOrdered, StreamExt};
-use streamgauge_aggregator::combine::due::Due;
-use streamgauge_aggregator::combine::{CombineError, Combiner, CombinerConfig};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::job::{Emission, Job as _};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Gate, Scope};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::combine::due::Due;
+use streamgauge_engine::combine::{CombineError, Combiner, CombinerConfig};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::job::{Emission, Job as _};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Gate, Scope};
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
@@ -74,7 +75,7 @@ pub struct CombineTask {
     /// Nothing is read or passed on while the watermark is above this; see [`Gate`].
     pub watermark_max: watch::Receiver<i64>,
     pub start: Arc<StartMark>,
-    /// The logs of all source topics, by [`streamgauge_aggregator::flow::source_id`].
+    /// The logs of all source topics, by [`streamgauge_engine::flow::source_id`].
     pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
     pub readers: Readers,
     /// The logs of the first stage, by internal partition.
@@ -284,7 +285,7 @@ impl<'a> Running<'a> {
             combiner.report_only_by_watermark();
         }
         let now_ms = (task.clock)();
-        if task.job.cluster.has_level_33() {
+        if task.job.cluster.supports(Feature::LossMarks) {
             combiner.track_losses(now_ms);
         }
         let losses = task.losses(&states, now_ms);

@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use streamgauge_aggregator::combine::Combiner;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Duty, Gate};
+use streamgauge_engine::combine::Combiner;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Duty, Gate};
 use tokio::sync::Notify;
 
 use super::{CombineTask, QUIET_TICK_MS, Running, WAIT_MS_MAX};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::watermark::least_active;
+use streamgauge_engine::watermark::least_active;
 
 use super::Running;
 use crate::account::Sent;

@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::future::{self, BoxFuture, FutureExt};
-use streamgauge_aggregator::combine::ahead::{DigestAhead, DigesterAhead};
-use streamgauge_aggregator::combine::{CombineError, Combiner};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::ahead::{DigestAhead, DigesterAhead};
+use streamgauge_engine::combine::{CombineError, Combiner};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

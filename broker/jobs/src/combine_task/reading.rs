@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_aggregator::combine::{Added, CombineError, Combiner};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::job::Job as _;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::Duty;
+use streamgauge_engine::combine::{Added, CombineError, Combiner};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::job::Job as _;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::Duty;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;

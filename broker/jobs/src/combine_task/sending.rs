@@ -1,7 +1,8 @@
 //! Appends the combiner's partials to the internal partitions.
 
 use futures_util::StreamExt;
-use streamgauge_aggregator::partial::PartialBatch;
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::partial::PartialBatch;
 
 use super::Running;
 use crate::error::JobError;
@@ -75,7 +76,7 @@ impl Running<'_> {
     /// producers knew of.
     async fn take_batches(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         self.follow_floor();
-        if self.task.job.cluster.has_level_33() {
+        if self.task.job.cluster.supports(Feature::SparsePartials) {
             self.combiner.omit_unchanged_covers();
             let spare_bytes = self.limits().state_bytes.unwrap_or(0);
             self.combiner.deduplicate(spare_bytes / 4);

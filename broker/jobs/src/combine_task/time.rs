@@ -1,8 +1,8 @@
 //! Moves the combiner's watermark without records: by the clock, and at the end of a version.
 
-use streamgauge_aggregator::combine::CombineError;
-use streamgauge_aggregator::combine::due::Due;
-use streamgauge_aggregator::watermark::least_active;
+use streamgauge_engine::combine::CombineError;
+use streamgauge_engine::combine::due::Due;
+use streamgauge_engine::watermark::least_active;
 
 use super::{Running, combine_error};
 use crate::error::JobError;

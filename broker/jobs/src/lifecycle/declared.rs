@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use streamgauge_aggregator::check::{check_rules_among, parse};
-use streamgauge_aggregator::cycle::check_cycles;
-use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents, PlainTopic};
-use streamgauge_aggregator::diagnostic::did_you_mean;
 use streamgauge_config::{AGGREGATION, ConfigMap, TOPIC_DEFINITIONS, topic_definition};
+use streamgauge_engine::check::{check_rules_among, parse};
+use streamgauge_engine::cycle::check_cycles;
+use streamgauge_engine::declaration::{Dashboard, Declaration, Documents, PlainTopic};
+use streamgauge_engine::diagnostic::did_you_mean;
 
 use super::declaration_files::{Depth, files_of, identity, is_script, read_text};
 

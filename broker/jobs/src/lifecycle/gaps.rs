@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use streamgauge_aggregator::incomplete::{Incomplete, Loss};
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::version::{Begin, Duty, Position};
+use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
+use streamgauge_engine::incomplete::{Incomplete, Loss};
+use streamgauge_engine::job::Job;
+use streamgauge_engine::version::{Begin, Duty, Position};
 use streamgauge_process::logging;
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +37,7 @@ impl Gaps<'_> {
         loop {
             self.status.missed_more().await;
             // The level may be raised while the job runs.
-            while !self.job.cluster.may_store_gaps() {
+            while !self.job.cluster.supports(Feature::JobGaps) {
                 sleep(STORE_INTERVAL).await;
             }
             if self.retried(|| self.store_missed()).await {
@@ -53,7 +54,7 @@ impl Gaps<'_> {
             if quiet_since.elapsed() > MARK_INTERVAL_MAX {
                 interval = STORE_INTERVAL;
             }
-            while !self.job.cluster.has_level_33() {
+            while !self.job.cluster.supports(Feature::LossMarks) {
                 sleep(STORE_INTERVAL).await;
             }
             if self.retried(|| self.store_marks()).await {
@@ -88,12 +89,13 @@ impl Gaps<'_> {
         let missed = self
             .status
             .books(|books| books.report(self.spec.version.number));
-        self.change(missed.filter(|_| self.job.cluster.may_store_gaps()))
+        self.change(missed.filter(|_| self.job.cluster.supports(Feature::JobGaps)))
             .await
     }
 
     async fn store_marks(&self) -> Result<bool, String> {
-        let has_marks = self.job.cluster.has_level_33() && self.job.plan.rules.is_none();
+        let has_marks =
+            self.job.cluster.supports(Feature::LossMarks) && self.job.plan.rules.is_none();
         self.change(has_marks.then(|| self.incomplete())).await
     }
 

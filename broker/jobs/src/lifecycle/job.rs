@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use streamgauge_aggregator::flow::source_id;
-use streamgauge_aggregator::in_place::is_changed;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Duty, Gate};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::flow::source_id;
+use streamgauge_engine::in_place::is_changed;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Duty, Gate};
 use streamgauge_process::logging;
 use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_replica::space::is_refusal;
@@ -207,7 +208,7 @@ async fn start(
     let unused = || {
         let widest = spec.inputs.iter().map(|it| it.topic.partitions).max();
         let widest = widest.min(cluster.cores().map(|it| it.max(2)).or(widest));
-        (cluster.may_lay_out())
+        (cluster.supports(Feature::Stages))
             .then(|| plan.unused_parallelism(text, targets, widest, partitions))?
     };
     let pending = plan.pending_parallelism(text, targets, partitions);

@@ -4,16 +4,17 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use streamgauge_aggregator::binding::{appended_table, rebind};
-use streamgauge_aggregator::changelog::Changelog;
-use streamgauge_aggregator::check::{
+use streamgauge_cluster::cluster::job_versions::producer_ids;
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::binding::{appended_table, rebind};
+use streamgauge_engine::changelog::Changelog;
+use streamgauge_engine::check::{
     CompileFailure, SourceTopic, as_written, compile_over, compile_skipping_rules, parse,
     parts_for_new_version,
 };
-use streamgauge_aggregator::declaration::Limits;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Begin, Migration, Version};
-use streamgauge_cluster::cluster::job_versions::producer_ids;
+use streamgauge_engine::declaration::Limits;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Begin, Migration, Version};
 use streamgauge_replica::topics::METRICS_TOPIC;
 use streamgauge_replica::topics::aggregation_topic;
 
@@ -131,7 +132,7 @@ impl Compiled {
         };
         let mut next = compile(1);
         if next.plan.is_err()
-            && cluster.may_write_rule_marks()
+            && cluster.supports(Feature::RuleMarks)
             && let Ok(plan) = compile_skipping_rules(topic, declaration, |source| {
                 let [present, _] = present_and_next(cluster, source);
                 present
@@ -194,7 +195,7 @@ pub async fn prepare(
         .map_err(NotYet::Waiting)?;
     // Rules may have been declared before their source, when its kind was not known.
     let mut rules = plan.rules.iter();
-    if rules.any(|rules| rules.source().is_series_view()) && !cluster.may_write_rule_marks() {
+    if rules.any(|rules| rules.source().is_series_view()) && !cluster.supports(Feature::RuleMarks) {
         return Err(NotYet::Waiting(format!(
             "rules on '{}', which is no aggregation, need metadata.version 32; raise it with \
              kafka-features",
@@ -231,7 +232,7 @@ pub async fn prepare(
             "the version before has not ended yet".to_owned(),
         ));
     }
-    let shuffles = plan.is_copartitioned() && cluster.may_partition_joins();
+    let shuffles = plan.is_copartitioned() && cluster.supports(Feature::PartitionedJoins);
     let partitions = match plan.layout() {
         Some(layout) => layout.partitions(),
         None if plan.is_partitioned() || shuffles => version.partitions,

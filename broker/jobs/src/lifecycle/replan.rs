@@ -8,10 +8,11 @@
 
 use std::time::Duration;
 
-use streamgauge_aggregator::changelog::Changelog;
-use streamgauge_aggregator::declaration::Start;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Begin, Position, Revisions, Step, Version};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::changelog::Changelog;
+use streamgauge_engine::declaration::Start;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Begin, Position, Revisions, Step, Version};
 use streamgauge_protocol::batch::BatchIter;
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster};
@@ -46,7 +47,7 @@ pub async fn replan(
         .chain
         .iter()
         .any(|source| cluster.is_paused(source));
-    if !cluster.may_write_upserts() || is_resetting {
+    if !cluster.supports(Feature::Upserts) || is_resetting {
         return Ok(None);
     }
 

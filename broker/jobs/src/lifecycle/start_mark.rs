@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use streamgauge_aggregator::alert::Rules;
-use streamgauge_aggregator::change::{Change, check_change};
-use streamgauge_aggregator::check::{SourceTopic, compile_over};
-use streamgauge_aggregator::declaration::Start;
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::in_place::is_changed;
-use streamgauge_aggregator::levels::Levels;
-use streamgauge_aggregator::plan::{EventTime, Plan};
-use streamgauge_aggregator::version::{Begin, Offsets, Position, flow_reach_ms};
+use streamgauge_engine::alert::Rules;
+use streamgauge_engine::change::{Change, check_change};
+use streamgauge_engine::check::{SourceTopic, compile_over};
+use streamgauge_engine::declaration::Start;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::in_place::is_changed;
+use streamgauge_engine::levels::Levels;
+use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_engine::version::{Begin, Offsets, Position, flow_reach_ms};
 
 use super::whole_windows::replaced;
 use crate::error::JobError;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::flow::{source_id, split_source};
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::version::{
+use streamgauge_engine::check::compile;
+use streamgauge_engine::flow::{source_id, split_source};
+use streamgauge_engine::job::Job;
+use streamgauge_engine::version::{
     Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut, flow_reach_ms,
 };
-use streamgauge_aggregator::watermark::{UNORDERED, WATERMARK_MIN};
-use streamgauge_aggregator::window::WindowAssigner;
+use streamgauge_engine::watermark::{UNORDERED, WATERMARK_MIN};
+use streamgauge_engine::window::WindowAssigner;
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::sync::watch;
 use tokio::time::Instant;

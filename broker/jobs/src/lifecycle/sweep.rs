@@ -15,9 +15,9 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::plan::{RECOMPUTED_HEADER, StoredKey};
-use streamgauge_aggregator::version::{Begin, Position};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
+use streamgauge_engine::plan::{RECOMPUTED_HEADER, StoredKey};
+use streamgauge_engine::version::{Begin, Position};
 use streamgauge_protocol::batch::{BatchBuilder, Header, RecordRef};
 
 use super::clear::{BATCH_BYTES_MAX, LATE, next_sequence, visit_records};

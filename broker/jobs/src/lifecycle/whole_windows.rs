@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::combine::survey::{Stretch, Survey};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::version::{Begin, Position, Version};
+use streamgauge_engine::check::compile;
+use streamgauge_engine::combine::survey::{Stretch, Survey};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::version::{Begin, Position, Version};
 use streamgauge_replica::topics::aggregation_topic;
 
 use crate::error::JobError;

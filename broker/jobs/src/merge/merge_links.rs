@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::combine::SourceCover;
-use streamgauge_aggregator::combine::broadcast::TableSummary;
-use streamgauge_aggregator::merge::MergerConfig;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::window::Window;
+use streamgauge_engine::combine::SourceCover;
+use streamgauge_engine::combine::broadcast::TableSummary;
+use streamgauge_engine::merge::MergerConfig;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::window::Window;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 

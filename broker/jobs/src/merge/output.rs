@@ -30,12 +30,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_aggregator::decode::Row;
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::merge::{ExchangeBatch, LateRecord, Merger, Outputs};
-use streamgauge_aggregator::partial::SourceRecord;
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_cluster::cluster::job_versions::OUTPUT_KINDS;
+use streamgauge_engine::decode::Row;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::merge::{ExchangeBatch, LateRecord, Merger, Outputs};
+use streamgauge_engine::partial::SourceRecord;
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
 use streamgauge_protocol::compression::Compression;
 use tokio::time::Instant;
@@ -608,7 +608,7 @@ fn text_header<'a>(key: &'a str, text: &'a str) -> Header<'a> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::merge::ResultRecord;
+    use streamgauge_engine::merge::ResultRecord;
 
     use super::*;
     use crate::test_util::memory::{MemoryCluster, MemoryLog};

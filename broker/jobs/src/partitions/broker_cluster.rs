@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::{Step, Version, Versions};
 use streamgauge_cluster::cluster::append_times::has_append_times;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
+use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
-use streamgauge_cluster::controller::levels::{CONVERGENCE, Format};
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_STATE_BYTES_MAX, ALL_AGGREGATIONS_PAUSED, BrokerLayers,
     TopicConfig, dynamic_long,
 };
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Step, Version, Versions};
 use streamgauge_process::logging;
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;
@@ -328,7 +328,7 @@ impl BrokerCluster {
             };
             logging::warn!(topic = job, reason, "pausing a job");
             while let Some(topic) = self.topic(&job).filter(|_| !self.is_paused_by_config(&job)) {
-                if self.may_write(Format::JobLimits) {
+                if self.metadata_version().supports(Feature::JobLimits) {
                     let (topic_id, reason) = (topic.topic_id, reason.clone());
                     if let Err(refusal) = self
                         .node
@@ -342,10 +342,6 @@ impl BrokerCluster {
             }
             self.crashes.forget(&job);
         }
-    }
-
-    fn may_write(&self, format: Format) -> bool {
-        self.node.controller.read(|image| image.may_write(format))
     }
 
     /// The value of a config that a topic overrides.
@@ -539,30 +535,6 @@ impl JobCluster for BrokerCluster {
         }))
     }
 
-    fn may_write_upserts(&self) -> bool {
-        self.may_write(Format::Upserts)
-    }
-
-    fn may_partition_joins(&self) -> bool {
-        self.may_write(Format::PartitionedJoins)
-    }
-
-    fn may_write_rule_marks(&self) -> bool {
-        self.may_write(Format::RuleMarks)
-    }
-
-    fn may_write_runs(&self) -> bool {
-        self.may_write(Format::StateRuns)
-    }
-
-    fn may_migrate(&self) -> bool {
-        self.may_write(Format::Planner)
-    }
-
-    fn may_lay_out(&self) -> bool {
-        self.may_write(Format::Stages)
-    }
-
     fn cores(&self) -> Option<i32> {
         self.node.controller.read(|image| image.cores())
     }
@@ -604,14 +576,8 @@ impl JobCluster for BrokerCluster {
         controller.read(|image| image.mirror_gaps(topic_id, partition).collect())
     }
 
-    fn may_store_gaps(&self) -> bool {
-        self.may_write(Format::JobGaps)
-    }
-
-    fn has_level_33(&self) -> bool {
-        self.node
-            .controller
-            .read(|image| image.level() >= CONVERGENCE)
+    fn metadata_version(&self) -> i16 {
+        self.node.controller.read(|image| image.level())
     }
 
     fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
@@ -633,7 +599,7 @@ impl JobCluster for BrokerCluster {
     fn result_bytes_max(&self, topic: &str) -> Option<usize> {
         let config = self
             .topic_config(topic)
-            .filter(|_| self.may_write(Format::JobLimits))?;
+            .filter(|_| self.metadata_version().supports(Feature::JobLimits))?;
         config.max_message_bytes.try_into().ok()
     }
 
@@ -706,7 +672,7 @@ impl JobCluster for BrokerCluster {
     }
 
     fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
-        let may_share = self.may_write(Format::JobVersions);
+        let may_share = self.metadata_version().supports(Feature::JobVersions);
         self.node
             .leadership(topic_id, partition)
             .filter(|_| may_share)

@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use streamgauge_aggregator::changelog::Changelog;
-use streamgauge_aggregator::check::SourceTopic;
-use streamgauge_aggregator::combine::Combiner;
-use streamgauge_aggregator::combine::tally::Cause;
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::Bounds;
+use streamgauge_engine::changelog::Changelog;
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::combine::Combiner;
+use streamgauge_engine::combine::tally::Cause;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::Bounds;
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use streamgauge_aggregator::combine::Combiner;
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::Combiner;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::job::Job;
+use streamgauge_engine::plan::Plan;
 use streamgauge_replica::shard::mirror::{Reached, SourceEnd};
 use tokio::time::{Instant, sleep_until};
 

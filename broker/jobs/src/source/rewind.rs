@@ -14,8 +14,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::combine::SourceCover;
-use streamgauge_aggregator::flow::split_source;
+use streamgauge_engine::combine::SourceCover;
+use streamgauge_engine::flow::split_source;
 use streamgauge_protocol::batch::BatchIter;
 
 use crate::error::JobError;
@@ -87,7 +87,7 @@ impl Progress {
 pub(crate) struct SourcePartition<'a> {
     pub(crate) topic: &'a str,
     pub(crate) topic_id: uuid::Uuid,
-    /// See [`streamgauge_aggregator::flow::source_id`].
+    /// See [`streamgauge_engine::flow::source_id`].
     pub(crate) source: i32,
     pub(crate) log: Arc<dyn JobLog>,
     pub(crate) progress: Progress,

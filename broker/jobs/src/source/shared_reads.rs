@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use streamgauge_aggregator::declaration::Format;
-use streamgauge_aggregator::decode::columns::{ColumnDecoder, Columns, Wanted};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::declaration::Format;
+use streamgauge_engine::decode::columns::{ColumnDecoder, Columns, Wanted};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::plan::Plan;
 use tokio::sync::{Notify, OnceCell};
 use uuid::Uuid;
 
@@ -662,7 +662,7 @@ impl Kept {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile;
+    use streamgauge_engine::check::compile;
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;

@@ -17,10 +17,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use streamgauge_aggregator::combine::{CombineError, Combiner};
-use streamgauge_aggregator::flow::{source_id, split_source};
-use streamgauge_aggregator::plan::{Finality, Plan};
-use streamgauge_aggregator::watermark::UNORDERED;
+use streamgauge_engine::combine::{CombineError, Combiner};
+use streamgauge_engine::flow::{source_id, split_source};
+use streamgauge_engine::plan::{Finality, Plan};
+use streamgauge_engine::watermark::UNORDERED;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use streamgauge_replica::shard::event::TimeBound;
 
@@ -520,8 +520,8 @@ impl PartitionTime {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile;
-    use streamgauge_aggregator::combine::CombinerConfig;
+    use streamgauge_engine::check::compile;
+    use streamgauge_engine::combine::CombinerConfig;
 
     use super::*;
     use crate::test_util::memory::MemoryLog;

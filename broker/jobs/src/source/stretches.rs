@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::combine::survey::Stretch;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::survey::Stretch;
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
 use streamgauge_protocol::memory::{BUDGET, Shortage};

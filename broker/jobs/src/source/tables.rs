@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use streamgauge_aggregator::combine::broadcast::{Fallback, TableLoader, Tables};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::broadcast::{Fallback, TableLoader, Tables};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 
 use super::schemas::{self, SchemaRegistry};

@@ -41,16 +41,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::check::{CompileFailure, SourceTopic, compile_skipping_rules};
-use streamgauge_aggregator::combine::tally::Tallies;
-use streamgauge_aggregator::declaration::planner::{as_stored, if_any_as_stored};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::levels::{Format, LevelError, Levels};
-use streamgauge_aggregator::merge::is_exchange_record;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::runs::{RunChunk, RunId};
-use streamgauge_aggregator::snapshot::SnapshotChunk;
-use streamgauge_aggregator::version::{Offsets, Scope};
+use streamgauge_engine::check::{CompileFailure, SourceTopic, compile_skipping_rules};
+use streamgauge_engine::combine::tally::Tallies;
+use streamgauge_engine::declaration::planner::{as_stored, if_any_as_stored};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::levels::{Format, LevelError, Levels};
+use streamgauge_engine::merge::is_exchange_record;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::runs::{RunChunk, RunId};
+use streamgauge_engine::snapshot::SnapshotChunk;
+use streamgauge_engine::version::{Offsets, Scope};
 use streamgauge_protocol::batch::{
     BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchHeader, BatchRecords, Header, RecordError,
 };
@@ -214,7 +214,7 @@ impl StartMark {
     }
 }
 
-/// The beginning of an epoch of a version; see [`streamgauge_aggregator::version`].
+/// The beginning of an epoch of a version; see [`streamgauge_engine::version`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
     pub epoch: u64,
@@ -223,7 +223,7 @@ pub struct Fence {
     pub next_result_ms: Option<i64>,
     /// True if the version ends here.
     pub is_last: bool,
-    /// Set once the version has been [changed in place](streamgauge_aggregator::in_place): the
+    /// Set once the version has been [changed in place](streamgauge_engine::in_place): the
     /// declaration of the batches from here on. Until then, it is that of the start mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(with = "if_any_as_stored")]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_aggregator::runs::{Compaction, RunChunk, RunError, RunId};
+use streamgauge_engine::runs::{Compaction, RunChunk, RunError, RunId};
 use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchIter;
 use tokio::sync::Notify;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::levels::LevelError;
+use streamgauge_engine::levels::LevelError;
 use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchIter;
 
@@ -308,9 +308,9 @@ impl Collector {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::levels::Levels;
-    use streamgauge_aggregator::runs::{RunChunk, RunId};
-    use streamgauge_aggregator::snapshot::SnapshotChunk;
+    use streamgauge_engine::levels::Levels;
+    use streamgauge_engine::runs::{RunChunk, RunId};
+    use streamgauge_engine::snapshot::SnapshotChunk;
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;

@@ -1,8 +1,8 @@
 //! What an operator should know or do about a job, from its status.
 
-use streamgauge_aggregator::combine::broadcast::Fallback;
-use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_config::AGGREGATION_MEMORY_BYTES_MAX;
+use streamgauge_engine::combine::broadcast::Fallback;
+use streamgauge_engine::plan::{EventTime, Plan};
 
 use super::limits::on_limits;
 use super::{JobState, JobStatus, SourceStatus};
@@ -96,7 +96,7 @@ pub(super) fn on_skipped_windows(first_whole_ms: i64) -> String {
     format!(
         "The reset has not recomputed the windows before {}, because they may have had deleted or \
          skipped records. To compute them from the remaining ones, reset with --force.",
-        streamgauge_aggregator::plan::timestamp_text(first_whole_ms)
+        streamgauge_engine::plan::timestamp_text(first_whole_ms)
     )
 }
 
@@ -159,7 +159,7 @@ pub(super) fn on_dropped(count: u64, plan: &Plan) -> Option<String> {
         format!(
             "Closed windows have missed {}: updates, deletions, or records that were late for only \
              some of their windows. To count them: streamgauge job reset {} --from earliest",
-            streamgauge_aggregator::health::count_text(count, "change"),
+            streamgauge_engine::health::count_text(count, "change"),
             plan.topic
         )
     })
@@ -167,7 +167,7 @@ pub(super) fn on_dropped(count: u64, plan: &Plan) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile;
+    use streamgauge_engine::check::compile;
 
     use super::*;
     use crate::status::UnreadableRecords;

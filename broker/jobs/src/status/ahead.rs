@@ -3,8 +3,8 @@
 //! Late results alone prove nothing, since a reset of the source's job writes old windows again.
 //! A replay runs through event time faster than the clock; current results keep pace with it.
 
-use streamgauge_aggregator::health::Fates;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::health::Fates;
+use streamgauge_engine::plan::Plan;
 
 use super::Blindness;
 

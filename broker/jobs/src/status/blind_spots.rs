@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::alert::Coverage;
-use streamgauge_aggregator::combine::{BlindGroup, CombinerCounters};
-use streamgauge_aggregator::health::{Fates, Sight, Warning, WarningKind, count_text};
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::alert::Coverage;
+use streamgauge_engine::combine::{BlindGroup, CombinerCounters};
+use streamgauge_engine::health::{Fates, Sight, Warning, WarningKind, count_text};
+use streamgauge_engine::job::Job;
+use streamgauge_engine::plan::Plan;
 
 use super::{Blindness, JobStatus};
 

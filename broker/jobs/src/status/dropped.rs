@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::health::{Progress, Recent, Sight};
-use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
+use streamgauge_engine::health::{Progress, Recent, Sight};
+use streamgauge_engine::merge::RESULT_TOO_LARGE;
 
 use super::{Blindness, MergeStatus};
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::combine::CombinerCounters;
-use streamgauge_aggregator::decode::DecodeError;
-use streamgauge_aggregator::health::{
+use streamgauge_engine::combine::CombinerCounters;
+use streamgauge_engine::decode::DecodeError;
+use streamgauge_engine::health::{
     self, Conditions, Fates, Progress, Recent, Sight, VanishedFields, Warning, WarningKind,
 };
-use streamgauge_aggregator::merge::RESULT_TOO_LARGE;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::remedy::{cause, remedy_for};
+use streamgauge_engine::merge::RESULT_TOO_LARGE;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::remedy::{cause, remedy_for};
 use streamgauge_process::clock;
 
 use super::ahead::{self, Reading, WatermarkAhead};
@@ -247,8 +247,8 @@ impl Health {
         // Without positions the job does not run, and its counters may be of another declaration.
         if !status.sources.is_empty() {
             warnings.extend(health::of_counts(plan, &status.counts()));
-            let mut failures = streamgauge_aggregator::merge::Failures::default();
-            let mut faults = streamgauge_aggregator::merge::ChangeFaults::default();
+            let mut failures = streamgauge_engine::merge::Failures::default();
+            let mut faults = streamgauge_engine::merge::ChangeFaults::default();
             for merge in status.merges.values() {
                 failures.add(&merge.progress.failures);
                 faults.add(merge.progress.change_faults);
@@ -326,7 +326,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile;
+    use streamgauge_engine::check::compile;
 
     use super::*;
 

@@ -1,11 +1,11 @@
 //! The limits of a job's state as operators see them: how near each one is, and what to do at it.
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::declaration::Limits;
-use streamgauge_aggregator::merge::operator::StateSize;
 use streamgauge_config::{
     AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_STATE_BYTES_MAX,
 };
+use streamgauge_engine::declaration::Limits;
+use streamgauge_engine::merge::operator::StateSize;
 
 use super::{JobStatus, MergeStatus};
 

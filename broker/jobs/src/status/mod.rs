@@ -23,20 +23,20 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::alert::Usual;
-use streamgauge_aggregator::combine::broadcast::Fallback;
-use streamgauge_aggregator::combine::partitioner::partition_for_key;
-use streamgauge_aggregator::combine::tally::Disorder;
-use streamgauge_aggregator::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::health::{
+use streamgauge_cluster::controller::job_gaps::JobGaps;
+use streamgauge_engine::alert::Usual;
+use streamgauge_engine::combine::broadcast::Fallback;
+use streamgauge_engine::combine::partitioner::partition_for_key;
+use streamgauge_engine::combine::tally::Disorder;
+use streamgauge_engine::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::health::{
     Conditions, Counts, SampledFields, Sight, Warning, failing_rules, of_records, rows_in,
 };
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::merge::{LateRecord, MergeObserved};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::remedy::{remedy, remedy_for};
-use streamgauge_cluster::controller::job_gaps::JobGaps;
+use streamgauge_engine::job::Job;
+use streamgauge_engine::merge::{LateRecord, MergeObserved};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::remedy::{remedy, remedy_for};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use crate::account::{Books, Ledger, Losses, missed_warning};
@@ -380,7 +380,7 @@ impl JobStatus {
             true => delay_ms.saturating_neg(),
             false => 0,
         };
-        streamgauge_aggregator::health::on_late_records(plan, late, &self.disorder, ahead_ms)
+        streamgauge_engine::health::on_late_records(plan, late, &self.disorder, ahead_ms)
     }
 
     /// The counters behind the warnings, over all partitions.

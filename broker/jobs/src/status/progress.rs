@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::health::Conditions;
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::merge::{ChangeFaults, Failures, Merger};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::flow_reach_ms;
+use streamgauge_engine::health::Conditions;
+use streamgauge_engine::job::Job;
+use streamgauge_engine::merge::{ChangeFaults, Failures, Merger};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::flow_reach_ms;
 
 use super::JobStatus;
 pub(crate) use super::lag::Cursor;
@@ -403,7 +403,7 @@ fn expected_delay_ms(plan: &Plan) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile;
+    use streamgauge_engine::check::compile;
 
     use super::*;
     use crate::status::{MergeStatus, SourceStatus};

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_aggregator::health::{self, Sight, Warning, WarningKind};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::trial::Trial;
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_engine::health::{self, Sight, Warning, WarningKind};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::trial::Trial;
 use streamgauge_process::{blocking, clock};
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use streamgauge_aggregator::alert::Usual;
+use streamgauge_engine::alert::Usual;
 use tokio::sync::{mpsc, oneshot};
 
 /// The first byte of a response to another broker.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_aggregator::alert::Usual;
-use streamgauge_aggregator::version::Begin;
+use streamgauge_engine::alert::Usual;
+use streamgauge_engine::version::Begin;
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::{Instant, sleep};
 

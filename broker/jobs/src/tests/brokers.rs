@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_engine::merge::MergerConfig;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

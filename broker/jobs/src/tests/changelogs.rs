@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::changelog::{UpsertKey, Upserts};
-use streamgauge_aggregator::parallelism::{lay_out_over, layout_of};
-use streamgauge_aggregator::version::{Begin, Position};
+use streamgauge_engine::changelog::{UpsertKey, Upserts};
+use streamgauge_engine::parallelism::{lay_out_over, layout_of};
+use streamgauge_engine::version::{Begin, Position};
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 use tokio::time::sleep;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::combine::partitioner::partition_for_key;
-use streamgauge_aggregator::declaration::planner;
-use streamgauge_aggregator::version::Begin;
+use streamgauge_engine::combine::partitioner::partition_for_key;
+use streamgauge_engine::declaration::planner;
+use streamgauge_engine::version::Begin;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::binding::with_default_lateness;
+use streamgauge_engine::binding::with_default_lateness;
 use tokio::time::sleep;
 
 use super::convergence::{AUTO, SUMS, send};

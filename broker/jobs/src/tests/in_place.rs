@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::declaration::planner;
-use streamgauge_aggregator::parallelism::{lay_out, layout_of};
+use streamgauge_engine::declaration::planner;
+use streamgauge_engine::parallelism::{lay_out, layout_of};
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};

@@ -34,8 +34,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_aggregator::merge::MergerConfig;
-use streamgauge_aggregator::parallelism::layout_of;
+use streamgauge_engine::merge::MergerConfig;
+use streamgauge_engine::parallelism::layout_of;
 use streamgauge_protocol::batch::{BatchBuilder, RecordView};
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::parallelism::{lay_out, layout_of};
+use streamgauge_engine::parallelism::{lay_out, layout_of};
 use tokio::time::sleep;
 
 use super::brokers::seeds_with_quick;

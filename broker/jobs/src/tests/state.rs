@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::levels::Levels;
-use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_engine::levels::Levels;
+use streamgauge_engine::merge::MergerConfig;
 use streamgauge_protocol::batch::BatchBuilder;
 use uuid::Uuid;
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_aggregator::merge::MergerConfig;
+use streamgauge_engine::merge::MergerConfig;
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::sync::watch;
 

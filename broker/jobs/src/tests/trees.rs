@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_aggregator::binding::bind;
-use streamgauge_aggregator::check::SourceTopic;
-use streamgauge_aggregator::parallelism::lay_out;
-use streamgauge_aggregator::version::{Begin, Position};
+use streamgauge_engine::binding::bind;
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::parallelism::lay_out;
+use streamgauge_engine::version::{Begin, Position};
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};

@@ -5,10 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read;
 use std::path::Path;
 
-use streamgauge_aggregator::declaration::yaml::{self, Kind, Node};
 use streamgauge_client::ClientSecurity;
 use streamgauge_cluster::controller::decide::check_topic_name;
 use streamgauge_config::{is_job_setting, properties, topic_definition};
+use streamgauge_engine::declaration::yaml::{self, Kind, Node};
 use streamgauge_replica::topics::is_internal;
 
 use super::{LinkConfig, LinkConfigs, MirrorRule, addresses, patterns, split};

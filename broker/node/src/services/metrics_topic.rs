@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::Refusal;
-use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::METRICS_TOPIC;
 
@@ -24,8 +25,8 @@ impl Broker {
         if node.config.self_monitoring().metrics_topic_interval_ms == 0 {
             return refuse("streamgauge.metrics.topic.interval.ms is 0".to_owned());
         }
-        if !(node.controller).read(|image| image.may_write(Format::SelfMonitoring)) {
-            let level = Format::SelfMonitoring.level();
+        if !(node.controller).read(|image| image.supports(Feature::SelfMonitoring)) {
+            let level = Feature::SelfMonitoring.level();
             return refuse(format!("the topic needs {METADATA_VERSION} {level}"));
         }
         Ok(())

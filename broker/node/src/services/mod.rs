@@ -32,12 +32,12 @@ pub mod verify;
 
 use std::sync::Arc;
 
-use streamgauge_aggregator::decode::Schemas;
 use streamgauge_alerting::Notifier;
 use streamgauge_client::Transport;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
+use streamgauge_engine::decode::Schemas;
 use streamgauge_jobs::StatusRegistry;
 use streamgauge_jobs::schemas::SchemaRegistry;
 use streamgauge_links::Links;

@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use streamgauge_aggregator::check::{SourceTopic, compile_skipping_rules, series_plan};
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::check::{SourceTopic, compile_skipping_rules, series_plan};
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::plan::Plan;
 
 use super::Broker;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::decode::{Schemas, split_schema_id};
+use streamgauge_engine::decode::{Schemas, split_schema_id};
 use streamgauge_jobs::log::{JobLog, LogError};
 use streamgauge_protocol::batch::{BatchIter, BatchRecords, Pieces, ReadError, RecordRef};
 use streamgauge_protocol::memory::Wait;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use streamgauge_aggregator::plan::{read_timestamp, timestamp_text};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset, TopicPartition};
+use streamgauge_engine::plan::{read_timestamp, timestamp_text};
 use streamgauge_files::{Conventions, Reader, Type};
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::batch::RecordRef;

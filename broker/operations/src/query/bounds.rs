@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use streamgauge_aggregator::adhoc::skipping::{Need, Skipping};
-use streamgauge_aggregator::adhoc::{PAST_PERIOD_RECORDS_MAX, PartitionScan, Watermarks};
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_engine::adhoc::skipping::{Need, Skipping};
+use streamgauge_engine::adhoc::{PAST_PERIOD_RECORDS_MAX, PartitionScan, Watermarks};
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::plan::Plan;
 
 use super::prepare::Prepared;
 use super::session::{Session, break_if};

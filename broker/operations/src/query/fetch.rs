@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use streamgauge_aggregator::adhoc::skipping::Choice;
 use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_engine::adhoc::skipping::Choice;
 use streamgauge_protocol::batch::BatchHeader;
 
 use super::FETCH_WAIT;

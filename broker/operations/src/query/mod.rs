@@ -31,10 +31,10 @@ use std::time::{Duration, Instant};
 
 pub use local::LocalTable;
 pub use session::Session;
-use streamgauge_aggregator::adhoc::skipping::{Choice, LastKey, Skipping};
-use streamgauge_aggregator::adhoc::{AdHoc, PartitionScan, Row, Run, RunOptions, Step, Watermarks};
-use streamgauge_aggregator::plan::Plan;
 use streamgauge_client::ClientError;
+use streamgauge_engine::adhoc::skipping::{Choice, LastKey, Skipping};
+use streamgauge_engine::adhoc::{AdHoc, PartitionScan, Row, Run, RunOptions, Step, Watermarks};
+use streamgauge_engine::plan::Plan;
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::memory::{BUDGET, Reservation};
 pub use summary::{Limit, Summary};

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use streamgauge_aggregator::adhoc::skipping::{Choice, Skipping, Verdict};
-use streamgauge_aggregator::adhoc::{Row, Step};
-use streamgauge_aggregator::health::Warning;
+use streamgauge_engine::adhoc::skipping::{Choice, Skipping, Verdict};
+use streamgauge_engine::adhoc::{Row, Step};
+use streamgauge_engine::health::Warning;
 
 use super::bounds::{Surveyed, skipping, survey, with_skipping};
 use super::summary::Period;

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_aggregator::adhoc::{
+use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_engine::adhoc::{
     AdHoc, Environment, FILE, ONE_ROW_TOPIC, PartitionScan, Settings, Watermarks,
 };
-use streamgauge_aggregator::check::SourceTopic;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::diagnostic::{Diagnostic, did_you_mean};
-use streamgauge_aggregator::flow::source_id;
-use streamgauge_aggregator::health::Warning;
-use streamgauge_aggregator::incomplete::Incomplete;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
+use streamgauge_engine::flow::source_id;
+use streamgauge_engine::health::Warning;
+use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_engine::plan::Plan;
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::error::ErrorCode;
 

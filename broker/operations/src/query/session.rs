@@ -8,13 +8,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
-use streamgauge_aggregator::adhoc::{Environment, Run};
-use streamgauge_aggregator::decode::{Schemas, WriterSchema, split_schema_id};
-use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
 };
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::AGGREGATION;
+use streamgauge_engine::adhoc::{Environment, Run};
+use streamgauge_engine::decode::{Schemas, WriterSchema, split_schema_id};
+use streamgauge_engine::schema::SchemaText;
 use streamgauge_jobs::schemas::{self, SchemaRegistry};
 use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_protocol::error::ErrorCode;
@@ -106,11 +108,8 @@ impl Session {
 
     /// False while the cluster would refuse `allowed_lateness: auto`.
     pub(super) async fn knows_auto_lateness(&mut self) -> bool {
-        const LEVEL: i16 = 33;
-        matches!(
-            self.client().feature_level("metadata.version").await,
-            Ok(Some(LEVEL..))
-        )
+        let level = self.client().feature_level(METADATA_VERSION).await;
+        level.is_ok_and(|level| level.supports(Feature::AutoLateness))
     }
 
     pub fn client(&mut self) -> &mut Client {

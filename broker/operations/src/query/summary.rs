@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use streamgauge_aggregator::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally};
-use streamgauge_aggregator::health::Warning;
-use streamgauge_aggregator::plan::timestamp_text;
-use streamgauge_aggregator::remedy::{cause, remedy_for};
 use streamgauge_client::TopicPartition;
+use streamgauge_engine::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally};
+use streamgauge_engine::health::Warning;
+use streamgauge_engine::plan::timestamp_text;
+use streamgauge_engine::remedy::{cause, remedy_for};
 use streamgauge_protocol::memory::Shortage;
 
 /// What has ended a query early.

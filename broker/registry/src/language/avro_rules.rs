@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use streamgauge_aggregator::schema::avro::{Field, Schema, Type, TypeId};
+use streamgauge_engine::schema::avro::{Field, Schema, Type, TypeId};
 
 use super::walk::{Obstacle, Walk, Walker};
 

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
-use streamgauge_aggregator::schema::Reference;
+use streamgauge_engine::schema::Reference;
 
 use crate::Error;
 

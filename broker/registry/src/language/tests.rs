@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use streamgauge_aggregator::schema::Reference;
-use streamgauge_aggregator::schema::SchemaType::{Avro, Json, Protobuf};
+use streamgauge_engine::schema::Reference;
+use streamgauge_engine::schema::SchemaType::{Avro, Json, Protobuf};
 
 use super::*;
 

@@ -21,8 +21,8 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use serde::Serialize;
-use streamgauge_aggregator::declaration::ChartType;
-use streamgauge_aggregator::incomplete::Incomplete;
+use streamgauge_engine::declaration::ChartType;
+use streamgauge_engine::incomplete::Incomplete;
 
 use super::chart::{Chart, ChartQuestion, closed_until, shows_silence};
 use super::history::History;

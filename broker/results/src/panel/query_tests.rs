@@ -6,10 +6,10 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use serde_json::{Value, json};
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::declaration::ChartType;
-use streamgauge_aggregator::merge::ResultRecord;
-use streamgauge_aggregator::trial::Trial;
+use streamgauge_engine::check::compile;
+use streamgauge_engine::declaration::ChartType;
+use streamgauge_engine::merge::ResultRecord;
+use streamgauge_engine::trial::Trial;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;
 

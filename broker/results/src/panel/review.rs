@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use streamgauge_aggregator::check::{SourceTopic, series_plan};
-use streamgauge_aggregator::declaration::{
+use streamgauge_engine::check::{SourceTopic, series_plan};
+use streamgauge_engine::declaration::{
     ChartReduce, ChartType, ChartUnit, Dashboard, DashboardChart, Declaration,
 };
-use streamgauge_aggregator::diagnostic::Diagnostic;
-use streamgauge_aggregator::plan::Fold;
-use streamgauge_aggregator::version::Versions;
+use streamgauge_engine::diagnostic::Diagnostic;
+use streamgauge_engine::plan::Fold;
+use streamgauge_engine::version::Versions;
 use streamgauge_jobs::cluster::DerivedTopic;
 use uuid::Uuid;
 

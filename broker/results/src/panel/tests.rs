@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use streamgauge_aggregator::check::SourceTopic;
-use streamgauge_aggregator::declaration::{
-    ChartReduce, ChartType, Declaration, Documents, planner,
-};
-use streamgauge_aggregator::plan::{Fold, timestamp_text};
-use streamgauge_aggregator::version::Versions;
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::declaration::{ChartReduce, ChartType, Declaration, Documents, planner};
+use streamgauge_engine::plan::{Fold, timestamp_text};
+use streamgauge_engine::version::Versions;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;

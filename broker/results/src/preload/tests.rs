@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use streamgauge_aggregator::declaration::{ChartReduce, ChartType};
-use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_engine::declaration::{ChartReduce, ChartType};
+use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;

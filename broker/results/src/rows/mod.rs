@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::plan::{ResultReader, StoredResult, read_timestamp};
+use streamgauge_engine::plan::{ResultReader, StoredResult, read_timestamp};
 
 use super::batches::read_results;
 use super::filter::GroupFilter;

@@ -1,6 +1,6 @@
 //! A topic's results in memory, and their eviction when they exceed the memory limit.
 
-use streamgauge_aggregator::plan::StoredResult;
+use streamgauge_engine::plan::StoredResult;
 
 use crate::table::{Origin, Span, Table};
 use crate::topic::ResultTopic;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use streamgauge_aggregator::plan::ResultReader;
+use streamgauge_engine::plan::ResultReader;
 use streamgauge_jobs::log::{Chunk, LogError};
 use streamgauge_protocol::memory::{BUDGET, CacheCharge, Shortage};
 use tokio::time::Instant;

@@ -10,7 +10,8 @@
 //! list, so that a newer client can choose an older version. The response header is always version
 //! 0, since the client cannot know yet which header we would use.
 
-use streamgauge_cluster::controller::levels::{self, Format, Levels, METADATA_VERSION};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::{self, Levels, METADATA_VERSION};
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -81,12 +82,12 @@ pub fn unsupported_version(correlation_id: i32) -> Result<Answer, RequestError> 
 
 /// The `group.version` of a cluster with that `metadata.version`.
 pub(super) fn group_version(level: i16) -> i16 {
-    i16::from(level >= Format::ConsumerGroups.level())
+    i16::from(level.supports(Feature::ConsumerGroups))
 }
 
 /// The `share.version` of a cluster with that `metadata.version`.
 pub(super) fn share_version(level: i16) -> i16 {
-    match level >= Format::ShareGroups.level() {
+    match level.supports(Feature::ShareGroups) {
         true => SHARE_LEVELS.max,
         false => 0,
     }

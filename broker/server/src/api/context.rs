@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use streamgauge_aggregator::binding::unmatched_pattern;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::version::Offsets;
 use streamgauge_cluster::cluster::job_versions::text_as_bound;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_coordinators::group::coordinator::RequestInfo;
+use streamgauge_engine::binding::unmatched_pattern;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::version::Offsets;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::source_ends::source_ends;
 use streamgauge_node::services::Broker;

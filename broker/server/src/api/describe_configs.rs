@@ -7,7 +7,6 @@
 
 use std::collections::HashSet;
 
-use streamgauge_aggregator::check::as_written;
 use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
 use streamgauge_config::group::{self, GROUP_DEFINITIONS};
 use streamgauge_config::{
@@ -15,6 +14,7 @@ use streamgauge_config::{
     ConfigSource, Definition, TOPIC_DEFINITIONS, TopicDefinition, has_effect, inherited_value,
     is_dynamic, is_job_setting,
 };
+use streamgauge_engine::check::as_written;
 use streamgauge_process::log_levels;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;

@@ -68,7 +68,7 @@ pub use context::Context;
 pub use peer::Peer;
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::controller::decide::Refusal;
-use streamgauge_cluster::controller::levels::Format;
+use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::account::Account;
 use streamgauge_process::logging;
@@ -229,7 +229,7 @@ fn hand_on(broker: &Arc<Broker>, peer: &Peer, frame: Bytes, memory: Held) -> Han
         let names_caller = node.config.security.authorizer.is_some()
             || node
                 .controller
-                .read(|image| image.may_write(Format::Security));
+                .read(|image| image.supports(Feature::Security));
         let caller = names_caller.then(|| Caller::clone(&peer.caller));
         let request = ClusterRequest::Kafka(caller, frame.clone());
         let asking = async {

@@ -14,9 +14,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_aggregator::declaration::{Declaration, Documents, PlainTopic};
-use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
+use streamgauge_engine::declaration::{Declaration, Documents, PlainTopic};
+use streamgauge_engine::version::Position;
 use streamgauge_jobs::declaration_files::Depth;
 use streamgauge_jobs::declared::Resources;
 

@@ -2,10 +2,10 @@
 
 use serde::Deserialize;
 use serde_json::json;
-use streamgauge_aggregator::declaration::{Dashboard, Declaration};
-use streamgauge_aggregator::version::Position;
 use streamgauge_client::Client;
-use streamgauge_cluster::controller::levels::Format;
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::declaration::{Dashboard, Declaration};
+use streamgauge_engine::version::Position;
 use streamgauge_operations::changes::{
     self, Applied, Planned, SAME_FIELDS, TopicChange, in_apply_order,
 };
@@ -210,7 +210,7 @@ pub async fn post_dashboard(
 ) -> Result<Posted, CommandError> {
     let target = format!("/api/dashboards?dry_run={dry_run}");
     // Earlier brokers refuse the field `jobs`, as they do the dashboards that need it.
-    let body = match dashboard.required_level >= Format::ChartOptions.level() {
+    let body = match dashboard.required_level.supports(Feature::ChartOptions) {
         true => {
             let is_charted = |topic: &str| dashboard.charts.iter().any(|it| it.topic == topic);
             let jobs = jobs.iter().filter(|job| is_charted(&job.topic));

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_client::Client;
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_jobs::declaration_files::{Depth, is_script, read_text, skipped_files};
 use streamgauge_jobs::declared::{Resources, scripts_in_directories};
 use streamgauge_operations::ask::names;

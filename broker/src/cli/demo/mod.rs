@@ -16,13 +16,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use streamgauge_aggregator::declaration::{Dashboard, Declaration, Documents};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{
     Client, ClientError, ClientOptions, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
     Producer, ProducerOptions, ProducerRecord, StartOffset,
 };
 use streamgauge_config::{BrokerConfig, ConfigLoader};
+use streamgauge_engine::declaration::{Dashboard, Declaration, Documents};
 use streamgauge_operations::jobs::{Applied, Change};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_server::server;
@@ -430,7 +430,7 @@ fn dashboards() -> Vec<Dashboard> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::SourceTopic;
+    use streamgauge_engine::check::SourceTopic;
     use streamgauge_results::panel::{ChartedTopic, Review};
 
     use super::*;

@@ -5,7 +5,7 @@
 
 use std::io::{self, BufRead, Cursor, Read, Split};
 
-use streamgauge_aggregator::adhoc::table::{DELIMITERS, cells, is_name};
+use streamgauge_engine::adhoc::table::{DELIMITERS, cells, is_name};
 use streamgauge_ingest::text::{Encoding, byte_order_mark};
 
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;

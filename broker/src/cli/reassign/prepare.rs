@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use streamgauge_client::Client;
-use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::CORDONED_BROKERS;
 
 use super::super::error::CommandError;
@@ -125,8 +126,10 @@ pub(super) async fn prepare(
         ));
     }
     check_brokers(client, &survey, &state, options, &mut notes).await?;
-    let level = Format::Cordon.level();
-    if task != Task::Rebalance && client.feature_level(METADATA_VERSION).await? < Some(level) {
+    let level = Feature::Cordon.level();
+    if task != Task::Rebalance
+        && !(client.feature_level(METADATA_VERSION).await?).supports(Feature::Cordon)
+    {
         return Err(refuse(format!(
             "{task} needs {METADATA_VERSION} {level}, because earlier versions ignore the cordon. \
              Raise it with kafka-features.sh, or use kafka-reassign-partitions.sh, \

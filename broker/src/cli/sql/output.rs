@@ -5,8 +5,8 @@ use std::collections::HashMap;
 
 use clap::ValueEnum;
 use indexmap::IndexMap;
-use streamgauge_aggregator::adhoc::Row;
-use streamgauge_aggregator::diagnostic::Diagnostic;
+use streamgauge_engine::adhoc::Row;
+use streamgauge_engine::diagnostic::Diagnostic;
 
 use super::super::terminal::{printable, printable_lines};
 

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::diagnostic::did_you_mean;
-use streamgauge_aggregator::plan::{Plan, timestamp_text};
 use streamgauge_client::ConsumedRecord;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_engine::plan::{Plan, timestamp_text};
 use streamgauge_operations::backtest::Report;
 use streamgauge_operations::sources::Sources;
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use indexmap::IndexMap;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use streamgauge_aggregator::declaration::yaml;
 use streamgauge_client::ConsumedRecord;
+use streamgauge_engine::declaration::yaml;
 use streamgauge_jobs::declaration_files::read_text;
 
 use super::super::backtest::timestamp;

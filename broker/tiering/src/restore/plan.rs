@@ -11,7 +11,6 @@ use std::ops::Range;
 
 use bytes::{Buf, BufMut};
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_cluster::cluster::restored_jobs::{self, RestoredTopic, RestoredTopics};
 use streamgauge_cluster::cluster::restored_metadata::{self, RestoredMetadata};
 use streamgauge_cluster::controller::decide::Placement;
@@ -20,6 +19,7 @@ use streamgauge_cluster::controller::mirrors::MirrorState;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::StaticSettings;
 use streamgauge_config::remote::{BACKUP, accepts_gaps, backs_up_all};
+use streamgauge_engine::plan::timestamp_text;
 use streamgauge_process::ids::to_base64;
 use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;

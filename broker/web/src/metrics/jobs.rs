@@ -1,6 +1,6 @@
 //! The aggregations that this broker runs.
 
-use streamgauge_aggregator::health::WarningKind;
+use streamgauge_engine::health::WarningKind;
 use streamgauge_jobs::limits::usages;
 use streamgauge_jobs::status::{JobState, JobStatus, MergeStatus};
 

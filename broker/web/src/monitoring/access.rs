@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
-use streamgauge_aggregator::check::parse;
+use streamgauge_engine::check::parse;
 use streamgauge_node::services::Broker;
 use streamgauge_replica::topics::ALERT_STATE_TOPIC;
 use streamgauge_security::Operation::{Alter, Describe, Read};

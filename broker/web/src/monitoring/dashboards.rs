@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::check::SourceTopic;
-use streamgauge_aggregator::declaration::{
+use streamgauge_cluster::controller::command::Command;
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::METADATA_VERSION;
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::declaration::{
     CHARTS_MAX, ChartView, Dashboard, DashboardChart, DashboardRange, Declaration, Documents,
 };
-use streamgauge_aggregator::diagnostic::Diagnostic;
-use streamgauge_cluster::controller::command::Command;
-use streamgauge_cluster::controller::levels::{Format, METADATA_VERSION};
+use streamgauge_engine::diagnostic::Diagnostic;
 use streamgauge_node::services::Broker;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_results::panel::{ChartedTopic, Review};
@@ -140,9 +141,9 @@ fn check(
     is_visible: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, Vec<Diagnostic>> {
     let level = dashboard.required_level;
-    if level >= Format::ChartOptions.level() && level > broker.node.controller.read(|it| it.level())
+    if level.supports(Feature::ChartOptions) && level > broker.node.controller.read(|it| it.level())
     {
-        let fields = match level > Format::ChartOptions.level() {
+        let fields = match level > Feature::ChartOptions.level() {
             true => "range, and for a chart's zero and stack",
             false => "variables, and for a chart's type, columns, by, unit, compare and reduce",
         };

@@ -83,9 +83,9 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile_rules;
-    use streamgauge_aggregator::declaration::Declaration;
-    use streamgauge_aggregator::plan::Plan;
+    use streamgauge_engine::check::compile_rules;
+    use streamgauge_engine::declaration::Declaration;
+    use streamgauge_engine::plan::Plan;
 
     use super::*;
 

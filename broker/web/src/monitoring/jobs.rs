@@ -5,14 +5,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::Serialize;
-use streamgauge_aggregator::binding::pattern_warnings;
-use streamgauge_aggregator::check::{SourceTopic, source_warnings};
-use streamgauge_aggregator::expression::Expression;
-use streamgauge_aggregator::health::Warning;
-use streamgauge_aggregator::plan::{EventTime, Plan};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_cluster::controller::job_producers;
+use streamgauge_engine::binding::pattern_warnings;
+use streamgauge_engine::check::{SourceTopic, source_warnings};
+use streamgauge_engine::expression::Expression;
+use streamgauge_engine::health::Warning;
+use streamgauge_engine::plan::{EventTime, Plan};
 use streamgauge_jobs::overview;
 use streamgauge_jobs::status::{JobState, JobStatus, JobSummary};
 use streamgauge_node::services::Broker;
@@ -269,7 +269,7 @@ fn schedule(plan: &Plan, watermark_ms: i64, now_ms: i64) -> Schedule {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile;
+    use streamgauge_engine::check::compile;
 
     use super::*;
 

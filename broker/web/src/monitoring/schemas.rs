@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::decode::{DecodeError, split_schema_id};
+use streamgauge_engine::decode::{DecodeError, split_schema_id};
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::{BrokerCluster, schemas};
 use streamgauge_node::services::Broker;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use streamgauge_aggregator::plan::read_timestamp;
-use streamgauge_aggregator::regexp::RegexBudget;
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::silence::{Matched, Silence};
+use streamgauge_engine::plan::read_timestamp;
+use streamgauge_engine::regexp::RegexBudget;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::alerts::NotifierPlace;
 use streamgauge_process::clock;

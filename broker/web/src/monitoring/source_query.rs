@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::source_query::source_queries;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::source_query::source_queries;
 use streamgauge_node::services::Broker;
 
 use super::{Answer, Problem, Question, json};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::alert::Usual;
+use streamgauge_engine::alert::Usual;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 
@@ -140,7 +140,7 @@ fn starts(list: Option<&str>, now_ms: i64) -> Result<Vec<i64>, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::alert::Band;
+    use streamgauge_engine::alert::Band;
 
     use super::*;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use streamgauge_aggregator::job::{Job, Reading, Split};
-use streamgauge_aggregator::plan::{EventTime, Plan};
+use streamgauge_engine::job::{Job, Reading, Split};
+use streamgauge_engine::plan::{EventTime, Plan};
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::overview;
 use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
@@ -395,7 +395,7 @@ fn text(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_aggregator::check::compile;
+    use streamgauge_engine::check::compile;
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! The settings of Alertmanager up to 0.34, by what becomes of them.
 
-use streamgauge_aggregator::declaration::yaml::{Kind, Node};
+use streamgauge_engine::declaration::yaml::{Kind, Node};
 
 use crate::receivers::settings::{Mistake, Notes, Settings, items, scalar};
 

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lettre::message::Mailboxes;
-use streamgauge_aggregator::declaration::yaml::{Kind, Node};
+use streamgauge_engine::declaration::yaml::{Kind, Node};
 
 use super::file::{Flag, IMPLICIT_TLS_PORT, PAGERDUTY_URL, RECEIVERS_MAX, Span, heartbeat_of};
 use super::files::Files;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lettre::message::header::HeaderName;
-use streamgauge_aggregator::declaration::yaml::{Kind, Node};
 use streamgauge_cluster::built_in_alert;
+use streamgauge_engine::declaration::yaml::{Kind, Node};
 
 use super::keys::Keys;
 use super::{Reader, Scope};

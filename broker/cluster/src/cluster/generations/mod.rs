@@ -30,7 +30,7 @@ use self::history::{Generation, History};
 use super::Cluster;
 use super::request::{GENERATION, decode_json, encode_json};
 use crate::controller::Controller;
-use crate::controller::levels::Format;
+use crate::controller::features::{Feature, Supports};
 
 /// The file in the data directory, in JSON.
 const FILE_NAME: &str = "generations";
@@ -185,7 +185,7 @@ impl Generations {
     fn peers(&self, cluster: &Cluster, controller: &Controller) -> BTreeSet<i32> {
         let has_begun = !self.state().history.is_empty();
         controller.read(|image| {
-            if !has_begun && !image.may_write(Format::Rejoin) {
+            if !has_begun && !image.supports(Feature::Rejoin) {
                 return BTreeSet::new();
             }
             let brokers = image.brokers().map(|known| known.node_id);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::check::parse;
 use streamgauge_config::{AGGREGATION, ConfigMap};
+use streamgauge_engine::check::parse;
 use uuid::Uuid;
 
 use crate::controller::image::Image;

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::binding::unmatched_pattern;
-use streamgauge_aggregator::check::CompileFailure;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::Version;
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::binding::unmatched_pattern;
+use streamgauge_engine::check::CompileFailure;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::Version;
 use streamgauge_process::logging;
 use streamgauge_replica::shard::tiers::RemoteError;
 use streamgauge_replica::space::is_refusal;
@@ -178,7 +179,7 @@ impl Supervisor {
                 .jobs
                 .get(&key)
                 .and_then(|job| job.compiled.changelog.as_ref());
-            let appends_revisions = changelog.is_some() && !self.cluster.may_write_upserts();
+            let appends_revisions = changelog.is_some() && !self.cluster.supports(Feature::Upserts);
             self.statuses.cell(&key).update(|status| {
                 status.is_aside = topic.versions.front().number != version.number;
                 status.handover = topic.versions.describe(version.number);

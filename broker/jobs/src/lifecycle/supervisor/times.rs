@@ -1,10 +1,10 @@
 //! Decides what moves the watermark of each input: its records, a clock, or the job that writes it.
 
-use streamgauge_aggregator::check::CHAIN_JOBS_MAX;
-use streamgauge_aggregator::job::Emission;
-use streamgauge_aggregator::plan::{EventTime, Plan};
-use streamgauge_aggregator::watermark::UNORDERED;
 use streamgauge_cluster::cluster::append_times::{of_mirror, without_append_times};
+use streamgauge_engine::check::CHAIN_JOBS_MAX;
+use streamgauge_engine::job::Emission;
+use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_engine::watermark::UNORDERED;
 
 use super::Supervisor;
 use crate::lifecycle::prepare::NotYet;

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::declaration::planner;
-use streamgauge_aggregator::parallelism::lay_out_over;
-use streamgauge_aggregator::version::Begin;
-use streamgauge_aggregator::version::{Duty, Migration, Step, Version};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::declaration::planner;
+use streamgauge_engine::parallelism::lay_out_over;
+use streamgauge_engine::version::Begin;
+use streamgauge_engine::version::{Duty, Migration, Step, Version};
 use streamgauge_process::logging;
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::time::Instant;
@@ -37,7 +38,7 @@ impl Supervisor {
         };
         let name = &topic.name;
         let may_rebind = topic.versions.is_only(version.number)
-            && self.cluster.may_write_upserts()
+            && self.cluster.supports(Feature::Upserts)
             && self
                 .cluster
                 .topic(&aggregation_topic(name, version.number))
@@ -61,7 +62,7 @@ impl Supervisor {
         let wants_layout = || {
             let partitions_of = |source: &str| Some(self.cluster.topic(source)?.partitions);
             let (text, upserts) = (&version.declaration, version.upserts());
-            self.cluster.may_lay_out()
+            self.cluster.supports(Feature::Stages)
                 && lay_out_over(text, upserts, version.partitions, partitions_of) != *text
         };
         let rebinding = job.compiled.rebinding.clone();
@@ -135,7 +136,7 @@ impl Supervisor {
     pub(super) async fn migrate_next(&mut self, declared: &[DerivedTopic]) {
         let cluster = Arc::clone(&self.cluster);
         let is_stopping = |job: &SupervisedJob| job.running.is_some() && *job.stop.borrow();
-        if !cluster.may_migrate() || self.jobs.values().any(is_stopping) {
+        if !cluster.supports(Feature::Planner) || self.jobs.values().any(is_stopping) {
             return;
         }
         for (key, topic, version) in versions(declared) {
@@ -164,7 +165,8 @@ impl Supervisor {
                 status.update(|status| status.advice = vec![advice]);
                 continue;
             }
-            let is_possible = cluster.has_level_33() || planner::is_legacy(&version.declaration);
+            let is_possible =
+                cluster.supports(Feature::ExactTimes) || planner::is_legacy(&version.declaration);
             if job.running.is_none() || !is_possible {
                 continue;
             }

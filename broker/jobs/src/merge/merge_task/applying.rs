@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_aggregator::combine::BadRecord;
-use streamgauge_aggregator::combine::tally::Tallies;
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::merge::{MergeError, Merger, Outputs};
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::BadRecord;
+use streamgauge_engine::combine::tally::Tallies;
+use streamgauge_engine::job::Job;
+use streamgauge_engine::merge::{MergeError, Merger, Outputs};
+use streamgauge_engine::plan::Plan;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::merge::Merger;
-use streamgauge_aggregator::merge::operator::Extent;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::snapshot::SnapshotError;
+use streamgauge_engine::merge::Merger;
+use streamgauge_engine::merge::operator::Extent;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::snapshot::SnapshotError;
 use streamgauge_process::blocking;
 use tokio::time::Instant;
 use uuid::Uuid;

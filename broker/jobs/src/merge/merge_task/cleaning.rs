@@ -10,7 +10,7 @@
 
 use std::ops::Range;
 
-use streamgauge_aggregator::runs::RunSource;
+use streamgauge_engine::runs::RunSource;
 use streamgauge_process::blocking;
 
 use super::Running;

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use streamgauge_aggregator::declaration::Limits;
-use streamgauge_aggregator::merge::{Merger, MergerConfig};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::version::Version;
+use streamgauge_engine::declaration::Limits;
+use streamgauge_engine::merge::{Merger, MergerConfig};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::Version;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 

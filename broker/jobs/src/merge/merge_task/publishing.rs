@@ -1,7 +1,7 @@
 //! Reports how far the task has come: to combine, to downstream jobs and in the status.
 
-use streamgauge_aggregator::job::Job;
-use streamgauge_aggregator::merge::Lookahead;
+use streamgauge_engine::job::Job;
+use streamgauge_engine::merge::Lookahead;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 
 use super::{MergeTask, Running};

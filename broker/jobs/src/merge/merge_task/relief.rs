@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_aggregator::merge::Lookahead;
-use streamgauge_aggregator::partial::Cover;
+use streamgauge_engine::merge::Lookahead;
+use streamgauge_engine::partial::Cover;
 
 use super::Running;
 use super::applying::read_batches;

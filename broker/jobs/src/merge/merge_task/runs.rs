@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_aggregator::merge::Merger;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::runs::{Compaction, CompactionScope, RunChunk, RunId};
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::merge::Merger;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::runs::{Compaction, CompactionScope, RunChunk, RunId};
 use streamgauge_process::blocking;
 use uuid::Uuid;
 
@@ -167,7 +168,7 @@ impl Running {
     fn switch_to_runs(&mut self) -> bool {
         if self.runs.is_offered
             || self.checkpoints.is_writing()
-            || !self.task.cluster.may_write_runs()
+            || !self.task.cluster.supports(Feature::StateRuns)
             || self.runs.reader.replica().is_none()
         {
             return false;
@@ -196,7 +197,7 @@ impl Running {
         }
         // Time slices count some expired cells, which could stop a job at a declared limit.
         let limit = self.task.limits.state_bytes.or(self.task.limits.groups);
-        if limit.is_none() && self.task.cluster.has_level_33() {
+        if limit.is_none() && self.task.cluster.supports(Feature::TimeSlices) {
             self.merger.allow_time_slices();
         }
         let (partition, offset) = (self.task.internal_partition, self.position);

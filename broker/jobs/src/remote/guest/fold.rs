@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::combine::digest::{DigestStart, Digester};
-use streamgauge_aggregator::declaration::planner::as_stored;
-use streamgauge_aggregator::flow::split_source;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::digest::{DigestStart, Digester};
+use streamgauge_engine::declaration::planner::as_stored;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::plan::Plan;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;

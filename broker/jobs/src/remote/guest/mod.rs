@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::check::compile;
+use streamgauge_engine::plan::Plan;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

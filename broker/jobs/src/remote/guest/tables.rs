@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use streamgauge_aggregator::combine::broadcast::TableLoader;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::combine::broadcast::TableLoader;
+use streamgauge_engine::plan::Plan;
 use tokio::time::Instant;
 use uuid::Uuid;
 

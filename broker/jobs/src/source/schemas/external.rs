@@ -14,8 +14,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use streamgauge_aggregator::schema::{Reference, SchemaText, SchemaType};
 use streamgauge_config::registry::RegistryConfig;
+use streamgauge_engine::schema::{Reference, SchemaText, SchemaType};
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::{Client, Proxy};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use streamgauge_aggregator::schema::SchemaText;
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_engine::schema::SchemaText;
 
 use super::SchemaRegistry;
 

@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, TryFutureExt};
-use streamgauge_aggregator::decode::{Schemas, WriterSchema};
-use streamgauge_aggregator::encode::AvroResults;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::schema::SchemaText;
+use streamgauge_engine::decode::{Schemas, WriterSchema};
+use streamgauge_engine::encode::AvroResults;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::schema::SchemaText;
 use streamgauge_process::{blocking, logging};
 use streamgauge_registry::Registry;
 

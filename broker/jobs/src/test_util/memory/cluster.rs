@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use streamgauge_aggregator::binding::discover;
-use streamgauge_aggregator::check::{SourceTopic, compile, parse, reset_clears};
-use streamgauge_aggregator::in_place::changed_text;
-use streamgauge_aggregator::version::{Begin, Migration, Step, Version, Versions};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
+use streamgauge_engine::binding::discover;
+use streamgauge_engine::check::{SourceTopic, compile, parse, reset_clears};
+use streamgauge_engine::in_place::changed_text;
+use streamgauge_engine::version::{Begin, Migration, Step, Version, Versions};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use uuid::Uuid;
 
@@ -175,19 +175,14 @@ impl MemoryCluster {
 
     /// Has the newest version of a job take the revisions of its source.
     #[cfg(test)]
-    pub(crate) fn take_upserts(
-        &self,
-        name: &str,
-        upserts: streamgauge_aggregator::changelog::Upserts,
-    ) {
+    pub(crate) fn take_upserts(&self, name: &str, upserts: streamgauge_engine::changelog::Upserts) {
         let mut topics = self.lock();
         let topic = topics.get_mut(name).unwrap();
         let mut versions = topic.versions().unwrap();
-        versions.newest_mut().unwrap().revisions =
-            Some(streamgauge_aggregator::version::Revisions {
-                upserts,
-                origin_version: 1,
-            });
+        versions.newest_mut().unwrap().revisions = Some(streamgauge_engine::version::Revisions {
+            upserts,
+            origin_version: 1,
+        });
         topic.versions = Some(versions);
     }
 
@@ -198,7 +193,7 @@ impl MemoryCluster {
             name,
             declaration,
             0,
-            Begin::Reset(streamgauge_aggregator::version::Position::Earliest)
+            Begin::Reset(streamgauge_engine::version::Position::Earliest)
         ));
         let mut topics = self.lock();
         let versions = topics.get_mut(name).unwrap().versions.as_mut().unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use streamgauge_aggregator::plan::timestamp_text;
+use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::test_util::Random;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;

@@ -19,7 +19,7 @@ use ::parquet::file::properties::WriterProperties;
 use ::parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use ::parquet::schema::types::Type;
 use indexmap::IndexMap;
-use streamgauge_aggregator::adhoc::{Row, SqlType};
+use streamgauge_engine::adhoc::{Row, SqlType};
 
 use super::super::error::CommandError;
 use types::{ColumnType, DECIMAL_DIGITS, Observed};

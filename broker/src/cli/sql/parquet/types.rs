@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
-use streamgauge_aggregator::adhoc::SqlType;
-use streamgauge_aggregator::decimal::Decimal;
+use streamgauge_engine::adhoc::SqlType;
+use streamgauge_engine::decimal::Decimal;
 
 pub(super) const DECIMAL_DIGITS: u32 = 38;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);

@@ -11,11 +11,11 @@ use std::time::Duration;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::json;
-use streamgauge_aggregator::plan::read_timestamp;
-use streamgauge_aggregator::regexp::RegexBudget;
 use streamgauge_alerting::alert::Time;
 use streamgauge_alerting::alertmanager::{outline, parse_matchers};
 use streamgauge_alerting::matcher::Matcher;
+use streamgauge_engine::plan::read_timestamp;
+use streamgauge_engine::regexp::RegexBudget;
 use streamgauge_node::services::Broker;
 
 pub(super) use self::posting::post;

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 use streamgauge_alerting::alertmanager;
 use streamgauge_alerting::posted::{Posted, Receipt};
-use streamgauge_cluster::controller::levels::POSTED_ALERTS;
+use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_node::services::Broker;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -60,9 +60,10 @@ pub(in crate::monitoring) async fn post(
 ) -> Result<Answer, Problem> {
     let alerts: Vec<Alert> = body(question, "a JSON array of alerts")?;
     let alerts = Arc::from_iter(alerts.into_iter().map(Posted::from));
-    if broker.node.controller.read(|image| image.level()) < POSTED_ALERTS {
+    if !(broker.node.controller).read(|image| image.supports(Feature::PostedAlerts)) {
+        let level = Feature::PostedAlerts.level();
         return Err(Problem::unavailable(format!(
-            "posted alerts need metadata.version {POSTED_ALERTS}: upgrade all brokers, then raise \
+            "posted alerts need metadata.version {level}: upgrade all brokers, then raise \
              it with kafka-features.sh"
         )));
     }

@@ -3,9 +3,9 @@
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use streamgauge_aggregator::check::state_warnings;
-use streamgauge_aggregator::declaration::{Declaration, Documents};
 use streamgauge_config::AGGREGATION_PAUSED;
+use streamgauge_engine::check::state_warnings;
+use streamgauge_engine::declaration::{Declaration, Documents};
 use streamgauge_operations::changes::{in_apply_order, submit};
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::{OperationError, backtest, jobs};

@@ -8,8 +8,8 @@ use crate::query::declaration::Declaration;
 /// The declarations with statements on the pages for users.
 fn documented() -> Vec<&'static str> {
     let pages = [
-        include_str!("../../../../docs/jobs/joins.md"),
-        include_str!("../../../../docs/jobs/patterns.md"),
+        include_str!("../../../../../docs/jobs/joins.md"),
+        include_str!("../../../../../docs/jobs/patterns.md"),
     ];
     let blocks = pages.iter().flat_map(|page| page.split("\n\n"));
     blocks

@@ -22,7 +22,7 @@ use super::legacy;
 
 /// The meaning that a release gave to a text. Its number is stored in metadata and checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Semantics(u8);
+pub struct Semantics(u8);
 
 impl Semantics {
     pub const LEGACY: Semantics = Semantics(1);
@@ -67,6 +67,7 @@ impl Default for Semantics {
 }
 
 /// The same declaration for the newest planner that all brokers at this metadata.version have.
+/// Brokers choose by their table of features instead.
 pub fn for_level(text: &str, level: i16) -> String {
     match level {
         ..32 => Semantics::LEGACY,

@@ -2,7 +2,7 @@
 //! false. `docs/reference/alerts.md` has the figures, and the command that prints them.
 
 #[allow(dead_code)]
-#[path = "../../../../protocol/fuzz/src/random.rs"]
+#[path = "../../../../../protocol/fuzz/src/random.rs"]
 mod random;
 
 use std::f64::consts::TAU;

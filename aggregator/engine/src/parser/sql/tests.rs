@@ -24,7 +24,7 @@ fn plan(text: &str) -> Plan {
 /// docs/jobs/sql.md promises that a running job may change from one form to the other.
 #[test]
 fn the_two_forms_on_the_page_for_users_are_one_job() {
-    let page = include_str!("../../../../docs/jobs/sql.md");
+    let page = include_str!("../../../../../docs/jobs/sql.md");
     let mut forms = page.split("\n\n").filter_map(|block| {
         let lines: Option<Vec<&str>> = block
             .lines()

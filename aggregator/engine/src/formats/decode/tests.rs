@@ -690,7 +690,7 @@ fn optional_members_that_nobody_reads_do_not_multiply_the_layouts() {
 }
 
 /// Prints the decoding rate. Run it with
-/// `cargo test --release -p streamgauge-aggregator decode_rate -- --ignored --nocapture`.
+/// `cargo test --release -p streamgauge-engine decode_rate -- --ignored --nocapture`.
 #[test]
 #[ignore = "a measurement"]
 fn decode_rate() {

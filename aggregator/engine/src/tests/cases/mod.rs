@@ -39,11 +39,16 @@ use std::{env, fs};
 pub use queries::{Query, declarations, queries};
 pub use session::{Session, evaluate};
 
+/// The folder `aggregator`, which has the cases and the signatures.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
 #[test]
 fn every_file_in_testdata_passes() {
     let update = env::var("UPDATE_EXPECTED").is_ok_and(|value| value == "1");
     let filter = env::var("CASES").unwrap_or_default();
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = root();
     let mut paths = files_below(&root.join("testdata"));
     paths.retain(|path| (path.strip_prefix(root).unwrap().to_string_lossy()).contains(&filter));
     assert!(!paths.is_empty(), "no file matches CASES={filter}");

@@ -295,7 +295,7 @@ fn days_weeks_and_months_follow_the_calendar() {
 
 #[test]
 fn the_windows_of_the_guide_can_be_declared() {
-    let guide = include_str!("../../../docs/jobs/windows.md");
+    let guide = include_str!("../../../../docs/jobs/windows.md");
     let quoted = guide.split('`').skip(1).step_by(2);
     let windows = quoted.map(|text| text.trim_start_matches("window: "));
     let windows: Vec<&str> = windows.filter(|text| text.starts_with('{')).collect();

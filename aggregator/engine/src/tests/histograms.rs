@@ -392,7 +392,7 @@ fn too_many_values_of_le_give_null() {
 fn the_example_counts_requests_once_and_has_the_first_errors() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../examples/http-services.yaml"
+        "/../../examples/http-services.yaml"
     );
     let example = std::fs::read_to_string(path).unwrap();
     let mut points = Vec::new();

@@ -10,11 +10,10 @@
 //! new jobs and drops those that are gone. It never changes the signature of a pinned job.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use std::{env, fs};
 
-use super::cases::{declarations, files_below};
+use super::cases::{declarations, files_below, root};
 use super::spellings::generated_declaration;
 use crate::compiled::alert::change::digest;
 use crate::compiled::plan::Plan;
@@ -24,7 +23,6 @@ use crate::validation::binding::{bind, with_retention};
 use crate::validation::changelog::upserts_of;
 use crate::validation::check::{SourceTopic, compile_over, parse};
 
-const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const MARKS: [u8; 3] = [1, 2, 4];
 /// These seeds give more than 2,000 different jobs.
 const SEEDS: u64 = 4_000;
@@ -43,7 +41,7 @@ fn the_jobs_of_the_cases_keep_their_signatures() {
 #[test]
 fn the_examples_keep_their_signatures() {
     let mut jobs = BTreeMap::new();
-    for path in files_below(&Path::new(ROOT).join("../examples")) {
+    for path in files_below(&root().join("../examples")) {
         let is_of_jobs = path.extension().is_some_and(|it| it == "yaml")
             && !path.ends_with("settings/receivers.yaml")
             && !path.ancestors().any(|it| it.ends_with("examples/tests"));
@@ -143,7 +141,7 @@ struct Pins {
 
 impl Pins {
     fn open(name: &str) -> Pins {
-        let file = format!("{ROOT}/signatures/{name}");
+        let file = format!("{}/signatures/{name}", root().display());
         Pins {
             pinned: entries(&fs::read_to_string(&file).unwrap()),
             is_update: env::var_os("UPDATE_SIGNATURES").is_some(),

@@ -1,7 +1,6 @@
 //! Collects the jobs of the cases with their records, for the tests of spellings and signatures.
 
 use std::fs;
-use std::path::Path;
 
 use super::session::{NOON_MS, Session, bytes, sent, with_statement};
 use super::{files_below, parse};
@@ -34,7 +33,7 @@ pub fn declarations() -> Vec<(String, String)> {
 }
 
 fn all_queries(filter: &str) -> Vec<Query> {
-    let (root, mut queries) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
+    let (root, mut queries) = (super::root(), Vec::new());
     for path in files_below(&root.join("testdata")) {
         let file = path.strip_prefix(root).unwrap().display().to_string();
         let text = fs::read_to_string(&path).unwrap();

@@ -1,0 +1,42 @@
+//! Declared windowed aggregations as pure state machines: records in, records out.
+//!
+//! A folder imports only those below it in this list. The public paths do not name the folders.
+
+mod legacy;
+
+mod tools;
+
+mod engine;
+
+mod validation;
+
+mod compiled;
+
+mod parser;
+
+mod query;
+
+mod formats;
+
+mod windowing;
+
+mod types;
+
+#[cfg(test)]
+mod tests;
+
+pub use compiled::{alert, flow, job, layout, plan, tree};
+pub use engine::{combine, health, merge, runs, snapshot, version};
+pub use formats::{decode, encode, schema};
+pub use query::expression;
+pub use tools::{adhoc, explain, export, remedy, source_query, trial};
+pub use types::{codec, decimal, diagnostic, levels, regexp, value};
+pub use validation::{binding, change, changelog, check, cycle, in_place, parallelism};
+pub use windowing::{accumulator, incomplete, partial, watermark, window};
+
+/// The YAML that declares a derived topic, and its parser.
+pub mod declaration {
+    pub use crate::parser::yaml;
+    pub use crate::query::declaration::*;
+    pub use crate::validation::documents::Documents;
+}
