@@ -14,7 +14,6 @@ from: { topic: backup-reports }
 time: processing
 where: database = 'shop' and ok
 window: { tumbling: 1h }
-configs: { compression.type: zstd }
 aggregate: { backups: count(*) }
 ---
 topic: backup-alerts

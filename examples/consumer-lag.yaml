@@ -14,7 +14,6 @@ allowed_lateness: auto
 where: name = 'kafka_consumergroup_lag_sum'
 group_by: { consumer: attributes.consumergroup, topic: attributes.topic }
 window: { tumbling: 1m }
-configs: { compression.type: zstd }
 aggregate: { lag: max(value) }
 ---
 topic: lag-alerts

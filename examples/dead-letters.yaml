@@ -19,7 +19,6 @@ allowed_lateness: auto
 where: name = 'kafka_server_brokertopicmetrics_messagesin_total' and attributes.topic like 'dlq.%'
 group_by: { topic: attributes.topic }
 window: { tumbling: 1m }
-configs: { compression.type: zstd }
 aggregate:
   letters: increase(value, _key, start => start_time)
 ---

@@ -15,7 +15,6 @@ time: { field: time, max_out_of_orderness: 5s }
 allowed_lateness: auto
 group_by: [country]
 window: { hopping: 5m, every: 1m }
-configs: { compression.type: zstd }
 aggregate:
   payments: count(*)
   declined: count_if(not approved)

@@ -24,7 +24,6 @@ time: { field: time }
 where: not estimated
 group_by: [site: cast(site as varchar)]
 window: { tumbling: 1h }
-configs: { compression.type: zstd }
 aggregate:
   readings: count(*)
   kwh: cast(sum(kwh) as decimal(12, 3))

@@ -22,7 +22,6 @@ allowed_lateness: auto
 where: NOT succeeded
 group_by: [address]
 window: { hopping: 5m, every: 1m }
-configs: { compression.type: zstd }
 aggregate:
   failed: count(*)
   users: count(distinct user)

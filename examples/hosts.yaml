@@ -40,7 +40,7 @@ group_by:
       '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
       coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
 window: { hopping: 2m, every: 1m }
-configs: { compression.type: zstd }
+configs: { compression.type: gzip }
 aggregate:
   up: least(count(value) filter (where name <> 'up'), 1)
   targets: >
@@ -80,7 +80,7 @@ group_by:
       '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
       coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
 window: { hopping: 5m, every: 1m }
-configs: { compression.type: zstd }
+configs: { compression.type: gzip }
 aggregate:
   # A share of all modes stays right if the host was off for a part of the window.
   cpu_ratio: >
@@ -122,7 +122,7 @@ group_by:
       coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
   mountpoint: attributes.mountpoint
 window: { hopping: 2m, every: 1m }
-configs: { compression.type: zstd }
+configs: { compression.type: gzip }
 aggregate:
   used_ratio: >
     1 - free_bytes / nullif(last_value(value) filter (where name = 'node_filesystem_size_bytes'), 0)
@@ -164,7 +164,7 @@ group_by:
       coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
   mountpoint: attributes.mountpoint
 window: { hopping: 1h, every: 1m }
-configs: { compression.type: zstd }
+configs: { compression.type: gzip }
 aggregate:
   free_in_4h_bytes: >
     regr_intercept(value, epoch(time)) + bytes_per_second * (epoch(window_end) + 4 * 3600)
@@ -196,7 +196,7 @@ group_by:
       coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
   device: attributes.device
 window: { hopping: 5m, every: 1m }
-configs: { compression.type: zstd }
+configs: { compression.type: gzip }
 aggregate:
   read_bytes_per_second: >
     rate(value, replica => _key) filter (where name = 'node_disk_read_bytes_total')
@@ -219,7 +219,7 @@ group_by:
       coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
   device: attributes.device
 window: { hopping: 5m, every: 1m }
-configs: { compression.type: zstd }
+configs: { compression.type: gzip }
 aggregate:
   received_bytes_per_second: >
     rate(value, replica => _key) filter (where name = 'node_network_receive_bytes_total')

@@ -33,7 +33,7 @@ group_by:
   metric: name
   convention: if(name like '%request%', 'stable', 'old')   # in seconds, and in milliseconds
 window: { tumbling: 1m }
-configs: { compression.type: zstd }
+configs: { compression.type: gzip }
 aggregate:
   reports: count(*)
   latency: >                              # for rollups: histogram_merge(latency)

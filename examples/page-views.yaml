@@ -18,7 +18,6 @@ allowed_lateness: auto
 where: bot IS NOT TRUE
 group_by: [page]
 window: { tumbling: 10s }
-configs: { compression.type: zstd }
 aggregate:
   views: count(*)
   mean_seconds: avg(seconds)

@@ -22,7 +22,6 @@ time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
 allowed_lateness: auto
 group_by: [card]
 window: { hopping: 10m, every: 1m }
-configs: { compression.type: zstd }
 aggregate:
   payments: count(*)
   countries: count(distinct country)

@@ -24,7 +24,6 @@ time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
 where: c.action = 'landing'
 group_by: [campaign: c.campaign, country: u.country]
 window: { tumbling: 1h }
-configs: { compression.type: zstd }
 aggregate:
   purchases: count(*)
   revenue: sum(p.amount)

@@ -18,7 +18,6 @@ time: { max_out_of_orderness: 2s, idle_timeout: 5s }
 allowed_lateness: auto
 group_by: [service]
 window: { hopping: 1m, every: 10s }
-configs: { compression.type: zstd }
 aggregate:
   requests: count(*)
   failed: count(*) filter (where status >= 500)

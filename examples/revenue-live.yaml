@@ -20,7 +20,6 @@ allowed_lateness: auto
 where: status = 'paid'
 group_by: [shop]
 window: { tumbling: 5s }
-configs: { compression.type: zstd }
 aggregate:
   orders: count(*)
   revenue: sum(amount)

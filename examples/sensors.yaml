@@ -20,7 +20,6 @@ time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
 allowed_lateness: auto
 group_by: [sensor]
 window: { tumbling: 1m }
-configs: { compression.type: zstd }
 aggregate:
   measurements: count(*)
   celsius: avg(celsius)

@@ -20,7 +20,6 @@ allowed_lateness: auto
 where: kind in ('server', 'consumer')             # one span for each request that a service handles
 group_by: [service]
 window: { tumbling: 1m }
-configs: { compression.type: zstd }
 aggregate:
   requests: count(*)
   per_second: requests / 60

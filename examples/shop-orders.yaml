@@ -18,7 +18,6 @@ allowed_lateness: auto
 where: status = 'paid'
 group_by: [shop]
 window: { tumbling: 5m }
-configs: { compression.type: zstd }
 aggregate: { orders: count(*) }
 ---
 topic: shop-hours-alerts

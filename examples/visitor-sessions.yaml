@@ -21,7 +21,6 @@ time: { field: viewed_at, unit: ms, max_out_of_orderness: 2s, idle_timeout: 5s }
 where: bot IS NOT TRUE
 group_by: [visitor]
 window: { session: 30s, max: 12h }
-configs: { compression.type: zstd }
 aggregate:
   pages: count(*)
   entered_at: first_value(page)

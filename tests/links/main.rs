@@ -21,6 +21,7 @@ mod oauth;
 mod old_fetches;
 mod old_results;
 mod outage;
+mod plain_clients;
 mod promotion;
 mod quota;
 mod records;

@@ -11,11 +11,18 @@ use crate::wait::{until, until_equal};
 
 /// A batch of 256 KB then causes a pause of 15 s, which is longer than a link's request timeout.
 const BYTES_PER_SECOND: &str = "10000";
+/// The same for an export, whose gzip halves the batch.
+const EXPORTED_BYTES_PER_SECOND: &str = "5500";
 
 pub fn an_export_commits_and_aborts_nothing(kafka: &Kafka) {
     let (source, topic) = (&kafka.source, "slow-out");
     // Brokers apply metadata in order, so one that serves the topic has the quota too.
-    set_quota(kafka, topic, "producer_byte_rate", Some(BYTES_PER_SECOND));
+    set_quota(
+        kafka,
+        topic,
+        "producer_byte_rate",
+        Some(EXPORTED_BYTES_PER_SECOND),
+    );
     source.create_topic(topic, &[&[1], &[1]], json!({}));
     let local = start(kafka, topic, "export: [slow-out]");
     let here = kafka.driver.client(&local.broker.bootstrap());
@@ -71,7 +78,7 @@ fn set_quota(kafka: &Kafka, link: &str, name: &str, value: Option<&str>) {
     kafka.source.call("set_client_quota", request);
 }
 
-/// Records of 1,024 random hexadecimal digits, which LZ4 cannot compress.
+/// Records of 1,024 random hexadecimal digits, which no codec compresses to less than half.
 fn kilobytes(partition: usize, numbers: Range<i64>) -> Vec<Value> {
     let record = |number: i64| {
         let value = String::from_iter((0..32).map(|_| Uuid::new_v4().simple().to_string()));

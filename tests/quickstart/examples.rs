@@ -150,3 +150,23 @@ fn first_steps_use_date_in_a_portable_way() {
         }
     }
 }
+
+/// Several clients read other codecs only with an add-on.
+#[test]
+fn no_example_chooses_a_codec_but_gzip() {
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
+    let mut pending = vec![examples];
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            pending.extend(fs::read_dir(&path).unwrap().map(|it| it.unwrap().path()));
+        } else if path.extension().is_some_and(|it| it == "yaml") {
+            let text = fs::read_to_string(&path).unwrap();
+            let mut codecs = text.split("compression.type: ").skip(1);
+            assert!(
+                codecs.all(|it| it.starts_with("gzip")),
+                "{}",
+                path.display()
+            );
+        }
+    }
+}

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_process::blocking;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::compression::Compression;
@@ -30,6 +31,9 @@ use super::cluster::{Client, name_of, text};
 use super::consumer::ConsumedRecord;
 use super::error::{ClientError, check};
 
+/// Every client reads gzip, while other codecs need add-ons. Without compression, a record could
+/// exceed the target's limit.
+const GZIP_LEVEL: i32 = 1;
 /// Later versions belong to the second transaction protocol (KIP-890), which older brokers lack.
 const TRANSACTION_VERSION_MAX: i16 = 3;
 const PRODUCE_VERSION_MAX: i16 = 9;
@@ -181,7 +185,7 @@ impl TransactionalProducer {
         records: &[ConsumedRecord],
     ) -> Result<usize, ClientError> {
         let count = loop {
-            let (batch, count) = self.next_batch(partition, records)?;
+            let (batch, count) = self.next_batch(partition, records).await?;
             match self.produce(partition, batch).await {
                 Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) && count > 1 => {
                     self.batch_bytes_max /= 2;
@@ -230,8 +234,8 @@ impl TransactionalProducer {
     }
 
     /// A batch of the first records, and their number.
-    fn next_batch(
-        &self,
+    async fn next_batch(
+        &mut self,
         partition: &TopicPartition,
         records: &[ConsumedRecord],
     ) -> Result<(Bytes, usize), ClientError> {
@@ -241,7 +245,8 @@ impl TransactionalProducer {
         };
         let sequence = self.sequences.get(partition).unwrap_or(&0);
         let mut batch = BatchBuilder::new()
-            .compression(Compression::Lz4)
+            .compression(Compression::Gzip)
+            .compression_level(Some(GZIP_LEVEL))
             .producer(self.producer_id.0, self.epoch, *sequence)
             .transactional();
         let bytes_max = self.batch_bytes_max.min(self.quota_bytes_max);
@@ -261,7 +266,9 @@ impl TransactionalProducer {
             batch.push(record.timestamp, key, value, &headers);
         }
         let count = batch.records_count();
-        Ok((batch.build().map_err(|error| invalid(&error))?, count))
+        let built = blocking::run(move || batch.build()).await;
+        let built = built.map_err(|error| invalid(&error))?;
+        Ok((built.map_err(|error| invalid(&error))?, count))
     }
 
     async fn produce(
