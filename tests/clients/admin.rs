@@ -32,15 +32,15 @@ fn wait_until_there(wire: &mut Wire, topic: &'static str) -> MetadataResponseTop
 }
 
 #[test]
-fn a_topic_is_unknown_to_the_one_who_makes_it_by_asking() {
+fn a_topic_has_no_leader_for_the_one_who_makes_it_by_asking() {
     let broker = shared("clients");
     let mut wire = Wire::connect(broker.address());
     let first = metadata(&mut wire, "asked-for");
-    assert_eq!(
-        first.error_code,
-        ErrorCode::UnknownTopicOrPartition.code(),
-        "{first:?}"
-    );
+    let expected = match Peer::chosen() {
+        Peer::Streamgauge => ErrorCode::LeaderNotAvailable,
+        _ => ErrorCode::UnknownTopicOrPartition,
+    };
+    assert_eq!(first.error_code, expected.code(), "{first:?}");
     assert_eq!(wait_until_there(&mut wire, "asked-for").partitions.len(), 4);
 }
 

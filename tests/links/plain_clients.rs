@@ -72,3 +72,11 @@ fn kafkajs_reads_an_export() {
         assert_eq!(found["sales"], serde_json::json!(["a", "b"]));
     }
 }
+
+#[test]
+fn kafkajs_subscribes_to_a_topic_that_is_yet_to_be_created() {
+    let here = Local::start("plain-new", &[], &[]);
+    if let Some(found) = read(&here.broker, &["refunds"]) {
+        assert_eq!(found["refunds"], serde_json::json!([]));
+    }
+}

@@ -1,10 +1,10 @@
 //! Creates topics because a client has asked for their metadata, as Kafka's
 //! `AutoTopicCreationManager` does.
 //!
-//! The client is told that the topic is unknown, and asks again until it exists, as clients do for
-//! any topic that they have only just missed. Meanwhile the topic is created, once for any number
-//! of requests. If the controller would refuse the topic, the client is told why at once. Kafka 4
-//! only logs the reason.
+//! The client gets LEADER_NOT_AVAILABLE, and retries until the topic exists. Kafka 4 answers
+//! UNKNOWN_TOPIC_OR_PARTITION, on which a KafkaJS consumer fails. Meanwhile the topic is created,
+//! once for any number of requests. If the controller would refuse the topic, the client is told why
+//! at once. Kafka 4 only logs the reason.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -85,7 +85,7 @@ impl Broker {
                 Arc::clone(caller),
             )));
         }
-        ErrorCode::UnknownTopicOrPartition
+        ErrorCode::LeaderNotAvailable
     }
 
     /// Creates a topic with the cluster's defaults for a client that waits for it.
