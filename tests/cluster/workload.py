@@ -88,6 +88,9 @@ def reader(group):
         "enable.auto.commit": False,
         "auto.offset.reset": "earliest",
         "log_level": 2,
+        # A quicker retry of a commit can loop; see docs/reference/kafka-compatibility.md.
+        "retry.backoff.ms": 1000,
+        "debug": "cgrp",
     })
 
 
