@@ -71,7 +71,7 @@ async function dashboard({ page, sees, go, until, looksWell, shoot }) {
   await sees('.numbers', /^99\.96%$/);
   await sees('.numbers', /^0\.04%$/);
   await sees('.values tr', /^cart50$/);
-  await sees('.legend li', /^cart1,500$/);
+  await sees('.legend li', /^cart1\.5\ss$/);
   await sees('.beside', /cart2,500.*stacked$/);
   await until(page, hasTick, ['Requests', '6,000']);
   await until(page, hasTick, ['Availability', '99.98%']);

@@ -324,6 +324,44 @@ fn a_step_without_an_exact_value_says_what_it_shows() {
 }
 
 #[test]
+fn a_rate_does_not_grow_with_the_range_however_it_is_spelled() {
+    let recipe = |window_seconds: u32, expression: &str| {
+        let columns = format!("aggregate:\n  x1: {}\n  n: count(*)\n", spelled(expression));
+        let topic = topic(&format!(
+            "window: {{ tumbling: {window_seconds}s }}\n{columns}"
+        ));
+        topic.plan.measures().over_windows(0)
+    };
+    for window in [2, 10, 15, 60, 300, 7_200] {
+        for period in [1, 60, 3_600].into_iter().filter(|it| *it != window) {
+            let factor = f64::from(period) / f64::from(window);
+            for total in ["N", "S"] {
+                for rate in [
+                    format!("{total} * {factor:e}"),
+                    format!("{total} / {:e}", factor.recip()),
+                    format!("{period} * {total} / {window}"),
+                    format!("round({total} / {window} * {period}, 1)"),
+                    format!("{total} * {factor:e} * 8 / 1024"),
+                    format!("{total} * 8 / {window}"),
+                ] {
+                    assert!(recipe(window, &rate).is_none(), "{rate} over {window} s");
+                }
+            }
+        }
+    }
+    for scaled in [
+        "S / 100",
+        "N * 8",
+        "N * 1",
+        "S / 100 * 0.1",
+        "H * 6",
+        "E * 6 / N",
+    ] {
+        assert!(recipe(10, scaled).is_some(), "{scaled}");
+    }
+}
+
+#[test]
 fn the_unit_and_the_value_of_an_empty_window_follow_from_the_expression() {
     for (expression, unit, empty) in [
         ("rate(c)", Some("/s"), None),

@@ -21,7 +21,7 @@ pub(super) struct DerivedTopic<'a> {
     group_by: Vec<&'a str>,
     /// The result columns that can be drawn.
     columns: Vec<&'a str>,
-    /// The units that their expressions imply.
+    /// The units that their expressions imply, or else their names.
     units: IndexMap<&'a str, &'static str>,
     /// The column to draw if nobody has chosen one: that which alerts go by.
     column: Option<&'a str>,
@@ -68,7 +68,10 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
         names.find_map(|name| columns.iter().copied().find(|column| *column == name))
     });
     let (measures, all) = (plan.measures(), plan.results.columns.iter().enumerate());
-    let units = all.filter_map(|(at, it)| Some((&*it.name, measures.unit(at)?)));
+    let units = all.filter_map(|(at, it)| {
+        let unit = measures.unit(at).or_else(|| unit_in_name(&it.name))?;
+        Some((&*it.name, unit))
+    });
     DerivedTopic {
         topic: &plan.topic,
         description: derived.description.as_deref(),
@@ -78,6 +81,16 @@ pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> Der
         units: units.collect(),
         column: watched,
         is_table: plan.writes_table(),
+    }
+}
+
+/// `_rate` gives no unit, since it names both shares and counts per second.
+fn unit_in_name(column: &str) -> Option<&'static str> {
+    match column.rsplit_once('_')?.1 {
+        "ms" => Some("milliseconds"),
+        "seconds" => Some("seconds"),
+        "bytes" => Some("bytes"),
+        _ => None,
     }
 }
 
@@ -110,5 +123,26 @@ mod tests {
         };
         let described = describe(&derived, &[Arc::new(alerts)]);
         assert_eq!(described.column, Some("longest"));
+    }
+
+    #[test]
+    fn a_name_gives_a_unit_where_the_expression_has_none() {
+        let text = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
+                    aggregate:\n  max_ms: max(a)\n  wait_seconds: avg(a)\n  sent_bytes: sum(a)\n  \
+                    error_rate: avg(a)\n  items: sum(b)\n  read_bytes: rate(a)\n";
+        let declaration = Declaration::parse_all(text, "t").unwrap().remove(0);
+        let derived = Derived {
+            description: None,
+            plan: Plan::compile(&declaration).unwrap(),
+        };
+        assert_eq!(
+            Vec::from_iter(describe(&derived, &[]).units),
+            [
+                ("max_ms", "milliseconds"),
+                ("wait_seconds", "seconds"),
+                ("sent_bytes", "bytes"),
+                ("read_bytes", "/s")
+            ]
+        );
     }
 }

@@ -48,7 +48,7 @@ const SCALED = new Map([
 export const UNITS = [...SCALED.keys(), 'number', 'EUR', 'USD', 'GBP'];
 
 /**
- * The chart's unit for a column, or else that of the column's expression. Its name says nothing.
+ * The chart's unit for a column, or else the one that the broker derives from its job.
  * @param {string} column
  * @param {{ unit?: ?Units, derived?: ?{ units?: Units } }} chart
  * @param {boolean} [hasRoom] Whether thousands are written in full.

@@ -10,6 +10,8 @@ use crate::windowing::accumulator::AggregateFunction::{
 
 const ROUNDED: &str = "computed from rounded values";
 const SKIPS_NULLS: &str = "inexact if a result is NULL";
+/// The periods for which people write rates.
+const RATE_SECONDS: [f64; 3] = [1.0, 60.0, 3_600.0];
 
 /// The quantities that add up over the results that are combined.
 #[derive(Clone, Copy)]
@@ -80,7 +82,7 @@ impl Formula {
         if let Some((inner, factor, offset)) = self.linear() {
             let mut folding = inner.folding(across)?;
             match folding.way {
-                Way::Fold(Fold::Sum) if offset != 0.0 || self.is_per_second(across) => return None,
+                Way::Fold(Fold::Sum) if offset != 0.0 || self.is_rate(across) => return None,
                 Way::Fold(Fold::Min) if factor < 0.0 => folding.way = Way::Fold(Fold::Max),
                 Way::Fold(Fold::Max) if factor < 0.0 => folding.way = Way::Fold(Fold::Min),
                 Way::Mean { has_gaps: true, .. } if offset != 0.0 => return None,
@@ -88,6 +90,7 @@ impl Formula {
             }
             return Some(folding);
         }
+        let across = self.for_operands(across);
         let first = operands.first()?.folding(across)?;
         let is_extreme = matches!(first.way.fold(), Some(Fold::Min | Fold::Max));
         let [left, right] = &operands[..] else {
@@ -125,19 +128,34 @@ impl Formula {
         Some(Folding { way, caveat }.inexact_if(!is_exact, SKIPS_NULLS))
     }
 
-    /// True for a total that is divided by the window's seconds, or a count by its minutes. Its
-    /// author means a rate, which must not grow with the time range.
-    pub(super) fn is_per_second(&self, across: Across) -> bool {
-        let (Some(seconds), Some((inner, ..))) = (across.window_seconds, self.linear()) else {
+    /// True for a total that is scaled from its window to a second, a minute or an hour, by its net
+    /// factor or by one divisor. Its author means a rate, which must not grow with the time range.
+    pub(super) fn is_rate(&self, across: Across) -> bool {
+        let (Some(seconds), Some((operand, by, _))) = (across.window_seconds, self.linear()) else {
             return false;
         };
-        let is_count = inner.has(&|it| matches!(it.function, Count | Increase));
-        let is_length = |by: f64| by != 1.0 && (by == seconds || is_count && by * 60.0 == seconds);
-        let divides = matches!(self, Formula::Apply(Operation::Divide, operands)
-            if matches!(operands[..], [_, Formula::Number(by)] if is_length(by)));
-        let is_total = |it: Folding<'_>| it.way == Way::Fold(Fold::Sum);
-        divides && inner.folding(Across::GROUPS).is_some_and(is_total)
-            || inner.is_per_second(across)
+        let is_about = |value: f64, wanted: f64| (value.abs() / wanted - 1.0).abs() < 1e-9;
+        let scales = |(total, factor): (&Formula, f64)| {
+            let is_period = |period: &f64| is_about(factor * seconds, *period);
+            !is_about(factor, 1.0) && RATE_SECONDS.iter().any(is_period) && total.is_total()
+        };
+        let divides = matches!(self, Formula::Apply(Operation::Divide, _));
+        scales(self.unscaled()) || divides && scales((operand, by)) || operand.is_rate(across)
+    }
+
+    fn is_total(&self) -> bool {
+        (self.folding(Across::GROUPS)).is_some_and(|it| it.way == Way::Fold(Fold::Sum))
+    }
+
+    /// In a quotient of two totals the window's length cancels out, so neither is a rate.
+    pub(super) fn for_operands(&self, mut across: Across) -> Across {
+        if let Formula::Apply(Operation::Divide, operands) = self
+            && across.window_seconds.is_some()
+            && operands.iter().all(Formula::is_total)
+        {
+            across.window_seconds = None;
+        }
+        across
     }
 
     /// The operand, the factor and the offset, if the last operation is one with a constant.

@@ -283,7 +283,7 @@ impl Measures<'_> {
         if let Formula::Number(_) = formula {
             return Some(formula.clone());
         }
-        if formula.is_per_second(across) {
+        if formula.is_rate(across) {
             return None;
         }
         // A column that is a multiple of the formula, and the factor that undoes that.
@@ -298,7 +298,7 @@ impl Measures<'_> {
         if let Formula::Apply(operation, operands) = formula
             && found.is_none_or(|it| it.1.way.fold().is_none())
         {
-            let mut tried = recipe.clone();
+            let (mut tried, across) = (recipe.clone(), formula.for_operands(across));
             let solved = (operands.iter()).map(|it| self.solve(it, columns, across, &mut tried));
             if let Some(operands) = solved.collect() {
                 *recipe = tried;
