@@ -10,20 +10,16 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::Mutex;
 
-use streamgauge_jobs::cluster::JobCluster;
 use uuid::Uuid;
 
-use crate::blocking::blocking;
 use crate::lock;
 
 /// A file of another format counts as damaged.
 const FORMAT: &[u8] = b"streamgauge results 1";
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// All methods but [`Cache::follow_topics`] block.
+/// All methods block.
 pub(crate) struct Cache {
     directory: PathBuf,
     /// Beyond this size of all files, the oldest are deleted.
@@ -98,18 +94,19 @@ impl Cache {
         written
     }
 
-    /// Deletes the files of deleted topics, and all of them while the disk is low on space.
-    pub async fn follow_topics(self: Arc<Self>, cluster: Arc<dyn JobCluster>) {
-        loop {
-            tokio::time::sleep(CLEANUP_INTERVAL).await;
-            let (cache, cluster) = (Arc::clone(&self), Arc::clone(&cluster));
-            blocking(move || {
-                let _changing = lock(&cache.changing);
-                let topics = cluster.derived_topics().into_iter();
-                let paths = BTreeSet::from_iter(topics.map(|it| cache.path(it.topic_id)));
-                cache.retain(|path| paths.contains(path) && !cluster.is_low_on_space());
-            })
-            .await;
+    /// Deletes the files of all other topics.
+    pub fn keep_only(&self, topic_ids: impl Iterator<Item = Uuid>) {
+        let _changing = lock(&self.changing);
+        let paths = BTreeSet::from_iter(topic_ids.map(|it| self.path(it)));
+        self.retain(|path| paths.contains(path));
+    }
+
+    /// No file is written between the check and the deletion.
+    pub fn delete_if(&self, topic_id: Uuid, condition: impl FnOnce() -> bool) {
+        let _changing = lock(&self.changing);
+        if condition() {
+            let file = self.path(topic_id);
+            self.retain(|path| *path != file);
         }
     }
 

@@ -217,14 +217,14 @@ impl Results {
         }
     }
 
-    /// Keeps packed tables in this directory from now on. The future deletes those of deleted
-    /// topics, until it is dropped.
+    /// Keeps packed tables in this directory from now on. The future deletes those with
+    /// deleted results, until it is dropped.
     pub fn cache_in(&self, directory: PathBuf) -> impl Future<Output = ()> + use<> {
         let cache = self
             .packing
             .cache
             .get_or_init(|| Arc::new(cache::Cache::new(directory, PACKED_BYTES_MAX)));
-        Arc::clone(cache).follow_topics(Arc::clone(&self.cluster))
+        watched::sweep(Arc::clone(cache), Arc::clone(&self.cluster))
     }
 
     /// The topic for listing and following its results.

@@ -387,3 +387,34 @@ async fn a_restart_reads_on_from_the_cache_only_if_the_log_ends_as_it_did() {
         .unwrap_err();
     assert!(files(directory.path()).is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleted_results_leave_the_cache_and_the_others_return() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = cluster_with(&[("t", 1), ("u", 1)]);
+    let results = caching(&cluster, 16, directory.path());
+    let preload = async |topic, now| {
+        results
+            .preload(topic, &[], T0 + now * MINUTE)
+            .await
+            .unwrap()
+    };
+    let files_after_sweep = async || {
+        let sweeping = results.cache_in(directory.path().to_owned());
+        let swept = tokio::time::timeout(Duration::from_secs(40), sweeping);
+        swept.await.unwrap_err();
+        files(directory.path()).len()
+    };
+    preload("t", LAST).await;
+    preload("u", LAST).await;
+    assert_eq!(files_after_sweep().await, 2);
+
+    cluster.partition("t", 0).delete_records(1).await.unwrap();
+    assert_eq!(files_after_sweep().await, 1);
+    preload("t", LAST + 11).await;
+    assert_eq!(files_after_sweep().await, 2);
+
+    // The file is older than the tombstones that compaction keeps.
+    cluster.set_compacted("u", MINUTE);
+    assert_eq!(files_after_sweep().await, 1);
+}

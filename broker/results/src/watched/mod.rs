@@ -10,6 +10,7 @@ mod budget;
 mod progress;
 mod saving;
 mod state;
+mod sweep;
 
 mod contents;
 
@@ -33,6 +34,7 @@ pub(super) use budget::Budget;
 pub use contents::{Contents, Progress};
 pub(super) use progress::progress;
 use state::{Place, State};
+pub(super) use sweep::sweep;
 
 /// The most results that are read for one table. Of a longer stretch, the last ones are read.
 const RECORDS_MAX: i64 = 2_000_000;
@@ -373,7 +375,7 @@ impl Watched {
             }
             if has_moved {
                 state.contents.table.forget_deleted(&starts);
-                state.trimmed_at = Instant::now();
+                (state.trimmed_at, state.is_saved_stale) = (Instant::now(), true);
             }
         });
         forgetting.await;

@@ -14,6 +14,7 @@ use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::reader::PartitionReader;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
+use uuid::Uuid;
 
 use super::state::{Place, State};
 use super::{Contents, Turn, Wanted, Watched};
@@ -27,8 +28,8 @@ const UNSAVED_RECORDS_MIN: usize = if cfg!(test) { 20 } else { 20_000 };
 const RANGE_MS_ENOUGH: i64 = 30 * 86_400_000;
 
 /// The first payload of a file. Each further one is a group.
-#[derive(Serialize, Deserialize)]
-struct Header {
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Header {
     /// All that decides how a record is read.
     meaning: String,
     saved: Saved,
@@ -36,8 +37,25 @@ struct Header {
     places: Vec<(i64, i64, Option<u32>)>,
 }
 
+impl Header {
+    /// Blocks. The frames are at the first group.
+    pub fn open(cache: &Cache, topic_id: Uuid) -> io::Result<(Header, Frames)> {
+        let mut frames = cache.open(topic_id)?;
+        let header = postcard::from_bytes(&frames.read()?.unwrap_or_default());
+        Ok((header.map_err(io::Error::other)?, frames))
+    }
+
+    pub fn age_ms(&self, now_ms: i64) -> i64 {
+        now_ms.saturating_sub(self.saved.at_ms)
+    }
+
+    pub fn first_offsets(&self) -> Vec<i64> {
+        self.places.iter().map(|it| it.0).collect()
+    }
+}
+
 /// The extent of a saved table.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Saved {
     at_ms: i64,
     complete_after: i64,
@@ -95,7 +113,7 @@ impl Watched {
             places: join_all(places).await,
         };
         let saving = self.change(turn, move |watched, state| {
-            state.saved = saved;
+            (state.saved, state.is_saved_stale) = (saved, false);
             let payloads = [postcard::to_stdvec(&header)]
                 .into_iter()
                 .chain(state.contents.table.encoded_groups());
@@ -133,13 +151,8 @@ impl Watched {
         let (Some(cache), topic_id) = (self.cache(), self.topic.derived.topic_id) else {
             return Ok(false);
         };
-        let opening = blocking(move || {
-            let mut frames = cache.open(topic_id)?;
-            let header = postcard::from_bytes::<Header>(&frames.read()?.unwrap_or_default());
-            io::Result::Ok((header.map_err(io::Error::other)?, frames))
-        });
-        let (header, frames) = opening.await?;
-        let age_ms = wanted.now_ms.saturating_sub(header.saved.at_ms);
+        let (header, frames) = blocking(move || Header::open(&cache, topic_id)).await?;
+        let age_ms = header.age_ms(wanted.now_ms);
         let retention_ms = cluster.tombstone_retention_ms(self.topic.name());
         let is_usable = header.meaning == self.meaning()
             && header.saved.complete_after <= wanted.after_ms
@@ -183,8 +196,12 @@ impl State {
             contents.table.rows(),
             now.position.abs_diff(before.position),
         );
+        let renewal_ms = match self.is_saved_stale {
+            true => RENEWAL_MS_MIN,
+            false => RENEWAL_MS_MIN.max(age_ms_max / 2),
+        };
         let is_due = records >= UNSAVED_RECORDS_MIN.max(rows / UNSAVED_PARTS) as u64
-            || now_ms.saturating_sub(before.at_ms) > RENEWAL_MS_MIN.max(age_ms_max / 2);
+            || now_ms.saturating_sub(before.at_ms) > renewal_ms;
         let is_worth = rows >= UNSAVED_RECORDS_MIN
             && now.range_ms() >= (before.range_ms() / 4 * 3).min(RANGE_MS_ENOUGH);
         (is_due && is_worth && !contents.lacks_groups && !contents.is_cut)

@@ -31,6 +31,8 @@ pub(super) struct State {
     pub overfull_end: Option<i64>,
     pub deletions_checked_at: Option<Instant>,
     pub saved: Saved,
+    /// True if results were deleted since, so that the sweep deletes the file.
+    pub is_saved_stale: bool,
     /// When a packed table last had to shrink.
     pub shrunk_at: Option<Instant>,
     /// What a packed table has given up since it last fitted. A reload that does not fit adds to
@@ -93,6 +95,7 @@ impl State {
             overfull_end: None,
             deletions_checked_at: Some(Instant::now()),
             saved: Saved::default(),
+            is_saved_stale: false,
             shrunk_at: None,
             lost_bytes: 0,
             trimmed_at: Instant::now(),

@@ -245,8 +245,7 @@ impl MemoryCluster {
         true
     }
 
-    #[cfg(test)]
-    pub(crate) fn set_compacted(&self, name: &str, tombstone_retention_ms: i64) {
+    pub fn set_compacted(&self, name: &str, tombstone_retention_ms: i64) {
         self.lock().get_mut(name).unwrap().tombstone_retention_ms = Some(tombstone_retention_ms);
         self.changed();
     }
