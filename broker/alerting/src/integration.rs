@@ -81,7 +81,13 @@ impl Content {
             Self::Flag(flag) => Ok(Value::Bool(*flag)),
             Self::List(items) => items.iter().map(|it| it.render(name, text)).collect(),
             Self::Map(entries) => (entries.iter())
-                .map(|(name, it)| Ok((name, it.render(name, text)?)))
+                // The keys of `details` are the operator's, and name no setting.
+                .map(|(key, it)| {
+                    Ok((
+                        key,
+                        it.render(if name == "details" { name } else { key }, text)?,
+                    ))
+                })
                 .collect(),
         }
     }

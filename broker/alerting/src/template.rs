@@ -122,6 +122,8 @@ pub struct Writer {
     is_in_url: bool,
     is_in_code: bool,
     is_fenced: bool,
+    /// Where the first value begins.
+    own_until: Option<usize>,
 }
 
 impl Writer {
@@ -147,7 +149,14 @@ impl Writer {
             (_, true, false) => Place::Code,
             _ => Place::Prose,
         };
+        self.own_until.get_or_insert(self.text.len());
         self.text.push_str(&escape(value, place));
+    }
+
+    /// True for an HTTP URL, and if the template's own text has chosen the scheme.
+    pub fn is_safe_link(&self) -> bool {
+        let has_scheme = |end| self.text.get(..end).is_some_and(|it| it.contains(':'));
+        is_http(self.text.trim_start()) || self.own_until.is_none_or(has_scheme)
     }
 }
 

@@ -18,6 +18,8 @@ pub struct Markup {
     pub escape: fn(&str, Place) -> String,
     /// The output ends with an ellipsis once it is longer.
     pub bytes_max: usize,
+    /// The output is a URL. It is empty if an alert gives it another scheme than HTTP.
+    pub is_link: bool,
 }
 
 pub fn render<'m>(
@@ -44,6 +46,9 @@ pub fn render<'m>(
         run.nodes(&template.nodes, &Value::Message, 0)?;
         let count = data.message.alerts.len();
         run.output.own(&format!("… (alerts: {count})"));
+    }
+    if markup.is_link && !run.output.is_safe_link() {
+        return Ok(String::new());
     }
     Ok(run.output.text)
 }

@@ -17,6 +17,7 @@ fn run(text: &str) -> Result<String, String> {
     let markup = Markup {
         escape: |value, _| format!("«{value}»"),
         bytes_max: 100,
+        is_link: false,
     };
     render(&template, &library, &data, markup)
 }

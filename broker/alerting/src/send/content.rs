@@ -13,10 +13,23 @@ use crate::template::{Place, as_url, by_line};
 const TEXT_BYTES_MAX: usize = 7_500;
 const MAIL_BYTES_MAX: usize = 512 << 10;
 
-pub fn no_markup(_: &str) -> Markup {
+/// The settings of Slack and PagerDuty that are URLs, also inside their lists.
+const LINKS: [&str; 8] = [
+    "client_url",
+    "href",
+    "icon_url",
+    "image_url",
+    "src",
+    "thumb_url",
+    "title_link",
+    "url",
+];
+
+pub fn no_markup(setting: &str) -> Markup {
     Markup {
         escape: |value, _| value.to_owned(),
         bytes_max: TEXT_BYTES_MAX,
+        is_link: LINKS.contains(&setting),
     }
 }
 
@@ -59,11 +72,17 @@ fn slack_markup(setting: &str) -> Markup {
     markup
 }
 
-/// The settings that have come to more than a blank text.
+/// The settings that have come to more than a blank text. Lists lose the items whose link is blank.
 fn filled(content: &Value) -> impl Iterator<Item = (&str, Value)> {
     let all = content.as_object().into_iter().flatten();
     let all = all.filter(|(_, value)| value.as_str().is_none_or(|it| !it.trim().is_empty()));
-    all.map(|(name, value)| (name.as_str(), value.clone()))
+    all.map(|(name, value)| {
+        let mut value = value.clone();
+        if let Some(items) = value.as_array_mut() {
+            items.retain(|item| ["url", "href", "src"].iter().all(|it| item[it] != ""));
+        }
+        (name.as_str(), value)
+    })
 }
 
 pub fn text(setting: &Value) -> Option<&str> {
@@ -192,6 +211,39 @@ mod tests {
     fn a_value_is_no_script_and_no_parameter_in_a_link() {
         assert!(in_html(" Java\tScript:a", Place::Prose).starts_with('\u{200b}'));
         assert_eq!(in_html("a&b#c", Place::Url), "a%26b%23c");
+    }
+
+    #[test]
+    fn an_alert_gives_a_link_no_other_scheme_than_http() {
+        let settings = "api_url_file: a, title_link: 'SHOP', actions: [\
+            { type: button, text: a, url: 'SHOP' }, { type: button, text: b, url: 'slack://SHOP' }]";
+        let links = |shop| {
+            let (message, _) = notification("slack", settings, shop);
+            let body = &formats::slack(&message, None)["attachments"][0];
+            let buttons = body["actions"].as_array().unwrap().iter();
+            let links = buttons.map(|it| &it["url"]).chain([&body["title_link"]]);
+            Vec::from_iter(links.filter_map(|it| Some(it.as_str()?.to_owned())))
+        };
+        assert_eq!(
+            links("https://a"),
+            ["https://a", "slack://https://a", "https://a"]
+        );
+        let script = links("javascript:void(1)");
+        assert_eq!(script[0], "slack://javascript:void(1)");
+        assert!(
+            script[1..].iter().all(|it| it.starts_with("http")),
+            "{script:?}"
+        );
+
+        let settings = "routing_key: k, client_url: 'SHOP', links: [{ href: 'SHOP' }], \
+                        details: { url: 'SHOP' }";
+        let (message, Target::PagerDuty(to)) = notification("pagerduty", settings, "data:a") else {
+            panic!("not PagerDuty");
+        };
+        let event = formats::pagerduty(&message, &to.routing_key);
+        assert_eq!(event["links"], json!([]));
+        assert_ne!(event["client_url"], "data:a");
+        assert_eq!(event["payload"]["custom_details"]["url"], "data:a");
     }
 
     #[test]

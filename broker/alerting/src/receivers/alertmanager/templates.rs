@@ -170,6 +170,7 @@ fn try_out(template: &Template, library: &Library) -> Result<String, String> {
     let markup = Markup {
         escape: as_text,
         bytes_max: LIBRARY_BYTES_MAX,
+        is_link: false,
     };
     render(template, library, &data, markup)
 }
