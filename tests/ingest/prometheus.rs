@@ -458,4 +458,9 @@ fn a_sender_may_use_any_host_name_and_a_browser_may_not() {
         let found = send(broker.http_address(), method, path, &headers, &up_at(1));
         assert_eq!(found.0, status, "{method} {path} {header}");
     }
+    for (body, status) in [("[]", 200), ("", 421), ("a=b", 421)] {
+        let (address, headers) = (broker.http_address(), ["Host: gauge.test"]);
+        let found = send(address, "POST", "/api/v1/alerts", &headers, body.as_bytes());
+        assert_eq!(found.0, status, "{body}");
+    }
 }

@@ -58,20 +58,10 @@ impl Guard {
     }
 
     pub fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
-        let named = request
-            .uri()
-            .authority()
-            .map(|authority| authority.as_str());
-        let host = text(request.headers(), &HOST).or(named).unwrap_or_default();
-        if !self.is_allowed(host) && !is_from_sender(request) {
-            return Err(Problem {
-                status: StatusCode::MISDIRECTED_REQUEST,
-                reason: format!(
-                    "this broker is not known as {host:?}; if it should be, \
-                     add the name to the setting http.allowed.hosts"
-                ),
-            });
+        if !is_from_sender(request) {
+            self.check_host(request)?;
         }
+        let host = host_of(request);
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return Ok(());
         }
@@ -94,6 +84,21 @@ impl Guard {
         Ok(())
     }
 
+    /// Applies the rule for `Host` also to senders.
+    pub(super) fn check_host<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        let host = host_of(request);
+        if self.is_allowed(host) {
+            return Ok(());
+        }
+        Err(Problem {
+            status: StatusCode::MISDIRECTED_REQUEST,
+            reason: format!(
+                "this broker is not known as {host:?}; if it should be, \
+                 add the name to the setting http.allowed.hosts"
+            ),
+        })
+    }
+
     /// `host` may have a port.
     fn is_allowed(&self, host: &str) -> bool {
         let without_port = match host.rsplit_once(':') {
@@ -106,6 +111,11 @@ impl Guard {
         let name = bare.unwrap_or(without_port).to_ascii_lowercase();
         name.parse::<IpAddr>().is_ok() || self.allowed_hosts.contains(&name)
     }
+}
+
+fn host_of<B>(request: &Request<B>) -> &str {
+    let named = request.uri().authority().map(|it| it.as_str());
+    text(request.headers(), &HOST).or(named).unwrap_or_default()
 }
 
 fn is_from_sender<B>(request: &Request<B>) -> bool {

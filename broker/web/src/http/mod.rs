@@ -286,7 +286,12 @@ async fn ask(
     caller: &Arc<Caller>,
     request: Request<Incoming>,
 ) -> Result<Reply, Problem> {
+    let host = shared.guard.check_host(&request);
     let (question, _memory) = read_question(request).await?;
+    // Only its body tells whether a POST to /api/v1/alerts sends alerts, or lists them.
+    if !question.posts_alerts() {
+        host?;
+    }
     monitoring::reply(&shared.broker, caller, &question).await
 }
 
