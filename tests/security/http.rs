@@ -428,3 +428,17 @@ fn the_workbench_needs_the_rights_of_kafkas_apis() {
             .all(|it| it.contains("User:alice") && !it.contains("secret"))
     );
 }
+
+#[test]
+fn an_export_by_a_viewer_says_what_the_acls_hide() {
+    let secured = Secured::start("export", &["http.viewers=User:alice"]);
+    secured.sh(&format!("as admin {JOB}"));
+    let warnings = |user: &str| {
+        secured.sh(&format!(
+            "as {user} export declarations {user} 2>&1 >/dev/null"
+        ))
+    };
+    assert_eq!(warnings("admin"), "");
+    let said = warnings("alice");
+    assert!(said.contains("left out 2 topic(s) or job(s)"), "{said}");
+}

@@ -1,5 +1,7 @@
 //! Writes what a cluster has as declarations, of which `apply` finds each unchanged.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 use streamgauge_client::Client;
 use streamgauge_config::{AGGREGATION_ADOPTED, ConfigMap};
@@ -20,12 +22,24 @@ pub struct Exported {
     pub text: String,
 }
 
+pub struct Export {
+    pub declarations: Vec<Exported>,
+    /// The topics that a viewer sees over HTTP, but that the ACLs hide from it.
+    pub hidden: Vec<String>,
+}
+
 /// Leaves out internal topics and mirrors, which the brokers create.
-pub async fn declarations(client: &mut Client) -> Result<Vec<Exported>, OperationError> {
-    let mut mirrors = ask::items(client, "/api/topics").await?;
-    mirrors.retain(|topic| topic["mirror_link"].is_string());
+pub async fn declarations(client: &mut Client) -> Result<Export, OperationError> {
+    let seen = ask::items(client, "/api/topics").await?.into_iter();
+    let (mirrors, others): (Vec<_>, Vec<_>) = seen.partition(|it| it["mirror_link"].is_string());
+    let topics = client.list_topics().await?;
+    let listed = HashSet::<&str>::from_iter(topics.iter().map(|it| it.name.as_str()));
+    let names = others.iter().filter_map(|it| it["name"].as_str());
+    let hidden =
+        names.filter(|it| !listed.contains(it) && !it.starts_with("__") && *it != SCHEMAS_TOPIC);
+    let hidden = hidden.map(str::to_owned).collect();
     let mut exported = Vec::new();
-    for topic in client.list_topics().await? {
+    for topic in topics {
         let name = topic.name;
         if topic.is_internal || name == SCHEMAS_TOPIC || mirrors.iter().any(|it| it["name"] == name)
         {
@@ -44,7 +58,10 @@ pub async fn declarations(client: &mut Client) -> Result<Vec<Exported>, Operatio
         let (kind, text) = ("dashboard", dashboard_text(client, &name).await?);
         exported.push(Exported { kind, name, text });
     }
-    Ok(exported)
+    Ok(Export {
+        declarations: exported,
+        hidden,
+    })
 }
 
 pub async fn dashboard_text(client: &mut Client, name: &str) -> Result<String, OperationError> {

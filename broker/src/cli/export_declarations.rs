@@ -38,10 +38,18 @@ pub(super) async fn run(
         )));
     }
     let (mut taken, mut written) = (BTreeSet::new(), String::new());
-    for declaration in &exported {
+    for declaration in &exported.declarations {
         let file = directory.join(file_name(declaration, &mut taken));
         fs::write(&file, &declaration.text).map_err(failed())?;
         written.push_str(&format!("{}\n", file.display()));
+    }
+    if let Some(first) = exported.hidden.first() {
+        let count = exported.hidden.len();
+        eprintln!(
+            "warning: left out {count} topic(s) or job(s) that this user may not describe, such \
+             as '{}'\nhelp: export as a user with Describe and DescribeConfigs on all topics",
+            printable(first)
+        );
     }
     // For example, a stored rule may name a column that its job has lost.
     for error in Declared::read(std::slice::from_ref(directory)).mistakes {
