@@ -2,16 +2,20 @@
 # Runs the long suites: the targets with `test = false` in tests/Cargo.toml, and the tests of the
 # packages.
 #
-#   long.sh            runs the core of each, which is all but the tests in tests/outside-core
-#   long.sh --all      runs every test, with all its cases and a new seed for the properties
+#   long.sh            runs the core of each, which tests/core lists
+#   long.sh --all      runs every test that has not yet passed on this commit, with all its cases
 #   long.sh --all PART...
-#                      runs only these: suites, packaging, workspace, ignored, upgrade, planted
+#                      runs only these: a suite, packaging, lost-shard, workspace, ignored,
+#                      large-state, upgrade, planted
 #   long.sh --check    only reports the programs that are missing
 #
 # They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
 # or `unshare -rm` for the full disks. tests/packaging/run.sh needs more. The first run downloads
 # clients, Kafka, Flink, Debezium and PostgreSQL into target/e2e-cache. A test whose program is
 # missing is skipped, or fails if CI is set.
+#
+# --all keeps a record for each commit in TEST_RECORD_DIR, by default target/records. It gives the
+# suites the optimised program, unless STREAMGAUGE_BIN names another.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -61,79 +65,167 @@ fi
 if [ "${1-}" = --check ]; then exit $((${#missing[@]} > 0)); fi
 
 source tests/steps.sh
+source tests/record.sh
 # Tests run in another directory.
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-program=${STREAMGAUGE_BIN:-$target/debug/streamgauge}
-suites=$(awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml)
+unoptimised=${STREAMGAUGE_BIN:-$target/debug/streamgauge}
+optimised=${STREAMGAUGE_BIN:-$target/release/streamgauge}
+mapfile -t suites < <(
+  awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml
+)
+all_parts=(packaging "${suites[@]}" lost-shard workspace ignored large-state upgrade planted)
+# Each test executable of --all runs through resume.sh, which records its results.
+cargo_test=(cargo test --workspace --config "target.'cfg(all())'.runner='tests/resume.sh'")
+# Only an unoptimised program can be told to panic, so this test of `durability` runs on its own.
+lost_shard=lost_shard::
+lost_shard+=a_broker_whose_shard_panics_ends_with_a_code_of_its_own_and_can_be_started_again
 
-all_parts="packaging ${suites//$'\n'/ } workspace ignored upgrade planted"
-parts=${*:2}
-for part in $parts; do
-  [[ " $all_parts " = *" $part "* ]] || abort "there is no part $part; choose from: $all_parts"
-done
-wants() { [[ " ${parts:-$all_parts} " = *" $1 "* ]]; }
-
-if $all; then
-  export TEST_SCALE=${TEST_SCALE:-1} PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RANDOM$RANDOM}
-  export STEP_TIME_MAX=${STEP_TIME_MAX:-4h}
-  echo "--- TEST_SCALE=$TEST_SCALE PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-fi
-
-run_suite() {
-  local filter options=()
-  if [ "$1" = packaging ]; then
-    step packaging tests/packaging/run.sh "$program"
-    return
-  fi
-  if ! $all; then
-    while read -r _ filter; do options+=(--skip "$filter"); done < <(grep "^$1 " tests/outside-core)
-  fi
-  # With the program named, no test calls Cargo.
-  step "$1" env STREAMGAUGE_BIN="$program" cargo test --workspace --test "$1" -- "${options[@]}"
-}
-
-# Runs the suites that no other worker has taken.
+# work COMMAND NAME...: calls the command with each name that no other worker has taken.
+# Two workers share the suites, which wait about half of their time. A lock in src/cluster.rs allows
+# one cluster at a time.
 work() {
-  for suite in packaging $suites; do
-    wants "$suite" || continue
-    if mkdir "$STEPS_DIR/$suite.taken" 2>/dev/null; then
-      run_suite "$suite"
-    elif [ ! -d "$STEPS_DIR/$suite.taken" ]; then
+  local name
+  for name in "${@:2}"; do
+    if mkdir "$STEPS_DIR/$name.taken" 2>/dev/null; then
+      "$1" "$name"
+    elif [ ! -d "$STEPS_DIR/$name.taken" ]; then
       abort "cannot write to $STEPS_DIR"
     fi
   done
 }
 
-run_ignored() {
-  local jars=${STREAMGAUGE_TEST_CACHE:-$target/e2e-cache}/kafka
-  # The suites have fetched Kafka's log tool, if there is Java.
-  if [ -d "$jars" ] || [ -n "${STEPS_DRY_RUN-}" ]; then
-    step ignored env STREAMGAUGE_KAFKA_LIBS="$jars" \
-      cargo test --workspace --no-fail-fast -- --ignored
-  else
-    skip ignored "Kafka's log tool needs Java 17 and Maven"
-  fi
-  step large-state cargo test --workspace --test cluster -- --ignored ten_million_keys
+# build_program STEP OPTION...
+build_program() {
+  if [ -n "${STREAMGAUGE_BIN-}" ] || step "$1" cargo build "${@:2}"; then return; fi
+  skip long-suites 'the program does not compile'
+  return 1
 }
 
-if ! step build-program cargo build --features test-util; then
-  skip long-suites 'the program does not compile'
+build_suites() { step build-suites nice -n 10 cargo build --workspace --keep-going --test '*'; }
+
+run_core() {
+  build_program build-program --features test-util || return
+  build_suites &
+  run_core_of packaging
+  wait
+  work run_core_of "${suites[@]}" &
+  work run_core_of "${suites[@]}"
+}
+
+run_core_of() {
+  local name names patterns=()
+  mapfile -t names < <(
+    awk -v head="[$1]" '/^\[/ { is_inside = $0 == head; next } is_inside && /^[^#]/' tests/core
+  )
+  if [ ${#names[@]} = 0 ]; then
+    fail "$1" "tests/core lists no test of $1"
+  elif [ "$1" = packaging ]; then
+    # unittest takes a pattern without a wildcard as a part of a name.
+    for name in "${names[@]}"; do patterns+=(-k "*$name"); done
+    step packaging tests/packaging/run.sh "$unoptimised" "${patterns[@]}"
+  else
+    # With the program named, no test calls Cargo.
+    step "$1" env STREAMGAUGE_BIN="$unoptimised" \
+      cargo test --workspace --test "$1" -- --exact "${names[@]}"
+  fi
+}
+
+# run_all PART...
+run_all() {
+  local part
+  for part in "$@"; do
+    if has_passed "$part"; then carry_over "$part"; else pending+=("$part"); fi
+  done
+  if is_pending packaging; then build_program build-program --features test-util || return; fi
+  if is_pending "${suites[@]}" large-state upgrade; then
+    build_program build-optimised --release || return
+    build_suites
+  fi
+  work run_part packaging "${suites[@]}" lost-shard &
+  work run_part packaging "${suites[@]}" lost-shard &
+  # Properties and simulations need no real time, so they use that in which the suites wait.
+  run_part workspace
+  wait
+  {
+    run_part large-state
+    run_part upgrade
+  } &
+  run_part ignored
+  run_part planted
+}
+
+# is_pending PART...: succeeds if this run has yet to run any of these parts.
+is_pending() {
+  local part
+  for part in "$@"; do
+    if [[ " ${pending[*]} " = *" $part "* ]]; then return; fi
+  done
+  return 1
+}
+
+run_part() {
+  is_pending "$1" || return 0
+  local command jars=$target/kafka-log-tool on_optimised=(env STREAMGAUGE_BIN="$optimised")
+  # Without the variable, the tests build the unoptimised program, which some of them expect.
+  local on_unoptimised=(env -u STREAMGAUGE_BIN)
+  case $1 in
+    packaging) command=(tests/packaging/run.sh "$unoptimised") ;;
+    durability)
+      command=("${on_optimised[@]}" "${cargo_test[@]}" --test durability -- --skip "$lost_shard")
+      ;;
+    lost-shard)
+      command=("${on_unoptimised[@]}" "${cargo_test[@]}" --test durability -- "$lost_shard")
+      ;;
+    workspace) command=("${on_unoptimised[@]}" nice -n 10 "${cargo_test[@]}" --no-fail-fast) ;;
+    ignored)
+      if ! command -v mvn >/dev/null && [ -z "${STEPS_DRY_RUN-}" ]; then
+        skip ignored "Kafka's log tool needs Java 17 and Maven"
+        return
+      fi
+      step fetch-log-tool mvn -q -B -f tests/clients/java/pom.xml \
+        dependency:copy-dependencies -DoutputDirectory="$jars"
+      command=(env STREAMGAUGE_KAFKA_LIBS="$jars" nice -n 10 "${cargo_test[@]}" --no-fail-fast)
+      command+=(-- --ignored)
+      ;;
+    large-state)
+      command=("${on_optimised[@]}" "${cargo_test[@]}" --test cluster -- --ignored)
+      command+=(large_state::ten_million_keys_are_exact_through_twenty_kills)
+      ;;
+    # These two build the broker again, each in a directory of its own.
+    upgrade) command=("${on_optimised[@]}" tests/releases/earlier.sh upgrade) ;;
+    planted)
+      command=(nice -n 19 tests/simulation/planted-bugs.sh acknowledged-before-sync)
+      command+=(duplicates-appended brokers/markers-tried-once)
+      ;;
+    *) command=("${on_optimised[@]}" "${cargo_test[@]}" --test "$1") ;;
+  esac
+  step "$1" "${command[@]}"
+  may_record || return 0
+  case $(result_of "$1") in
+    passed) echo "passed $1" >>"$RECORD_FILE" ;;
+    FAILED) echo "failed $1" >>"$RECORD_FILE" ;;
+  esac
+}
+
+if ! $all; then
+  run_core
   finish
   exit
 fi
-step build-suites cargo build --workspace --keep-going --test '*'
 
-# The suites wait about half of their time. A lock in src/cluster.rs allows one cluster at a time.
-work &
-work &
-if $all; then
-  # Properties and simulations need no real time, so they use that in which the suites wait.
-  wants workspace && step cargo-test nice -n 10 cargo test --workspace --no-fail-fast
-  wait
-  wants ignored && run_ignored &
-  # These two build the broker again, each in a directory of its own.
-  wants upgrade && step upgrade tests/releases/earlier.sh upgrade &
-  wants planted && step planted-bugs nice -n 19 tests/simulation/planted-bugs.sh \
-    acknowledged-before-sync duplicates-appended brokers/markers-tried-once
-fi
+parts=("${@:2}") pending=()
+for part in "${parts[@]}"; do
+  [[ " ${all_parts[*]} " = *" $part "* ]] ||
+    abort "there is no part $part; choose from: ${all_parts[*]}"
+done
+if [ ${#parts[@]} = 0 ]; then parts=("${all_parts[@]}"); fi
+records=$(realpath -m "${TEST_RECORD_DIR:-$target/records}")
+open_record "$records" || abort "cannot write to $records"
+export STEP_TIME_MAX=${STEP_TIME_MAX:-4h}
+echo "--- TEST_SCALE=$TEST_SCALE PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+echo "--- record: ${RECORD_FILE:-none, since $unrecorded}"
+run_all "${parts[@]}"
 finish
+status=$?
+print_verdict "${all_parts[@]}"
+exit $status

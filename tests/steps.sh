@@ -46,6 +46,15 @@ fail() {
   record "$1" 0 FAILED
 }
 
+# carry_over NAME: records a step that has passed in an earlier run.
+carry_over() {
+  : >"$STEPS_DIR/$1.log"
+  record "$1" 0 'passed earlier'
+}
+
+# result_of NAME: prints the result of a step that has ended.
+result_of() { sed -n "s/^$1  *[0-9]*  //p" "$STEPS_DIR/table"; }
+
 # record NAME SECONDS RESULT
 record() {
   {

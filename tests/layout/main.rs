@@ -8,6 +8,7 @@ mod layers;
 mod levels;
 mod links;
 mod log_targets;
+mod long;
 mod planted;
 mod scripts;
 mod steps;

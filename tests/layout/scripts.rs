@@ -1,4 +1,4 @@
-//! Every test is run by `.ci/run` or by `tests/long.sh --all`, and every long suite has a core.
+//! `tests/long.sh --all` runs every test, and `.ci/run` a small core of every long suite.
 //!
 //! The tests are read from the sources, and compared with the commands of the scripts' dry runs.
 
@@ -14,6 +14,10 @@ use streamgauge_tests::process::run;
 use crate::{files, read, root};
 
 const TIME_MAX: Duration = Duration::from_secs(120);
+/// More tests than this do not fit in the time that `.ci/budgets` gives the gate.
+const CORE_TESTS_MAX: usize = 250;
+/// The option of `tests/long.sh --all` that runs test executables through `tests/resume.sh`.
+const RUNNER: &str = " --config target.'cfg(all())'.runner='tests/resume.sh'";
 
 struct Test {
     file: PathBuf,
@@ -106,7 +110,7 @@ fn commands(script: &str, arguments: &[&str]) -> Vec<String> {
     let scratch = tempfile::tempdir().unwrap();
     let mut bash = Command::new("bash");
     bash.arg(root().join(script)).args(arguments);
-    bash.env("STEPS_DRY_RUN", "1");
+    bash.env("STEPS_DRY_RUN", "1").env_remove("STREAMGAUGE_BIN");
     bash.env("CARGO_TARGET_DIR", scratch.path());
     let output = run(bash, TIME_MAX).expect_success(script);
     output.lines().map(str::to_owned).collect()
@@ -116,23 +120,28 @@ fn runs(command: &str, target: &Target, test: &Test) -> bool {
     let Some((_, arguments)) = command.split_once("cargo test --workspace") else {
         return false;
     };
+    // The runner adds `--exact`.
+    let is_exact = arguments.starts_with(RUNNER) || arguments.contains(" --exact");
+    let arguments = arguments.trim_start_matches(RUNNER);
     let (cargo, harness) = arguments.split_once(" -- ").unwrap_or((arguments, ""));
-    let cargo = cargo.trim_end_matches(" --");
     let is_selected = match cargo.split_whitespace().collect::<Vec<_>>()[..] {
         [] | ["--no-fail-fast"] => target.is_default,
         ["--test", name] => name == target.name,
         _ => false,
     };
-    let (mut wants_ignored, mut is_filtered_out) = (false, false);
+    let matches = |filter: &str| test.name == filter || !is_exact && test.name.contains(filter);
+    let (mut wants_ignored, mut is_skipped, mut filters) = (false, false, Vec::new());
     let mut options = harness.split_whitespace();
     while let Some(option) = options.next() {
         match option {
+            "--exact" => {}
             "--ignored" => wants_ignored = true,
-            "--skip" => is_filtered_out |= test.name.contains(options.next().unwrap()),
-            filter => is_filtered_out |= !test.name.contains(filter),
+            "--skip" => is_skipped |= matches(options.next().unwrap()),
+            filter => filters.push(filter),
         }
     }
-    is_selected && !is_filtered_out && wants_ignored == test.is_ignored
+    let is_named = filters.is_empty() || filters.into_iter().any(matches);
+    is_selected && is_named && !is_skipped && wants_ignored == test.is_ignored
 }
 
 /// Whether `earlier.sh` runs the test with the program of a release: the rolling upgrade, and the
@@ -179,34 +188,69 @@ fn the_full_run_has_every_test() {
     }
 }
 
-#[test]
-fn the_gate_has_the_default_tests_the_releases_and_a_core_of_each_suite() {
-    let gate = commands(".ci/run", &[]);
-    for target in &*TARGETS {
-        let mut tests = target.tests.iter().filter(|test| !test.is_ignored);
-        let is_run = |test: &Test| gate.iter().any(|command| runs(command, target, test));
-        let name = &target.name;
-        if target.is_default || name == "releases" {
-            assert!(tests.all(is_run), ".ci/run leaves out tests of {name}");
-        } else if !target.tests.is_empty() {
-            assert!(tests.any(is_run), ".ci/run runs no test of {name}");
+/// The entries of `tests/core`, as pairs of a suite and a test.
+fn core() -> Vec<(String, String)> {
+    let list = read(&root().join("tests/core"));
+    let (mut suite, mut entries) = ("", Vec::new());
+    for line in list.lines() {
+        if line.starts_with('[') {
+            suite = line.trim_matches(['[', ']']);
+        } else if !line.is_empty() && !line.starts_with('#') {
+            entries.push((suite.to_owned(), line.to_owned()));
         }
     }
+    entries
+}
+
+/// The tests of the packages, as unittest names them: `module.Class.method`.
+fn packaging_tests() -> Vec<String> {
+    let mut tests = Vec::new();
+    for file in files(&root().join("tests/packaging"), "py") {
+        let module = file.file_stem().unwrap().to_string_lossy();
+        let (source, mut class) = (read(&file), "");
+        for line in source.lines() {
+            let head = line.split(['(', ':']).next().unwrap();
+            if let Some(name) = head.strip_prefix("class ") {
+                class = name;
+            } else if let Some(name) = head.strip_prefix("    def test_") {
+                tests.push(format!("{module}.{class}.test_{name}"));
+            }
+        }
+    }
+    tests
 }
 
 #[test]
-fn every_filter_of_the_core_names_a_test() {
-    let list = read(&root().join("tests/outside-core"));
-    for line in list
-        .lines()
-        .filter(|it| !it.is_empty() && !it.starts_with('#'))
-    {
-        let (suite, filter) = line.split_once(' ').expect("a suite and a filter");
-        let suites = TARGETS.iter().filter(|target| target.name == suite);
-        let mut tests = suites.flat_map(|target| &target.tests);
-        assert!(
-            tests.any(|test| test.name.contains(filter)),
-            "tests/outside-core: no test matches {line:?}"
-        );
+fn the_gate_has_the_default_tests_the_releases_and_a_core_of_each_suite() {
+    let (gate, core) = (commands(".ci/run", &[]), core());
+    for target in &*TARGETS {
+        let (name, mut has_core) = (&target.name, false);
+        for test in target.tests.iter().filter(|test| !test.is_ignored) {
+            let is_run = gate.iter().any(|command| runs(command, target, test));
+            let is_listed = core.contains(&(name.clone(), test.name.clone()));
+            let is_wanted = target.is_default || name == "releases" || is_listed;
+            let test = &test.name;
+            assert_eq!(is_run, is_wanted, "whether .ci/run runs {name} {test}");
+            has_core |= is_run;
+        }
+        let is_long = !target.is_default && !target.tests.is_empty();
+        assert!(has_core || !is_long, "tests/core lists no test of {name}");
     }
+    let mut packaging = gate.iter().filter(|it| it.contains("packaging/run.sh"));
+    assert!(packaging.any(|it| it.contains(" -k ")), "{gate:#?}");
+}
+
+#[test]
+fn the_core_is_small_and_each_entry_names_a_test() {
+    let mut known = BTreeSet::new();
+    for target in TARGETS.iter().filter(|target| !target.is_default) {
+        let tests = target.tests.iter().filter(|test| !test.is_ignored);
+        known.extend(tests.map(|test| (target.name.clone(), test.name.clone())));
+    }
+    let packaging = packaging_tests().into_iter();
+    known.extend(packaging.map(|test| ("packaging".to_owned(), test)));
+    let core = core();
+    let unknown = Vec::from_iter(core.iter().filter(|entry| !known.contains(entry)));
+    assert!(unknown.is_empty(), "tests/core: no such test: {unknown:#?}");
+    assert!(core.len() <= CORE_TESTS_MAX, "{} core tests", core.len());
 }
