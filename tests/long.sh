@@ -113,8 +113,10 @@ run_core() {
 }
 
 run_core_of() {
-  local name names patterns=()
-  mapfile -t names < <(
+  local name line names=() variables=() patterns=()
+  while read -r line; do
+    if [[ $line = *=* ]]; then variables+=("$line"); else names+=("$line"); fi
+  done < <(
     awk -v head="[$1]" '/^\[/ { is_inside = $0 == head; next } is_inside && /^[^#]/' tests/core
   )
   if [ ${#names[@]} = 0 ]; then
@@ -125,7 +127,7 @@ run_core_of() {
     step packaging tests/packaging/run.sh "$unoptimised" "${patterns[@]}"
   else
     # With the program named, no test calls Cargo.
-    step "$1" env STREAMGAUGE_BIN="$unoptimised" \
+    step "$1" env STREAMGAUGE_BIN="$unoptimised" "${variables[@]}" \
       cargo test --workspace --test "$1" -- --exact "${names[@]}"
   fi
 }

@@ -195,7 +195,7 @@ fn core() -> Vec<(String, String)> {
     for line in list.lines() {
         if line.starts_with('[') {
             suite = line.trim_matches(['[', ']']);
-        } else if !line.is_empty() && !line.starts_with('#') {
+        } else if !line.is_empty() && !line.contains(['#', '=']) {
             entries.push((suite.to_owned(), line.to_owned()));
         }
     }
@@ -253,4 +253,15 @@ fn the_core_is_small_and_each_entry_names_a_test() {
     let unknown = Vec::from_iter(core.iter().filter(|entry| !known.contains(entry)));
     assert!(unknown.is_empty(), "tests/core: no such test: {unknown:#?}");
     assert!(core.len() <= CORE_TESTS_MAX, "{} core tests", core.len());
+}
+
+#[test]
+fn the_gate_selects_only_scenarios_of_links_that_exist() {
+    let gate = commands(".ci/run", &[]).join(" ");
+    let (_, selection) = gate.split_once("LINKS_SCENARIO=").expect("a selection");
+    let scenarios = read(&root().join("tests/links/main.rs"));
+    for part in selection.split(' ').next().unwrap().split(',') {
+        let is_named = |line: &str| line.ends_with(',') && line.contains(part);
+        assert!(scenarios.lines().any(is_named), "no scenario has {part}");
+    }
 }
