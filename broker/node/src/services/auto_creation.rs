@@ -3,8 +3,8 @@
 //!
 //! The client gets LEADER_NOT_AVAILABLE, and retries until the topic exists. Kafka 4 answers
 //! UNKNOWN_TOPIC_OR_PARTITION, on which a KafkaJS consumer fails. Meanwhile the topic is created,
-//! once for any number of requests. If the controller would refuse the topic, the client is told why
-//! at once. Kafka 4 only logs the reason.
+//! once for any number of requests. If the controller would refuse the topic, the client is told
+//! why at once. Kafka 4 only logs the reason.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
