@@ -28,6 +28,7 @@ mod tree;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::compiled::plan::Plan;
 use crate::formats::format::ResultFormat;
 use crate::query::declaration::DeclaredLateness;
 use crate::query::declaration::{Declaration, Window, Within};
@@ -116,7 +117,8 @@ fn differences(translator: &Translator, query: &Query) -> Vec<String> {
             "{field}: Flink drops these records; topic '{topic}' gets none."
         ))
     }));
-    if job.lateness == DeclaredLateness::Auto {
+    let is_default = || Plan::compile(job).is_ok_and(|plan| plan.defaults_to_auto_lateness(job));
+    if job.lateness == DeclaredLateness::Auto || is_default() {
         notes.push("allowed_lateness: Flink drops late records, and revises no result.".to_owned());
     }
     if translator.inputs.iter().any(|input| input.is_table) {

@@ -495,3 +495,12 @@ fn a_field_that_is_only_ordered_is_a_text_if_its_name_is_that_of_a_time() {
         assert!(sql.contains(part), "{part} in {sql}");
     }
 }
+
+#[test]
+fn the_note_on_late_records_follows_the_effective_lateness() {
+    for (lateness, has_note) in [("", true), ("allowed_lateness: 0s", false)] {
+        let job = format!("window: {{ tumbling: 1m }}\naggregate: {{ n: count(*) }}\n{lateness}");
+        let sql = export(&job).unwrap();
+        assert_eq!(sql.contains("Flink drops late records"), has_note, "{sql}");
+    }
+}
