@@ -72,6 +72,11 @@ fn the_demo_begins_with_the_address_of_the_page_and_logs_no_colours_into_a_file(
         .filter(|it| it.contains("not optimised") && it.contains("--release"));
     assert_eq!(notes.count(), usize::from(cfg!(debug_assertions)), "{said}");
     assert!(!said.contains('\u{1b}'), "{said}");
+    assert!(
+        !said.contains("WARN") && said.lines().count() <= 20,
+        "{said}"
+    );
+    assert!(directory.path().join("data/demo.log").is_file());
 }
 
 /// The test kills one of the brokers on the way. The demo says so, and goes on.

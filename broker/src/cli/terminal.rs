@@ -108,18 +108,18 @@ impl<'w> FormatFields<'w> for PrintableFields {
 
 /// Writes log lines for people to stderr.
 pub(super) fn log_to_stderr(filter: EnvFilter) {
-    log_through(filter, io::stderr);
+    log_through(filter, io::stderr().is_terminal(), io::stderr);
 }
 
-/// Logs through a writer that ends in stderr, in colour if that is a terminal.
 pub(super) fn log_through<W: Write + 'static>(
     filter: EnvFilter,
+    has_colour: bool,
     writer: impl Fn() -> W + Send + Sync + 'static,
 ) {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(writer)
-        .with_ansi(io::stderr().is_terminal())
+        .with_ansi(has_colour)
         .with_target(false)
         .fmt_fields(PrintableFields)
         .finish();

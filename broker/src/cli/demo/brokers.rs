@@ -165,6 +165,16 @@ impl Brokers {
     }
 }
 
+/// The first port from `wanted` on at which so many brokers can listen.
+pub(super) fn first_free_port(wanted: u16, count: u16) -> u16 {
+    let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    let fits = |first: &u16| {
+        (*first..first + count)
+            .all(|port| is_free(port) && (count == 1 || is_free(port + PEER_PORT_DISTANCE)))
+    };
+    (wanted..wanted + 1_000).find(fits).unwrap_or(wanted)
+}
+
 fn host_and_port(listen: &str) -> Result<(&str, u16), CommandError> {
     let parts = listen.rsplit_once(':');
     parts
@@ -228,4 +238,18 @@ fn start_node(
         child,
         has_ended: false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_in_use_is_skipped_for_clients_and_between_brokers() {
+        let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let port = taken.local_addr().unwrap().port();
+        assert!(first_free_port(port, 1) > port);
+        assert!(first_free_port(port - 2, 3) > port);
+        assert!(first_free_port(port - PEER_PORT_DISTANCE, 3) > port - PEER_PORT_DISTANCE);
+    }
 }

@@ -23,11 +23,12 @@ const ARTICLES: [&str; 4] = ["/shoes", "/coats", "/hats", "/sale"];
 const VISIT_MS: u64 = 25_000;
 const SERVICES: [&str; 4] = ["catalog", "checkout", "payment", "search"];
 
-/// Out of a thousand events, how many are out of order within the examples' bound, how many are
-/// late by whole windows, and how many are malformed.
+/// Out of a thousand events, how many are out of order within the examples' bound, and how many
+/// are late by whole windows.
 const OUT_OF_ORDER_PERMILLE: u64 = 150;
-const LATE_PERMILLE: u64 = 5;
-const MALFORMED_PERMILLE: u64 = 4;
+const LATE_PERMILLE: u64 = 2;
+/// One event in so many is malformed. At random, several would meet in one short window.
+const EVENTS_PER_MALFORMED: u64 = 700;
 
 /// Every few minutes, many payments fail for a while, so that an alert fires and resolves. It happens
 /// for the first time soon after the start.
@@ -68,6 +69,9 @@ pub(super) struct Event {
 pub(super) struct EventGenerator {
     random: Xorshift,
     order_id: u64,
+    events: u64,
+    /// No event is delayed to before this time.
+    pub delays_from_ms: i64,
     /// The times of failing payments are counted from here.
     began_ms: i64,
 }
@@ -78,6 +82,8 @@ impl EventGenerator {
         EventGenerator {
             random: Xorshift::new(seed),
             order_id: seed % 1_000_000_000,
+            events: 0,
+            delays_from_ms: i64::MIN,
             began_ms,
         }
     }
@@ -85,12 +91,18 @@ impl EventGenerator {
     /// Generates the next event, at the time `now_ms`.
     pub fn next(&mut self, now_ms: i64) -> Event {
         let happened_ms = now_ms - self.delay_ms();
+        let happened_ms = if happened_ms < self.delays_from_ms {
+            now_ms
+        } else {
+            happened_ms
+        };
         let mut event = match self.random.below(10) {
             0..5 => self.order(happened_ms),
             5..8 => self.view(happened_ms),
             _ => self.request(do_payments_fail(now_ms - self.began_ms)),
         };
-        if self.random.below(1000) < MALFORMED_PERMILLE {
+        self.events += 1;
+        if self.events.is_multiple_of(EVENTS_PER_MALFORMED) {
             self.damage(&mut event);
         }
         event

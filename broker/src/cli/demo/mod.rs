@@ -8,7 +8,7 @@
 
 mod brokers;
 mod events;
-mod held_log;
+mod log_file;
 mod show;
 
 use std::net::SocketAddr;
@@ -27,16 +27,14 @@ use streamgauge_operations::jobs::{Applied, Change};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_server::server;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use tracing_subscriber::EnvFilter;
 
 use super::apply::post_dashboard;
 use super::error::CommandError;
 use super::produce::now_ms;
 use super::serve::{environment, finish, listener};
-use super::terminal::{log_through, print, stop_signal};
+use super::terminal::{print, stop_signal};
 use brokers::Brokers;
 use events::{EventGenerator, Stream};
-use held_log::HeldLog;
 use show::Screen;
 
 /// The examples that a shop needs, by file name: its orders, its visitors and its systems, each with
@@ -77,6 +75,9 @@ const EXAMPLES: [(&str, &str); 8] = [
 ];
 /// The example of a dashboard.
 const DASHBOARD: &str = include_str!("../../../../examples/dashboards/shop.yaml");
+const DEFAULT_PORT: u16 = 9092;
+/// In the data directory.
+const LOG_FILE: &str = "demo.log";
 /// The time between two batches of events.
 const TICK: Duration = Duration::from_millis(50);
 const POLL_WAIT_MAX: Duration = Duration::from_millis(200);
@@ -84,6 +85,8 @@ const SOURCE_PARTITIONS: i32 = 4;
 /// The consumer group that reads the orders.
 const GROUP: &str = "warehouse";
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// The first windows have few events, so a late one would be a large share of them.
+const ON_TIME_MS: i64 = 60_000;
 /// More events than these are not made up for the past.
 const PAST_EVENTS_MAX: i64 = 200_000;
 
@@ -92,9 +95,9 @@ pub(super) struct DemoArgs {
     /// The data directory.
     #[arg(long, default_value = "./streamgauge-demo", value_name = "DIR")]
     data_dir: String,
-    /// The address to listen on.
-    #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
-    listen: String,
+    /// The address to listen on. Default: 127.0.0.1:9092, or the next free port.
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
     /// The number of brokers in the cluster, each in its own process. They listen on consecutive
     /// ports starting at that of --listen; their inter-broker ports are 100 higher.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -111,21 +114,21 @@ pub(super) struct DemoArgs {
 }
 
 pub(super) async fn run(args: &DemoArgs) -> Result<(), CommandError> {
-    let log = HeldLog::new();
-    let writer = log.clone();
-    log_through(EnvFilter::new("warn"), move || writer.clone());
-    let result = run_logged(args, &log).await;
-    log.release();
-    result
-}
-
-async fn run_logged(args: &DemoArgs, log: &HeldLog) -> Result<(), CommandError> {
+    let log = Path::new(&args.data_dir).join(LOG_FILE);
+    log_file::log_to(&log).map_err(CommandError::io(log.display().to_string()))?;
+    let free = || {
+        format!(
+            "127.0.0.1:{}",
+            brokers::first_free_port(DEFAULT_PORT, args.brokers)
+        )
+    };
+    let listen = &args.listen.clone().unwrap_or_else(free);
     let mut stopped = std::pin::pin!(stop_signal());
     if args.brokers > 1 {
         let mut stopped = std::pin::pin!(async { drop(stopped.await) });
-        return run_several(args, log, stopped.as_mut()).await;
+        return run_several(args, listen, stopped.as_mut()).await;
     }
-    let config = config(args)?;
+    let config = config(args, listen)?;
     let page_port = page_port(&config);
     let running = server::start(config)
         .await
@@ -133,12 +136,13 @@ async fn run_logged(args: &DemoArgs, log: &HeldLog) -> Result<(), CommandError> 
     let address = running.address.to_string();
     let page = running.http_addresses.first();
     let place = format!(
-        "{}a broker listens on {address}, its data is in {}\n",
+        "{}a broker listens on {address}, its data is in {}, its log in {}\n",
         page.map_or_else(String::new, |page| page_lines(*page, page_port)),
-        args.data_dir
+        args.data_dir,
+        log.display()
     );
     let result = tokio::select! {
-        result = show_all(args, log, &address, &place) => result,
+        result = show_all(args, &address, &place) => result,
         _ = &mut stopped => Ok(()),
         failure = running.failures.first() => return Err(CommandError::Refused(failure.to_string())),
     };
@@ -149,14 +153,14 @@ async fn run_logged(args: &DemoArgs, log: &HeldLog) -> Result<(), CommandError> 
 
 async fn run_several(
     args: &DemoArgs,
-    log: &HeldLog,
+    listen: &str,
     stopped: impl Future<Output = ()>,
 ) -> Result<(), CommandError> {
     let directory = Path::new(&args.data_dir);
-    let page_port = page_port(&config(args)?);
+    let page_port = page_port(&config(args, listen)?);
     let mut stopped = std::pin::pin!(stopped);
     let mut brokers = tokio::select! {
-        brokers = Brokers::start(args.brokers, &args.listen, page_port, directory) => brokers?,
+        brokers = Brokers::start(args.brokers, listen, page_port, directory) => brokers?,
         () = &mut stopped => return Ok(()),
     };
     let address = brokers.bootstrap();
@@ -167,7 +171,7 @@ async fn run_several(
         brokers.describe()
     );
     let result = tokio::select! {
-        result = show_all(args, log, &address, &place) => result,
+        result = show_all(args, &address, &place) => result,
         result = brokers.watch() => result,
         () = &mut stopped => Ok(()),
     };
@@ -191,26 +195,20 @@ fn page_lines(address: SocketAddr, wanted: u16) -> String {
     format!("watch the shop at http://{address}\n{reason}\n")
 }
 
-fn config(args: &DemoArgs) -> Result<BrokerConfig, CommandError> {
+fn config(args: &DemoArgs, listen: &str) -> Result<BrokerConfig, CommandError> {
     let mut loader = ConfigLoader::new();
     loader.program("group.initial.rebalance.delay.ms", "0");
     loader.program("offsets.topic.num.partitions", "4");
     loader.program("offsets.topic.replication.factor", "1");
     loader.environment(environment());
     loader.flag("--data-dir", "log.dirs", &args.data_dir);
-    loader.flag("--listen", "listeners", &listener(&args.listen));
+    loader.flag("--listen", "listeners", &listener(listen));
     finish(loader)
 }
 
-async fn show_all(
-    args: &DemoArgs,
-    log: &HeldLog,
-    address: &str,
-    place: &str,
-) -> Result<(), CommandError> {
+async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), CommandError> {
     let mut client = connect(address).await?;
     let declarations = declarations();
-    let mut shown = Vec::new();
     for stream in Stream::ALL {
         create_if_missing(&mut client, stream.topic(), SOURCE_PARTITIONS).await?;
     }
@@ -221,13 +219,11 @@ async fn show_all(
             .flatten()
         {
             create_if_missing(&mut client, &side.topic, 1).await?;
-            shown.push(side.topic.clone());
         }
         let change = Change::plan(&mut client, declaration, None, false).await?;
         if change.apply(&mut client, false).await? == Applied::Created {
             new += 1;
         }
-        shown.push(declaration.topic.clone());
     }
     if new > 0 {
         // Not later, because it may have been changed on the page.
@@ -235,19 +231,17 @@ async fn show_all(
             post_dashboard(&mut client, dashboard, &[], false).await?;
         }
     }
-    shown.sort();
-    shown.dedup();
     introduce(args, address, place, &declarations, new)?;
-    log.release();
 
     let mut producer = Producer::new(connect(address).await?, ProducerOptions::default());
     let began_ms = now_ms();
     let mut generator = EventGenerator::new(began_ms.unsigned_abs(), began_ms);
+    generator.delays_from_ms = began_ms + ON_TIME_MS;
     if new > 0 {
         make_past(&mut producer, &mut generator, args, began_ms).await?;
     }
     let mut consumer = Consumer::new(client, ConsumerOptions::default());
-    for topic in &shown {
+    for Declaration { topic, .. } in &declarations {
         consumer.assign_topic(topic, StartOffset::Latest).await?;
     }
     let ended = async {
@@ -258,7 +252,7 @@ async fn show_all(
     };
     tokio::select! {
         result = produce(producer, generator, args.rate) => result,
-        result = show(consumer, &declarations, began_ms) => result,
+        result = show(consumer, Screen::new(args.brokers), began_ms) => result,
         () = ship_orders(address) => Ok(()),
         () = ended => Ok(()),
     }
@@ -272,23 +266,17 @@ fn introduce(
     new: usize,
 ) -> Result<(), CommandError> {
     let mut text = format!(
-        "{place}{} events a second go to orders, views and requests; {} aggregations {}:\n",
+        "{place}{} events a second go to orders, views and requests; {} jobs {}\n",
         args.rate,
         declarations.len(),
-        if new == 0 { "go on" } else { "begin" },
+        if new == 0 { "resume" } else { "start" },
     );
-    for declaration in declarations {
-        // orders-per-minute.yaml has no description, to keep it as short as possible.
-        let description = declaration.description.as_deref();
-        let description =
-            description.unwrap_or("Paid orders and revenue per shop and country, every minute.");
-        text.push_str(&format!("  {:<18} {description}\n", declaration.topic));
-    }
     if cfg!(debug_assertions) {
         text.extend([super::UNOPTIMISED, "\n"]);
     }
     text.push_str(&format!(
-        "try in another terminal: streamgauge consume orders -b {address}\nCtrl-C stops; started again it goes on\n\n"
+        "try in another terminal: streamgauge job list -b {address}\nCtrl-C stops the \
+         demo, and the next start resumes it\n\nsome results, and all alerts:\n"
     ));
     print(&text)
 }
@@ -303,6 +291,7 @@ async fn make_past(
     let rate = i64::from(args.rate);
     let past_ms = i64::try_from(args.past.as_millis()).unwrap_or(i64::MAX);
     let count = (past_ms / 1000).saturating_mul(rate).min(PAST_EVENTS_MAX);
+    generator.delays_from_ms -= count * 1000 / rate;
     for before in (1..=count).rev() {
         send(producer, generator, now_ms - before * 1000 / rate).await?;
     }
@@ -352,11 +341,9 @@ async fn produce(
 /// Prints results as they arrive, but not those of the past that was made up.
 async fn show(
     mut consumer: Consumer,
-    declarations: &[Declaration],
+    mut screen: Screen,
     began_ms: i64,
 ) -> Result<(), CommandError> {
-    let derived = declarations.iter().map(|declaration| &declaration.topic);
-    let mut screen = Screen::new(derived.cloned().collect());
     loop {
         let mut records = consumer.poll(POLL_WAIT_MAX).await?;
         records.retain(|record| record.timestamp >= began_ms);

@@ -1,64 +1,68 @@
-//! Shows results as lines for people: the end of the window, the topic, the group and the
+//! Shows each alert change, and a few results: the end of the window, the topic, the group and the
 //! aggregates.
 //!
 //! ```text
 //! 12:00:05  revenue-live       shop=amber                 orders=12  revenue=341.20
 //! ```
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value};
 use streamgauge_client::ConsumedRecord;
 
-/// How often a record of a side topic is shown; the others are only counted.
-const SIDE_INTERVAL_MS: i64 = 2_000;
-const RAW_CHARACTERS_MAX: usize = 90;
-const REASON_HEADER: &[u8] = b"streamgauge.reason";
+/// The time between two results of one job.
+const RESULT_INTERVAL_MS: i64 = 300_000;
+/// The same with several brokers, where results show that the cluster survives a kill.
+const CLUSTER_RESULT_INTERVAL_MS: i64 = 4_000;
+
+const COLUMNS_MAX: usize = 3;
 
 /// Turns records into lines.
 #[derive(Debug)]
 pub(super) struct Screen {
-    derived: Vec<String>,
-    side_shown_at_ms: i64,
-    side_hidden: usize,
+    interval_ms: i64,
+    /// By topic.
+    next_result_at_ms: BTreeMap<String, i64>,
+}
+
+enum Line {
+    Alert(String),
+    Result(String),
 }
 
 impl Screen {
-    /// Records of the `derived` topics are results; all others are from side topics.
-    pub fn new(derived: Vec<String>) -> Screen {
+    pub fn new(brokers: u16) -> Screen {
         Screen {
-            derived,
-            side_shown_at_ms: i64::MIN / 2,
-            side_hidden: 0,
+            interval_ms: if brokers > 1 {
+                CLUSTER_RESULT_INTERVAL_MS
+            } else {
+                RESULT_INTERVAL_MS
+            },
+            next_result_at_ms: BTreeMap::new(),
         }
     }
 
     pub fn lines(&mut self, records: &[ConsumedRecord], now_ms: i64) -> String {
-        let mut lines = Vec::with_capacity(records.len());
+        let mut text = String::new();
         for record in records {
-            if self.derived.contains(&record.topic) {
-                lines.extend(result_line(record));
-                continue;
+            let is_due = self.next_result_at_ms.get(&record.topic) <= Some(&now_ms);
+            match line_of(record) {
+                Some(Line::Alert(line)) => text += &(line + "\n"),
+                Some(Line::Result(line)) if is_due => {
+                    self.next_result_at_ms
+                        .insert(record.topic.clone(), now_ms + self.interval_ms);
+                    text += &(line + "\n");
+                }
+                _ => {}
             }
-            if now_ms - self.side_shown_at_ms < SIDE_INTERVAL_MS {
-                self.side_hidden += 1;
-                continue;
-            }
-            lines.push(side_line(
-                record,
-                std::mem::take(&mut self.side_hidden),
-                now_ms,
-            ));
-            self.side_shown_at_ms = now_ms;
-        }
-        let mut text = lines.join("\n");
-        if !text.is_empty() {
-            text.push('\n');
         }
         text
     }
 }
 
-/// `None` for changes of alerts that concern nobody yet.
-fn result_line(record: &ConsumedRecord) -> Option<String> {
+/// `None` for tombstones, and for changes of alerts that concern nobody yet.
+fn line_of(record: &ConsumedRecord) -> Option<Line> {
+    record.value.as_ref()?;
     let object = |bytes: &Option<bytes::Bytes>| -> Map<String, Value> {
         let bytes = bytes.as_deref().unwrap_or_default();
         serde_json::from_slice(bytes).unwrap_or_default()
@@ -74,38 +78,20 @@ fn result_line(record: &ConsumedRecord) -> Option<String> {
         let summary = summary.and_then(Value::as_str).unwrap_or_default();
         let before = value.get("before").and_then(Value::as_str);
         let is_news = matches!(&**state, "firing" | "resolved") && before != Some(state);
-        return is_news.then(|| format!("{time}  {alert} {state}: {summary}"));
+        return is_news.then(|| Line::Alert(format!("{time}  {alert} {state}: {summary}")));
     }
     // Key and value both hold the window's bounds.
     let group = pairs(key.iter().filter(|(name, _)| !name.starts_with("window_")));
-    let columns = match record.value {
-        Some(_) => pairs(value.iter().filter(|(name, _)| !key.contains_key(*name))),
-        None => "taken back: the next result has other bounds".to_owned(),
-    };
-    Some(format!(
+    let columns = pairs(
+        value
+            .iter()
+            .filter(|(name, _)| !key.contains_key(*name))
+            .take(COLUMNS_MAX),
+    );
+    Some(Line::Result(format!(
         "{time}  {:<18} {group:<28} {columns}",
         record.topic
-    ))
-}
-
-fn side_line(record: &ConsumedRecord, hidden: usize, now_ms: i64) -> String {
-    let reason = record
-        .headers
-        .iter()
-        .find(|header| header.key == REASON_HEADER);
-    let reason = reason.and_then(|header| header.value.as_deref());
-    let reason = String::from_utf8_lossy(reason.unwrap_or_default());
-    let value = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
-    let mut raw: String = value.chars().take(RAW_CHARACTERS_MAX).collect();
-    if raw.len() < value.len() {
-        raw.push('…');
-    }
-    let before = match hidden {
-        0 => String::new(),
-        hidden => format!("  (and {hidden} before it)"),
-    };
-    let time = time_of_day(now_ms);
-    format!("{time}  {:<18} {reason}: {raw}{before}", record.topic)
+    )))
 }
 
 fn pairs<'a>(fields: impl Iterator<Item = (&'a String, &'a Value)>) -> String {
@@ -144,7 +130,6 @@ fn time_of_day(milliseconds: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use streamgauge_protocol::batch::HeaderView;
 
     fn record(topic: &str, key: &str, value: &str) -> ConsumedRecord {
         ConsumedRecord {
@@ -154,16 +139,13 @@ mod tests {
             timestamp: 1_767_268_804_999,
             key: Some(key.to_owned().into()),
             value: Some(value.to_owned().into()),
-            headers: vec![HeaderView {
-                key: "streamgauge.reason".into(),
-                value: Some("late".into()),
-            }],
+            headers: Vec::new(),
         }
     }
 
     #[test]
     fn a_result_shows_when_its_window_ended_its_group_and_its_columns() {
-        let mut screen = Screen::new(vec!["revenue-live".to_owned()]);
+        let mut screen = Screen::new(1);
         let result = record(
             "revenue-live",
             r#"{"shop":"amber","window_start":"a","window_end":"b"}"#,
@@ -177,7 +159,7 @@ mod tests {
 
     #[test]
     fn an_alert_is_shown_when_it_fires_and_when_it_is_over() {
-        let mut screen = Screen::new(vec!["alerts".to_owned()]);
+        let mut screen = Screen::new(1);
         let mut line = |before: &str, state: &str| {
             let value = format!(
                 r#"{{"alert":"Low","state":"{state}","before":"{before}","annotations":{{"summary":"amber took 3"}}}}"#
@@ -197,15 +179,11 @@ mod tests {
     }
 
     #[test]
-    fn side_records_are_thinned_out_and_counted() {
-        let mut screen = Screen::new(Vec::new());
-        let late = record("orders-late", "k", "{}");
-        let lines = screen.lines(&[late.clone(), late.clone(), late.clone()], 10_000);
-        assert_eq!(lines, "00:00:10  orders-late        late: {}\n");
-        let lines = screen.lines(&[late], 12_000);
-        assert_eq!(
-            lines,
-            "00:00:12  orders-late        late: {}  (and 2 before it)\n"
-        );
+    fn each_job_shows_one_result_in_an_interval() {
+        let mut screen = Screen::new(1);
+        let records = ["a", "a", "b"].map(|topic| record(topic, "{}", "{}"));
+        let counts = [0, 60_000, RESULT_INTERVAL_MS]
+            .map(|now_ms| screen.lines(&records, now_ms).lines().count());
+        assert_eq!(counts, [2, 0, 2]);
     }
 }
