@@ -93,7 +93,7 @@ fn a_blind_rule_alerts_once_through_changes_of_leader_and_resolves_with_good_rec
         cluster.launch(leader);
         cluster.wait_until_whole();
         cluster.wait_until_in_sync(STATE_TOPIC, TIME_MAX);
-        until(&bootstrap, &["job", "list"], "blind: ");
+        until(&bootstrap, &["job", "list"], "failing: ");
     }
     write_on(&bootstrap, "elm", "firing", &["ops"]);
     assert_eq!(hook.next_in_short(), "firing elm", "nothing else was told");

@@ -81,7 +81,7 @@ fn a_silenced_alert_is_listed_and_told_when_the_silence_ends() {
     assert_eq!(hook.next_in_short(), "firing dune");
     let again = shop.run(&remove, "");
     assert!(
-        again.stderr.contains("there is no silence 1"),
+        again.stderr.contains("silence '1' does not exist"),
         "{}",
         again.stderr
     );
@@ -117,7 +117,7 @@ fn a_receiver_that_is_down_or_missing_is_named_and_told_later() {
     assert_eq!(other.next()["alerts"][0]["labels"]["alertname"], "Test");
     let unknown = shop.run(&["alert", "test-receiver", "nobody"], "");
     assert!(
-        unknown.stderr.contains("there are opps, ops"),
+        unknown.stderr.contains("has opps, ops"),
         "{}",
         unknown.stderr
     );
@@ -135,19 +135,20 @@ fn apply_warns_of_receivers_that_the_file_lacks() {
         topic: alerts\nfrom: { topic: counts }\nnotify: [ops, opps]\nrules:\n\
         - { alert: Few, expr: n < 1 }\n\
         - { alert: Many, expr: n > 9, notify: [night-shift, opps] }\n";
-    let lacks = "alerts: warning: notify: alert.receivers.file has no receiver";
-    let expected = [
-        format!("{lacks} 'night-shift'; it has ops"),
-        format!("{lacks} 'opps'; did you mean 'ops'?"),
-    ];
+    let expected = "warning: alerts: receiver 'night-shift' does not exist\n\
+        help: alert.receivers.file has ops\n\
+        warning: alerts: receiver 'opps' does not exist\nhelp: did you mean 'ops'?\n";
     for arguments in [
         &["apply", "-f", "-", "--dry-run"][..],
         &["apply", "-f", "-"][..],
     ] {
         let applied = shop.run(arguments, declarations);
         assert!(applied.status.success(), "{}", applied.stderr);
-        let warnings = applied.stderr.lines().filter(|line| line.contains(lacks));
-        assert_eq!(Vec::from_iter(warnings), expected, "{}", applied.stderr);
+        let said = applied.stderr;
+        assert!(
+            said.contains(expected) && said.matches(": receiver '").count() == 2,
+            "{said}"
+        );
     }
 }
 

@@ -76,7 +76,7 @@ fn an_interrupted_load_fails_and_says_how_far_it_came() {
     terminate(produce.id());
     let ended = produce.wait_with_output().unwrap();
     let said = String::from_utf8(ended.stderr).unwrap();
-    assert_eq!(said, "streamgauge: /dev/stdin: stopped after line 2\n");
+    assert_eq!(said, "error: /dev/stdin: stopped after line 2\n");
     assert_eq!(ended.status.code(), Some(1));
 }
 

@@ -119,12 +119,12 @@ const checks = {
 
   async blind() {
     const page = await open([1440, 900]);
-    await until(page, says, ['.alerts-now', /^hits is blind.*records are unreadable.*No alert is firing, but/]);
-    await until(page, says, ['.panel .behind', /^blind$/]);
+    await until(page, says, ['.alerts-now', /^hits cannot use its input.*records are unreadable.*No alert is firing, but/]);
+    await until(page, says, ['.panel .behind', /^failing$/]);
     await looksWell(page, 'the overview with a blind job');
     await shoot(page, 'blind');
     await page.locator('.trouble a').first().click();
-    await until(page, says, ['.answer', /blind\. All of the last \d+ records are unreadable/]);
+    await until(page, says, ['.job-verdict', /^failing: all of the last \d+ records are unreadable/]);
     await shoot(page, 'blind-job');
     await page.goto(`${address}#/jobs/revenue`);
     await until(page, says, ['.warnings', /no record has amout; did you mean amount\?/]);

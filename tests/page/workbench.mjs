@@ -127,6 +127,9 @@ async function saveWithAlert(page) {
   await sees(page, '.backtest', /would have fired once.*birch/);
   await look(page, 'alert');
   await button(page, 'Add the alert').click();
+  await sees(page, 'dialog [data-warn]', /would notify nobody.*receivers: \{ ops/);
+  await look(page, 'unheard');
+  await button(page, 'Add the alert anyway').click();
   await sees(page, '.source', /expr: revenue > 100/);
   await sees(page, 'nav .count:not([hidden])', /^1$/);
   await look(page, 'job');

@@ -93,7 +93,11 @@ fn deleted_records_are_missed_until_the_gap_is_accepted() {
         !status["warnings"].to_string().contains("missed"),
         "{status}"
     );
-    assert!(store.refusal("job accept-gap in", "").contains("no job"));
+    assert!(
+        store
+            .refusal("job accept-gap in", "")
+            .contains("job 'in' does not exist")
+    );
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn a_detached_job_leaves_its_results_and_no_state() {
     desk.expect("apply -f shops.sql", 0, &[]);
     desk.expect("consume shops --from-beginning -n 1", 0, &[r#""n":1"#]);
     desk.expect("job detach shops", 0, &["stays compacted"]);
-    desk.expect("job detach shops", 1, &["no job makes"]);
+    desk.expect("job detach shops", 1, &["no job writes"]);
     desk.write("shops.sql", &SHOPS.replace("count(*)", "sum(7)"));
     desk.expect("apply -f shops.sql --force", 0, &[]);
     desk.expect(

@@ -102,7 +102,7 @@ fn apply_says_that_the_source_topic_is_missing_and_what_to_do() {
         finished.stdout + &finished.stderr
     };
     let orders = orders_yaml().display().to_string();
-    let waits = "waits for topic 'orders', which does not exist";
+    let waits = "topic 'orders' does not exist\nhelp: the job waits for it";
     let dry = on(&["apply", "--dry-run", "-f", &orders]);
     assert!(dry.contains(waits), "{dry}");
     let said = on(&["apply", "-f", &orders]);

@@ -8,23 +8,23 @@ use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::http;
 use streamgauge_tests::process::{Finished, poll, run_with_input};
 
-const TIME_MAX: Duration = Duration::from_secs(60);
-const APPLY: [&str; 3] = ["apply", "-f", "-"];
+pub(super) const TIME_MAX: Duration = Duration::from_secs(60);
+pub(super) const APPLY: [&str; 3] = ["apply", "-f", "-"];
 const TEST: [&str; 4] = ["job", "test", "-f", "-"];
 const LIST: [&str; 2] = ["job", "list"];
 
-struct User {
-    broker: Broker,
+pub(super) struct User {
+    pub broker: Broker,
 }
 
 impl User {
-    fn of_new_broker(name: &str) -> Option<User> {
+    pub fn of_new_broker(name: &str) -> Option<User> {
         (!only_streamgauge("aggregations")).then(|| User {
             broker: Broker::start(name),
         })
     }
 
-    fn run(&self, arguments: &[&str], input: &str) -> Finished {
+    pub fn run(&self, arguments: &[&str], input: &str) -> Finished {
         let mut command = streamgauge();
         command
             .args(arguments)
@@ -35,13 +35,18 @@ impl User {
         finished
     }
 
-    fn create(&self, topic: &str, records: &str) {
+    pub fn create(&self, topic: &str, records: &str) {
         self.run(&["topic", "create", topic, "--partitions", "1"], "");
         self.run(&["produce", topic], records);
     }
 
     /// Runs a command until what it says on stdout and stderr is as wanted.
-    fn until(&self, arguments: &[&str], input: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    pub fn until(
+        &self,
+        arguments: &[&str],
+        input: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> String {
         let mut said = String::new();
         let found = poll(TIME_MAX, || {
             let finished = self.run(arguments, input);
@@ -52,7 +57,7 @@ impl User {
         said
     }
 
-    fn until_said(&self, arguments: &[&str], part: &str) -> String {
+    pub fn until_said(&self, arguments: &[&str], part: &str) -> String {
         self.until(arguments, "", |said| said.contains(part))
     }
 
@@ -67,7 +72,7 @@ impl User {
 }
 
 /// A job over the topic `NAME-in`.
-fn job(name: &str, body: &str) -> String {
+pub(super) fn job(name: &str, body: &str) -> String {
     format!(
         "topic: {name}\nfrom: {{ topic: {name}-in }}\ntime: {{ field: t, idle_timeout: 100ms }}\n\
          window: {{ tumbling: 1m }}\n{body}\n"
@@ -75,7 +80,7 @@ fn job(name: &str, body: &str) -> String {
 }
 
 /// A record with these members at a minute of one day.
-fn record(minute: u32, members: &str) -> String {
+pub(super) fn record(minute: u32, members: &str) -> String {
     format!("{{\"t\":\"2026-01-01T12:{minute:02}:01Z\",{members}}}\n")
 }
 
@@ -104,7 +109,7 @@ fn every_command_names_what_the_job_does_not_see() {
         (
             "all_left_out_by_having",
             format!("{count}\nhaving: n >= 10"),
-            "1 result left out by having",
+            "1 result filtered by having",
         ),
     ];
     for (kind, body, expected) in cases {
@@ -120,7 +125,7 @@ fn every_command_names_what_the_job_does_not_see() {
             (&APPLY, Some("created")),
         ] {
             let finished = user.run(arguments, &declaration);
-            let said = finished.stderr;
+            let said = finished.stderr.replace("\nhelp: ", "; ");
             assert!(said.contains(expected), "{arguments:?}: {said}");
             if let Some(stdout) = stdout {
                 assert_eq!(finished.stdout, format!("{kind}: {stdout}\n"));
@@ -152,7 +157,7 @@ fn a_job_that_is_well_gets_no_warning_and_a_capital_m_gets_one() {
     assert_eq!(user.run(&APPLY, &well).stderr, "");
     let described = user.until_said(&["job", "describe", "well"], "results: 1");
     assert!(!described.contains("warning"), "{described}");
-    assert!(!user.run(&LIST, "").stdout.contains("NOTE"));
+    assert!(user.run(&LIST, "").stdout.contains("  healthy: "));
 
     let months = well.replace("topic: well\n", "topic: months\n");
     let months = months.replace("1m }", "5M }");
@@ -192,18 +197,20 @@ fn a_job_is_marked_while_most_of_its_recent_records_are_unreadable_or_late() {
     let declaration = job("hits", "aggregate: { n: count(*) }\nallowed_lateness: 0s");
     let said = user.run(&APPLY, &declaration).stderr;
     assert!(
-        said.contains("records are unreadable: the value is not JSON"),
+        said.contains(
+            "not plain JSON objects\nhelp: declare from: { topic: hits-in, format: text }"
+        ),
         "{said}"
     );
     let listed = user.until_said(&LIST, "records are unreadable");
     assert!(
-        listed.contains("running") && listed.contains("blind: all of"),
+        listed.contains("running") && listed.contains("failing: all of"),
         "{listed}"
     );
     user.assert_metric("streamgauge_job_blind{topic=\"hits\"} 1");
 
     user.run(&["produce", "hits-in"], &record(30, "\"a\":1").repeat(5));
-    user.until(&LIST, "", |said| !said.contains("blind"));
+    user.until(&LIST, "", |said| !said.contains("failing"));
     user.assert_metric("streamgauge_job_blind{topic=\"hits\"} 0");
 
     user.run(&["produce", "hits-in"], &record(0, "\"a\":1").repeat(50));
@@ -219,7 +226,8 @@ fn a_restart_does_not_make_a_job_over_a_silent_source_look_healthy() {
     user.create("sums-in", &record(0, r#""amount":3"#));
     user.run(&APPLY, &job("hits", "aggregate: { n: count(*) }"));
     user.run(&APPLY, &job("sums", "aggregate: { n: sum(amout) }"));
-    let is_marked = |said: &str| said.contains("blind: ") && said.contains("no record has `amout`");
+    let is_marked =
+        |said: &str| said.contains("failing: ") && said.contains("no record has `amout`");
     user.until(&LIST, "", is_marked);
     user.broker.stop();
     user.broker.restart();

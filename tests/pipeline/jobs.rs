@@ -83,7 +83,7 @@ fn an_order_whose_time_is_ambiguous_is_explained() {
     let other = on(&["job", "describe", "orders"], "");
     assert!(!other.status.success());
     assert!(
-        other.stderr.contains("no aggregation makes topic orders"),
+        other.stderr.contains("job 'orders' does not exist"),
         "{}",
         other.stderr
     );

@@ -72,16 +72,19 @@ fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
         .filter_map(|line| line.rsplit(':').next())
         .collect();
     assert_eq!(totals, ["3}", "7}"], "{}", tried.stderr);
-    let parts = Vec::from_iter(tried.stderr.split("counts: warning: "));
+    let parts = Vec::from_iter(tried.stderr.split("warning: counts: "));
     let [summary, unreadable, late] = parts[..] else {
         panic!("{}", tried.stderr);
     };
     assert_eq!(
         summary,
-        "counts: 2 results of 6 records; 1 left out by where, 1 late, 1 unreadable\n  \
-         where: comparison: cannot compare a boolean with a number (1), such as offset 4 of orders-0\n"
+        "counts: 2 results of 6 records; 1 filtered by where, 1 late, 1 unreadable\n"
     );
-    assert!(unreadable.starts_with("1 of the last 6 records are unreadable"));
+    assert_eq!(
+        unreadable,
+        "skipped 1 of 6 records (17 %): where: comparison: cannot compare a boolean with a number, \
+         such as `true` at offset 4 of orders-0\n"
+    );
     assert!(late.contains("set time.max_out_of_orderness: 1m"), "{late}");
     assert_eq!(on(&broker, "topic list", "").stdout, "orders\n");
     let plan = on(&broker, "job explain -f -", COUNTS).expect_success("explain");
@@ -238,7 +241,7 @@ fn only_what_jobs_make_is_pruned_or_deleted() {
     assert!(
         on(&broker, "job delete orders", "")
             .stderr
-            .contains("no job makes")
+            .contains("no job writes")
     );
     on(&broker, "job delete counts", "").expect_success("delete");
     assert_eq!(on(&broker, "topic list", "").stdout, "orders\n");
@@ -350,7 +353,7 @@ fn a_reset_that_would_do_harm_is_refused() {
         ("counts --from earliest", "'later' reads these results"),
         ("counts --from 2199-01-01T00:00:00Z", "in the future"),
         ("later --from earliest", "time: processing"),
-        ("orders --from earliest", "no job makes"),
+        ("orders --from earliest", "no job writes"),
     ] {
         let said = on(&broker, &format!("job reset {line}"), "").stderr;
         assert!(said.contains(reason), "{line}: {said}");

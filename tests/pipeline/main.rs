@@ -23,6 +23,7 @@ mod retention;
 mod rollups;
 mod seed_case;
 mod series;
+mod signals;
 mod sql;
 mod table_readers;
 mod tables;

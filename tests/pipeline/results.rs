@@ -158,8 +158,8 @@ fn results_are_found_by_time_and_group() {
     );
 
     for (path, status, reason) in [
-        ("orders/results", 404, "no aggregation makes it"),
-        ("nothing/results", 404, "there is no topic nothing"),
+        ("orders/results", 404, "no job writes it"),
+        ("nothing/results", 404, "topic 'nothing' does not exist"),
         (
             "orders-per-minute/results?shops=amber",
             400,

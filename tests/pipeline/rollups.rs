@@ -245,7 +245,9 @@ fn a_dropped_record_marks_charts_and_queries_until_a_reset_and_notifies_the_rule
     let marked = poll(TIME_MAX, || get(&chart).get("incomplete").cloned());
     assert_eq!(
         marked,
-        Some(json!([{ "cause": "late", "from": from, "to": to }]))
+        Some(
+            json!([{ "cause": "late", "from": from, "to": to, "size": { "lost": 1, "records": 2 } }])
+        )
     );
     let warning = "2026-03-02T10:00:00.000Z to 2026-03-02T11:00:00.000Z lack late records";
     let promql = |at_ms: i64| {

@@ -177,7 +177,10 @@ fn a_query_reads_what_it_needs_and_says_what_it_lacks() {
     );
     let said = sql(&["SELECT id\nFROM ordrs"]).stderr;
     assert!(
-        said.starts_with("sql:2:6: topic 'ordrs' does not exist (did you mean 'orders'?)"),
+        said.starts_with(
+            "error: sql:2:6: topic 'ordrs' does not exist\n  FROM \
+         ordrs\n       ^\nhelp: did you mean 'orders'?"
+        ),
         "{said}"
     );
     let counts = "SELECT shop, count(*) FROM orders GROUP BY shop LIMIT 2";

@@ -440,5 +440,5 @@ fn an_export_by_a_viewer_says_what_the_acls_hide() {
     };
     assert_eq!(warnings("admin"), "");
     let said = warnings("alice");
-    assert!(said.contains("left out 2 topic(s) or job(s)"), "{said}");
+    assert!(said.contains("left out 2 of the topics and jobs"), "{said}");
 }

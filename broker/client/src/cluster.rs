@@ -2,6 +2,7 @@
 //! retries.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -362,6 +363,11 @@ impl Client {
                 // Other brokers would refuse the login, too.
                 Err(error @ (ClientError::Refused { .. } | ClientError::Invalid { .. })) => {
                     return Err(error);
+                }
+                Err(ClientError::Io { source, .. })
+                    if source.kind() == ErrorKind::ConnectionRefused =>
+                {
+                    reasons.push(source.kind().to_string());
                 }
                 Err(error) => reasons.push(error.to_string()),
             }

@@ -30,8 +30,9 @@ use super::transport::Transport;
 
 /// Answers larger than this end the connection. Fetches ask for far less.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
-const CLOSED: &str =
-    "the broker has closed the connection; if it needs TLS or a login, use --command-config";
+const CLOSED: &str = "the broker has closed the connection; help: if it needs TLS or a \
+ login, use --command-config; \
+     `streamgauge user --help` shows such a file";
 const READ_BYTES: usize = 64 * 1024;
 /// How much of the announced size of a response is reserved before it arrives.
 const RESERVE_BYTES_MAX: usize = 16 * 1024 * 1024;

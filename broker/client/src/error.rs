@@ -12,7 +12,7 @@ use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub enum ClientError {
-    #[error("no broker among {servers} answers: {reason}")]
+    #[error("cannot connect to {servers}: {reason}")]
     Unreachable { servers: String, reason: String },
     #[error("{address}: {source}")]
     Io { address: String, source: io::Error },
@@ -43,6 +43,9 @@ impl ClientError {
     /// True if the same request may succeed later: the connection failed, or Kafka lists the code
     /// as retriable.
     pub fn is_retriable(&self) -> bool {
+        if let Some(shortage) = shortage_of(self) {
+            return shortage.is_temporary();
+        }
         match self {
             ClientError::Unreachable { .. }
             | ClientError::Io { .. }
@@ -64,16 +67,13 @@ impl ClientError {
 
     /// The error for `what`, which has got no working memory.
     pub fn of_shortage(what: impl ToString, shortage: Shortage) -> ClientError {
-        let what = what.to_string();
-        match shortage.is_temporary() {
-            true => ClientError::Io {
-                address: what,
-                source: io::Error::new(io::ErrorKind::OutOfMemory, shortage),
-            },
-            false => ClientError::Invalid {
-                what,
-                reason: shortage.to_string(),
-            },
+        let kind = match shortage.is_temporary() {
+            true => io::ErrorKind::OutOfMemory,
+            false => io::ErrorKind::QuotaExceeded,
+        };
+        ClientError::Io {
+            address: what.to_string(),
+            source: io::Error::new(kind, shortage),
         }
     }
 
@@ -94,6 +94,26 @@ impl ClientError {
             ClientError::Refused { code, .. } => Some(*code),
             _ => None,
         }
+    }
+}
+
+/// The shortage of working memory that has caused an error.
+pub fn shortage_of(error: &ClientError) -> Option<Shortage> {
+    match error {
+        ClientError::Io { source, .. } => source.get_ref()?.downcast_ref().copied(),
+        _ => None,
+    }
+}
+
+/// The error's text without Kafka's error code, unless that is all that the broker has said.
+pub fn without_code(error: &ClientError) -> String {
+    match error {
+        ClientError::Refused {
+            what,
+            message: Some(message),
+            ..
+        } if !message.is_empty() => format!("{what}: {message}"),
+        _ => error.to_string(),
     }
 }
 

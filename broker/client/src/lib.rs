@@ -35,7 +35,7 @@ pub mod error;
 
 pub use cluster::{Client, ClientOptions, TopicMetadata};
 pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, Fetched, StartOffset};
-pub use error::ClientError;
+pub use error::{ClientError, shortage_of, without_code};
 pub use group::{GroupConsumer, GroupOptions};
 pub use producer::{Acks, Producer, ProducerOptions, ProducerRecord};
 pub use range_assignor::decode_assignment;

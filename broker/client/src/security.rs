@@ -195,7 +195,10 @@ impl Login {
         check(
             answer.error_code,
             what,
-            Some(format!("the listener takes {:?}", answer.mechanisms)),
+            Some(match answer.mechanisms.is_empty() {
+                true => "the listener asks for no login; help: connect without SASL".to_owned(),
+                false => format!("the listener takes {:?}", answer.mechanisms),
+            }),
         )?;
         let mut lifetime_ms = 0;
         let mut say = async |message: String| {

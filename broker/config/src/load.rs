@@ -346,6 +346,9 @@ fn secret_in_file(key: &str) -> Option<&str> {
 
 /// The known name that is most similar to a wrong one, if it is similar enough.
 fn suggestion(key: &str) -> Option<&'static str> {
+    if let Some(default) = super::topic_definition(key).and_then(|it| it.synonyms.first()) {
+        return Some(default.name);
+    }
     let aliases = ALIASES.iter().map(|(alias, _)| *alias);
     BROKER_DEFINITIONS
         .iter()
@@ -356,6 +359,11 @@ fn suggestion(key: &str) -> Option<&'static str> {
         .filter(|(likeness, _)| *likeness > 0.85)
         .max_by(|left, right| left.0.total_cmp(&right.0))
         .map(|(_, name)| name)
+        .or_else(|| {
+            let names = BROKER_DEFINITIONS.iter().map(|it| it.name);
+            let longer = names.filter(|it| format!(".{it}.").contains(&format!(".{key}.")));
+            longer.min_by_key(|it| it.len())
+        })
 }
 
 fn suggested(suggestion: &Option<&'static str>) -> String {

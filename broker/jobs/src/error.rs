@@ -33,10 +33,10 @@ impl JobError {
     pub fn level(topic: &str, error: LevelError) -> JobError {
         match error {
             LevelError::Newer { .. } => {
-                JobError::Waits(format!("{error}; upgrade this broker, and the job goes on"))
+                JobError::Waits(format!("{error}; upgrade this broker, and the job resumes"))
             }
             LevelError::Older { .. } => JobError::Permanent(format!(
-                "{error}; to begin anew, use job reset --from earliest; below metadata.version 30, \
+                "{error}; to start over, use job reset --from earliest; below metadata.version 30, \
                  delete topic '{topic}' and create it again"
             )),
         }

@@ -357,7 +357,7 @@ impl Fetcher {
             }
             None => {
                 let own = match read_own(&cursor, &assigned.handle).await {
-                    Err(error) if RemoteError::is_in(&error.to_string()) => {
+                    Err(error) if error.downcast_ref().and_then(RemoteError::of).is_some() => {
                         partition.await_store(assigned, cursor, &error);
                         return Ok(());
                     }

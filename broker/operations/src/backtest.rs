@@ -157,7 +157,7 @@ async fn compile(client: &mut Client, declaration: &Declaration) -> Result<Plan,
     let declared = Declaration::parse_all(&text, source).unwrap_or_default();
     let Some(made_by) = declared.into_iter().next() else {
         return Err(OperationError::Refused(format!(
-            "{}: no aggregation makes topic '{source}'; rules are judged on the results of one",
+            "{}: no job writes topic '{source}'; rules are evaluated on the results of one",
             declaration.topic
         )));
     };

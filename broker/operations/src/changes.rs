@@ -264,7 +264,7 @@ pub async fn validate(client: &mut Client, changes: &[&TopicChange]) -> Vec<Opti
             submit(client, change, true)
                 .await
                 .err()
-                .map(|it| it.to_string()),
+                .map(|it| streamgauge_client::without_code(&it)),
         );
     }
     errors

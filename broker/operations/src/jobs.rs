@@ -18,6 +18,7 @@ use streamgauge_jobs::declared::{ADOPTION_REFUSED, configs_of};
 pub use crate::changes::Applied;
 use crate::changes::{Planned, refusal, submit};
 use crate::error::OperationError;
+use crate::restart::may_restart;
 use crate::topics::{StoredTopic, retained_offsets};
 
 /// What it takes to make a derived topic match its declaration.
@@ -106,6 +107,20 @@ pub async fn plan(
     };
     let parts = parts_for_new_version(topic, old, &job.text, before.partitions);
     let may_hand_over = !parts.is_empty() && from.is_none();
+    if may_hand_over && may_restart(client, before, old, job).await == Some(true) {
+        // Nothing downstream can count a result twice, and a new job takes partial windows too.
+        let reset = reset_value(&Position::Earliest, true);
+        change.configs.insert(AGGREGATION_RESET.to_owned(), reset);
+        // A reset needs more permissions than a handover.
+        if submit(client, change, true).await.is_ok() {
+            planned.hands_over = true;
+            planned.consequence = Some(
+                "it has no results yet, so it starts again from the earliest record".to_owned(),
+            );
+            return Ok(planned);
+        }
+        change.configs.remove(AGGREGATION_RESET);
+    }
     let in_place = in_place::describe(topic, old, &job.text, before.partitions);
     let mut in_place = in_place.filter(|_| may_hand_over);
     // Below this level, the broker accepts the change only if the job has not run yet.
@@ -128,10 +143,11 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
     if parts.is_empty() {
         let hint = match parse(old) {
             Ok(old) if old.from.start != new.from.start => {
-                "; from.start counts only for a new job, use --from"
+                "; from.start counts only for a new job, use --from earliest"
             }
             Ok(old) if old.parallelism != new.parallelism => {
-                "; it keeps its tasks, since parallelism counts only for a new version, use --from"
+                "; it keeps its tasks, since parallelism counts only for a new version, \
+                 use --from earliest"
             }
             _ => "",
         };
@@ -140,9 +156,10 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
     let is_by_clock = |job: &Declaration| job.time.clock == Some(Clock::Processing);
     let hint = match (is_by_clock(new), new.reports_empty) {
         (true, _) => "",
-        (false, false) => "; to cover earlier records too, add --from",
+        (false, false) => "; to cover earlier records too, add --from earliest",
         (false, true) => {
-            "; to cover earlier records too, add --from; without it, groups get zeros only after their next record"
+            "; to cover earlier records too, add --from earliest; without it, groups get \
+             zeros only after their next record"
         }
     };
     let reads_clock = is_by_clock(new) || parse(old).is_ok_and(|old| is_by_clock(&old));
@@ -173,17 +190,11 @@ pub fn reset_value(from: &Position, is_forced: bool) -> String {
 pub fn reset_text(from: &Position, clears_topic: bool) -> String {
     if clears_topic {
         return format!(
-            "the job stops, and a new version deletes all rows and computes them anew from {from}. \
+            "the job stops, and a new version deletes all rows and recomputes them from {from}. \
              Records before that place, or deleted ones, are in none of its rows"
         );
     }
-    format!(
-        "a new version computes from {from} and writes all results again; live results go on until \
-         it has caught up. From metadata.version 33, window results that it does not replace then \
-         get tombstones, which consumers must expect. Windows that lack deleted or skipped records \
-         keep their results, unless --force is given; sessions get partial ones. With key: group, \
-         charts, queries and rollups still see the earlier results of past windows"
-    )
+    format!("recomputing from {from}; consumers receive results again, and may receive tombstones")
 }
 
 pub async fn set_paused(
@@ -251,5 +262,5 @@ pub async fn declaration_of(client: &mut Client, topic: &str) -> Result<String, 
         .find(|config| config.name == AGGREGATION)
         .and_then(|config| config.value);
     text.filter(|text| !text.trim().is_empty())
-        .ok_or_else(|| OperationError::Refused(format!("no job makes topic '{topic}'")))
+        .ok_or_else(|| OperationError::Refused(format!("no job writes topic '{topic}'")))
 }

@@ -9,8 +9,10 @@ pub mod import;
 pub mod jobs;
 pub mod offsets;
 pub mod query;
+pub mod receivers;
 
 pub mod changes;
+mod restart;
 
 pub mod ask;
 pub mod diff;

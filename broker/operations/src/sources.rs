@@ -10,6 +10,7 @@ use streamgauge_engine::check::{
 };
 use streamgauge_engine::declaration::{Clock, Declaration};
 use streamgauge_engine::health::Warning;
+use streamgauge_engine::message::{Message, Severity};
 use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::error::ErrorCode;
 
@@ -197,7 +198,7 @@ impl Sources {
             .warnings
             .iter()
             .chain(&of_state)
-            .map(ToString::to_string);
+            .map(|it| Message::located(Severity::Warning, it, "").line());
         let all = own.chain(source_warnings(
             &bound,
             |topic| self.find(topic),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::incomplete::{Incomplete, Loss};
+use streamgauge_engine::incomplete::{Incomplete, Loss, Overlap, Sizes};
 
 use super::Results;
 
@@ -37,7 +37,7 @@ impl Results {
         visited.insert(topic.to_owned(), Incomplete::default());
         for source in plan.source_topics() {
             if let Some(inherited) = self.incomplete_among(source, now_ms, visited) {
-                windows.add_all(&plan.affected_windows(&inherited));
+                windows.overlay(&plan.affected_windows(&inherited), Overlap::Sum);
             }
         }
         windows.add_all(&plan.dependent_windows(&windows));

@@ -96,15 +96,15 @@ const QUERIES_MAX: usize = 4;
 /// Why results cannot be had.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ResultsError {
-    #[error("there is no topic {0}")]
+    #[error("topic '{0}' does not exist")]
     NoTopic(String),
-    #[error("topic {0} has no results: no aggregation makes it")]
+    #[error("topic {0} has no results: no job writes it")]
     NotDerived(String),
     #[error("topic {0} has alerts, and no results")]
     HasAlerts(String),
     #[error("topic {0} has single records, and no results of windows; another job can count them")]
     HasRecords(String),
-    #[error("the declaration of topic {topic} has mistakes: {mistakes}")]
+    #[error("the declaration of topic {topic} has errors: {mistakes}")]
     Declaration { topic: String, mistakes: String },
     #[error("the rows of topic {0} are still being read; try again")]
     Loading(String),

@@ -158,7 +158,9 @@ pub(super) fn labels_text(labels: &BTreeMap<String, String>) -> String {
 }
 
 fn alert_rows(alerts: &[Alert], now_ms: i64) -> Vec<Vec<String>> {
-    let mut rows = vec![row(["ALERT", "STATE", "FOR", "LABELS", "TOLD", "SUMMARY"])];
+    let mut rows = vec![row([
+        "ALERT", "STATE", "FOR", "LABELS", "NOTIFIED", "SUMMARY",
+    ])];
     rows.extend(alerts.iter().map(|alert| {
         let state = match &alert.silenced {
             Some(silence) => format!("{}, silence {}", alert.state, silence.id),
@@ -189,7 +191,7 @@ fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
         notes.push(format!("{more} more alerts are firing or pending"));
     }
     if alerts.left_out > 0 {
-        notes.push("there are too many alerts; nobody is told of some".to_owned());
+        notes.push("there are too many alerts; some are not notified".to_owned());
     }
     notes.extend(alerts.unevaluated.iter().map(|it| {
         let note = format!(
@@ -215,7 +217,7 @@ fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
     notes.extend(alerts.warnings.iter().map(|it| printable(it)));
     if let Some(problem) = &alerts.problem {
         notes.push(format!(
-            "the receivers' file has mistakes, and its old content counts:\n{problem}"
+            "the receivers file has errors, so its previous content stays in use:\n{problem}"
         ));
     }
     notes

@@ -63,17 +63,6 @@ struct Recipient {
 
 impl Recipients {
     /// Why the alert reaches nobody at any time, if that is so.
-    pub(super) fn why_nobody(self) -> Option<String> {
-        let is_discarded = self.receivers.iter().all(|it| it.status == "discarded");
-        let is_routed = self.receivers.iter().any(|it| it.route.is_some());
-        let reason = match is_routed {
-            true => "its route discards it, unless another matches the labels of a group",
-            false => "its receivers discard it",
-        };
-        self.no_receiver
-            .or_else(|| is_discarded.then(|| reason.to_owned()))
-    }
-
     /// Why the routing keeps the alert from all its receivers, if it does.
     pub(super) fn hold(&self) -> Option<String> {
         if self.no_receiver.is_some() {

@@ -21,6 +21,7 @@ use super::apply::read_documents;
 use super::ask::{AnswerArgs, Format};
 use super::diagnosis::warn;
 use super::error::CommandError;
+use super::report;
 use super::sample::{self, Bounds};
 use super::simulation::Simulation;
 use super::terminal::{duration_text, print, printable, table, time_text};
@@ -96,7 +97,7 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
         };
         let report = match tested {
             Err(error @ OperationError::Invalid(_)) => {
-                eprintln!("{error}");
+                report::error(error);
                 return Err(CommandError::Told);
             }
             report => report?,

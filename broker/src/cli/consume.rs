@@ -18,6 +18,7 @@ use super::decoding::decode;
 use super::error::CommandError;
 use super::produce::Format;
 use super::record_line::{write_json, write_plain};
+use super::report;
 use super::terminal::stop_signal;
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -89,7 +90,7 @@ pub(super) async fn run(args: &ConsumeArgs) -> Result<(), CommandError> {
             };
             let mut client = client;
             // Report a missing topic or partition at once.
-            let topic = super::topic::find(&mut client, &args.topic).await?;
+            let topic = client.describe_topic(&args.topic).await?;
             if let Some(partition) = args.partition
                 && !topic.partitions.contains_key(&partition)
             {
@@ -178,7 +179,7 @@ async fn print_records(args: &ConsumeArgs, source: &mut Source) -> Result<(), Co
 fn warn_of(mut failures: Vec<ReadFailure>, reported: &mut BTreeSet<TopicPartition>) {
     failures.retain(|it| it.since.elapsed() >= WARNING_DELAY);
     for failure in (failures.iter()).filter(|it| !reported.contains(&it.partition)) {
-        eprintln!("warning: {}; still trying", described(failure));
+        report::warn(format!("{}; still trying", described(failure)));
     }
     *reported = failures.into_iter().map(|it| it.partition).collect();
 }

@@ -10,6 +10,11 @@ use super::terminal::print;
 use super::topic::row;
 use super::{ConnectArgs, ask};
 
+pub(super) const DECLARATION_HELP: &str =
+    "To create one, use the web UI, or apply a file like this one:
+  dashboard: shop
+  charts: [{ topic: revenue, column: orders }]";
+
 #[derive(Debug, Subcommand)]
 pub(super) enum DashboardCommand {
     /// List all dashboards.

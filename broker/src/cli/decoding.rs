@@ -5,6 +5,7 @@ use streamgauge_engine::decode::{DecodeError, Schemas, WriterSchema, split_schem
 use streamgauge_engine::schema::SchemaText;
 
 use super::error::CommandError;
+use super::report;
 use super::{ConnectArgs, ask};
 
 const JSON_BYTES_MAX: usize = 64 << 20;
@@ -29,7 +30,9 @@ pub(super) async fn decode(
         });
         match json {
             Ok(json) => record.value = Some(json.into()),
-            Err(reason) => eprintln!("partition {partition}, offset {offset}: {reason}"),
+            Err(reason) => {
+                report::warn(format!("partition {partition}, offset {offset}: {reason}"))
+            }
         }
     }
     Ok(())

@@ -7,10 +7,10 @@ use std::time::Duration;
 use streamgauge_client::Client;
 use streamgauge_engine::check::{SourceTopic, compile, compile_over};
 use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::health::{self, Fates, Warning, WarningKind};
+use streamgauge_engine::health::{self, Warning, WarningKind};
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::remedy::{cause, remedy_for};
-use streamgauge_engine::trial::Outcome;
+use streamgauge_engine::remedy::is_missing_time;
+use streamgauge_engine::trial::{Outcome, on_unreadable};
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
 use tokio::time::{Instant, timeout_at};
@@ -19,8 +19,8 @@ use super::ConnectArgs;
 use super::error::CommandError;
 use super::late::{self, Jobs, Tried};
 use super::recompute::Advice;
+use super::report::report;
 use super::sample::{self, Bounds};
-use super::terminal::printable;
 
 /// What `apply` reads of each source.
 const QUICK: Bounds = Bounds {
@@ -88,8 +88,8 @@ impl Trials {
         let outcome = sample::run(&plan, sample.records).map_err(CommandError::Refused)?;
         self.note_results(&job.topic, &outcome);
         let mut warnings = of_trial(&plan, &outcome);
-        if !warnings.is_empty() {
-            super::formats::warn(connect, job, &plan).await;
+        if !warnings.is_empty() && super::formats::warn(connect, job, &plan).await {
+            warnings.clear();
         }
         // A few records cannot be expected to have partners, or to fill a window.
         let is_cut = outcome.counters.records_in >= u64::from(QUICK.records);
@@ -99,10 +99,9 @@ impl Trials {
             _ => true,
         });
         for warning in warnings.iter_mut().filter(|_| is_cut) {
-            let count = outcome.counters.records_in;
-            warning
-                .text
-                .push_str(&format!(" (in a trial on the newest {count} records)"));
+            let (count, mut message) = (outcome.counters.records_in, health::message_of(warning));
+            message.text += &format!(" (in a trial on the newest {count} records)");
+            warning.text = message.line();
         }
         Ok((warnings, Some(Tried::new(plan, &outcome, is_cut))))
     }
@@ -110,27 +109,19 @@ impl Trials {
 
 /// The warnings of a trial, the most serious first.
 pub(super) fn of_trial(plan: &Plan, outcome: &Outcome) -> Vec<Warning> {
-    let unreadable = on_unreadable_records(plan, outcome).into_iter();
-    unreadable.chain(outcome.warnings(plan)).collect()
-}
-
-/// A warning with the most frequent reason.
-fn on_unreadable_records(plan: &Plan, outcome: &Outcome) -> Option<Warning> {
-    let fates = Fates {
-        late: 0,
-        ..outcome.fates()
-    };
-    let reasons = outcome.unreadable().into_iter();
-    let (reason, _) = reasons.max_by_key(|(_, records)| records.count)?;
-    let (summary, remedy) = (fates.text(), remedy_for(plan, reason));
-    (fates.unreadable > 0).then(|| Warning {
-        kind: WarningKind::Other,
-        text: format!(
-            "{summary}: {}; what to do: {remedy}",
-            cause(reason, &remedy)
-        ),
-        summary,
-    })
+    let (warnings, reasons) = (outcome.warnings(plan), outcome.unreadable());
+    // A misspelled time field makes all records unreadable, and its own warning has the remedy.
+    let lacks_field = warnings
+        .iter()
+        .any(|it| it.kind == WarningKind::MissingField);
+    let reasons = reasons.iter().map(|(reason, records)| (*reason, records));
+    let reasons = reasons.filter(|(reason, _)| !(lacks_field && is_missing_time(reason)));
+    let skipped = on_unreadable(plan, &outcome.counters, reasons);
+    skipped
+        .into_iter()
+        .map(Warning::of_declaration)
+        .chain(warnings)
+        .collect()
 }
 
 /// Fails if an aggregate takes a field for a bound of its window. Results do have such fields.
@@ -181,7 +172,7 @@ pub(super) async fn before_apply(
 
 pub(super) fn warn(topic: &str, warnings: &[Warning]) {
     for warning in warnings {
-        eprintln!("{topic}: warning: {}", printable(&warning.text));
+        report(&health::message_of(warning).about(topic));
     }
 }
 

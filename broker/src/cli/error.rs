@@ -8,7 +8,7 @@ use thiserror::Error;
 
 #[derive(Debug, Error)]
 pub(super) enum CommandError {
-    #[error(transparent)]
+    #[error("{}", super::connect::client_error_text(.0))]
     Client(#[from] ClientError),
     #[error(transparent)]
     File(#[from] streamgauge_files::Error),

@@ -10,6 +10,7 @@ use streamgauge_operations::sources::Sources;
 use super::apply::read_documents;
 use super::error::CommandError;
 use super::export_declarations::DeclarationsArgs;
+use super::report;
 use super::terminal::print;
 
 #[derive(Debug, Subcommand)]
@@ -87,7 +88,7 @@ pub(super) fn flink(args: FlinkArgs) -> Result<(), CommandError> {
         let bound = Some(sources.bound(declaration)?).filter(|job| has_tables(&job.text));
         match to_flink(bound.as_ref().unwrap_or(declaration), &options) {
             Ok(export) => scripts.push(export.to_string()),
-            Err(reason) => eprintln!("{}: {reason}", declaration.topic),
+            Err(reason) => report::error(format!("{}: {reason}", declaration.topic)),
         }
     }
     // A part of a script would look like the whole.

@@ -5,12 +5,14 @@ use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
+use streamgauge_engine::message::with_help;
 use streamgauge_jobs::declared::Declared;
 use streamgauge_operations::export::{Exported, declarations};
 
 use super::ConnectArgs;
 use super::error::CommandError;
-use super::terminal::{print, printable};
+use super::report;
+use super::terminal::print;
 
 /// A file's name has at most 255 bytes, and a topic's 249.
 const NAME_CHARS_MAX: usize = 200;
@@ -45,15 +47,17 @@ pub(super) async fn run(
     }
     if let Some(first) = exported.hidden.first() {
         let count = exported.hidden.len();
-        eprintln!(
-            "warning: left out {count} topic(s) or job(s) that this user may not describe, such \
-             as '{}'\nhelp: export as a user with Describe and DescribeConfigs on all topics",
-            printable(first)
-        );
+        report::warn(with_help(
+            format!(
+                "left out {count} of the topics and jobs, which this user may not \
+                 describe, such as '{first}'"
+            ),
+            "export as a user with Describe and DescribeConfigs on all topics",
+        ));
     }
     // For example, a stored rule may name a column that its job has lost.
     for error in Declared::read(std::slice::from_ref(directory)).mistakes {
-        eprintln!("warning: apply would refuse this: {}", printable(&error));
+        report::warn(format!("apply would refuse this: {error}"));
     }
     print(&written)
 }

@@ -6,7 +6,8 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use streamgauge_files::{Conventions, Error, Input, Options, Reader, Record};
 
 use super::error::CommandError;
-use super::terminal::{printable, printable_lines, table};
+use super::report::warn_about;
+use super::terminal::{printable, table};
 use super::topic::row;
 
 /// A file that has been validated. Its methods block.
@@ -74,7 +75,9 @@ impl OpenFile {
 
     pub fn print_warnings(&self) {
         for warning in &self.reader.report.warnings {
-            eprintln!("{}: warning: {}", self.name, printable_lines(warning));
+            let mut lines = warning.lines();
+            warn_about(&self.name, lines.next().unwrap_or_default());
+            lines.for_each(|line| eprintln!("{}", printable(line)));
         }
     }
 }

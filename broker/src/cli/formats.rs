@@ -1,17 +1,18 @@
 //! Names the format that a job lacks, in `apply` and `job test`.
 
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::message::with_help;
 use streamgauge_engine::plan::Plan;
 use streamgauge_operations::query::{Session, preview};
 
 use super::ConnectArgs;
-use super::terminal::printable;
+use super::report::warn_about;
 
-/// Warns of each topic that a job reads as JSON, although it has another format. A failure is not
-/// reported, since the job's trial has warned already.
-pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) {
+/// Warns of each topic that a job reads as JSON, although it has another format. Returns true if it
+/// has warned, since the warnings of a trial then only name the consequences.
+pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) -> bool {
     let Ok(client) = connect.connect_briefly().await else {
-        return;
+        return false;
     };
     let sources = preview::missing_formats(&mut Session::new(client, None), plan).await;
     let topic = &job.topic;
@@ -19,12 +20,13 @@ pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) 
         Some(_) => " (with -e, pass the format to --format, or use sql --job)",
         None => "",
     };
-    for source in sources.unwrap_or_default() {
-        let source = printable(&source);
-        eprintln!(
-            "{topic}: warning: the records are no plain JSON objects; declare from: \
-             {source}{of_statement}; once the job exists, apply it with --from earliest, so that \
-             it reads the stored records again"
+    let sources = sources.unwrap_or_default();
+    for source in &sources {
+        let help = format!("declare from: {source}{of_statement}");
+        warn_about(
+            topic,
+            with_help("the records are not plain JSON objects", help),
         );
     }
+    !sources.is_empty()
 }

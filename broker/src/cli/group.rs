@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use streamgauge_client::admin::DescribedGroup;
 use streamgauge_client::{Client, Consumer, ConsumerOptions, TopicPartition};
+use streamgauge_engine::message::not_found_or;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::ConnectArgs;
@@ -56,10 +57,21 @@ async fn delete(args: &GroupArgs) -> Result<(), CommandError> {
         }
         Err(error) => match error.code() {
             Some(ErrorCode::NonEmptyGroup) => refuse("has members; stop its consumers first"),
-            Some(ErrorCode::GroupIdNotFound) => refuse("does not exist"),
+            Some(ErrorCode::GroupIdNotFound) => Err(unknown(&mut client, &args.group).await),
             _ => Err(error.into()),
         },
     }
+}
+
+async fn unknown(client: &mut Client, name: &str) -> CommandError {
+    let known = client.list_groups().await.unwrap_or_default();
+    let known = Vec::from_iter(known.into_iter().map(|it| it.group));
+    CommandError::Refused(not_found_or(
+        "group",
+        name,
+        &known,
+        "run `streamgauge group list`",
+    ))
 }
 
 async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
@@ -79,10 +91,7 @@ async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
     let group = client.describe_group(&args.group).await?;
     let committed = client.committed_offsets(&args.group).await?;
     if group.state == "Dead" && committed.is_empty() {
-        return Err(CommandError::Refused(format!(
-            "group {} does not exist",
-            args.group
-        )));
+        return Err(unknown(&mut client, &args.group).await);
     }
     let mut text = heading(&group);
     let mut consumer = Consumer::new(client, ConsumerOptions::default());

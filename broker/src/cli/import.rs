@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use streamgauge_engine::health::count_text;
+use streamgauge_engine::message::not_found_or;
 use streamgauge_files::ImportOptions;
 use streamgauge_operations::import::{Destination, OPERATION_TIME_MAX, Sender};
 use tokio::task::block_in_place;
@@ -13,6 +14,7 @@ use tokio::task::block_in_place;
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::files::OpenFile;
+use super::report;
 use super::terminal::{print, printable, stop_signal};
 
 #[derive(Debug, Args)]
@@ -32,10 +34,24 @@ pub(super) struct ImportArgs {
 }
 
 pub(super) async fn run(args: &ImportArgs) -> Result<(), CommandError> {
+    if let [file] = &args.files[..]
+        && file.as_os_str() != "-"
+        && !file.exists()
+        && PathBuf::from(&args.topic).is_file()
+    {
+        let (name, file) = (file.to_string_lossy(), report::shell_word(&args.topic));
+        let help = format!("name the topic first: {} {file}", report::shell_word(&name));
+        return Err(CommandError::Refused(not_found_or::<&str>(
+            "file",
+            &name,
+            &[],
+            &help,
+        )));
+    }
     let mut destination = match args.dry_run && args.connect.connect(Duration::ZERO).await.is_err()
     {
         true => {
-            eprintln!("No broker answers, so this dry run assumes a new topic.");
+            eprintln!("No broker is reachable, so this dry run assumes a new topic.");
             Destination::default()
         }
         false => Destination::look_up(args.connect.connect_briefly().await?, &args.topic).await?,
@@ -78,10 +94,7 @@ fn print_notes(destination: &mut Destination) {
         .changes
         .drain(..)
         .for_each(|it| eprintln!("{it}"));
-    destination
-        .warnings
-        .drain(..)
-        .for_each(|it| eprintln!("warning: {it}"));
+    destination.warnings.drain(..).for_each(report::warn);
 }
 
 fn print_first_records(file: &mut OpenFile) -> Result<(), CommandError> {

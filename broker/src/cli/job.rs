@@ -1,18 +1,23 @@
 //! `job list|describe`: what the aggregations are doing, why one waits, and which records are in no
 //! result.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
+use serde::Deserialize;
 use serde_json::Value;
 use streamgauge_config::AGGREGATION_DISK_BYTES_MAX;
 use streamgauge_engine::remedy::cause;
 use streamgauge_jobs::limits::{Usage, usages};
-use streamgauge_jobs::status::{Account, JobState, JobStatus, JobSummary, SourceStatus};
+use streamgauge_jobs::status::verdict::{Verdict, account_of, state_name};
+use streamgauge_jobs::status::{Account, JobStatus, JobSummary, SourceStatus};
 use streamgauge_web::monitoring::Listed;
 
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
+use super::connect::{Named, with_similar_name};
 use super::error::CommandError;
+use super::report::runnable;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
 use super::{life, trial};
@@ -54,6 +59,14 @@ pub(super) struct DescribeArgs {
 }
 
 pub(super) async fn run(command: JobCommand) -> Result<(), CommandError> {
+    let names_job = !matches!(command, JobCommand::Test(_));
+    match dispatch(command).await {
+        Err(error) if names_job => Err(with_similar_name(error, Named::Job).await),
+        done => done,
+    }
+}
+
+async fn dispatch(command: JobCommand) -> Result<(), CommandError> {
     match command {
         JobCommand::List(args) => list(&args).await,
         JobCommand::Describe(args) => describe(&args).await,
@@ -75,14 +88,39 @@ async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
     if args.format == Format::Json {
         return print_json(jobs.to_string().as_bytes());
     }
-    let jobs: Vec<JobSummary> = parse(jobs.to_string().as_bytes())?;
-    print(&table(&list_rows(&jobs)))?;
+    let jobs = jobs.to_string();
+    let (verdicts, jobs): (Vec<Assessed>, Vec<JobSummary>) =
+        (parse(jobs.as_bytes())?, parse(jobs.as_bytes())?);
+    let verdicts = verdicts
+        .into_iter()
+        .zip(&jobs)
+        .map(|(it, job)| it.verdict(job));
+    print(&table(&list_rows(&jobs, verdicts)))?;
+    // A verdict has only the first line of a reason.
     for job in jobs {
-        if let Some(reason) = job.reason {
+        if let Some(reason) = job.reason.filter(|it| it.contains('\n')) {
             eprintln!("{}: {}", job.topic, indented(&reason));
         }
     }
     Ok(())
+}
+
+/// The field that the HTTP API adds to a job. Brokers of earlier releases lack it.
+#[derive(Default, Deserialize)]
+struct Assessed {
+    verdict: Option<Verdict>,
+}
+
+impl Assessed {
+    fn verdict(self, job: &JobSummary) -> Verdict {
+        self.verdict
+            .unwrap_or_else(|| Verdict::of(job, job.watermark_delay_ms, false))
+    }
+}
+
+/// The unreadable and the late records of a job's current version.
+fn lost_records(job: &JobSummary) -> (u64, u64) {
+    account_of(job).map_or((job.unreadable, job.late), |it| (it.unreadable, it.late))
 }
 
 async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
@@ -90,11 +128,15 @@ async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
     let json = ask::get(&args.answer.connect, &target).await?;
     match args.answer.format {
         Format::Json => print_json(&json),
-        Format::Text => print(&description(&parse(&json)?)),
+        Format::Text => {
+            let job: JobStatus = parse(&json)?;
+            let verdict = parse::<Assessed>(&json)?.verdict(&job.summary());
+            print(&description(&job, &verdict))
+        }
     }
 }
 
-fn list_rows(jobs: &[JobSummary]) -> Vec<Vec<String>> {
+fn list_rows(jobs: &[JobSummary], verdicts: impl Iterator<Item = Verdict>) -> Vec<Vec<String>> {
     let mut rows = vec![row([
         "TOPIC",
         "STATE",
@@ -104,40 +146,24 @@ fn list_rows(jobs: &[JobSummary]) -> Vec<Vec<String>> {
         "RESULTS",
         "UNREADABLE",
         "LATE",
+        "VERDICT",
     ])];
-    rows.extend(jobs.iter().map(|job| {
+    rows.extend(jobs.iter().zip(verdicts).map(|(job, verdict)| {
+        let (unreadable, late) = lost_records(job);
         vec![
             job.topic.clone(),
-            state_text(job.state).to_owned(),
+            state_name(job.state).to_owned(),
             or_dash(job.source_topic.clone()),
             lag_text(job),
             job.watermark_delay_ms
                 .map_or("-".to_owned(), |it| delay_text(it, "")),
             job.results.to_string(),
-            job.unreadable.to_string(),
-            job.late.to_string(),
+            unreadable.to_string(),
+            late.to_string(),
+            verdict.to_string(),
         ]
     }));
-    // The column is there only while some job needs it.
-    let marks: Vec<String> = jobs.iter().map(mark).collect();
-    if marks.iter().any(|mark| !mark.is_empty()) {
-        let cells = std::iter::once("NOTE".to_owned()).chain(marks);
-        for (row, cell) in rows.iter_mut().zip(cells) {
-            row.push(cell);
-        }
-    }
     rows
-}
-
-/// Says that a job is blind, or else names its most serious warning.
-fn mark(job: &JobSummary) -> String {
-    let mark = match (&job.blindness, job.warnings.as_slice()) {
-        (Some(blindness), _) => format!("blind: {}", blindness.text),
-        (None, []) => String::new(),
-        (None, [warning]) => warning.summary.clone(),
-        (None, [first, more @ ..]) => format!("{} (and {} more)", first.summary, more.len()),
-    };
-    printable(&mark)
 }
 
 fn lag_text(job: &JobSummary) -> String {
@@ -147,22 +173,43 @@ fn lag_text(job: &JobSummary) -> String {
     }
 }
 
-fn description(job: &JobStatus) -> String {
+/// The verdict and the problems, then the details. Scripts read the `name: value` lines of both.
+fn description(job: &JobStatus, verdict: &Verdict) -> String {
+    let mut text = printable(&verdict.to_string()) + "\n";
+    text.extend(
+        job.warnings
+            .iter()
+            .map(|it| format!("warning: {}\n", runnable(&it.text))),
+    );
+    let (unreadable, late) = lost_records(&job.summary());
+    let mut losses = [
+        (unreadable, unreadable_text(job, unreadable)),
+        (late, late_text(job, late)),
+    ];
+    losses.sort_by_key(|(count, _)| Reverse(*count));
+    text.extend(losses.map(|(_, text)| text));
+    if !job.advice.is_empty() {
+        text.push_str("advice:\n");
+    }
+    for advice in &job.advice {
+        let _ = writeln!(text, "  {}", runnable(advice));
+    }
+    format!("{text}\n{}", details(job))
+}
+
+fn details(job: &JobStatus) -> String {
     let summary = job.summary();
     let mut text = String::new();
     let mut line = |name: &str, value: &str| {
         let _ = writeln!(text, "{name}: {value}");
     };
     line("topic", &job.name);
-    line("state", state_text(job.state));
+    line("state", state_name(job.state));
     if let Some(reason) = &job.reason {
         line("reason", &indented(reason));
     }
     if let Some(blindness) = &job.blindness {
         line("blind", &printable(&blindness.text));
-    }
-    for warning in &job.warnings {
-        line("warning", &printable(&warning.text));
     }
     if let Some(broker) = job.broker {
         line("broker", &broker.to_string());
@@ -181,7 +228,7 @@ fn description(job: &JobStatus) -> String {
         let summary = other.summary();
         let state = format!(
             "{}, lag {}, {} unreadable",
-            state_text(other.state),
+            state_name(other.state),
             lag_text(&summary),
             summary.unreadable
         );
@@ -255,10 +302,11 @@ fn description(job: &JobStatus) -> String {
             line(name, &text);
         }
         line("results", &summary.results.to_string());
+        let filtered = job.account.map_or(job.combine.filtered, |it| it.filtered);
         let left_out = [
             (
                 "records left out by where",
-                job.combine.filtered.saturating_sub(job.combine.skipped),
+                filtered.saturating_sub(job.combine.skipped),
             ),
             (
                 "filtered without a time, headers, blank lines and empty lists",
@@ -276,19 +324,7 @@ fn description(job: &JobStatus) -> String {
             line(name, &count.to_string());
         }
     }
-    line("late records", &kept(summary.late, &job.late_topic));
-    line(
-        "unreadable records",
-        &kept(summary.unreadable, &job.dead_letter_topic),
-    );
-    text.push_str(&records(job));
     text.extend(job.account.as_ref().map(account_text));
-    if !job.advice.is_empty() {
-        text.push_str("advice:\n");
-    }
-    for advice in &job.advice {
-        let _ = writeln!(text, "  {advice}");
-    }
     if !job.sources.is_empty() {
         text.push_str(&table(&source_rows(job)));
     }
@@ -342,10 +378,15 @@ fn kept(count: u64, topic: &Option<String>) -> String {
     }
 }
 
-/// The latest example of each reason why a record is in no result.
-fn records(job: &JobStatus) -> String {
-    let mut text = String::new();
-    for (reason, records) in &job.unreadable {
+/// The latest example of each reason. Reasons are counted only since the job's last start.
+fn unreadable_text(job: &JobStatus, total: u64) -> String {
+    let mut text = format!(
+        "unreadable records: {}\n",
+        kept(total, &job.dead_letter_topic)
+    );
+    let mut reasons = Vec::from_iter(&job.unreadable);
+    reasons.sort_by_key(|(_, records)| Reverse(records.count));
+    for (reason, records) in reasons {
         let latest = &records.latest;
         let place = match latest.offset {
             // The result of a window has no source record.
@@ -355,18 +396,34 @@ fn records(job: &JobStatus) -> String {
                 format!("partition {partition}, offset {offset}")
             }
         };
-        let _ = write!(
+        let cause = printable(cause(reason, &records.remedy));
+        let _ = writeln!(text, "  {cause} ({})", records.count);
+        if !records.remedy.is_empty() {
+            let _ = writeln!(text, "    what to do: {}", runnable(&records.remedy));
+        }
+        let _ = writeln!(
             text,
-            "  {} ({})\n    what to do: {}\n    latest: {place}, {}\n",
-            printable(cause(reason, &records.remedy)),
-            records.count,
-            records.remedy,
-            time_text(latest.timestamp_ms),
+            "    latest: {place}, {}",
+            time_text(latest.timestamp_ms)
         );
         if let Some(value) = &latest.value {
             let _ = writeln!(text, "    value: {}", printable(value));
         }
     }
+    if let earlier @ 1.. = total.saturating_sub(job.unreadable.values().map(|it| it.count).sum()) {
+        let _ = writeln!(text, "  before the job's last start ({earlier})");
+        if job.unreadable.is_empty() {
+            let _ = writeln!(
+                text,
+                "    what to do: `job test` on its declaration shows recent causes"
+            );
+        }
+    }
+    text
+}
+
+fn late_text(job: &JobStatus, total: u64) -> String {
+    let mut text = format!("late records: {}\n", kept(total, &job.late_topic));
     if let Some(latest) = &job.latest_late {
         let _ = writeln!(
             text,
@@ -414,18 +471,6 @@ fn note(source: &SourceStatus) -> String {
     notes.join(", ")
 }
 
-fn state_text(state: JobState) -> &'static str {
-    match state {
-        JobState::Running => "running",
-        JobState::Restarting => "restarting",
-        JobState::Waiting => "waiting",
-        JobState::Failed => "failed",
-        JobState::Paused => "paused",
-        JobState::Unknown => "unknown",
-        JobState::Elsewhere => "elsewhere",
-    }
-}
-
 fn watermark_text(job: &JobStatus, watermark_ms: i64) -> String {
     match job.delay_ms(watermark_ms) {
         Some(delay_ms) => format!(
@@ -454,7 +499,7 @@ fn indented(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use streamgauge_jobs::status::{MergeStatus, RecordExample, UnreadableRecords};
+    use streamgauge_jobs::status::{JobState, MergeStatus, RecordExample, UnreadableRecords};
 
     fn job() -> JobStatus {
         let source = SourceStatus {
@@ -506,12 +551,12 @@ mod tests {
         for records in job.unreadable.values_mut() {
             (records.latest.partition, records.latest.offset) = (-1, -1);
         }
-        assert!(records(&job).contains("latest: a result, "));
+        assert!(unreadable_text(&job, 4).contains("latest: a result, "));
     }
 
     #[test]
     fn a_description_names_reasons_examples_and_the_partition_that_is_waited_for() {
-        let text = description(&job());
+        let text = description(&job(), &Assessed::default().verdict(&job().summary()));
         for part in [
             "lag: 4 records\n",
             "  time: a number (4)\n    what to do: set time.unit\n",
@@ -532,15 +577,16 @@ mod tests {
             reason: Some("one\ntwo".to_owned()),
             ..JobStatus::default()
         };
-        let text = description(&job);
+        let verdict = Assessed::default().verdict(&job.summary());
+        let text = description(&job, &verdict);
         assert!(
             text.contains("state: waiting\nreason: one\n  two\nsource: -\n"),
             "{text}"
         );
-        let rows = table(&list_rows(&[job.summary()]));
+        let rows = table(&list_rows(&[job.summary()], [verdict].into_iter()));
         assert!(
             rows.ends_with(
-                "\nsums   waiting  -       -    -                0        0           0\n"
+                "\nsums   waiting  -       -    -                0        0           0     waiting: one\n"
             ),
             "{rows}"
         );

@@ -12,7 +12,7 @@ use streamgauge_process::clock;
 use tokio::time::Instant;
 
 use super::life::newest_version;
-use super::terminal::printable;
+use super::report::warn_about;
 
 /// The longest time that `apply` waits for a new version to read the stored records.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -118,6 +118,6 @@ async fn caught_up(
 
 pub(super) fn warn(topic: &str, advice: Option<String>) {
     if let Some(advice) = advice {
-        eprintln!("{topic}: warning: {}", printable(&advice));
+        warn_about(topic, advice);
     }
 }

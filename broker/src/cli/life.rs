@@ -15,6 +15,7 @@ use streamgauge_operations::jobs::{self, declaration_of, reset_text, reset_value
 use streamgauge_operations::topics::StoredTopic;
 
 use super::error::CommandError;
+use super::report::warn_about;
 use super::terminal::{print, printable};
 use super::topic::records_text;
 use super::{ConnectArgs, ask};
@@ -220,6 +221,9 @@ pub(super) async fn dependent_notes(
 
 pub(super) fn print_notes(topic: &str, notes: &[String]) {
     for note in notes {
-        eprintln!("{topic}: {}", printable(note));
+        match note.strip_prefix("warning: ") {
+            Some(warning) => warn_about(topic, warning),
+            None => eprintln!("{topic}: {}", printable(note)),
+        }
     }
 }

@@ -13,11 +13,12 @@ use streamgauge_web::monitoring::links::LinkList;
 use super::ConnectArgs;
 use super::ask::{self, AnswerArgs, Format};
 use super::error::CommandError;
+use super::report;
 use super::terminal::{or_dash, print, printable, printable_lines, table, time_text};
 use super::topic::row;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-const NO_CONTROLLER: &str = "the controller does not answer";
+const NO_CONTROLLER: &str = "the controller does not respond";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LinkCommand {
@@ -256,7 +257,7 @@ impl Progress {
     fn show(&mut self, report: PromotionReport) -> Result<Vec<(String, String)>, CommandError> {
         for warning in report.warnings {
             if self.warnings.insert(warning.clone()) {
-                eprintln!("warning: {}", printable(&warning));
+                report::warn(warning);
             }
         }
         let mut waiting = Vec::new();
@@ -272,7 +273,7 @@ impl Progress {
                     eprintln!("topic {topic}: {}", printable(change));
                 }
                 for warning in [found.losses, found.waiting_for, found.differences].concat() {
-                    eprintln!("warning: topic {topic}: {}", printable(&warning));
+                    report::warn(format!("topic {topic}: {warning}"));
                 }
                 print(&format!("topic {topic}: promoted\n"))?;
             } else if found.losses.is_empty() {

@@ -13,6 +13,7 @@ mod ask;
 mod backtest;
 mod broker;
 mod certs;
+mod connect;
 mod consume;
 mod dashboard;
 mod decoding;
@@ -34,10 +35,10 @@ mod manual;
 mod notes;
 mod produce;
 mod reassign;
-mod receivers;
 mod recompute;
 mod record_line;
 mod recover;
+mod report;
 mod reset_offsets;
 mod rows;
 mod sample;
@@ -51,26 +52,23 @@ mod terminal;
 mod topic;
 mod trial;
 mod unit_test;
+mod usage;
 mod user;
 mod validate;
 mod window;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use streamgauge_client::{Client, ClientError, ClientOptions, ClientSecurity};
-use tracing_subscriber::EnvFilter;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use connect::ConnectArgs;
 use error::CommandError;
 use export::ExportCommand;
 
 /// `demo` and `serve` print this in a build with the profile `dev`.
 const UNOPTIMISED: &str =
     "this build is not optimised; for real loads, use cargo build --release or cargo install";
-
-const BRIEF_OPERATION_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The end of a command's help.
 fn examples(commands: &[&str]) -> String {
@@ -161,7 +159,7 @@ enum Command {
     #[command(subcommand)]
     Link(link::LinkCommand),
     /// List, show and delete the dashboards of the web UI.
-    #[command(subcommand)]
+    #[command(subcommand, after_long_help = dashboard::DECLARATION_HELP)]
     Dashboard(dashboard::DashboardCommand),
     /// Send a GET request to the HTTP API and print the response.
     Api {
@@ -175,8 +173,8 @@ enum Command {
     Recover(recover::RecoverArgs),
     /// Issue broker and client certificates from a local certificate authority.
     Certs(certs::CertsArgs),
-    /// List, create and delete users that authenticate with a password.
-    #[command(subcommand)]
+    /// List, set and delete users that authenticate with a password.
+    #[command(subcommand, after_long_help = user::LOGIN_HELP)]
     User(user::UserCommand),
     /// List, add and remove ACLs.
     #[command(subcommand)]
@@ -194,80 +192,6 @@ enum Command {
     },
 }
 
-/// The options for connecting to a cluster.
-#[derive(Clone, Debug, Args)]
-struct ConnectArgs {
-    /// The bootstrap brokers, as a comma-separated list of host:port.
-    #[arg(
-        short = 'b',
-        long = "bootstrap-server",
-        env = "STREAMGAUGE_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1:9092",
-        value_name = "HOST:PORT"
-    )]
-    bootstrap_server: String,
-    /// A properties file with TLS and SASL client settings, as used by Kafka's tools.
-    #[arg(long, env = "STREAMGAUGE_COMMAND_CONFIG", value_name = "FILE")]
-    command_config: Option<PathBuf>,
-    /// Log progress to stderr. Repeat for debug output.
-    #[arg(short, long, action = clap::ArgAction::Count)]
-    verbose: u8,
-}
-
-impl ConnectArgs {
-    /// Connects; operations give up after `operation_timeout`.
-    async fn connect(&self, operation_timeout: Duration) -> Result<Client, ClientError> {
-        self.connect_with(|options| options.operation_timeout = operation_timeout)
-            .await
-    }
-
-    async fn connect_with(
-        &self,
-        set: impl FnOnce(&mut ClientOptions),
-    ) -> Result<Client, ClientError> {
-        let mut options = self.options()?;
-        set(&mut options);
-        Client::connect(options).await
-    }
-
-    /// A client that connects only if a request needs it.
-    fn unconnected(&self) -> Result<Client, ClientError> {
-        let mut options = self.options()?;
-        options.operation_timeout = BRIEF_OPERATION_TIME_MAX;
-        Ok(Client::unconnected(options))
-    }
-
-    /// Also starts the log.
-    fn options(&self) -> Result<ClientOptions, ClientError> {
-        let level = match self.verbose {
-            0 => "warn",
-            1 => "info",
-            _ => "debug",
-        };
-        terminal::log_to_stderr(EnvFilter::new(level));
-        let mut options = ClientOptions::new(&self.bootstrap_server);
-        if let Some(path) = &self.command_config {
-            let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
-            let ignored = ClientSecurity::ignored_properties(text.as_deref().unwrap_or_default());
-            if !ignored.is_empty() {
-                let (file, names) = (path.display(), terminal::printable(&ignored.join(", ")));
-                eprintln!("{file}: warning: these properties are unknown and ignored: {names}");
-            }
-            let security = text.and_then(|text| ClientSecurity::from_properties(&text));
-            options.security = security.map_err(|reason| ClientError::Invalid {
-                what: path.display().to_string(),
-                reason,
-            })?;
-        }
-        Ok(options)
-    }
-
-    /// Connects for a command that asks once, and so reports soon if no broker answers.
-    async fn connect_briefly(&self) -> Result<Client, ClientError> {
-        self.connect(BRIEF_OPERATION_TIME_MAX).await
-    }
-}
-
 /// Runs the program with the process's arguments.
 pub fn main() -> ExitCode {
     exit_code(run(Cli::parse().command))
@@ -276,7 +200,11 @@ pub fn main() -> ExitCode {
 /// Like [`main`], with the commit after the number in `--version`.
 pub fn main_with_commit(commit: &str) -> ExitCode {
     let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
-    let cli = Cli::from_arg_matches(&command().version(version).get_matches());
+    let matches = command()
+        .version(version)
+        .try_get_matches()
+        .map_err(|error| usage::with_fitting_tip(error, &command(), std::env::args_os()));
+    let cli = matches.and_then(|it| Cli::from_arg_matches(&it));
     exit_code(run(cli.unwrap_or_else(|error| error.exit()).command))
 }
 
@@ -289,10 +217,7 @@ fn exit_code(outcome: Result<(), CommandError>) -> ExitCode {
             ExitCode::from(2)
         }
         Err(error) => {
-            eprintln!(
-                "streamgauge: {}",
-                terminal::printable_lines(&error.to_string())
-            );
+            report::error(error);
             ExitCode::FAILURE
         }
     }
@@ -361,6 +286,8 @@ fn on_threads<T>(
         .build()
         .map_err(CommandError::io("starting threads"))?;
     let result = runtime.block_on(command);
+    let result = result
+        .map_err(|it| runtime.block_on(connect::with_similar_name(it, connect::Named::Topic)));
     // A thread that waits for stdin must not keep the process alive.
     runtime.shutdown_background();
     result

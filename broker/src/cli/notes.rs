@@ -1,6 +1,7 @@
 //! Notes on a topic for whoever made, changed or looks at it: settings that do not do what they
 //! seem to, and what its aggregation waits for. They go to stderr.
 
+use super::report::warn_about;
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_client::{Client, ClientError, TopicMetadata};
 use streamgauge_cluster::cluster::append_times::without_append_times;
@@ -10,6 +11,7 @@ use streamgauge_config::{AGGREGATION, ConfigMap, advice};
 use streamgauge_engine::binding::{bind, unmatched_pattern};
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::{Clock, Declaration, Within, planner};
+use streamgauge_engine::message::not_found_or;
 use streamgauge_engine::version::{Begin, Migration, Version};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::METRICS_TOPIC;
@@ -18,7 +20,7 @@ use streamgauge_replica::topics::METRICS_TOPIC;
 /// error is only told.
 pub(super) async fn tell(client: &mut Client, topic: &str) {
     if let Err(error) = look_and_tell(client, topic).await {
-        eprintln!("{topic}: {error}");
+        warn_about(topic, error);
     }
 }
 
@@ -93,10 +95,19 @@ pub(super) async fn tell_of_source(
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             match source == METRICS_TOPIC {
                 true => eprintln!("{topic}: waits for the brokers' first metrics"),
-                false => eprintln!(
-                    "{topic}: waits for topic '{source}', which does not exist; \
-                     to create it: streamgauge topic create {source}"
-                ),
+                false => {
+                    let known = Vec::from_iter(
+                        client
+                            .list_topics()
+                            .await?
+                            .into_iter()
+                            .map(|it| it.name)
+                            .filter(|it| it != topic),
+                    );
+                    let help =
+                        format!("the job waits for it; run `streamgauge topic create {source}`");
+                    warn_about(topic, not_found_or("topic", source, &known, &help));
+                }
             }
             return Ok(());
         }

@@ -16,6 +16,7 @@ use streamgauge_operations::sources::Sources;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::error::CommandError;
+use super::report::shell_word;
 
 /// The jobs that must not be recomputed, by topic. Each has a note that says why, or the error that
 /// has prevented the check.
@@ -188,21 +189,13 @@ impl Advice {
             }
             _ if file == "-" => return message.to_owned(),
             Some(from) if advises("add --force") => format!("--from {from} --force"),
-            _ if advises("apply --from earliest") => "--from earliest".to_owned(),
+
             _ if advises("apply --from") || advises("add --from") || advises("use --from") => {
-                "--from POSITION".to_owned()
+                "--from earliest".to_owned()
             }
             _ => return message.to_owned(),
         };
         let file = shell_word(file);
         format!("{message}; name only this job's file: streamgauge apply -f {file} {flags}")
-    }
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-".contains(c);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }

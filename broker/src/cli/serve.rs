@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
+use streamgauge_config::ConfigProblem;
 use streamgauge_config::{BrokerConfig, ConfigLoader, LogFormat, local_hostname};
+use streamgauge_engine::message::with_help;
 use streamgauge_process::fatal::Failure;
 use streamgauge_process::log_levels;
 use streamgauge_server::server::{self, ServeError};
@@ -16,6 +18,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{EnvFilter, reload};
 
 use super::error::CommandError;
+use super::report;
 use super::terminal::PrintableFields;
 use super::topic::key_value;
 
@@ -146,7 +149,13 @@ pub(super) fn load(args: &ServeArgs) -> Result<BrokerConfig, CommandError> {
 pub(super) fn finish(loader: ConfigLoader) -> Result<BrokerConfig, CommandError> {
     loader.finish(&local_hostname()).map_err(|error| {
         for problem in error.problems {
-            eprintln!("{problem}");
+            let help = match &problem {
+                ConfigProblem::Invalid { error, .. } => {
+                    report::duration_help(&error.name, &error.value)
+                }
+                _ => None,
+            };
+            report::error(with_help(problem, help.unwrap_or_default()));
         }
         CommandError::Told
     })

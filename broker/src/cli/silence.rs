@@ -8,10 +8,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use streamgauge_alerting::alert::ALERT;
 use streamgauge_alerting::matcher::Matcher;
+use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_engine::message::with_help;
 use streamgauge_process::clock;
 
 use super::ask::{self, AnswerArgs, Format, parse};
 use super::error::CommandError;
+use super::report::warn;
 use super::terminal::{or_dash, print, printable, table, time_text};
 use super::topic::row;
 use super::{ConnectArgs, local_time};
@@ -121,8 +124,27 @@ async fn add(args: &AddArgs) -> Result<(), CommandError> {
     let body = body(args).map_err(CommandError::Refused)?;
     let answer = ask::call(&args.connect, "POST", "/api/silences", Some(&body)).await?;
     let silence: Silence = parse(&answer)?;
+    if let Some(similar) = similar_alert(args).await {
+        warn(with_help("no active alert has this name", similar));
+    }
     let period = period(args, silence.from, silence.until);
     print(&format!("silence {} lasts {period}\n", silence.id))
+}
+
+/// A silence may be for an alert that has yet to fire, so only a near miss is suspicious.
+async fn similar_alert(args: &AddArgs) -> Option<String> {
+    let alerts: Value = parse(&ask::get(&args.connect, "/api/alerts").await.ok()?).ok()?;
+    let active = Vec::from_iter(
+        alerts["now"]
+            .as_array()?
+            .iter()
+            .filter_map(|it| it["alert"].as_str()),
+    );
+    let name = args
+        .conditions
+        .first()
+        .filter(|it| !it.contains(['=', '~']) && !active.contains(&it.as_str()))?;
+    did_you_mean(name, active)
 }
 
 async fn preview(args: &AddArgs) -> Result<(), CommandError> {
@@ -152,6 +174,17 @@ async fn preview(args: &AddArgs) -> Result<(), CommandError> {
 }
 
 fn body(args: &AddArgs) -> Result<Value, String> {
+    if let Some(time) = args
+        .conditions
+        .iter()
+        .skip(1)
+        .find(|it| humantime::parse_duration(it).is_ok())
+    {
+        return Err(with_help(
+            format!("'{time}' is not a label matcher"),
+            format!("for a duration, write --for {time}"),
+        ));
+    }
     let conditions = args.conditions.iter().enumerate();
     let conditions = conditions.map(|(index, condition)| {
         match index == 0 && !condition.contains('=') && !condition.contains("!~") {

@@ -4,8 +4,10 @@ use clap::Args;
 use indexmap::IndexSet;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::diagnostic::Diagnostic;
+use streamgauge_engine::message::{Message, Severity};
 
 use super::error::CommandError;
+use super::report::report;
 
 #[derive(Debug, Args)]
 pub(super) struct StatementArgs {
@@ -62,7 +64,7 @@ impl StatementArgs {
             }
             Err(mistakes) => {
                 for mistake in mistakes {
-                    eprintln!("{}", in_arguments(mistake));
+                    report(&in_arguments(mistake, statement));
                 }
                 Err(CommandError::Told)
             }
@@ -102,13 +104,13 @@ fn sources(job: &Declaration, format: &str) -> String {
 }
 
 /// The mistake with its place in the statement, or else with the option that has it.
-fn in_arguments(mut mistake: Diagnostic) -> String {
+fn in_arguments(mut mistake: Diagnostic, statement: &str) -> Message {
     let is_of_format = mistake.field.contains(".format");
     if mistake.line > LINES_BEFORE && !is_of_format {
         mistake.line -= LINES_BEFORE;
         mistake.column = mistake.column.saturating_sub(INDENT).max(1);
         mistake.field.clear();
-        return mistake.to_string();
+        return Message::located(Severity::Error, &mistake, statement);
     }
     let option = match mistake.field.as_str() {
         "topic" => "--topic",
@@ -117,9 +119,9 @@ fn in_arguments(mut mistake: Diagnostic) -> String {
         _ if is_of_format => "--format",
         _ => "-e",
     };
-    match mistake.suggestion {
-        Some(suggestion) => format!("{option}: {} ({suggestion})", mistake.reason),
-        None => format!("{option}: {}", mistake.reason),
+    Message {
+        help: mistake.suggestion,
+        ..Message::error(mistake.reason).about(option)
     }
 }
 
@@ -176,7 +178,10 @@ mod tests {
             let statement = arguments.statement.clone().unwrap();
             let text = arguments.text(arguments.topic.as_ref().unwrap(), &statement);
             let mistakes = Declaration::parse_all(&text, "-e").unwrap_err();
-            let told: Vec<String> = mistakes.into_iter().map(in_arguments).collect();
+            let told: Vec<String> = mistakes
+                .into_iter()
+                .map(|it| in_arguments(it, &statement).line())
+                .collect();
             told.join("\n")
         };
         let good = "SELECT COUNT(*) AS n\nFROM orders\nGROUP BY TUMBLE(t, INTERVAL '1' MINUTE)";

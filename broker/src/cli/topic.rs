@@ -6,13 +6,17 @@ use clap::{Args, Subcommand};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, TopicMetadata};
 use streamgauge_config::remote::BACKUP;
+use streamgauge_config::{TOPIC_DEFINITIONS, topic_definition};
 use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_engine::message::with_help;
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::topics::{StoredTopic, losses, retained_offsets};
+use streamgauge_protocol::error::ErrorCode;
 
 use super::ask::Format;
 use super::error::CommandError;
+use super::report::duration_help;
 use super::terminal::{print, table};
 use super::{ConnectArgs, ask, life, notes, rows, sql, window};
 
@@ -108,6 +112,34 @@ pub(super) struct DeleteArgs {
 }
 
 pub(super) async fn run(command: TopicCommand) -> Result<(), CommandError> {
+    let help = match &command {
+        TopicCommand::Create(CreateArgs { config, .. })
+        | TopicCommand::Alter(AlterArgs { config, .. }) => config.iter().find_map(config_help),
+        _ => None,
+    };
+    dispatch(command)
+        .await
+        .map_err(|error| match (&error, help) {
+            (CommandError::Client(cause), Some(help))
+                if cause.code() == Some(ErrorCode::InvalidConfig) =>
+            {
+                CommandError::Refused(with_help(error, help))
+            }
+            _ => error,
+        })
+}
+
+/// The config that was probably meant. Brokers refuse one in Kafka's words, which have no remedy.
+fn config_help((name, value): &(String, String)) -> Option<String> {
+    let in_ms = format!("{}.ms", name.trim_end_matches(".ms"));
+    match topic_definition(&in_ms).and(duration_help(&in_ms, value)) {
+        Some(help) => Some(help),
+        _ if topic_definition(name).is_some() => None,
+        _ => did_you_mean(name, TOPIC_DEFINITIONS.iter().map(|it| it.definition.name)),
+    }
+}
+
+async fn dispatch(command: TopicCommand) -> Result<(), CommandError> {
     match command {
         TopicCommand::List(args) => list(&args).await,
         TopicCommand::Create(args) => create(args).await,
@@ -130,22 +162,6 @@ async fn list(args: &ListArgs) -> Result<(), CommandError> {
     let objects =
         topics.map(|it| serde_json::json!({ "name": it.name, "partitions": it.partitions.len() }));
     print(&format!("{}\n", serde_json::Value::from_iter(objects)))
-}
-
-/// Describes a topic. The error for an unknown one has the nearest name.
-pub(super) async fn find(client: &mut Client, name: &str) -> Result<TopicMetadata, CommandError> {
-    match client.describe_topic(name).await {
-        Err(error)
-            if error.code()
-                == Some(streamgauge_protocol::error::ErrorCode::UnknownTopicOrPartition) =>
-        {
-            let topics = client.list_topics().await?;
-            let hint = did_you_mean(name, topics.iter().map(|it| it.name.as_str()));
-            let hint = hint.map_or(String::new(), |it| format!("; {it}"));
-            Err(CommandError::Refused(format!("{error}{hint}")))
-        }
-        found => Ok(found?),
-    }
 }
 
 async fn create(args: CreateArgs) -> Result<(), CommandError> {
@@ -197,7 +213,7 @@ async fn saved_times(client: &mut Client, topic: &str) -> Option<String> {
 
 async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
-    let topic = find(&mut client, &args.topic).await?;
+    let topic = client.describe_topic(&args.topic).await?;
     let configs = client.describe_topic_configs(&args.topic).await?;
     let mut text = format!(
         "topic: {}\npartitions: {}\n",

@@ -5,10 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::count_text;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::remedy::{cause, remedy_for};
 use streamgauge_engine::trial::Outcome;
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
@@ -20,7 +18,7 @@ use super::diagnosis::{Trials, check_window_bounds, in_trial_order, of_trial, wa
 use super::error::CommandError;
 use super::late;
 use super::sample::{self, Bounds};
-use super::terminal::{print, printable, printable_lines};
+use super::terminal::{print, printable_lines};
 
 /// The most that is read of one topic.
 const SAMPLE_BYTES_MAX: usize = 512 << 20;
@@ -60,7 +58,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
             let text = declaration_of(&mut client, topic).await?;
             let has_mistakes = |_| {
                 CommandError::Refused(format!(
-                    "the declaration has mistakes; see streamgauge job describe {topic}"
+                    "the declaration has errors; see streamgauge job describe {topic}"
                 ))
             };
             let declarations = Declaration::parse_all(&text, topic).map_err(has_mistakes)?;
@@ -78,7 +76,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
                 streamgauge_engine::explain::explain(&job, &sources.plan_as_declared(&job)?)
             }
             rules => format!(
-                "judge {rules} rules on each result in {}\nwrite {}\n",
+                "evaluate {rules} rules on each result in {}\nwrite {}\n",
                 job.from.topic, job.topic
             ),
         });
@@ -118,9 +116,10 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         for value in printed_results(&plan, &outcome) {
             print(&format!("{}\n", String::from_utf8_lossy(value)))?;
         }
-        super::formats::warn(&args.connect, job, &plan).await;
         sum_up(&plan, &outcome);
-        warn(&job.topic, &of_trial(&plan, &outcome));
+        if !super::formats::warn(&args.connect, job, &plan).await {
+            warn(&job.topic, &of_trial(&plan, &outcome));
+        }
         late::warn(&job.topic, outcome.on_late_records(&plan, now_ms()));
         trials.note_results(&job.topic, &outcome);
     }
@@ -150,7 +149,7 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
         0 => String::new(),
         count => {
             let results = count_text(count, "result");
-            format!("; {results} left out by {}", plan.result_filter())
+            format!("; {results} filtered by {}", plan.result_filter())
         }
     };
     let results = match plan.writes_rows() {
@@ -158,22 +157,12 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
         false => count_text(outcome.outputs.results.len() as u64, "result"),
     };
     eprintln!(
-        "{}: {results} of {} records; {} left out by where, {} late, {} unreadable{skipped}{having}",
+        "{}: {results} of {} records; {} filtered by where, {} late, {} \
+         unreadable{skipped}{having}",
         plan.topic,
         outcome.counters.records_in,
         outcome.counters.left_out_by_where(),
         outcome.outputs.late.len(),
         reasons.values().map(|records| records.count).sum::<u64>()
     );
-    let topics = plan.source_topics();
-    for (reason, records) in reasons {
-        let (input, partition) = split_source(records.source);
-        let topic = topics.get(input).copied().unwrap_or_default();
-        let place = match records.offset {
-            ..0 => "in results".to_owned(),
-            offset => format!("such as offset {offset} of {topic}-{partition}"),
-        };
-        let reason = cause(reason, &remedy_for(plan, reason));
-        eprintln!("  {} ({}), {place}", printable(reason), records.count);
-    }
 }

@@ -3,6 +3,10 @@
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
+use streamgauge_client::Client;
+use streamgauge_engine::message::{not_found, with_help};
+use streamgauge_protocol::messages::DescribeConfigsRequest;
+use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use streamgauge_security::Secret;
 use streamgauge_security::sasl::Mechanism;
 use streamgauge_security::scram::Hash;
@@ -10,8 +14,14 @@ use streamgauge_security::scram::Hash;
 use super::ConnectArgs;
 use super::ask::{AnswerArgs, print_rows};
 use super::error::CommandError;
+use super::report::warn;
 use super::terminal::print;
 use super::topic::row;
+
+pub(super) const LOGIN_HELP: &str = r#"To log in, pass a file like this one to --command-config:
+  security.protocol=SASL_PLAINTEXT
+  sasl.mechanism=SCRAM-SHA-512
+  sasl.jaas.config=ScramLoginModule required username="admin" password="admin-secret";"#;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {
@@ -50,19 +60,72 @@ pub(super) async fn run(command: UserCommand) -> Result<(), CommandError> {
             for hash in Hash::EACH {
                 client.set_password(&user, hash, Some(&password)).await?;
             }
+            if asks_for_login(&mut client).await == Some(false) {
+                let address = connect
+                    .bootstrap_server
+                    .split(',')
+                    .next()
+                    .unwrap_or_default();
+                warn(with_help(
+                    "no listener asks for a login, so the password protects nothing yet",
+                    format!("restart the broker with `--listen SASL_PLAINTEXT://{address}`"),
+                ));
+            }
             print(&format!("set the password of {user}\n"))
         }
         UserCommand::Delete(NameArgs { user, connect }) => {
             let mut client = connect.connect_briefly().await?;
-            let hashes = client.list_users().await?.remove(&user);
-            for hash in
-                hashes.ok_or_else(|| CommandError::Refused(format!("there is no user {user}")))?
-            {
+            let mut users = client.list_users().await?;
+            let Some(hashes) = users.remove(&user) else {
+                return Err(CommandError::Refused(not_found(
+                    "user",
+                    &user,
+                    &Vec::from_iter(users.keys()),
+                )));
+            };
+            for hash in hashes {
                 client.set_password(&user, hash, None).await?;
             }
             print(&format!("deleted {user}\n"))
         }
     }
+}
+
+/// Whether a broker has a SASL listener. `None` if the user may not see its configs.
+async fn asks_for_login(client: &mut Client) -> Option<bool> {
+    const BROKER_RESOURCE: i8 = 4;
+    let broker = *client.broker_ids().first()?;
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER_RESOURCE)
+        .with_resource_name(broker.to_string().into())
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let response = client.call_broker(broker, &request, i16::MAX).await.ok()?;
+    let configs = &response.results.first()?.configs;
+    let value = |name: &str| {
+        Some(
+            configs
+                .iter()
+                .find(|it| it.name.as_str() == name)?
+                .value
+                .as_ref()?
+                .to_uppercase(),
+        )
+    };
+    let (listeners, protocols) = (
+        value("listeners")?,
+        value("listener.security.protocol.map").unwrap_or_default(),
+    );
+    let mut names = listeners
+        .split(',')
+        .filter_map(|it| Some(it.split_once("://")?.0.trim()));
+    Some(names.any(|name| {
+        let mapped = protocols
+            .split(',')
+            .filter_map(|it| it.split_once(':'))
+            .find(|it| it.0.trim() == name);
+        mapped.map_or(name, |it| it.1.trim()).starts_with("SASL_")
+    }))
 }
 
 /// Reads from a pipe or a file: an argument or a terminal would show the password to others.

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use streamgauge_engine::check::{SourceTopic, state_warnings};
+use streamgauge_engine::message::{Message, Severity};
 use streamgauge_jobs::declaration_files::{is_script, skipped_files};
 use streamgauge_jobs::declared::Resources;
 use streamgauge_results::panel::{ChartedTopic, Review};
 
 use super::apply::{DepthArgs, Wanted, name_skipped};
 use super::error::CommandError;
+use super::report::{self, rendered};
 use super::terminal::print;
 
 #[derive(Debug, Args)]
@@ -39,7 +41,7 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
         let is_unknown =
             !declaration.rules.is_empty() && !others.any(|other| other.topic == *source);
         let unless = match is_unknown {
-            true => format!(", if '{source}' has the columns that its rules name"),
+            true => format!(", if a job writes '{source}' with the columns that its rules name"),
             false => String::new(),
         };
         text.push_str(&format!("{topic}: valid{unless}\n"));
@@ -48,7 +50,7 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
             .iter()
             .chain(&state_warnings(declaration))
         {
-            text.push_str(&format!("warning: {warning}\n"));
+            text.push_str(&rendered(&Message::located(Severity::Warning, warning, "")));
         }
     }
     let mut is_refused = false;
@@ -62,14 +64,14 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
             ChartedTopic::declared(job(topic)?, source, None)
         });
         for error in &review.errors {
-            eprintln!("{name}: {}: {}", error.field, error.reason);
+            report::error(format!("{name}: {}: {}", error.field, error.reason));
             is_refused = true;
         }
         if review.errors.is_empty() {
             text.push_str(&format!("{name}: valid\n"));
         }
         for warning in &review.warnings {
-            text.push_str(&format!("warning: {name}: {warning}\n"));
+            text.push_str(&rendered(&Message::warning(warning).about(&name)));
         }
     }
     if is_refused {

@@ -3,7 +3,7 @@
 use syn::Item;
 
 /// The macros with `pub` in their body. `programs/types.rs` calls the methods from `extreme`.
-const KNOWN: [&str; 3] = ["coded", "extreme", "families"];
+const KNOWN: [&str; 4] = ["coded", "extreme", "families", "faults"];
 
 /// Replaces the call of a known macro with its items, and returns any other item as it is.
 pub fn expand(item: Item) -> Vec<Item> {

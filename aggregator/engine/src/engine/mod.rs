@@ -2,6 +2,7 @@
 
 pub mod combine;
 pub mod health;
+pub mod loss_meter;
 pub mod merge;
 pub mod runs;
 pub mod snapshot;

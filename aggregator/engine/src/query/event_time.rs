@@ -8,6 +8,7 @@ use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::{Block, Outcome};
 use crate::formats::decode::{Field, PathStep, Projection, Row};
 use crate::query::declaration::{Declaration, Text};
+use crate::types::fault::Fault;
 use crate::types::timestamp::Unit;
 use crate::types::timestamp::{PLAUSIBLE_MS, TimeReading};
 use crate::types::value::Value;
@@ -173,7 +174,7 @@ impl EventTime {
         let (expression, reading, window_end) = match self {
             EventTime::Processing => return Ok(earliest_ms),
             EventTime::Record | EventTime::Append if timestamp < 0 => {
-                return Err("time: the record has no timestamp".into());
+                return Err(Fault::NoTimestamp.text().into());
             }
             EventTime::Record => return Ok(timestamp),
             EventTime::Append => return Ok(timestamp.max(earliest_ms)),

@@ -8,6 +8,7 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::digest::{Digest, DigestStart, Digester};
+use crate::engine::combine::tally::Tallies;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
 use crate::formats::decode::columns::ColumnDecoder;
@@ -84,10 +85,16 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
         );
         said.push(format!(
             "{:?} {:?}",
-            combiner.counters().records_in,
+            crate::engine::health::rows_in(combiner.counters()),
             combiner.counters().bad
         ));
         for batch in combiner.flush(0) {
+            let tallies = combiner.flushed_tallies(batch.internal_partition).unwrap();
+            assert_eq!(
+                Tallies::decode(&tallies.encode()).unwrap().panes,
+                tallies.panes
+            );
+            said.push(format!("{:?}", tallies.panes));
             let merger = &mut mergers[batch.internal_partition as usize];
             let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
             let outputs = merger
@@ -146,6 +153,7 @@ fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<S
         }
         for batch in combiner.flush(0) {
             let tallies = combiner.flushed_tallies(batch.internal_partition).unwrap();
+            said.push(format!("{:?}", tallies.panes));
             for (source, it) in &tallies.by_source {
                 said.push(format!(
                     "{source}: {:?}",

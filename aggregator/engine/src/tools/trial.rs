@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use streamgauge_protocol::batch::BatchHeader;
 
+use super::remedy::Evidence;
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::{EventTime, Plan};
 use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
@@ -290,4 +291,30 @@ impl Outcome {
         warnings.sort_by_key(|warning| warning.kind);
         warnings
     }
+}
+
+/// A warning for each of these reasons, the most frequent first.
+pub fn on_unreadable<'r>(
+    plan: &Plan,
+    counters: &CombinerCounters,
+    reasons: impl Iterator<Item = (&'r str, &'r Unreadable)>,
+) -> Vec<String> {
+    let mut reasons = Vec::from_iter(reasons.filter(|it| it.0 != DecodeError::NoValue.kind()));
+    reasons.sort_by_key(|(_, records)| std::cmp::Reverse(records.count));
+    let warnings = reasons.into_iter().map(|(reason, records)| {
+        let example = counters.bad.get(reason).map(|it| &it.latest);
+        let evidence = Evidence {
+            plan,
+            reason,
+            count: records.count,
+            read: counters.records_in,
+            filtered: counters.filtered,
+            source: records.source,
+            example: example
+                .filter(|it| it.offset == records.offset)
+                .map(|it| &it.value[..]),
+        };
+        evidence.warning(records.offset)
+    });
+    warnings.collect()
 }

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// Stands between a sentence and its remedy in the one-line form of a message.
+pub(super) const HELP_SEPARATOR: &str = "; help: ";
+
 /// A mistake. `Display` gives `file:line:column: field: reason (suggestion)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
@@ -63,8 +66,13 @@ const QUOTED_CHARACTERS_MAX: usize = 60;
 
 /// Cuts a text from a record to [`QUOTED_CHARACTERS_MAX`].
 pub(crate) fn shortened(text: &str) -> String {
-    match text.char_indices().nth(QUOTED_CHARACTERS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
+    let limit = text
+        .char_indices()
+        .nth(QUOTED_CHARACTERS_MAX)
+        .map(|(end, _)| end);
+    // A record must not pass for the message's remedy.
+    match limit.into_iter().chain(text.find(HELP_SEPARATOR)).min() {
+        Some(end) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
 }

@@ -299,7 +299,7 @@ fn compile_parsed(
         SourceTopic::Derived(text) => text,
         SourceTopic::Plain => {
             return Err(CompileFailure::NoSource(format!(
-                "no aggregation makes topic '{source}'; rules are judged on the results of one, so \
+                "no job writes topic '{source}'; rules are evaluated on the results of one, so \
                  name a derived topic in from.topic"
             )));
         }
@@ -311,7 +311,7 @@ fn compile_parsed(
     };
     let of_source = |failure| {
         CompileFailure::NoSource(format!(
-            "the declaration of source topic '{source}' has mistakes: {failure}"
+            "the declaration of source topic '{source}' has errors: {failure}"
         ))
     };
     let made_by = parse(&text).map_err(of_source)?;
@@ -514,7 +514,7 @@ mod tests {
                 "m < 5",
                 &["rules.Low.expr", "no column 'm'", "a, n"][..],
             ),
-            ("s", "n < 5", &["no aggregation makes topic 's'"]),
+            ("s", "n < 5", &["no job writes topic 's'"]),
             (
                 "later",
                 "n <",

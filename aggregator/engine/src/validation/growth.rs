@@ -1,10 +1,12 @@
 //! Finds the state of a job that nothing ends: no window, interval or TTL.
 //!
 //! Each operator answers for what it keeps beyond its input. An operator over a table keeps no more
-//! than that table's rows, so only the operator that makes the table is named.
+//! than that table's rows, so only the operator that makes the table is named. Plain groups and
+//! lookup tables get no warning: most have few keys, and the alert `JobNearLimit` finds the others.
 
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Aggregate, Edge, Kind, Over, OverCall, Tree};
+use crate::parser::Truncation;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, Limits, Text};
 use crate::query::logical::{Firing, JoinBound};
@@ -14,7 +16,6 @@ use crate::windowing::accumulator::AggregateFunction;
 /// State that grows for as long as new keys or values arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Growth<'p> {
-    Groups,
     /// The values of an aggregate. A TTL does not end those of a group that stays active.
     Values,
     SeenKeys,
@@ -27,7 +28,6 @@ enum Growth<'p> {
     JoinedRows,
     PartialMatches,
     Changelog(&'p str),
-    Lookup(&'p str),
 }
 
 /// A warning for all state that grows without a bound, with the field that bounds it. A declared
@@ -37,7 +37,7 @@ pub fn state_warnings(job: &Declaration) -> Vec<Diagnostic> {
     let Some(plan) = plan.flatten() else {
         return Vec::new();
     };
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(on_time_key(job, &plan));
     for (growth, place) in growths(job, &plan) {
         let mut warning = growth.warning(job, &plan, place.unwrap_or(&Text::at_top()));
         if let Some(margin) = job.margin {
@@ -50,6 +50,47 @@ pub fn state_warnings(job: &Declaration) -> Vec<Diagnostic> {
     warnings
 }
 
+/// The warning for a job that groups by a truncated time instead of a window.
+fn on_time_key(job: &Declaration, plan: &Plan) -> Option<Diagnostic> {
+    let (node, key, truncation) = plan.tree.as_ref()?.nodes.iter().find_map(|node| {
+        let Kind::Aggregate(aggregate) = &node.kind else {
+            return None;
+        };
+        let keys = aggregate.aggregation.group_by.iter();
+        let mut keys = keys
+            .filter(|_| aggregate.firing == Firing::Continuous)
+            .map(|it| it.expression.text());
+        keys.find_map(|key| Some((node, key, Truncation::parse(key)?)))
+    })?;
+    let (field, help) = match job.sql {
+        Some(_) => {
+            let [window, start] = ["TUMBLE", "TUMBLE_START"].map(|it| truncation.call(it));
+            ("sql", format!("group by {window}, and select {start}"))
+        }
+        None => {
+            let Truncation { column, size, .. } = truncation;
+            (
+                "group_by",
+                format!(
+                    "replace it with time: {{ field: {column} }} and window: {{ tumbling: {size} }}"
+                ),
+            )
+        }
+    };
+    let reason =
+        format!("{key} is a key and no window, so charts and rules take each period for a group");
+    let mut warning = job.diagnostic(
+        node.place.as_ref().unwrap_or(&Text::at_top()),
+        field,
+        reason,
+    );
+    warning.suggestion = Some(help);
+    job.margin
+        .into_iter()
+        .for_each(|it| warning.remove_margin(it));
+    Some(warning)
+}
+
 fn growths<'p>(job: &'p Declaration, plan: &'p Plan) -> Vec<(Growth<'p>, Option<&'p Text>)> {
     let mut found = Vec::new();
     // The job that makes a table answers for its size.
@@ -58,7 +99,7 @@ fn growths<'p>(job: &'p Declaration, plan: &'p Plan) -> Vec<(Growth<'p>, Option<
         let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
         let growth = match (time, scan) {
             _ if tables.contains(&source.topic) => continue,
-            (None, _) => Growth::Lookup(&source.topic),
+            (None, _) => continue,
             (_, Some(scan)) if scan.is_changelog() && !scan.ends_with_window => {
                 Growth::Changelog(&source.topic)
             }
@@ -81,14 +122,7 @@ fn growths<'p>(job: &'p Declaration, plan: &'p Plan) -> Vec<(Growth<'p>, Option<
 fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
     let candidates = match kind {
         Kind::Aggregate(aggregate) if aggregate.firing == Firing::Continuous && !takes_table => {
-            let has_keys = !aggregate.aggregation.group_by.is_empty();
-            vec![
-                (
-                    has_keys && aggregate.time_to_live_ms.is_none(),
-                    Growth::Groups,
-                ),
-                (aggregate_keeps_values(aggregate), Growth::Values),
-            ]
+            vec![(aggregate_keeps_values(aggregate), Growth::Values)]
         }
         Kind::Rank(rank) if rank.firing == Firing::Continuous && !takes_table => {
             let has_keys = !rank.partition_by.is_empty();
@@ -214,15 +248,6 @@ impl Growth<'_> {
         };
         let of_join = format!("bound it by an interval, or {ttl}");
         let (field, subject, kept, bound) = match self {
-            Growth::Groups => (
-                "group_by",
-                said(
-                    "an aggregation without a window",
-                    "GROUP BY without a window",
-                ),
-                "every group".to_owned(),
-                ttl,
-            ),
             Growth::Values => (
                 "aggregate",
                 "an aggregate without a window, such as count(distinct),",
@@ -277,10 +302,11 @@ impl Growth<'_> {
                 "the partial match of every key".to_owned(),
                 said("set pattern.within", "add WITHIN"),
             ),
-            Growth::Changelog(topic) | Growth::Lookup(topic) => (
-                match self {
-                    Growth::Changelog(_) if job.from.topic == topic => "from",
-                    _ => "join",
+            Growth::Changelog(topic) => (
+                if job.from.topic == topic {
+                    "from"
+                } else {
+                    "join"
                 },
                 "the job",
                 format!("the last row of every key of topic '{topic}'"),

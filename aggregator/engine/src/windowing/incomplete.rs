@@ -1,11 +1,17 @@
-//! The event times whose results may differ from their query, each with the cause.
+//! The event times whose results may differ from their query, each with the cause and the size.
+//!
+//! A range has the counts of its worst window. They stay an upper bound for each of its windows
+//! when ranges are cut or joined, and when a job downstream adds windows up.
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
+use crate::types::message::with_help;
+use crate::types::share::Share;
 use crate::types::timestamp::timestamp_text;
 
-/// Beyond this number, the nearest two ranges of a cause are joined.
+/// Beyond this number, two neighbouring ranges of a cause are joined.
 const RANGES_MAX: usize = 64;
 /// Ranges are cut to the years 0 to 9999, which every reader can show.
 const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_799_000;
@@ -30,13 +36,17 @@ impl Loss {
     /// The causes that a batch can carry, in the order of their numbers.
     const ALL: [Loss; 4] = [Loss::Late, Loss::Unreadable, Loss::Missed, Loss::Reset];
 
-    fn text(self) -> &'static str {
-        match self {
-            Loss::Late => "lack late records",
-            Loss::Unreadable => "lack unreadable records",
-            Loss::Missed => "lack records that were deleted unread",
-            Loss::Reset => "may include those from before a reset",
-            Loss::Indirect => "may depend on lost records",
+    fn text(self, size: Option<Share>) -> String {
+        let records = match self {
+            Loss::Late => "late records",
+            Loss::Unreadable => "unreadable records",
+            Loss::Missed => "records that were deleted unread",
+            Loss::Reset => return "may include those from before a reset".to_owned(),
+            Loss::Indirect => return "may depend on lost records".to_owned(),
+        };
+        match size {
+            Some(size) => format!("lack {records} (up to {size} of a window)"),
+            None => format!("lack {records} (share unknown)"),
         }
     }
 }
@@ -48,9 +58,79 @@ pub struct LostRange {
     pub cause: Loss,
     pub from: i64,
     pub to: i64,
+    /// The counts of the worst window; `None` if they are unknown. Earlier releases ignore this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) size: Option<Share>,
 }
 
-/// Ranges in the order of their causes and times. Those of one cause do not touch.
+impl LostRange {
+    fn is_minor(&self) -> bool {
+        self.size.is_some_and(Share::is_minor)
+    }
+
+    /// The time that charts would newly shade if this range were joined with the next, and the
+    /// time that would newly be marked.
+    fn cost_of_joining(&self, next: &LostRange) -> (u64, u64) {
+        let gap = next.from.abs_diff(self.to);
+        let shaded = match (self.is_minor(), next.is_minor()) {
+            (true, true) => 0,
+            (true, false) => next.from.abs_diff(self.from),
+            (false, true) => next.to.abs_diff(self.to),
+            (false, false) => gap,
+        };
+        (shaded, gap)
+    }
+}
+
+/// How a new range combines with a known one of its cause, where they overlap.
+#[derive(Clone, Copy, Debug)]
+pub enum Overlap {
+    /// Both may stand for the same records, so the worse size holds.
+    Worst,
+    /// They stand for different records.
+    Sum,
+    /// The new one is a later count of the same records.
+    Replace,
+}
+
+impl Overlap {
+    fn size(self, known: Option<Share>, new: Option<Share>) -> Option<Share> {
+        match self {
+            Overlap::Worst => Some(known?.worse(new?)),
+            Overlap::Sum => Some(known?.plus(new?)),
+            Overlap::Replace => new,
+        }
+    }
+}
+
+/// The methods of [`Incomplete`] that concern sizes. They are not part of the public API.
+pub trait Sizes {
+    fn overlay(&mut self, other: &Incomplete, overlap: Overlap);
+
+    fn drop_minor(&mut self);
+
+    /// True if charts would shade a time of these ranges, and not that of the `later` ones.
+    fn overstates(&self, later: &Incomplete) -> bool;
+}
+
+impl Sizes for Incomplete {
+    fn overlay(&mut self, other: &Incomplete, overlap: Overlap) {
+        other.0.iter().for_each(|it| self.insert(*it, overlap));
+    }
+
+    fn drop_minor(&mut self) {
+        self.0.retain(|it| !it.is_minor());
+    }
+
+    fn overstates(&self, later: &Incomplete) -> bool {
+        self.0.iter().filter(|it| !it.is_minor()).any(|major| {
+            let mut minor = later.0.iter().filter(|it| it.is_minor());
+            minor.any(|it| it.cause == major.cause && it.from < major.to && major.from < it.to)
+        })
+    }
+}
+
+/// Ranges in the order of their causes and times. Those of one cause do not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incomplete(Vec<LostRange>);
 
@@ -63,28 +143,67 @@ impl Incomplete {
         &self.0
     }
 
+    /// Adds a loss of unknown size.
     pub fn add(&mut self, cause: Loss, from: i64, to: i64) {
-        let (mut from, mut to) = (from.max(TIMES.start), to.min(TIMES.end));
-        if from >= to {
+        let size = None;
+        self.insert(
+            LostRange {
+                cause,
+                from,
+                to,
+                size,
+            },
+            Overlap::Worst,
+        );
+    }
+
+    pub(crate) fn insert(&mut self, mut new: LostRange, overlap: Overlap) {
+        (new.from, new.to) = (new.from.max(TIMES.start), new.to.min(TIMES.end));
+        if new.from >= new.to {
             return;
         }
         let first = self
             .0
-            .partition_point(|it| (it.cause, it.to) < (cause, from));
+            .partition_point(|it| (it.cause, it.to) < (new.cause, new.from));
         let end = self
             .0
-            .partition_point(|it| (it.cause, it.from) <= (cause, to));
-        for touched in self.0.drain(first..end.max(first)) {
-            (from, to) = (from.min(touched.from), to.max(touched.to));
+            .partition_point(|it| (it.cause, it.from) <= (new.cause, new.to));
+        let mut pieces: SmallVec<[LostRange; 4]> = SmallVec::new();
+        let mut push = |from: i64, to: i64, size| match pieces.last_mut() {
+            _ if from >= to => {}
+            Some(last) if last.size == size => last.to = to,
+            _ => pieces.push(LostRange {
+                from,
+                to,
+                size,
+                ..new
+            }),
+        };
+        let mut done_to = new.from;
+        for known in self.0.drain(first..end.max(first)) {
+            push(known.from, new.from, known.size);
+            push(done_to, known.from, new.size);
+            done_to = known.to.min(new.to);
+            push(
+                known.from.max(new.from),
+                done_to,
+                overlap.size(known.size, new.size),
+            );
+            push(new.to, known.to, known.size);
         }
-        self.0.insert(first, LostRange { cause, from, to });
-        if self.0.len() > RANGES_MAX {
-            let pairs = self.0.iter().zip(self.0.iter().skip(1));
-            let gaps = pairs.filter(|(one, next)| one.cause == next.cause);
-            if let Some((one, next)) = gaps.min_by_key(|(one, next)| next.from.abs_diff(one.to)) {
-                self.add(one.cause, one.from, next.to);
-            }
-        }
+        push(done_to, new.to, new.size);
+        self.0.splice(first..first, pieces);
+        while self.0.len() > RANGES_MAX && self.join_cheapest().is_some() {}
+    }
+
+    fn join_cheapest(&mut self) -> Option<()> {
+        let pairs = self.0.iter().zip(self.0.iter().skip(1)).enumerate();
+        let pairs = pairs.filter(|(_, (one, next))| one.cause == next.cause);
+        let (at, _) = pairs.min_by_key(|(_, (one, next))| one.cost_of_joining(next))?;
+        let next = self.0.remove(at + 1);
+        let one = self.0.get_mut(at)?;
+        (one.to, one.size) = (next.to, Overlap::Worst.size(one.size, next.size));
+        Some(())
     }
 
     pub fn add_instant(&mut self, cause: Loss, time: i64) {
@@ -92,9 +211,7 @@ impl Incomplete {
     }
 
     pub fn add_all(&mut self, other: &Incomplete) {
-        for range in &other.0 {
-            self.add(range.cause, range.from, range.to);
-        }
+        self.overlay(other, Overlap::Worst);
     }
 
     /// The parts that lie in `from..to`.
@@ -107,7 +224,7 @@ impl Incomplete {
         let mut mapped = Incomplete::default();
         for range in &self.0 {
             let (from, to) = bounds(range);
-            mapped.add(range.cause, from, to);
+            mapped.insert(LostRange { from, to, ..*range }, Overlap::Worst);
         }
         mapped
     }
@@ -115,21 +232,33 @@ impl Incomplete {
     /// The warning for a reader of the topic's results; `None` if there is no range.
     pub fn warning(&self, topic: &str) -> Option<String> {
         let causes = self.0.chunk_by(|one, next| one.cause == next.cause);
+        let is_direct = |it: &LostRange| it.cause != Loss::Indirect;
         let parts = Vec::from_iter(causes.filter_map(|ranges| {
-            let (first, last) = (ranges.first()?, ranges.last()?);
+            // Minor losses must not widen the period of a major one.
+            let is_minor = ranges.iter().all(LostRange::is_minor);
+            let ranges = || ranges.iter().filter(|it| it.is_minor() == is_minor);
+            let (first, last) = (ranges().next()?, ranges().next_back()?);
+            if is_minor && !is_direct(first) && self.0.iter().any(is_direct) {
+                return None;
+            }
+            let size = ranges().fold(first.size, |size, it| Overlap::Worst.size(size, it.size));
             let (from, to) = (timestamp_text(first.from), timestamp_text(last.to));
-            Some(format!("some from {from} to {to} {}", first.cause.text()))
+            Some(format!(
+                "some from {from} to {to} {}",
+                first.cause.text(size)
+            ))
         }));
-        (!parts.is_empty()).then(|| {
-            format!(
-                "the results of topic '{topic}' are incomplete: {}; see: streamgauge job describe \
-                 {topic}",
-                parts.join(", and ")
-            )
+        let (parts, is_minor) = (parts.join(", and "), self.0.iter().all(LostRange::is_minor));
+        (!parts.is_empty()).then(|| match is_minor {
+            true => format!("the results of topic '{topic}' are nearly complete: {parts}"),
+            false => with_help(
+                format!("the results of topic '{topic}' are incomplete: {parts}"),
+                format!("run `streamgauge job describe {topic}`"),
+            ),
         })
     }
 
-    /// Encoding: count, each: cause u8 | from signed | to signed.
+    /// Encoding, without the sizes: count, each: cause u8 | from signed | to signed.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_unsigned(out, self.0.len() as u64);
         for range in &self.0 {
@@ -179,5 +308,61 @@ mod tests {
             marked.encode(&mut bytes);
             prop_assert_eq!(Incomplete::decode(&mut Reader::new("test", &bytes)), Ok(marked));
         }
+
+        #[test]
+        fn no_size_is_understated_and_few_losses_have_exact_ones(
+            losses in prop::collection::vec((0..400_i64, 1..9_i64, 0..15_u64), 0..120),
+        ) {
+            let (mut marked, mut model) = (Incomplete::default(), [Some(0); 410]);
+            for &(from, length, lost) in &losses {
+                marked.insert(late(from, from + length, lost), Overlap::Sum);
+                for sum in &mut model[from as usize..(from + length) as usize] {
+                    *sum = sum.filter(|_| lost > 0).map(|it| it + lost);
+                }
+            }
+            prop_assert!(marked.0.len() <= RANGES_MAX);
+            for (time, expected) in (0..).zip(model) {
+                let found = marked.within(time, time + 1).0.pop();
+                let found = found.map_or(Some(0), |it| Some(it.size?.lost));
+                prop_assert!(found.unwrap_or(u64::MAX) >= expected.unwrap_or(u64::MAX));
+                prop_assert!(2 * losses.len() > RANGES_MAX || found == expected);
+            }
+        }
+    }
+
+    /// So many of 1,000 records, or an unknown share for 0.
+    fn late(from: i64, to: i64, lost: u64) -> LostRange {
+        let (cause, size) = (Loss::Late, Share::new(lost, 1_000));
+        LostRange {
+            cause,
+            from,
+            to,
+            size,
+        }
+    }
+
+    #[test]
+    fn a_major_loss_keeps_its_window_among_any_number_of_minor_ones() {
+        let mut marked = Incomplete::default();
+        for minute in (0..2_000).filter(|it| it % 3 > 0) {
+            let lost = if minute == 61 {
+                250
+            } else {
+                1 + minute as u64 % 3
+            };
+            marked.insert(
+                late(minute * 60_000, (minute + 1) * 60_000, lost),
+                Overlap::Sum,
+            );
+        }
+        let warning = marked.warning("t").unwrap();
+        let major = "incomplete: some from 1970-01-01T01:01:00.000Z to 1970-01-01T01:02:00.000Z \
+                     lack late records (up to 25 % of a window)";
+        assert!(warning.contains(major), "{warning}");
+        let note = marked.within(0, 3_600_000).warning("t").unwrap();
+        assert!(
+            note.contains("nearly complete") && note.ends_with("0.3 % of a window)"),
+            "{note}"
+        );
     }
 }

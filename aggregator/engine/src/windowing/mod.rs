@@ -4,6 +4,7 @@ pub mod accumulator;
 pub mod disorder;
 pub mod emission;
 pub mod incomplete;
+pub mod pane_counts;
 pub mod partial;
 pub mod watermark;
 pub mod window;

@@ -139,6 +139,14 @@ fn other_setting(name: &str, node: &Node, receivers: &mut Receivers) -> Result<(
         }
         // These have readers of their own.
         ("global" | "templates" | "receivers" | "route" | "inhibit_rules", _) => {}
+        _ if ["webhook", "slack", "teams", "pagerduty", "email"]
+            .iter()
+            .any(|it| node.to_json().get(it).is_some()) =>
+        {
+            return Err(format!(
+                "unknown setting {name}; indent a receiver below a line `receivers:`"
+            ));
+        }
         _ => {
             return Err(format!(
                 "unknown setting {name}; there are receivers, route, inhibit_rules, \
@@ -172,6 +180,9 @@ fn native_receivers(
                 receivers.templates.insert(name.clone(), templates);
                 receivers.by_name.insert(name.clone(), receiver);
             }
+            Err(_) if node.to_json().get("url").is_some() => refuse(format!(
+                "receiver {name}: url belongs in the kind of receiver, as in webhook: {{ url: … }}"
+            )),
             Err(reason) => refuse(format!("receiver {name}: {reason}")),
         }
     }
@@ -611,7 +622,7 @@ struct Address(Uri);
 
 pub(super) fn address(text: &str) -> Result<Uri, String> {
     // The text may be a secret, so it is not repeated.
-    let expected = "a url is no address such as https://host/path";
+    let expected = "a url must have the form https://host/path or http://host/path";
     let url: Uri = text.parse().map_err(|_| expected.to_owned())?;
     let is_web = matches!(url.scheme_str(), Some("http" | "https"));
     match url.authority() {
@@ -830,7 +841,7 @@ mod tests {
             "r.yaml:4: receiver field: unknown field `uri`, expected one of `url`",
             "r.yaml:5: receiver wait: \"soon\" is no time",
             "r.yaml:6: receiver gone: url_file: nowhere: not there",
-            "r.yaml:7: receiver ftp: a url is no address",
+            "r.yaml:7: receiver ftp: a url must have the form",
             "r.yaml:8: receiver am: an Alertmanager groups alerts itself",
             "r.yaml:9: receiver mail: ",
             "r.yaml:10: unknown setting more",

@@ -15,7 +15,7 @@ pub(super) fn detach(
 ) -> Result<Vec<MetadataRecord>, String> {
     let topic = image.topic(name).filter(|it| job_in(&it.configs).is_some());
     let topic_id = topic
-        .ok_or_else(|| format!("no job makes topic '{name}'"))?
+        .ok_or_else(|| format!("no job writes topic '{name}'"))?
         .topic_id;
     // Without a job, `auto` would age results by their event time.
     let is_auto = configs

@@ -90,7 +90,7 @@ pub fn with_versions(
         .filter(|text| !text.trim().is_empty())
     else {
         return match reset {
-            Some(_) => Err(format!("no job makes topic '{name}'")),
+            Some(_) => Err(format!("no job writes topic '{name}'")),
             None => Ok(vec![record]),
         };
     };
@@ -362,7 +362,7 @@ fn check_position(
         .map_or(usize::MAX, |source| source.partitions.len());
     Err(match position {
         _ if !declared.rules.is_empty() => {
-            "people would be told of past alerts; to try rules on the past, use alert test"
+            "receivers would be notified of past alerts; to try rules on the past, use alert test"
                 .to_owned()
         }
         Position::Latest => return Ok(()),

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::combine::tally::Missed;
-use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_engine::incomplete::{Incomplete, Overlap, Sizes};
 use streamgauge_engine::version::VERSIONS_MAX;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
@@ -137,7 +137,10 @@ impl JobGaps {
         for (_, earlier) in marks.range_mut(..version) {
             *earlier = earlier.within(i64::MIN, recomputed_from_ms.unwrap_or(i64::MAX));
         }
-        marks.entry(version).or_default().add_all(windows);
+        marks
+            .entry(version)
+            .or_default()
+            .overlay(windows, Overlap::Replace);
         marks.retain(|_, it| !it.is_empty());
         if marks.len() > VERSIONS_MAX
             && let Some((_, oldest)) = marks.pop_first()

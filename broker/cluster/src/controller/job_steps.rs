@@ -201,7 +201,7 @@ fn amend(image: &Image, topic: &Topic, declaration: String) -> Vec<MetadataRecor
 fn job_of(image: &Image, topic_id: Uuid) -> Result<(&Topic, &String), String> {
     let topic = image.topic_by_id(topic_id).ok_or("the topic was deleted")?;
     let declaration = topic.configs.get(AGGREGATION);
-    Ok((topic, declaration.ok_or("no job makes the topic")?))
+    Ok((topic, declaration.ok_or("no job writes the topic")?))
 }
 
 /// A topic as the jobs that read it see it.

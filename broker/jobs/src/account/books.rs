@@ -8,11 +8,11 @@ use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInp
 use streamgauge_engine::combine::tally::{Cause, Disorder, Missed};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::{Warning, WarningKind};
-use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_engine::incomplete::{Incomplete, Overlap, Sizes};
 use uuid::Uuid;
 
 use super::ledger::{Entry, Ledger, distance};
-use super::{Account, LateShare, Losses};
+use super::{Account, LateShare, Losses, RecentCounts};
 
 /// The most partitions that a warning names.
 const NAMED_MAX: usize = 3;
@@ -98,7 +98,13 @@ impl Books {
     /// The windows of this version that lack records.
     pub fn incomplete(&self) -> Incomplete {
         let mut all = Incomplete::default();
-        self.losses.values().for_each(|it| all.add_all(&it.windows));
+        self.losses
+            .values()
+            .for_each(|it| all.overlay(&it.windows, Overlap::Sum));
+        // After a failover, a part of the sum must not replace a stored major loss.
+        if (0..self.later.end).any(|it| !self.losses.contains_key(&it)) {
+            all.drop_minor();
+        }
         all
     }
 
@@ -107,9 +113,14 @@ impl Books {
         self.losses.values().map(|it| it.dropped).sum()
     }
 
+    /// The counts of the hour up to the job's last record.
+    pub(crate) fn latest(&self) -> RecentCounts {
+        Losses::latest_of(&self.losses)
+    }
+
     /// The late records of the last hour.
     pub fn recently_late(&self, now_ms: i64) -> LateShare {
-        Losses::recent_of(&self.losses, now_ms)
+        Losses::recent_of(&self.losses, now_ms).late_share()
     }
 
     pub fn newest_ms(&self) -> Option<i64> {

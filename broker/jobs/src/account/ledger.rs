@@ -9,11 +9,13 @@ use streamgauge_engine::combine::SourceCover;
 use streamgauge_engine::combine::broadcast::TableSummary;
 use streamgauge_engine::combine::tally::{Tallies, Tally};
 use streamgauge_engine::incomplete::{Incomplete, Loss};
+use streamgauge_engine::job::Job;
+use streamgauge_engine::loss_meter::unreadable_rows;
 use streamgauge_engine::merge::{Dropped, Outputs};
 use streamgauge_engine::partial::SourceRecord;
 use streamgauge_engine::plan::Plan;
 
-use super::{LateShare, Losses};
+use super::{Losses, RecentCounts};
 
 /// Without a bound, one missed record would mark all future windows of a job without `max_ahead`.
 const MARKED_AHEAD_MS_MAX: i64 = 3_600_000;
@@ -84,13 +86,13 @@ struct Batch {
     tallies: Option<Tallies>,
     /// A record may have several rows, and counts once.
     troubles: BTreeMap<(i32, i64), Trouble>,
-    /// The event times of what the batch has lost.
+    /// The event times of the losses whose size is unknown.
     lost: Incomplete,
     /// Before the batch, the windows after this time took records.
     late_at_ms: i64,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Trouble {
     Late,
     Failed,
@@ -133,7 +135,7 @@ impl Bookkeeper {
         });
     }
 
-    pub fn note(&mut self, outputs: &Outputs) {
+    pub fn note(&mut self, plan: &Plan, outputs: &Outputs) {
         let Some(batch) = self.batch.as_mut().filter(|it| it.tallies.is_some()) else {
             return;
         };
@@ -143,7 +145,9 @@ impl Bookkeeper {
         };
         for late in &outputs.late {
             note(&late.record, Trouble::Late);
-            batch.lost.add_instant(Loss::Late, late.event_time);
+            self.losses
+                .meter()
+                .add_late(plan, late.record.source_partition, late.event_time);
             if let Some(tallies) = &mut batch.tallies {
                 let tally = tallies.by_source.entry(late.record.source_partition);
                 (tally.or_default().disorder).note_late(late.event_time, late.watermark);
@@ -169,7 +173,7 @@ impl Bookkeeper {
     }
 
     /// Enters the losses of the batch that was written at `at_ms`. [`Bookkeeper::finish`] is next.
-    pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, at_ms: i64) {
+    pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, watermark_ms: i64, at_ms: i64) {
         let Some(Batch {
             tallies: Some(tallies),
             troubles,
@@ -179,7 +183,6 @@ impl Bookkeeper {
         else {
             return;
         };
-        lost.add_all(&tallies.lost);
         lost.add_all(&dropped.times);
         for (source, tally) in tallies
             .by_source
@@ -209,20 +212,30 @@ impl Bookkeeper {
                 lost.add(Loss::Indirect, late_at_ms.saturating_add(1).max(0), to_ms);
             }
         }
-        self.losses.windows.add_all(&plan.affected_windows(lost));
+        let meter = self.losses.meter();
+        meter.add_tallies(plan, tallies);
+        meter.add_unmeasured(plan, lost);
+        if let Some(windows) = meter.finish(plan, watermark_ms) {
+            self.losses.windows = windows;
+        }
         self.losses.dropped += dropped.count;
-        let late = troubles
-            .values()
-            .filter(|it| matches!(it, Trouble::Late))
-            .count() as u64;
-        let records = tallies.by_source.values().map(|it| it.sent).sum();
-        self.losses.count(
-            LateShare {
-                late: late + dropped.count,
-                records,
-            },
-            at_ms,
-        );
+        let troubled = |kind| troubles.values().filter(|it| **it == kind).count() as u64;
+        let sum = |count: fn(&Tally) -> u64| tallies.by_source.values().map(count).sum();
+        let records: u64 = sum(|it| it.unreadable);
+        let (rows, invalid) = unreadable_rows(tallies).unwrap_or((records, 0));
+        let tables = tallies.by_source.iter().filter(|it| plan.is_table(*it.0));
+        let rows = rows + tables.map(|it| it.1.unreadable).sum::<u64>();
+        let counts = RecentCounts {
+            records: sum(|it| it.sent),
+            late: troubled(Trouble::Late) + dropped.count,
+            failed: troubled(Trouble::Failed),
+            filtered: sum(|it| it.filtered),
+            unreadable: rows.min(records),
+            invalid: invalid.min(records),
+        };
+        if counts != RecentCounts::default() {
+            self.losses.count(counts, at_ms);
+        }
     }
 
     /// Ends the batch, if there is one. `covers` are those of the merger now.

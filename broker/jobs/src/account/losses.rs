@@ -1,4 +1,4 @@
-//! The account of a merge task's losses: the windows that lack records, and the recent late ones.
+//! The account of a merge task's losses: the windows that lack records, and the recent counts.
 //!
 //! Like the ledger, it follows from the internal log alone and is part of each checkpoint.
 
@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_engine::loss_meter::LossMeter;
 
-/// Late records are recent for this long, and for the rest of their interval.
+/// Records are recent for this long, and for the rest of their interval.
 const RECENT_MS: i64 = 3_600_000;
 const INTERVAL_MS: i64 = 300_000;
 
@@ -19,7 +20,10 @@ pub struct Losses {
     /// See [`streamgauge_engine::merge::Dropped`].
     pub(super) dropped: u64,
     /// By the end of an interval of the broker's clock.
-    recent: Vec<(i64, LateShare)>,
+    recent: Vec<(i64, RecentCounts)>,
+    /// Computes `windows`. `None` in reports, and in the checkpoints of earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    meter: Option<LossMeter>,
 }
 
 /// How many of some records were late.
@@ -31,17 +35,64 @@ pub struct LateShare {
     pub records: u64,
 }
 
-impl LateShare {
-    fn plus(self, other: LateShare) -> LateShare {
-        LateShare {
+/// The records of a recent period, and the lost ones among them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RecentCounts {
+    /// The records that combine has sent to merge.
+    pub records: u64,
+    /// Those of them that merge has found late, or could not evaluate.
+    pub late: u64,
+    pub failed: u64,
+    /// The records that combine has not sent.
+    pub filtered: u64,
+    pub unreadable: u64,
+    /// The unreadable records that have passed the filter.
+    pub invalid: u64,
+}
+
+impl RecentCounts {
+    /// Adds merge's counts, and joins those of combine with this function.
+    fn join(self, other: RecentCounts, of_combine: fn(u64, u64) -> u64) -> RecentCounts {
+        RecentCounts {
+            records: of_combine(self.records, other.records),
             late: self.late.saturating_add(other.late),
-            records: self.records.saturating_add(other.records),
+            failed: self.failed.saturating_add(other.failed),
+            filtered: of_combine(self.filtered, other.filtered),
+            unreadable: of_combine(self.unreadable, other.unreadable),
+            invalid: of_combine(self.invalid, other.invalid),
+        }
+    }
+
+    fn plus(self, other: RecentCounts) -> RecentCounts {
+        self.join(other, u64::saturating_add)
+    }
+
+    pub fn late_share(self) -> LateShare {
+        LateShare {
+            late: self.late,
+            records: self.records,
         }
     }
 }
 
 impl Losses {
-    pub(super) fn count(&mut self, share: LateShare, at_ms: i64) {
+    /// The part that the job's leader needs.
+    pub fn report(&self) -> Losses {
+        Losses {
+            windows: self.windows.clone(),
+            dropped: self.dropped,
+            recent: self.recent.clone(),
+            meter: None,
+        }
+    }
+
+    pub(super) fn meter(&mut self) -> &mut LossMeter {
+        self.meter
+            .get_or_insert_with(|| LossMeter::new(self.windows.clone()))
+    }
+
+    pub(super) fn count(&mut self, share: RecentCounts, at_ms: i64) {
         let end_ms = (at_ms - at_ms.rem_euclid(INTERVAL_MS)).saturating_add(INTERVAL_MS);
         // Intervals in the future are those of a clock that has been set back.
         self.recent
@@ -52,9 +103,15 @@ impl Losses {
         }
     }
 
-    /// The share of the last hour. Each task counts all records, and its own late ones.
-    pub(super) fn recent_of(all: &BTreeMap<i32, Losses>, now_ms: i64) -> LateShare {
-        let mut total = LateShare::default();
+    /// The counts of the hour up to the job's last record.
+    pub(super) fn latest_of(all: &BTreeMap<i32, Losses>) -> RecentCounts {
+        let ends = all.values().flat_map(|it| &it.recent).map(|(end, _)| *end);
+        Losses::recent_of(all, ends.max().unwrap_or(0))
+    }
+
+    /// The counts of the last hour. Each task counts all records, and its own late ones.
+    pub(super) fn recent_of(all: &BTreeMap<i32, Losses>, now_ms: i64) -> RecentCounts {
+        let mut total = RecentCounts::default();
         for losses in all.values() {
             let recent = losses
                 .recent
@@ -62,9 +119,9 @@ impl Losses {
                 .filter(|(end, _)| now_ms.saturating_sub(*end) < RECENT_MS);
             let own = recent
                 .map(|(_, it)| *it)
-                .fold(LateShare::default(), LateShare::plus);
-            total.late = total.late.saturating_add(own.late);
-            total.records = total.records.max(own.records).max(total.late);
+                .fold(RecentCounts::default(), RecentCounts::plus);
+            total = total.join(own, u64::max);
+            total.records = total.records.max(total.late);
         }
         total
     }
@@ -79,9 +136,10 @@ mod tests {
         let mut losses = Losses::default();
         for minute in 0..200 {
             losses.count(
-                LateShare {
+                RecentCounts {
                     late: u64::from(minute == 199),
                     records: 1,
+                    ..RecentCounts::default()
                 },
                 minute * 60_000,
             );

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use books::{Books, Sent, missed_warning};
 pub(crate) use ledger::{Bookkeeper, Ledger};
 pub use losses::LateShare;
-pub(crate) use losses::Losses;
+pub(crate) use losses::{Losses, RecentCounts};
 
 /// What became of the offsets of a source partition, or of all of them. The other fields add up to
 /// `end_offset`.

@@ -9,7 +9,8 @@ use streamgauge_config::{AGGREGATION, ConfigMap, TOPIC_DEFINITIONS, topic_defini
 use streamgauge_engine::check::{check_rules_among, parse};
 use streamgauge_engine::cycle::check_cycles;
 use streamgauge_engine::declaration::{Dashboard, Declaration, Documents, PlainTopic};
-use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
+use streamgauge_engine::message::{Message, Severity};
 
 use super::declaration_files::{Depth, files_of, identity, is_script, read_text};
 
@@ -27,6 +28,10 @@ pub struct Resources {
     pub declared: Declared,
     /// Each with its file. None has the name of a job.
     pub topics: Vec<(String, PlainTopic)>,
+    /// The errors that have a place, by their lines in [`Declared::mistakes`].
+    located: BTreeMap<String, Diagnostic>,
+    /// By file. Stdin cannot be read again.
+    texts: BTreeMap<String, String>,
 }
 
 impl Resources {
@@ -54,7 +59,8 @@ impl Resources {
                 .mistakes
                 .push(format!("{}: {error}", path.display()));
         }
-        all.declared.check_rules();
+        let errors = all.declared.check_rules();
+        all.add_errors(errors);
         all.check_topic_names();
         all
     }
@@ -76,6 +82,29 @@ impl Resources {
         }
     }
 
+    /// All validation errors, with their source lines.
+    pub fn errors(&self) -> Vec<Message> {
+        let errors = self.declared.mistakes.iter().map(|line| {
+            let Some(error) = self.located.get(line) else {
+                return Message::error(line);
+            };
+            let text = self.texts.get(&error.file).map_or("", String::as_str);
+            let mut error = error.clone();
+            if error.file == "-" {
+                "<stdin>".clone_into(&mut error.file);
+            }
+            Message::located(Severity::Error, &error, text)
+        });
+        errors.collect()
+    }
+
+    fn add_errors(&mut self, errors: Vec<Diagnostic>) {
+        for error in errors {
+            self.declared.mistakes.push(error.to_string());
+            self.located.insert(error.to_string(), error);
+        }
+    }
+
     fn add_file(&mut self, file: &Path) {
         let (name, declared) = (file.display().to_string(), &mut self.declared);
         let text = match read_text(file) {
@@ -89,13 +118,10 @@ impl Resources {
             }
             false => Documents::parse_with_topics(&text, &name),
         };
+        self.texts.insert(name.clone(), text);
         let (documents, mut topics) = match parsed {
             Ok(parsed) => parsed,
-            Err(errors) => {
-                return declared
-                    .mistakes
-                    .extend(errors.iter().map(ToString::to_string));
-            }
+            Err(errors) => return self.add_errors(errors),
         };
         for mut job in documents.declarations {
             // In this way, an export has the configs in force without changing the job's text.
@@ -167,7 +193,7 @@ impl Declared {
     }
 
     /// Checks alert rules whose results are declared in another file.
-    fn check_rules(&mut self) {
+    fn check_rules(&mut self) -> Vec<Diagnostic> {
         let mut found = Vec::new();
         let is_good = |(_, declaration): &(String, Declaration)| match check_rules_among(
             declaration,
@@ -175,7 +201,7 @@ impl Declared {
         ) {
             Ok(()) => true,
             Err(mistakes) => {
-                found.extend(mistakes.iter().map(ToString::to_string));
+                found.extend(mistakes);
                 false
             }
         };
@@ -183,7 +209,7 @@ impl Declared {
         let mut are_good = are_good.into_iter();
         self.declarations
             .retain(|_| are_good.next().unwrap_or(true));
-        self.mistakes.append(&mut found);
+        found
     }
 
     fn add(&mut self, file: &str, declaration: Declaration) {

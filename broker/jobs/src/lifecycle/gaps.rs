@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
-use streamgauge_engine::incomplete::{Incomplete, Loss};
+use streamgauge_engine::incomplete::{Incomplete, Loss, Sizes};
 use streamgauge_engine::job::Job;
 use streamgauge_engine::version::{Begin, Duty, Position};
 use streamgauge_process::logging;
@@ -57,8 +57,15 @@ impl Gaps<'_> {
             while !self.job.cluster.supports(Feature::LossMarks) {
                 sleep(STORE_INTERVAL).await;
             }
+            let marks = || self.status.books(|books| books.incomplete());
+            let stored = marks();
             if self.retried(|| self.store_marks()).await {
-                sleep(interval).await;
+                // A loss among the first records of a window looks major until the others arrive.
+                let end = Instant::now() + interval;
+                sleep(STORE_INTERVAL).await;
+                while Instant::now() < end && !stored.overstates(&marks()) {
+                    sleep(STORE_INTERVAL).await;
+                }
                 interval = MARK_INTERVAL_MAX.min(2 * interval);
             }
         }

@@ -216,7 +216,9 @@ pub async fn prepare(
                     "to create it: streamgauge topic create {name}; if the job has read a topic \
                      of that name before, it then fails; {reset}"
                 ),
-                false => format!("to create it: streamgauge topic create {name}"),
+                false => {
+                    format!("if the name is right, create it: streamgauge topic create {name}")
+                }
             };
             NotYet::Waiting(format!("source topic '{name}' does not exist; {remedy}"))
         })?;

@@ -625,12 +625,12 @@ impl JobCluster for BrokerCluster {
             let reason = self.override_of(topic, AGGREGATION_PAUSED_REASON);
             let reason = reason.filter(|reason| !reason.is_empty())?;
             return Some(format!(
-                "{reason}; to go on: streamgauge job resume {topic}"
+                "{reason}; to resume it: streamgauge job resume {topic}"
             ));
         }
         let reason = self.crashes.suspicion(topic, broker)?;
         Some(format!(
-            "{reason}; to go on, stop that broker cleanly and start it again"
+            "{reason}; to resume, stop that broker cleanly and start it again"
         ))
     }
 

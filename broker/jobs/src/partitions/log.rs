@@ -150,7 +150,7 @@ impl Chunk {
 }
 
 /// The reason of [`JobLog::derived_time`] while the job that makes the results does not run.
-pub(super) const NOT_STARTED: &str = "the aggregation that makes the source topic has not started";
+pub(super) const NOT_STARTED: &str = "the job that writes the source topic has not started";
 
 /// Why an operation on a log failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -10,7 +10,7 @@ pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// own error, which changes with each attempt and has the store's address.
 pub fn reason(topic: Option<&str>) -> String {
     let of_topic = topic.map_or_else(String::new, |topic| format!(" of topic '{topic}'"));
-    let cause = format!("the job waits for older records{of_topic}, and goes on by itself");
+    let cause = format!("the job waits for older records{of_topic}, and resumes by itself");
     format!(
         "{}; the alert RemoteStoreFailing has the cause",
         RemoteError::Failed(cause)

@@ -152,7 +152,7 @@ impl RunReader {
         let (RunError::Unreadable { run, chunk, .. } | RunError::Damaged { run, chunk, .. }) =
             error
         else {
-            return JobError::Permanent(format!("{error}; to begin anew, use job reset"));
+            return JobError::Permanent(format!("{error}; to start over, use job reset"));
         };
         let offset = self.with_chunk(*run, *chunk, |it| it.offset);
         let Some(offset) = offset.filter(|offset| *offset >= self.log.start_offset()) else {

@@ -10,6 +10,9 @@ use super::{JobState, JobStatus, SourceStatus};
 /// Tables above this size are worth a shuffle of the stream, which lets the tasks divide them.
 const REPLICATED_BYTES_MAX: usize = if cfg!(test) { 256 << 10 } else { 128 << 20 };
 
+/// The watermarks of healthy partitions differ by up to this.
+const SPREAD_MS_MAX: u64 = 5_000;
+
 /// Advice in whole sentences, the most urgent first.
 pub fn advice(job: &JobStatus) -> Vec<String> {
     let mut advice = Vec::new();
@@ -24,7 +27,7 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
 pub fn on_lost_records(job: &JobStatus, plan: &Plan) -> Vec<String> {
     let mut advice = Vec::from_iter(job.on_late_records(plan));
     let has_late = job.merges.values().any(|merge| merge.late > 0) && plan.rules.is_none();
-    let has_unreadable = !job.unreadable.is_empty();
+    let has_unreadable = !job.unreadable.is_empty() && job.blindness.is_none();
     for (has_any, records, field, topic) in [
         (has_late, "Late", "late", &job.late_topic),
         (
@@ -79,6 +82,16 @@ fn on_sources(job: &JobStatus) -> impl Iterator<Item = String> {
              of idle_timeout."
         )
     });
+    // Some partition is always the last one.
+    let watermarks = || {
+        job.sources
+            .values()
+            .filter(|it| !it.idle)
+            .map(|it| it.watermark_ms)
+    };
+    let spread = watermarks().max().zip(watermarks().min());
+    let holding =
+        holding.filter(|_| spread.is_some_and(|(max, min)| max.abs_diff(min) > SPREAD_MS_MAX));
     [unled, in_transaction, holding].into_iter().flatten()
 }
 
@@ -104,11 +117,11 @@ pub(super) fn on_skipped_windows(first_whole_ms: i64) -> String {
 pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
     let from = match (&plan.rules, &plan.event_time) {
         // Alert rules cannot be reset.
-        (Some(_), _) => return format!("to begin anew, delete topic '{name}' and apply it again"),
+        (Some(_), _) => return format!("to start over, delete topic '{name}' and apply it again"),
         (None, EventTime::Processing) => "latest",
         (None, _) => "earliest",
     };
-    format!("to begin anew: streamgauge job reset {name} --from {from}")
+    format!("to start over: streamgauge job reset {name} --from {from}")
 }
 
 /// The advice for a job whose tasks each keep all of a large table.
@@ -205,6 +218,8 @@ mod tests {
             job.sources.get_mut(&partition).unwrap().has_leader = false;
         }
         job.sources.get_mut(&1).unwrap().holds_back = true;
+        assert_eq!(advice(&job).len(), 1);
+        job.sources.get_mut(&1).unwrap().watermark_ms = -60_000;
         let said = advice(&job);
         assert_eq!(said.len(), 2, "{said:?}");
         assert!(said[0].contains("partitions 0, 2 of topic 'orders'"));

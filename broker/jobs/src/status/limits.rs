@@ -255,7 +255,7 @@ pub(crate) fn full_state(
     };
     format!(
         "limit reached: the state of partition {internal_partition} takes {} bytes, for {} groups \
-         in {} open windows, and {name} is {limit}; {remedy}, and the job goes on at once",
+         in {} open windows, and {name} is {limit}; {remedy}, and the job resumes at once",
         size.bytes, size.groups, size.windows
     )
 }
@@ -265,7 +265,7 @@ fn full_disk(internal_partition: i32, size: StateSize, disk: DiskUse) -> String 
         "limit reached: the state of partition {internal_partition} takes {} bytes on disk, for {} \
          groups, which needs {} bytes for the replicas of its log, and \
          {AGGREGATION_DISK_BYTES_MAX} is {}; that is for all jobs of the broker together, also \
-         paused ones, so raise it or delete another job, and the job goes on at once",
+         paused ones, so raise it or delete another job, and the job resumes at once",
         disk.bytes, size.groups, disk.log_bytes, disk.of_all_jobs
     )
 }
@@ -283,7 +283,7 @@ pub(crate) fn no_room(internal_partition: i32, broker: i32, bytes: u64) -> Strin
     format!(
         "broker {broker} needs {bytes} bytes of free disk space above its floor to compact the \
          state of partition {internal_partition}; delete topics or records, or enlarge the disk, \
-         and the job goes on at once"
+         and the job resumes at once"
     )
 }
 

@@ -18,6 +18,7 @@ pub mod progress;
 pub mod recall;
 mod reminder;
 pub(crate) mod requests;
+pub mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -31,12 +32,13 @@ use streamgauge_engine::combine::tally::Disorder;
 use streamgauge_engine::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::{
-    Conditions, Counts, SampledFields, Sight, Warning, failing_rules, of_records, rows_in,
+    Conditions, Counts, SampledFields, Sight, Warning, WarningKind, failing_rules, of_records,
+    rows_in,
 };
 use streamgauge_engine::job::Job;
 use streamgauge_engine::merge::{LateRecord, MergeObserved};
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::remedy::{remedy, remedy_for};
+use streamgauge_engine::remedy::{Evidence, is_missing_time, remedy};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use crate::account::{Books, Ledger, Losses, missed_warning};
@@ -505,7 +507,24 @@ impl StatusCell {
             if let Some(plan) = plan {
                 status.has_outer_where = plan.result_filter() == "where";
                 for (reason, records) in &mut status.unreadable {
-                    records.remedy = remedy_for(plan, reason);
+                    let evidence = Evidence {
+                        plan,
+                        reason,
+                        count: records.count,
+                        read: status.combine.records_in,
+                        filtered: status.combine.filtered,
+                        source: records.latest.partition,
+                        example: records.latest.value.as_deref().map(str::as_bytes),
+                    };
+                    // The warning of a missing field has the better remedy.
+                    let lacks_field = status
+                        .warnings
+                        .iter()
+                        .any(|it| it.kind == WarningKind::MissingField);
+                    records.remedy = match lacks_field && is_missing_time(reason) {
+                        true => String::new(),
+                        false => evidence.help(),
+                    };
                 }
                 status.reported_at_ms = clock::now_ms();
                 let lost = on_lost_records(&status, plan);
@@ -538,6 +557,11 @@ impl StatusCell {
                 status
                     .advice
                     .extend(advice::on_dropped(kept.books.dropped(), plan));
+            }
+            (progress.latest, progress.account) = (kept.books.latest(), status.account);
+            if plan.is_some_and(|it| it.rules.is_some()) {
+                // Rules ignore the revisions of windows that they have evaluated.
+                progress.latest.late = 0;
             }
             progress.overdue_ms = plan.map(|_| progress::overdue_ms(&status));
             status.progress = Some(progress);

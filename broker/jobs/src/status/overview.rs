@@ -190,7 +190,7 @@ fn unreported(
         ),
         Some(Some(broker)) => (
             JobState::Unknown,
-            format!("broker {broker}, which runs the job, does not answer"),
+            format!("broker {broker}, which runs the job, does not respond"),
         ),
     };
     JobStatus {

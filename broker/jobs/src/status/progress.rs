@@ -72,6 +72,11 @@ pub struct Progress {
     /// True if the job declares a bound, and so expects a few late records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tolerates_late_records: bool,
+    /// The counts of the hour up to the job's last record.
+    pub(crate) latest: crate::account::RecentCounts,
+    /// See [`JobStatus::account`]. A summary has it only here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<super::Account>,
 }
 
 impl Progress {

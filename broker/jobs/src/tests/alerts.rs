@@ -271,12 +271,7 @@ fn rules_without_results_wait_and_wrong_columns_are_named() {
             wait_until(is_so, statuses)
         };
         waits_for("alerts", JobState::Waiting, "'counts' does not exist").await;
-        waits_for(
-            "plain",
-            JobState::Waiting,
-            "no aggregation makes topic 'events'",
-        )
-        .await;
+        waits_for("plain", JobState::Waiting, "no job writes topic 'events'").await;
         cluster.create("counts", 1, Some(&counts("append")));
         wait_until_running(&statuses, &["alerts"]).await;
         waits_for("wrong", JobState::Failed, "no column 'm'").await;

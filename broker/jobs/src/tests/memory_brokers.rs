@@ -486,7 +486,7 @@ impl MemoryBroker {
             });
             match tokio::time::timeout(Duration::from_millis(patience), done).await {
                 Ok(done) => done.map_err(|error| error.to_string())?,
-                Err(_) => Err("the controller does not answer".to_owned()),
+                Err(_) => Err("the controller does not respond".to_owned()),
             }
         })
     }

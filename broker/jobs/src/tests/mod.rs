@@ -15,6 +15,7 @@ mod history;
 mod in_place;
 mod limits;
 mod lookups;
+mod loss_sizes;
 mod lost_batches;
 mod memory_brokers;
 mod runs;

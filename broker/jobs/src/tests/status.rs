@@ -36,7 +36,7 @@ fn a_running_job_fails_when_its_source_goes_back() {
             "partition 1 of source topic 'events' is older than the job's state, as after an \
              inconsistent restore, streamgauge recover, or a power failure with deferred syncs: \
              the job's offset 3 is past the \
-             partition's end offset 1; to begin anew: streamgauge job reset sums --from earliest"
+             partition's end offset 1; to start over: streamgauge job reset sums --from earliest"
         );
     });
 }

@@ -202,7 +202,7 @@ impl Parser<'_> {
 
 fn unknown_field(field: &str) -> &'static str {
     match field.split('.').next() {
-        Some("sasl" | "ssl" | "security") => "belongs into the file that command.config names",
+        Some("sasl" | "ssl" | "security") => "belongs in the file that command.config names",
         Some("schema") => "use the broker setting streamgauge.schema.registry.url",
         _ => {
             "unknown field; there are bootstrap.servers, command.config, mirror, exclude, prefix, \

@@ -167,7 +167,7 @@ fn patterns(texts: Vec<&str>) -> Result<Vec<Pattern>, String> {
 /// Drops a listener's name before an address, as Kafka's clients do.
 fn addresses(mut servers: Vec<&str>) -> Result<String, String> {
     if servers.iter().any(|server| server.contains('@')) {
-        return Err("a login belongs into the file that command.config names".to_owned());
+        return Err("a login belongs in the file that command.config names".to_owned());
     }
     for server in &mut servers {
         *server = server

@@ -118,7 +118,7 @@ fn an_error_names_its_line_and_no_secret() {
         (
             "export",
             "sasl.password=hunter2",
-            ":8: sasl.password: belongs into",
+            ":8: sasl.password: belongs in",
         ),
         (
             "-per-minute",

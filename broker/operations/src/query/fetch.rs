@@ -101,7 +101,7 @@ pub(super) async fn fetch(
             continue;
         }
         if next < offset {
-            let reason = format!("{partition} was truncated or created anew during the query");
+            let reason = format!("{partition} was truncated or recreated during the query");
             return Err(OperationError::Refused(reason));
         }
         let batches = fetched.get(partition).copied().cloned();

@@ -293,7 +293,7 @@ impl<'s> Query<'s> {
                 Some(_) => Step::Done,
                 None => run
                     .work(now_ms(), &|| is_past(Duration::ZERO))
-                    .map_err(OperationError::Refused)?,
+                    .map_err(|reason| failure(&run, reason))?,
             };
             let is_over = matches!(step, Step::Done | Step::MemoryFull | Step::Stopped);
             let mut rows = Vec::new();
@@ -302,7 +302,7 @@ impl<'s> Query<'s> {
             } else {
                 if is_over {
                     let last = run.finish(now_ms(), &|| is_past(FINISH_TIME_MAX));
-                    let last = last.map_err(OperationError::Refused)?;
+                    let last = last.map_err(|reason| failure(&run, reason))?;
                     summary.limit = summary.limit.or(Limit::of(&step)).or(Limit::of(&last));
                 }
                 summary.shortage = run.shortage();
@@ -396,7 +396,7 @@ impl<'s> Query<'s> {
     /// Call this after the end.
     pub fn summary(&self) -> Summary {
         let mut summary = self.summary.clone();
-        summary.conclude(&self.prepared.partitions, self.started.elapsed());
+        summary.conclude(self.started.elapsed());
         summary
             .warnings
             .extend(self.prepared.warnings.iter().cloned());
@@ -425,4 +425,11 @@ fn new_run(
 fn stalled() -> OperationError {
     let reason = "the brokers have returned no records for a minute; check their state";
     OperationError::Refused(reason.to_owned())
+}
+
+fn failure(run: &Run, reason: String) -> OperationError {
+    match run.shortage() {
+        Some(shortage) => ClientError::of_shortage("the query", shortage).into(),
+        None => OperationError::Refused(reason),
+    }
 }

@@ -305,6 +305,11 @@ pub(super) async fn missing(session: &mut Session, sql: &str, topic: &str) -> Op
         column: lines.next_back().map_or(0, |line| line.chars().count()) + 1,
         field: String::new(),
         reason: format!("topic '{topic}' does not exist"),
-        suggestion: did_you_mean(topic, topics.iter().map(|it| it.name.as_str())),
+        suggestion: did_you_mean(topic, topics.iter().map(|it| it.name.as_str())).or_else(|| {
+            let is_file = [".csv", ".json", ".jsonl", ".log", ".parquet"]
+                .iter()
+                .any(|it| topic.ends_with(it));
+            is_file.then(|| format!("to query a file, write its path in single quotes: '{topic}'"))
+        }),
     }])
 }

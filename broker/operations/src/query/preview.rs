@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use streamgauge_client::ClientError;
-use streamgauge_engine::adhoc::{Fields, Inspection, Row, Samples, Watermarks};
+use streamgauge_engine::adhoc::{Fields, Inspection, Row, Samples, Watermarks, with_tumble};
 use streamgauge_engine::declaration::{Format, Start};
 use streamgauge_engine::health::{Warning, WarningKind};
 use streamgauge_engine::plan::Plan;
@@ -226,6 +226,42 @@ pub async fn validate(
 
 /// Proposes the declaration of a job that writes the statement's rows to `topic`.
 pub async fn propose(
+    session: &mut Session,
+    sql: &str,
+    topic: &str,
+    options: QueryOptions,
+) -> Result<Proposal, OperationError> {
+    let text = sql.to_owned();
+    let Some(windowed) = blocking(move || Ok(with_tumble(&text))).await? else {
+        return Box::pin(propose_as_written(session, sql, topic, options)).await;
+    };
+    let proposed = Box::pin(propose_as_written(
+        session,
+        &windowed,
+        topic,
+        options.clone(),
+    ))
+    .await;
+    let (mut proposal, note) = match proposed {
+        Ok(proposal) if !proposal.summary.has_lost_times() => (
+            proposal,
+            Some("The job groups by TUMBLE instead of date_trunc, so that charts and \
+             rules see its windows.".to_owned()),
+        ),
+        other => (
+            Box::pin(propose_as_written(session, sql, topic, options)).await?,
+            other.is_ok().then(|| format!(
+                "Charts and rules need a window instead of date_trunc, but that skips the records \
+                 without a usable time: {}",
+                Vec::from_iter(windowed.lines().map(str::trim)).join(" ")
+            )),
+        ),
+    };
+    proposal.notes.splice(..0, note);
+    Ok(proposal)
+}
+
+async fn propose_as_written(
     session: &mut Session,
     sql: &str,
     topic: &str,

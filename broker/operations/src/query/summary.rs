@@ -1,14 +1,12 @@
 //! Reports how much a query has read, and why its rows may not be all.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use streamgauge_client::TopicPartition;
-use streamgauge_engine::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally};
+use streamgauge_engine::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally, unreadable_warnings};
 use streamgauge_engine::health::Warning;
 use streamgauge_engine::plan::timestamp_text;
-use streamgauge_engine::remedy::{cause, remedy_for};
+use streamgauge_engine::remedy::is_of_event_time;
 use streamgauge_protocol::memory::Shortage;
 
 /// What has ended a query early.
@@ -63,9 +61,9 @@ pub struct Summary {
     pub(super) shortage: Option<Shortage>,
     #[serde(skip)]
     tally: Tally,
-    /// For each reason in the tally.
+    /// A warning for each reason in the tally.
     #[serde(skip)]
-    remedies: Vec<String>,
+    skipped: Vec<String>,
 }
 
 impl Summary {
@@ -77,12 +75,16 @@ impl Summary {
         }
         (self.records, self.late) = (self.tally.records, self.tally.late);
         self.unreadable = self.tally.unreadable.values().map(|it| it.count).sum();
-        let reasons = self.tally.unreadable.keys();
-        self.remedies = reasons.map(|it| remedy_for(run.plan(), it)).collect();
+        self.skipped = unreadable_warnings(run);
     }
 
-    /// Writes the text and the warnings. `partitions` are those of the sources.
-    pub(super) fn conclude(&mut self, partitions: &BTreeMap<i32, TopicPartition>, time: Duration) {
+    /// True if a window has lost a record, for its time or its order.
+    pub(super) fn has_lost_times(&self) -> bool {
+        self.late > 0 || self.tally.unreadable.keys().any(|it| is_of_event_time(it))
+    }
+
+    /// Writes the text and the warnings.
+    pub(super) fn conclude(&mut self, time: Duration) {
         let (records, size) = (counted(self.records, "record"), size(self.bytes));
         self.text = format!("Read {records} ({size}) in {:.2} s", time.as_secs_f64());
         self.text.push_str(&match self.unreadable {
@@ -99,22 +101,7 @@ impl Summary {
             ));
         }
         self.text.push('.');
-        let unreadable = self.tally.unreadable.iter().zip(&self.remedies);
-        let unreadable = unreadable.map(|((reason, records), advice)| {
-            let partition = partitions
-                .get(&records.source)
-                .map(|it| format!(" of {it}"));
-            let left_out = match records.offset {
-                ..0 => format!("{} left out", counted(records.count, "result")),
-                offset => format!(
-                    "{} left out, such as offset {offset}{}",
-                    counted(records.count, "record"),
-                    partition.unwrap_or_default(),
-                ),
-            };
-            format!("{left_out}: {}; {advice}", cause(reason, advice))
-        });
-        let mut texts = Vec::from_iter(unreadable);
+        let mut texts = self.skipped.clone();
         if let Some(Period { from, to }) = self.covered {
             let (from, to) = (timestamp_text(from), timestamp_text(to));
             // The command has a memory limit too.

@@ -7,14 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
+use streamgauge_config::AGGREGATION_RESET;
 use streamgauge_config::topic::job_in;
+use streamgauge_engine::check::parse;
 use streamgauge_engine::declaration::{Dashboard, Declaration};
 use streamgauge_jobs::declaration_files::{Depth, skipped_files};
 use streamgauge_jobs::declared::{HAS_JOB, Resources, configs_of, differing};
 use streamgauge_node::services::Broker;
+use streamgauge_operations::jobs;
 use streamgauge_process::logging;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -60,7 +64,10 @@ pub async fn apply_directory(broker: Arc<Broker>) {
         }
         Resources::read(&paths, Depth::Top)
     });
-    let Ok(Resources { declared, topics }) = reading.await else {
+    let Ok(Resources {
+        declared, topics, ..
+    }) = reading.await
+    else {
         return;
     };
     for mistake in &declared.mistakes {
@@ -238,12 +245,28 @@ async fn apply(broker: &Arc<Broker>, file: &str, wanted: &NewTopic) -> Result<()
             );
         }
     }
-    let changes = differing(wanted.configs.clone(), &in_force);
+    let mut changes = differing(wanted.configs.clone(), &in_force);
+    if let Some(text) = job_in(&changes) {
+        let restart = restart_of(broker, text).await;
+        changes.extend(restart);
+    }
     if !changes.is_empty() {
         alter(broker, topic, changes).await?;
         logging::info!(file, topic, "changed the topic of a declaration");
     }
     Ok(())
+}
+
+/// The config that starts a changed job again, if it has no results yet.
+async fn restart_of(broker: &Arc<Broker>, text: &str) -> Option<(String, String)> {
+    let transport = (broker.transport)(broker, Caller::broker());
+    let mut client = Client::connect_through(transport, ClientOptions::new(""))
+        .await
+        .ok()?;
+    let mut planned = jobs::plan(&mut client, &parse(text).ok()?, None, false)
+        .await
+        .ok()?;
+    planned.change.configs.remove_entry(AGGREGATION_RESET)
 }
 
 /// The value of each of a topic's settings; `None` if there is no such topic.

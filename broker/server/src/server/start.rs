@@ -63,10 +63,10 @@ pub enum ServeError {
     Storage(#[from] StorageError),
     #[error(transparent)]
     Controller(#[from] controller::ControllerError),
-    #[error("listener {listener}: {source}")]
+    #[error("listener {listener}: {source}{}", listen_help(.source))]
     Listen { listener: String, source: io::Error },
     /// One line for each mistake.
-    #[error("mistakes in alert.receivers.file:\n{0}")]
+    #[error("errors in alert.receivers.file:\n{0}")]
     Receivers(String),
     /// The validation errors, one per line.
     #[error("{0}")]
@@ -82,6 +82,16 @@ pub enum ServeError {
     /// An essential part has failed while the broker started or served.
     #[error("{0}")]
     Failed(Failure),
+}
+
+fn listen_help(error: &io::Error) -> String {
+    let help = match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            "give this listener a port that no other listener or program uses"
+        }
+        _ => "",
+    };
+    streamgauge_engine::message::with_help("", help)
 }
 
 /// A broker that serves.

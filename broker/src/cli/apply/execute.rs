@@ -1,19 +1,21 @@
 //! Takes the validated steps of an `apply`, up to the first that fails.
 
 use streamgauge_client::Client;
+use streamgauge_engine::message::Message;
 use streamgauge_operations::changes::submit;
 use streamgauge_operations::jobs;
 
 use super::plan::{Action, Step, post_dashboard};
 use super::print_if_open;
 use crate::cli::error::CommandError;
+use crate::cli::report::report;
 use crate::cli::{ask, life};
 
 pub(super) async fn run(client: &mut Client, steps: &[Step<'_>]) -> Result<(), CommandError> {
     for (at, step) in steps.iter().enumerate() {
         if let Err(error) = take(client, step).await {
             let (done, left) = steps.split_at(at);
-            eprintln!("{}: {error}", step.subject);
+            report(&Message::error(error).about(&step.subject));
             eprintln!("applied: {}", subjects(done));
             eprintln!(
                 "not applied: {}; run the command again to finish",

@@ -19,13 +19,14 @@ use streamgauge_engine::declaration::{Declaration, Documents, PlainTopic};
 use streamgauge_engine::version::Position;
 use streamgauge_jobs::declaration_files::Depth;
 use streamgauge_jobs::declared::Resources;
+use streamgauge_operations::receivers;
 
 use super::error::CommandError;
-use super::receivers::{Receivers, unheard_rules};
 use super::recompute::Advice;
 use super::statement::StatementArgs;
 use super::terminal::{print, printable};
 use super::{ConnectArgs, diagnosis, late, life, notes};
+use crate::cli::report::{report, warn_about};
 pub(super) use plan::post_dashboard;
 use plan::{Action, Step};
 pub(super) use prune::name_skipped;
@@ -100,10 +101,11 @@ pub(super) struct Wanted {
 
 impl Wanted {
     /// Every validation error of every file goes to stderr.
-    pub fn of(Resources { declared, topics }: Resources) -> Result<Wanted, CommandError> {
-        for mistake in &declared.mistakes {
-            eprintln!("{mistake}");
-        }
+    pub fn of(resources: Resources) -> Result<Wanted, CommandError> {
+        resources.errors().iter().for_each(report);
+        let Resources {
+            declared, topics, ..
+        } = resources;
         match declared.mistakes.len() {
             0 => {
                 return Ok(Wanted {
@@ -115,8 +117,8 @@ impl Wanted {
                     topics: topics.into_iter().map(|it| it.1).collect(),
                 });
             }
-            1 => eprintln!("1 mistake"),
-            mistakes => eprintln!("{mistakes} mistakes"),
+            1 => {}
+            count => eprintln!("{count} errors"),
         }
         Err(CommandError::Told)
     }
@@ -147,9 +149,7 @@ pub(super) async fn run(
     let (wanted, connect) = (args.read()?, &args.connect);
     let declarations = &wanted.documents.declarations;
     let mut client = connect.connect_briefly().await?;
-    // Asked first, since the first alert topic starts the notifier, which then does not answer yet.
-    let receivers = Receivers::look_up(connect, declarations).await;
-    let unheard = unheard_rules(connect, declarations).await;
+    let unheard = receivers::warnings(connect.unconnected()?, declarations).await;
     let steps = plan::steps(&mut client, args, &wanted).await?;
     let mut jobs = late::Jobs::new(*dry_run);
     for step in &steps {
@@ -164,14 +164,11 @@ pub(super) async fn run(
         true => steps.iter().try_for_each(print_dry_run)?,
         false => execute::run(&mut client, &steps).await?,
     }
-    for warning in unheard {
-        eprintln!("{}", printable(&warning));
+    for (topic, warning) in unheard {
+        warn_about(&topic, warning);
     }
     // Last, since one declaration's topic may be another's source.
     for job in declarations {
-        if let Some(receivers) = &receivers {
-            receivers.warn_of_unknown(job);
-        }
         match dry_run {
             true => note_missing_sources(&mut client, job, &wanted).await?,
             false => notes::tell(&mut client, &job.topic).await,

@@ -4,7 +4,9 @@ use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::Client;
 use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_engine::declaration::{Dashboard, Declaration};
+use streamgauge_engine::message::Message;
 use streamgauge_engine::version::Position;
 use streamgauge_operations::changes::{
     self, Applied, Planned, SAME_FIELDS, TopicChange, in_apply_order,
@@ -16,6 +18,7 @@ use streamgauge_operations::jobs;
 use super::{DiffArgs, Wanted, prune};
 use crate::cli::error::CommandError;
 use crate::cli::recompute::{Spared, spared_jobs};
+use crate::cli::report::report;
 use crate::cli::{ask, diagnosis, life};
 
 pub(super) struct Step<'w> {
@@ -86,7 +89,7 @@ pub(super) async fn steps<'w>(
     let (mut steps, mut errors) = (Vec::new(), Vec::new());
     let mut add = |subject: &str, step: Result<Step<'w>, CommandError>| match step {
         Ok(step) => steps.push(step),
-        Err(error) => errors.push(format!("{subject}: {error}")),
+        Err(error) => errors.push(Message::error(error).about(subject)),
     };
     for topic in &wanted.topics {
         let planned = Planned::of_topic(client, topic)
@@ -127,17 +130,45 @@ pub(super) async fn steps<'w>(
     {
         let topic = &change.topic;
         let error = error.map(|it| wanted.advice.complete(topic, &it, args.from.as_ref()));
-        errors.extend(error.map(|error| format!("{topic}: {error}")));
+        errors.extend(
+            error
+                .into_iter()
+                .flat_map(|error| refusal_of(change, &error)),
+        );
     }
     match prune::steps(client, args, wanted).await {
         Ok(pruning) => steps.extend(pruning),
-        Err(error) => errors.push(format!("nothing is pruned: {error}")),
+        Err(error) => errors.push(Message::error(error).about("nothing is pruned")),
     }
     if errors.is_empty() {
         return Ok(steps);
     }
-    eprintln!("{}\nnothing was changed", errors.join("\n"));
+    errors.iter().for_each(report);
+    eprintln!("nothing was changed");
     Err(CommandError::Told)
+}
+
+/// The broker places validation errors in the config `aggregation`, one on each line. The user
+/// knows no such file, and gets the source lines instead.
+fn refusal_of(change: &TopicChange, error: &str) -> Vec<Message> {
+    let located = |error: &str| {
+        let (_, place) = error.split_once(&format!("{AGGREGATION}:"))?;
+        let (place, reason) = place.split_once(": ")?;
+        let (line, column) = place.split_once(':')?;
+        let [line, column] = [line, column].map(|it| it.parse::<usize>().ok()?.checked_sub(1));
+        let line = change.configs.get(AGGREGATION)?.lines().nth(line?)?;
+        Some(Message {
+            source: Some((line.to_owned(), column?)),
+            ..Message::error(reason)
+        })
+    };
+    let messages =
+        Option::<Vec<_>>::from_iter(error.lines().map(located)).filter(|it| !it.is_empty());
+    let messages = messages.unwrap_or_else(|| vec![Message::error(error)]);
+    messages
+        .into_iter()
+        .map(|it| it.about(&change.topic))
+        .collect()
 }
 
 async fn job_step<'w>(
@@ -150,7 +181,8 @@ async fn job_step<'w>(
     let all = &wanted.documents.declarations;
     diagnosis::before_apply(&args.connect, client, all, job).await?;
     let mut planned = jobs::plan(client, job, from, args.force).await?;
-    let (is_recomputed, hands_over) = (from.is_some(), planned.hands_over);
+    let is_recomputed = from.is_some() || planned.change.configs.contains_key(AGGREGATION_RESET);
+    let hands_over = planned.hands_over;
     if let Some(consequence) = &mut planned.consequence {
         *consequence = wanted.advice.complete(&job.topic, consequence, from);
         let notes = life::dependent_notes(client, &job.topic, |dependents| {

@@ -110,6 +110,7 @@ fn spare(
     let Resources {
         declared,
         topics: plain,
+        ..
     } = Resources::read(&[file.to_owned()], Depth::Top);
     let mut text = String::new();
     if !declared.mistakes.is_empty() {

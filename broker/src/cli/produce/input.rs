@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use streamgauge_engine::message::with_help;
 use streamgauge_ingest::{detect_archive, detect_codec, detect_container};
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::mpsc;
@@ -31,6 +32,13 @@ pub(super) fn check(paths: &[PathBuf]) -> Result<ProgressBar, CommandError> {
     for path in paths {
         let size = match path.as_os_str() == STDIN {
             true => None,
+            false if !path.exists() && path.to_string_lossy().starts_with('{') => {
+                let text = with_help(
+                    "the arguments after the topic are files",
+                    "pipe the record to stdin with echo",
+                );
+                return Err(CommandError::Refused(text));
+            }
             false => size_of(path).map_err(CommandError::io(path.display().to_string()))?,
         };
         total = total.zip(size).map(|(total, size)| total + size);

@@ -101,6 +101,14 @@ impl<R: BufRead> Iterator for Lines<R> {
 /// Why the lines of an input with this first one are probably not its records.
 pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
     let line = std::str::from_utf8(first_line).ok()?;
+    if line
+        .strip_prefix('{')
+        .is_some_and(|it| it.trim_start().starts_with('\''))
+    {
+        return Some(
+            "the first line is not JSON, and is sent as it is; help: JSON needs double quotes",
+        );
+    }
     line.trim().contains('\r').then_some(
         "the lines end with CR alone, so they become one record; pass them through tr '\\r' '\\n'",
     )

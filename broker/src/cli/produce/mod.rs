@@ -13,11 +13,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use streamgauge_client::Acks;
+use streamgauge_engine::message::{Message, Severity, with_help};
 use streamgauge_protocol::compression::Compression;
 
 use super::ConnectArgs;
 use super::error::CommandError;
 use super::terminal::stop_signal;
+use crate::cli::report;
 use input::Event;
 use output::Output;
 
@@ -100,7 +102,8 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
             event = events.recv() => event,
             () = paused, if output.is_waiting() && !has_only_files => {
                 let (file, line) = (&output.file, output.lines + 1);
-                eprintln!("{file}warning: the input paused, so line {line} is a record by itself");
+                report::warn(format!("{file}the input paused, so line {line} is a record \
+                 by itself"));
                 match output.release().await {
                     Ok(()) => continue,
                     Err(error) => break Err(error),
@@ -135,12 +138,11 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
 
 fn advise(file: &str, first_line: &[u8], is_by_line: bool) {
     if let Some(doubt) = lines::doubt_about(first_line) {
-        eprintln!("{file}warning: {doubt}");
+        report::warn(format!("{file}{doubt}"));
     } else if !is_by_line && lines::is_table(first_line) {
-        eprintln!(
-            "{file}note: the lines of this table are sent as they are; for named and typed \
-             columns, use streamgauge import"
-        );
+        let text = format!("{file}the lines of this table are sent as they are");
+        let note = with_help(text, "for named and typed columns, use streamgauge import");
+        report::report(&Message::new(Severity::Note, note));
     }
 }
 

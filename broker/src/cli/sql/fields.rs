@@ -5,8 +5,9 @@ use streamgauge_operations::query::{inspect, preview};
 
 use super::super::error::CommandError;
 use super::super::terminal::{print, printable, table};
-use super::super::topic::{find, row};
+use super::super::topic::row;
 use super::source::SourceArgs;
+use crate::cli::report;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct FieldsArgs {
@@ -18,7 +19,7 @@ pub(in crate::cli) struct FieldsArgs {
 
 pub(in crate::cli) async fn fields(args: &FieldsArgs) -> Result<(), CommandError> {
     let (mut session, format) = (args.source.session().await?, args.source.format.clone());
-    find(session.client(), &args.topic).await?;
+    session.client().describe_topic(&args.topic).await?;
     let description = preview::describe(&mut session, &args.topic, format).await?;
     let (remarks, sample) = (
         inspect::remarks(&args.topic, &description),
@@ -29,7 +30,7 @@ pub(in crate::cli) async fn fields(args: &FieldsArgs) -> Result<(), CommandError
     rows.extend(fields.map(|field| inspect::field_cells(field, sample.records).into()));
     print(&table(&rows))?;
     for warning in sample.warnings {
-        eprintln!("warning: {}", printable(&warning));
+        report::warn(warning);
     }
     for remark in remarks {
         eprintln!("{}", printable(&remark));

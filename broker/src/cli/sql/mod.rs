@@ -18,6 +18,8 @@ pub(super) use fields::{FieldsArgs, fields};
 use indicatif::{ProgressBar, ProgressStyle};
 use streamgauge_engine::adhoc::Watermarks;
 use streamgauge_engine::declaration::DECLARATION_BYTES_MAX;
+use streamgauge_engine::health::message_of;
+use streamgauge_engine::message::{Message, Severity, with_help};
 use streamgauge_engine::plan::read_timestamp;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::query::inspect::{self, Listing};
@@ -28,6 +30,7 @@ use tokio::task::block_in_place;
 use self::parquet::ParquetFile;
 use super::error::CommandError;
 use super::terminal::{print, printable};
+use crate::cli::report::{report, warn};
 use output::{Output, Writer};
 use source::SourceArgs;
 
@@ -214,7 +217,9 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
 fn reported(sql: &str, error: OperationError) -> CommandError {
     match error {
         OperationError::Invalid(errors) => {
-            eprint!("{}", output::errors(sql, &errors));
+            errors
+                .iter()
+                .for_each(|it| report(&Message::located(Severity::Error, it, sql)));
             CommandError::Told
         }
         other => other.into(),
@@ -239,7 +244,7 @@ async fn print_job(
 
 fn print_warnings(summary: &Summary) {
     for warning in &summary.warnings {
-        eprintln!("warning: {}", printable(&warning.text));
+        report(&message_of(warning));
     }
 }
 
@@ -302,13 +307,20 @@ async fn print_rows(
     match file {
         Some(file) => {
             for warning in file.finish(io::stdout())? {
-                eprintln!("warning: {}", printable(&warning));
+                warn(warning);
             }
         }
         None => print(&writer.finish())?,
     }
     let summary = query.summary();
     print_warnings(&summary);
+    if summary.records == 0 && args.since.or(args.until).is_some() && !args.follow {
+        let text = "no record has a timestamp in this period";
+        report(&Message::new(
+            Severity::Note,
+            with_help(text, "leave out --since and --until"),
+        ));
+    }
     let notes = query.notes();
     for note in &notes {
         eprintln!("{}", printable(note));

@@ -6,7 +6,6 @@ use std::collections::HashMap;
 use clap::ValueEnum;
 use indexmap::IndexMap;
 use streamgauge_engine::adhoc::Row;
-use streamgauge_engine::diagnostic::Diagnostic;
 
 use super::super::terminal::{printable, printable_lines};
 
@@ -188,25 +187,6 @@ impl Cell<'_> {
             _ => text.to_owned(),
         }
     }
-}
-
-/// Each error, with its line of the statement and a mark under its column.
-pub(super) fn errors(sql: &str, errors: &[Diagnostic]) -> String {
-    let mut text = String::new();
-    for error in errors {
-        text.push_str(&format!("{}\n", printable(&error.to_string())));
-        let mut lines = sql.trim_start_matches('\u{feff}').lines();
-        if let Some(line) = error.line.checked_sub(1).and_then(|at| lines.nth(at)) {
-            let line = line.replace('\t', " ");
-            let before = String::from_iter(line.chars().take(error.column.saturating_sub(1)));
-            text.push_str(&format!(
-                "  {}\n  {}^\n",
-                printable(&line),
-                " ".repeat(width(&before))
-            ));
-        }
-    }
-    text
 }
 
 #[cfg(test)]

@@ -17,9 +17,10 @@ use streamgauge_operations::query::{inspect, preview};
 use tokio::runtime::Handle;
 
 use super::super::error::CommandError;
-use super::super::terminal::{print, printable, printable_lines};
+use super::super::terminal::{print, printable};
 use super::source::SourceArgs;
 use super::{SqlArgs, query};
+use crate::cli::report;
 
 const HELP: &str = "\
 SELECT ...;      run a query; it may span lines, and Ctrl-C stops it
@@ -91,7 +92,7 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
             line => line.map_err(failed)?,
         };
         if let Some(Err(error)) = history.as_ref().map(|file| editor.append_history(file)) {
-            eprintln!("warning: the history cannot be saved: {error}");
+            report::warn(format!("the history cannot be saved: {error}"));
             history = None;
         }
         let done = match Input::of(&text) {
@@ -106,7 +107,7 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
         match done {
             Ok(()) | Err(CommandError::Told) => {}
             Err(CommandError::OutputClosed) => return Ok(()),
-            Err(error) => eprintln!("{}", printable_lines(&error.to_string())),
+            Err(error) => report::error(error),
         }
     }
 }

@@ -11,7 +11,11 @@ pub const CONVERT_KEY: &str = "convert it: openssl pkcs8 -topk8 -v2 aes-256-cbc 
 
 /// A part of an error's text, and the remedy. rustls has no variants for the errors of its
 /// certificate parser, so the text is all there is to go by.
-const REMEDIES: [(&str, &str); 7] = [
+const REMEDIES: [(&str, &str); 8] = [
+    (
+        "InvalidContentType",
+        "the other side does not speak TLS on this port",
+    ),
     (
         "UnsupportedCertVersion",
         "the certificate is of X.509 version 1; issue it again with an extension: \

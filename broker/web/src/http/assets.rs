@@ -42,6 +42,7 @@ static ASSETS: &[Asset] = assets![
     "health.js",
     "index.html",
     "live.js",
+    "losses.js",
     "mark.svg",
     "part.js",
     "request.js",

@@ -92,7 +92,7 @@ fn watches(query: &str) -> Result<Vec<Watch>, Problem> {
     let watches = watches?;
     if watches.is_empty() || watches.len() > WATCHES_MAX {
         return Err(Problem::bad_request(format!(
-            "name 1 to {WATCHES_MAX} questions, as in ?watch=/api/jobs"
+            "name 1 to {WATCHES_MAX} paths, as in ?watch=/api/jobs"
         )));
     }
     Ok(watches)

@@ -103,9 +103,7 @@ impl Now {
             let found = self.receivers.by_name.get(name);
             let missing = || match self.has_file {
                 true => "the file of alert.receivers.file has no receiver of this name",
-                false => {
-                    "the setting alert.receivers.file is missing on the broker that tells of alerts"
-                }
+                false => "no receivers are configured; set alert.receivers.file on every broker",
             };
             let error = match found {
                 None => Some(missing().to_owned()),

@@ -13,6 +13,7 @@ use streamgauge_alerting::posted::{GeneratorUrls, is_posted};
 use streamgauge_alerting::topics::alert_topics;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::alerts::NotifierPlace;
+use streamgauge_operations::receivers::unknown_receiver;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 
@@ -158,13 +159,7 @@ pub(super) async fn test(
         Err(TestError::Unknown) => {
             let receivers = broker.notifier.receivers();
             let names: Vec<&str> = receivers.by_name.keys().map(String::as_str).collect();
-            let there = match names.is_empty() {
-                true => "alert.receivers.file names none".to_owned(),
-                false => format!("there are {}", names.join(", ")),
-            };
-            Err(Problem::not_found(format!(
-                "there is no receiver {name}; {there}"
-            )))
+            Err(Problem::not_found(unknown_receiver(name, &names)))
         }
         Err(TestError::Failed(reason)) => Err(Problem {
             status: hyper::StatusCode::BAD_GATEWAY,

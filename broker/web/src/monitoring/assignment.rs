@@ -12,5 +12,5 @@ pub(super) fn describe(broker: &Broker, id: &str) -> Result<Answer, Problem> {
         let known = image.broker(id.parse().ok()?)?;
         Some(Assigned::to(image, known.node_id))
     });
-    json(&assigned.ok_or_else(|| Problem::not_found(format!("there is no broker {id}")))?)
+    json(&assigned.ok_or_else(|| Problem::not_found(format!("broker {id} does not exist")))?)
 }

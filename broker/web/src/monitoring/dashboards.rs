@@ -12,6 +12,7 @@ use streamgauge_engine::declaration::{
     CHARTS_MAX, ChartView, Dashboard, DashboardChart, DashboardRange, Declaration, Documents,
 };
 use streamgauge_engine::diagnostic::Diagnostic;
+use streamgauge_engine::message::not_found;
 use streamgauge_node::services::Broker;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_results::panel::{ChartedTopic, Review};
@@ -181,7 +182,13 @@ fn stored(broker: &Broker, name: &str) -> Result<Dashboard, Problem> {
         .node
         .controller
         .read(|image| image.dashboard(name).cloned());
-    let text = text.ok_or_else(|| Problem::not_found(format!("there is no dashboard {name}")))?;
+    let text = text.ok_or_else(|| {
+        let known = broker
+            .node
+            .controller
+            .read(|image| Vec::from_iter(image.dashboards().map(|it| it.0.clone())));
+        Problem::not_found(not_found("dashboard", name, &known))
+    })?;
     // Another version of the program may have taken what this one cannot read.
     read(&text).map_err(|errors| Problem::unavailable(in_lines(&errors)))
 }

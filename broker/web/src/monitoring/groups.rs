@@ -123,7 +123,7 @@ pub(super) async fn describe(
 ) -> Result<Answer, Problem> {
     let now_ms = clock::now_ms();
     let range = range(question, now_ms)?;
-    let unknown = || Problem::not_found(format!("there is no consumer group {name}"));
+    let unknown = || Problem::not_found(format!("group '{name}' does not exist"));
     let group = match group_progress::of_group(broker, name).await {
         Ok(Some(group)) => group,
         Ok(None) => return Err(unknown()),

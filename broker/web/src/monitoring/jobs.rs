@@ -12,8 +12,10 @@ use streamgauge_engine::binding::pattern_warnings;
 use streamgauge_engine::check::{SourceTopic, source_warnings};
 use streamgauge_engine::expression::Expression;
 use streamgauge_engine::health::Warning;
+use streamgauge_engine::message::not_found_or;
 use streamgauge_engine::plan::{EventTime, Plan};
 use streamgauge_jobs::overview;
+use streamgauge_jobs::status::verdict::Verdict;
 use streamgauge_jobs::status::{JobState, JobStatus, JobSummary};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::records::{self, ShownRecord};
@@ -35,6 +37,7 @@ struct ListedJob {
     summary: JobSummary,
     #[serde(flatten)]
     freshness: Freshness,
+    verdict: Verdict,
 }
 
 /// `GET /api/jobs?filter=&limit=`: a line about each job, in the order of their topics. With a
@@ -50,12 +53,16 @@ pub(super) async fn list(
     jobs.iter_mut()
         .flat_map(|job| &mut job.progress)
         .for_each(|it| it.hide_groups());
-    let mut jobs = Vec::from_iter(jobs.into_iter().map(|summary| ListedJob {
-        freshness: Freshness::of(broker, &summary),
-        summary,
+    let mut jobs = Vec::from_iter(jobs.into_iter().map(|summary| {
+        let freshness = Freshness::of(broker, &summary);
+        ListedJob {
+            verdict: freshness.verdict(&summary),
+            freshness,
+            summary,
+        }
     }));
     if wanted.is_limited() {
-        jobs.sort_by_key(|job| trouble(&job.summary, job.freshness.is_behind));
+        jobs.sort_by_key(|job| trouble(&job.summary, &job.verdict));
     }
     json(&wanted.take(jobs, |job| &job.summary.topic))
 }
@@ -63,6 +70,7 @@ pub(super) async fn list(
 /// `POST /api/jobs/TOPIC/accept-gap`: ends the warning of the records that a job has missed.
 pub(super) async fn accept_gap(
     broker: &Arc<Broker>,
+    rights: &Rights,
     question: &Question,
     topic: &str,
 ) -> Result<Answer, Problem> {
@@ -76,7 +84,7 @@ pub(super) async fn accept_gap(
         .controller
         .read(|image| Some(image.topic(topic)?.topic_id));
     let Some((job, topic_id)) = job.zip(topic_id) else {
-        return Err(Problem::not_found(format!("no job makes topic '{topic}'")));
+        return Err(unknown(broker, rights, topic));
     };
     if job.missed_records > 0 {
         let change = JobGapChange::Accept;
@@ -89,14 +97,33 @@ pub(super) async fn accept_gap(
     json(&serde_json::json!({ "accepted_records": job.missed_records }))
 }
 
+fn unknown(broker: &Broker, rights: &Rights, name: &str) -> Problem {
+    let topics = broker.node.topics.all();
+    if topics.iter().any(|it| *it.name == *name) {
+        let help = "a job is named after the topic that it writes; run `streamgauge job list`";
+        return Problem::not_found(not_found_or::<&str>("job", name, &[], help));
+    }
+    let jobs = topics.iter().filter(|it| {
+        it.config().aggregation.is_some()
+            && rights.allow(Operation::Describe, Resource::Topic(&it.name))
+    });
+    let jobs = Vec::from_iter(jobs.map(|it| &*it.name));
+    Problem::not_found(not_found_or(
+        "job",
+        name,
+        &jobs,
+        "run `streamgauge job list`",
+    ))
+}
+
 /// Sorts jobs in trouble before those that do their work.
-fn trouble(job: &JobSummary, is_behind: bool) -> u8 {
+fn trouble(job: &JobSummary, verdict: &Verdict) -> u8 {
     match job.state {
         JobState::Failed => 0,
         JobState::Restarting | JobState::Unknown => 1,
         _ if job.blindness.is_some() || job.missed_records > 0 => 1,
         JobState::Waiting | JobState::Paused | JobState::Elsewhere => 2,
-        JobState::Running if is_behind || !job.warnings.is_empty() => 3,
+        JobState::Running if !verdict.is_healthy() => 3,
         JobState::Running => 4,
     }
 }
@@ -106,6 +133,7 @@ fn trouble(job: &JobSummary, is_behind: bool) -> u8 {
 struct DescribedJob {
     #[serde(flatten)]
     status: JobStatus,
+    verdict: Verdict,
     /// The user with whose rights the job runs.
     owner: Option<String>,
     /// The producer ids of its past and current versions.
@@ -139,14 +167,14 @@ struct Schedule {
 }
 
 /// `GET /api/jobs/TOPIC`: everything about the job that makes a derived topic.
-pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer, Problem> {
+pub(super) async fn describe(
+    broker: &Arc<Broker>,
+    rights: &Rights,
+    topic: &str,
+) -> Result<Answer, Problem> {
     let job = overview::describe(&broker.node, &broker.jobs, topic).await;
-    let unknown = || {
-        Problem::not_found(format!(
-            "no aggregation makes topic {topic}; streamgauge job list shows those that there are"
-        ))
-    };
-    let mut status = job.ok_or_else(unknown)?;
+    let mut status = job.ok_or_else(|| unknown(broker, rights, topic))?;
+    let summary = status.summary();
     status.warnings.extend(declaration_warnings(broker, topic));
     let derived = broker.derived(topic);
     let watermark_ms = status.combine.watermark_ms;
@@ -162,6 +190,7 @@ pub(super) async fn describe(broker: &Arc<Broker>, topic: &str) -> Result<Answer
         .controller
         .read(|image| Some(job_producers::of(image, image.topic(topic)?)));
     json(&DescribedJob {
+        verdict: Freshness::of(broker, &summary).verdict(&summary),
         producer_ids: producer_ids.unwrap_or_default(),
         owner: owner.map(|owner| owner.principal.to_string()),
         late_record: late_record(broker, &status).await,
@@ -312,7 +341,7 @@ mod tests {
                 state,
                 ..JobSummary::default()
             };
-            trouble(&job, is_behind)
+            trouble(&job, &Verdict::of(&job, None, is_behind))
         });
         assert_eq!(troubles, [0, 2, 3, 4]);
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use streamgauge_engine::message::not_found_or;
 use streamgauge_links::status::{LinkStatus, gather};
 use streamgauge_links::{Promotion, PromotionRequest};
 use streamgauge_node::services::Broker;
@@ -14,7 +15,7 @@ use super::{Answer, Listed, Problem, Question, Scope, ask_one, ask_others, json}
 
 /// Longer than an attempt to promote may take.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(25);
-const NO_CONTROLLER: &str = "the controller does not answer";
+const NO_CONTROLLER: &str = "the controller does not respond";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LinkList {
@@ -52,9 +53,13 @@ pub(super) async fn list(broker: &Broker, question: &Question) -> Result<Answer,
 /// `GET /api/links/NAME`
 pub(super) async fn describe(broker: &Broker, name: &str) -> Result<Answer, Problem> {
     let mut all = statuses(broker).await.into_iter();
+    let known = Vec::from_iter(all.as_slice().iter().map(|link| link.name.clone()));
     let missing = || {
-        Problem::not_found(format!(
-            "there is no link '{name}'; see: streamgauge link list"
+        Problem::not_found(not_found_or(
+            "link",
+            name,
+            &known,
+            "run `streamgauge link list`",
         ))
     };
     let mut link = all.find(|link| link.name == name).ok_or_else(missing)?;

@@ -194,9 +194,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
         ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
         ("GET", ["api", "brokers", id, "assignment"]) => assignment::describe(broker, id),
-        ("GET", ["api", "jobs", topic]) => jobs::describe(broker, topic).await,
+        ("GET", ["api", "jobs", topic]) => jobs::describe(broker, rights, topic).await,
         ("POST", ["api", "jobs", topic, "accept-gap"]) => {
-            jobs::accept_gap(broker, question, topic).await
+            jobs::accept_gap(broker, rights, question, topic).await
         }
         ("GET", ["api", "jobs", topic, "usual"]) => usual::find(broker, question, topic).await,
         ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,

@@ -129,7 +129,7 @@ impl Question {
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Question, Problem> {
         let sent: Sent = serde_json::from_slice(bytes)
-            .map_err(|error| Problem::bad_request(format!("unreadable question: {error}")))?;
+            .map_err(|error| Problem::bad_request(format!("unreadable request: {error}")))?;
         let question = Question::new(&sent.method, &sent.target, Bytes::from(sent.body))?;
         Ok(Question {
             scope: Scope::Broker,

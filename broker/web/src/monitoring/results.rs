@@ -253,7 +253,9 @@ pub(super) async fn chart(
 /// `GET /api/topics/TOPIC/incomplete`: the times whose results may differ from the query.
 pub(super) fn incomplete(broker: &Broker, topic: &str) -> Result<Answer, Problem> {
     if broker.node.topics.by_name(topic).is_none() {
-        return Err(Problem::not_found(format!("there is no topic {topic}")));
+        return Err(Problem::not_found(format!(
+            "topic '{topic}' does not exist"
+        )));
     }
     json(&broker.results.incomplete(topic, clock::now_ms()))
 }

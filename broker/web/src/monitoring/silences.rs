@@ -119,7 +119,7 @@ pub(super) fn check_bounds(silence: &Silence, now_ms: i64) -> Result<(), String>
 }
 
 pub(super) fn unknown(id: &str) -> Problem {
-    Problem::not_found(format!("there is no silence {id}"))
+    Problem::not_found(format!("silence '{id}' does not exist"))
 }
 
 /// All silences, if the notifier is not [`elsewhere`].

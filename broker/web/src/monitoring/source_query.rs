@@ -19,7 +19,7 @@ pub(super) async fn write(
 ) -> Result<Answer, Problem> {
     let derived = broker.charted(topic).filter(|it| !it.has_alerts());
     let (derived, job) = (derived.zip(broker.declaration(topic)))
-        .ok_or_else(|| Problem::not_found(format!("no aggregation makes topic {topic}")))?;
+        .ok_or_else(|| Problem::not_found(format!("job '{topic}' does not exist")))?;
     let columns = derived.plan.results.columns.iter();
     let columns = Vec::from_iter(columns.map(|column| column.name.as_str()));
     let column = question.parameter("column");

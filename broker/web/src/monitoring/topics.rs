@@ -168,7 +168,7 @@ fn states_here(broker: &Broker, topic: &TopicHandle, count: i32) -> HashMap<i32,
 
 pub(super) fn find(broker: &Broker, name: &str) -> Result<Arc<TopicHandle>, Problem> {
     let topic = broker.node.topics.by_name(name);
-    topic.ok_or_else(|| Problem::not_found(format!("there is no topic {name}")))
+    topic.ok_or_else(|| Problem::not_found(format!("topic '{name}' does not exist")))
 }
 
 fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> TopicLine {

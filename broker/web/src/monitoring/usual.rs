@@ -68,7 +68,8 @@ pub(super) async fn find(
     };
     let known = known.ok_or_else(|| {
         Problem::not_found(format!(
-            "no job makes topic {topic} with a rule {alert:?} about anomalies that knows the group \
+            "no job writes topic {topic} with a rule {alert:?} about anomalies that knows \
+             the group \
              {group}"
         ))
     });

@@ -68,7 +68,7 @@ pub(super) async fn find(
     let derived = broker.derived(topic);
     let derived = derived.filter(|derived| !derived.has_alerts());
     let derived =
-        derived.ok_or_else(|| Problem::not_found(format!("no aggregation makes topic {topic}")))?;
+        derived.ok_or_else(|| Problem::not_found(format!("job '{topic}' does not exist")))?;
     if derived.plan.writes_table() {
         return Err(Problem::bad_request(format!(
             "topic {topic} is a table, and has no windows; streamgauge topic rows lists its rows"
@@ -76,7 +76,7 @@ pub(super) async fn find(
     }
     if let EventTime::Processing = derived.plan.event_time {
         return Err(Problem::bad_request(
-            "this aggregation goes by the time at which it read each record, which is not kept",
+            "this job goes by the time at which it read each record, which is not kept",
         ));
     }
     if derived.plan.writes_records() || derived.plan.source_topics().len() > 1 {

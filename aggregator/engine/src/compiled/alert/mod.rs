@@ -403,7 +403,7 @@ fn why_not(source: &Plan) -> Option<String> {
     let topic = &source.topic;
     if source.rules.is_some() {
         return Some(format!(
-            "'{topic}' has alerts itself; rules are judged on the results of an aggregation"
+            "'{topic}' has alerts itself; rules are evaluated on the results of an aggregation"
         ));
     }
     if source.writes_records() && !source.writes_table() {

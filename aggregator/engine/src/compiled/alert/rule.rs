@@ -314,7 +314,7 @@ impl Rule {
         };
         let is_of_sessions = silence == Silence::NoWindow;
         if is_of_sessions && no_data == NoData::Ok && declared.for_ms > 0 {
-            let reason = "a session is judged once, when it ends, and the silence after it ends \
+            let reason = "a session is evaluated once, when it ends, and the silence after it ends \
                           what was pending; leave out 'for', or set 'no_data: keep' to wait for \
                           the next session";
             mistakes.add(declared, "for", &declared.alert, CompileError::new(reason));

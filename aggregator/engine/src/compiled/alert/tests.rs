@@ -356,8 +356,8 @@ fn what_has_no_meaning_over_sessions_is_refused() {
     let source = SOURCE.replace("{ tumbling: 1m }", "{ session: 1m }");
     for (setting, reason) in [
         ("no_data: zero", "sessions are never empty"),
-        ("for: 5m", "a session is judged once"),
-        ("for: 5m, no_data: ok", "a session is judged once"),
+        ("for: 5m", "a session is evaluated once"),
+        ("for: 5m, no_data: ok", "a session is evaluated once"),
     ] {
         let rule = format!("- {{ alert: Dear, expr: revenue > 100, {setting} }}\n");
         let mistakes = rules_over(&source, &rule).unwrap_err();

@@ -180,7 +180,7 @@ pub fn compile_rules(
     compile_rules_over(declaration, source, &|_| None, |source| (source, 0))
 }
 
-/// Finds the mistakes in alert rules that show among some declarations, without a broker.
+/// Finds the errors in alert rules that show among some declarations, without a broker.
 pub fn check_rules_among<'d>(
     alerts: &Declaration,
     declared: impl Fn(&str) -> Option<&'d Declaration>,
@@ -210,7 +210,7 @@ pub(crate) fn compile_rules_over(
     };
     if !source.rules.is_empty() {
         return Err(refuse(format!(
-            "'{}' has alerts itself; rules are judged on the results of an aggregation",
+            "'{}' has alerts itself; rules are evaluated on the results of an aggregation",
             source.topic
         )));
     }

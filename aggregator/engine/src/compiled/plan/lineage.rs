@@ -8,7 +8,7 @@ use crate::formats::decode::path_text;
 use crate::query::expression::{Arithmetic, Expression, Node};
 use crate::query::logical::{JoinBound, WINDOW_COLUMNS};
 use crate::windowing::accumulator::counter::horizon_ms;
-use crate::windowing::incomplete::{Incomplete, Loss};
+use crate::windowing::incomplete::{Incomplete, Loss, LostRange, Overlap};
 
 /// The functions with which a query says that a value may be NULL.
 const CONDITIONAL_CALLS: [&str; 3] = ["IF(", "TRY_", "HISTOGRAM_"];
@@ -181,28 +181,36 @@ impl Plan {
             .iter()
             .filter(|it| it.cause != Loss::Reset)
         {
-            dependent.add(Loss::Indirect, range.to, range.to.saturating_add(reach_ms));
+            let after = LostRange {
+                cause: Loss::Indirect,
+                from: range.to,
+                to: range.to.saturating_add(reach_ms),
+                size: range.size,
+            };
+            dependent.insert(after, Overlap::Worst);
         }
         self.affected_windows(&dependent)
     }
 
     /// The spans of the windows that would have had records of these event times.
     pub fn affected_windows(&self, lost: &Incomplete) -> Incomplete {
+        lost.map(|range| self.affected_span(range))
+    }
+
+    pub(crate) fn affected_span(&self, range: &LostRange) -> (i64, i64) {
         let windows = self.tree.as_ref().and_then(|it| it.outermost_windows());
         let windows = windows.unwrap_or(&self.window);
         let round = |time: i64| time - time.rem_euclid(MARKED_MS_MIN);
-        lost.map(|range| {
-            let from = windows
-                .pane_at(range.from)
-                .map_or(range.from, |it| it.first.start());
-            let to = windows
-                .pane_at(range.to - 1)
-                .map_or(range.to, |it| it.last.end());
-            (
-                round(from.max(i64::MIN / 2)),
-                round(to.saturating_add(MARKED_MS_MIN - 1)),
-            )
-        })
+        let from = windows
+            .pane_at(range.from)
+            .map_or(range.from, |it| it.first.start());
+        let to = windows
+            .pane_at(range.to - 1)
+            .map_or(range.to, |it| it.last.end());
+        (
+            round(from.max(i64::MIN / 2)),
+            round(to.saturating_add(MARKED_MS_MIN - 1)),
+        )
     }
 }
 

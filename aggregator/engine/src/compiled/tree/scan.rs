@@ -29,6 +29,7 @@ use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
 use crate::query::logical::OuterNames;
 use crate::types::codec::{self, CodecError, put_bytes, put_signed, put_written};
+use crate::types::fault::Fault;
 
 const HAS_ROW: u8 = 1;
 const HAS_SUBSTITUTE_TIME: u8 = 2;
@@ -36,7 +37,7 @@ const IS_EXCLUDED: u8 = 4;
 const IS_COPY: u8 = 8;
 const FOLLOWS_GAP: u8 = 16;
 
-const NO_KEY: &str = "the record has no key, which a table of upserts needs";
+const NO_KEY: &str = Fault::NoUpsertKey.text();
 pub(super) const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY, give \
                                     the record a key, or send 'before' (REPLICA IDENTITY FULL)";
 

@@ -10,10 +10,13 @@ use super::{Combiner, Internal};
 use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::compiled::observed::Place;
+use crate::windowing::pane_counts::{PaneCount, PaneCounter};
+use crate::windowing::window::WindowAssigner;
 
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     unreadable: u64,
+    pub panes: PaneCounter,
     /// The records that a digester leaves to the job's combiner.
     pub left_over: u64,
     /// The least `Fold::earliest_ms` so far.
@@ -43,6 +46,29 @@ enum Trouble {
     Unreadable,
     /// This internal partition decides whether the row is late.
     MayBeLate(i32),
+}
+
+/// The windows by whose panes a job's records are counted. Sessions have no fixed panes.
+pub(crate) fn counted_windows(job: &impl Job) -> Option<WindowAssigner> {
+    let windows = match job.tree() {
+        Some(tree) => tree.outermost_windows()?.clone(),
+        None => job.windows(),
+    };
+    (!matches!(windows, WindowAssigner::Session(_))).then_some(windows)
+}
+
+impl Counting {
+    pub fn new(job: &impl Job) -> Counting {
+        Counting {
+            panes: PaneCounter::new(counted_windows(job)),
+            ..Counting::default()
+        }
+    }
+
+    /// The rows that were unreadable, or left to the job's combiner.
+    pub fn set_aside(&self) -> u64 {
+        self.unreadable + self.left_over
+    }
 }
 
 impl Counts {
@@ -99,6 +125,7 @@ impl<J: Job> Combiner<J> {
 
     /// Gives each internal partition what was counted since the last flush.
     pub(super) fn distribute_tallies(&mut self) {
+        self.distribute_panes(|_| true);
         for (partition, source) in &mut self.sources {
             count_missed(*partition, source, &mut self.internals);
             // The disorder alone is no reason for a batch, so it waits for the next counts.
@@ -127,6 +154,29 @@ impl<J: Job> Combiner<J> {
         }
     }
 
+    /// Gives the counts by pane to the internal partitions that lack their records. The job's
+    /// leader adds up the losses of all, so only the first one gets those.
+    pub(super) fn distribute_panes(&mut self, lacks_records: impl Fn(&Internal) -> bool) {
+        let mut counts = std::mem::take(self.counting.panes.counts());
+
+        for internal in &mut self.internals {
+            if lacks_records(internal) {
+                internal
+                    .tallies
+                    .panes
+                    .get_or_insert_default()
+                    .add_all(&counts);
+            }
+            for count in counts.by_pane.values_mut() {
+                *count = PaneCount {
+                    unreadable: None,
+                    unparsed: 0,
+                    ..*count
+                };
+            }
+        }
+    }
+
     fn counts(&self) -> Counts {
         Counts {
             all: self.counters.records_in - self.counting.left_over,
@@ -151,6 +201,7 @@ impl<J: Job> Combiner<J> {
     #[cold]
     pub(super) fn count_covered(&mut self, source: i32, offset: i64) {
         let tally = self.settle();
+        self.distribute_panes(|internal| offset >= internal.covered_to(source));
         for internal in &mut self.internals {
             if offset >= internal.covered_to(source) {
                 internal.tallies.add(source, &tally);

@@ -15,6 +15,8 @@
 //!          | if the start asks for it and the broker knows of it: see `observed.rs`
 //!          | likewise, for each run: records sent unsigned | filtered unsigned
 //!          | likewise: the odd values of `observed.rs`
+//!          | likewise: the counts by pane
+//!              | for each run: the skews of its leftovers, and its own, each signed
 //! ```
 
 use std::collections::BTreeMap;
@@ -33,6 +35,7 @@ use crate::engine::version::Scope;
 use crate::formats::decode::reading::Reading;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::windowing::disorder::Disorder;
+use crate::windowing::pane_counts::PaneCounts;
 
 /// Says where a digest begins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +59,9 @@ pub struct DigestStart {
     lookups: Option<LookupStart>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     floor: Option<i64>,
+    /// The skew of each source, if the combiner can also read the counts by pane.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    skews_ms: Option<Vec<i64>>,
 }
 
 impl DigestStart {
@@ -94,6 +100,8 @@ pub struct Digest {
     has_odd_values: bool,
     /// By run, without the leftovers. Empty from a broker of an earlier release.
     tallies: Vec<Tally>,
+    /// Without the leftovers.
+    panes: Option<PaneCounts>,
 }
 
 /// Records of one source partition that were read in a row.
@@ -103,6 +111,7 @@ struct Run {
     to_offset: i64,
     watermark: i64,
     is_active: bool,
+    skew_ms: i64,
     leftovers: Vec<Leftover>,
 }
 
@@ -110,6 +119,7 @@ struct Run {
 pub(super) struct Leftover {
     /// The watermark of the record's partition when the record came.
     watermark: i64,
+    skew_ms: i64,
     batch: Bytes,
 }
 
@@ -129,6 +139,7 @@ pub struct Digester<J: Job> {
     leftovers: usize,
     observes: bool,
     has_odd_values: bool,
+    counts_panes: bool,
     /// `None` unless the start asks for them.
     tallies: Option<Vec<Tally>>,
 }
@@ -144,11 +155,13 @@ impl<J: Job> Digester<J> {
         combiner.floor = start.floor;
         let has_odd_values = start.observes && start.counts && start.classes.is_some();
         combiner.counters.observed.exemplars.known = start.classes.unwrap_or_default();
+        let mut skews_ms = start.skews_ms.iter().flatten().copied();
         for (partition, from) in start.sources {
             combiner.assign_source(partition, 0, from.offset, 0);
             if let Some(source) = combiner.sources.get_mut(&partition) {
                 source.state.watermark = from.watermark;
                 source.disorder_ms = from.disorder_ms;
+                source.skew_ms = skews_ms.next().unwrap_or(0);
             }
         }
         if let Some(lookups) = start.lookups {
@@ -162,6 +175,7 @@ impl<J: Job> Digester<J> {
             leftovers: 0,
             observes: start.observes,
             has_odd_values,
+            counts_panes: has_odd_values && start.skews_ms.is_some(),
             tallies: (start.observes && start.counts).then(Vec::new),
         }
     }
@@ -225,6 +239,7 @@ impl<J: Job> Digester<J> {
             to_offset: source.next_offset,
             watermark: source.state.watermark,
             is_active: !source.is_quiet,
+            skew_ms: source.skew_ms,
             leftovers,
         });
         self.sources.insert(partition, source);
@@ -238,6 +253,7 @@ impl<J: Job> Digester<J> {
             pane_starts: internal.open_panes.starts(),
             records: internal.builder.take_records(),
         });
+        let panes = std::mem::take(self.combiner.counting.panes.counts());
         let counters = self.combiner.counters;
         Digest {
             records_in: counters.records_in.saturating_sub(self.leftovers as u64),
@@ -248,6 +264,7 @@ impl<J: Job> Digester<J> {
             observed: self.observes.then(|| counters.observed.for_digest()),
             has_odd_values: self.has_odd_values,
             tallies: self.tallies.unwrap_or_default(),
+            panes: self.counts_panes.then_some(panes),
         }
     }
 }
@@ -268,11 +285,16 @@ impl<J: Job> Combiner<J> {
         let sources = partitions
             .iter()
             .filter_map(|partition| Some((*partition, self.source_start(*partition)?)));
+        let sources = BTreeMap::from_iter(sources);
+        let skews_ms = sources
+            .keys()
+            .filter_map(|it| Some(self.sources.get(it)?.skew_ms));
         DigestStart {
+            skews_ms: Some(skews_ms.collect()),
             internal_partitions: self.config.internal_partition_count,
             decompressed_bytes_max: self.config.decompressed_bytes_max,
             watermark: self.watermark.max(self.internal_watermark_max),
-            sources: sources.collect(),
+            sources,
             scope: self.scope.clone(),
             observes: true,
             counts: true,
@@ -316,6 +338,9 @@ impl<J: Job> Combiner<J> {
         self.counters.rows_out += digest.rows;
         if self.job.sends_events() {
             self.encoded_bytes += digest.rows as usize * DELTA_SAVED_BYTES;
+        }
+        if let Some(panes) = &digest.panes {
+            self.counting.panes.counts().add_all(panes);
         }
         if let Some(observed) = digest.observed {
             self.counters.observed.add(observed, now_ms);
@@ -388,6 +413,7 @@ impl<J: Job> Combiner<J> {
         }
         for leftover in &run.leftovers {
             self.advance_watermark(run.source, leftover.watermark)?;
+            self.set_skew(run.source, leftover.skew_ms);
             if !self
                 .add_batch(run.source, &leftover.batch, now_ms)?
                 .complete
@@ -396,15 +422,27 @@ impl<J: Job> Combiner<J> {
             }
         }
         if run.is_active {
+            self.set_skew(run.source, run.skew_ms);
             self.expect_records(run.source, now_ms)?;
         }
         self.advance_watermark(run.source, run.watermark)?;
         self.skip_to(run.source, run.to_offset)
     }
 
+    fn set_skew(&mut self, partition: i32, skew_ms: i64) {
+        if let Some(source) = self.sources.get_mut(&partition) {
+            source.skew_ms = skew_ms;
+        }
+    }
+
     /// In a digester: keeps the record for the job's combiner, and returns true.
     #[cold]
-    pub(super) fn leaves_over(&mut self, record: &RecordRef<'_>, watermark: i64) -> bool {
+    pub(super) fn leaves_over(
+        &mut self,
+        record: &RecordRef<'_>,
+        watermark: i64,
+        skew_ms: i64,
+    ) -> bool {
         let Some(leftovers) = &mut self.leftovers else {
             return false;
         };
@@ -414,7 +452,11 @@ impl<J: Job> Combiner<J> {
         // The combiner refuses a digest with a batch that it cannot open.
         let batch = builder.build().unwrap_or_default();
         self.encoded_bytes += batch.len();
-        leftovers.push(Leftover { watermark, batch });
+        leftovers.push(Leftover {
+            watermark,
+            skew_ms,
+            batch,
+        });
         self.counting.left_over += 1;
         true
     }
@@ -465,6 +507,15 @@ impl Digest {
         if let Some(observed) = self.observed.as_ref().filter(|_| self.has_odd_values) {
             observed.encode_odd_values(out);
         }
+        if let Some(panes) = &self.panes {
+            panes.encode(out);
+            for run in &self.runs {
+                run.leftovers
+                    .iter()
+                    .for_each(|it| put_signed(out, it.skew_ms));
+                put_signed(out, run.skew_ms);
+            }
+        }
     }
 
     pub fn decode(bytes: &Bytes) -> Result<Digest, CodecError> {
@@ -480,9 +531,11 @@ impl Digest {
                     to_offset: reader.signed()?,
                     watermark: reader.signed()?,
                     is_active: reader.bool()?,
+                    skew_ms: 0,
                     leftovers: read_list(reader, |reader| {
                         Ok(Leftover {
                             watermark: reader.signed()?,
+                            skew_ms: 0,
                             batch: slice(reader)?,
                         })
                     })?,
@@ -499,6 +552,7 @@ impl Digest {
                 .transpose()?,
             has_odd_values: false,
             tallies: Vec::new(),
+            panes: None,
         };
         while !reader.is_empty() && digest.tallies.len() < digest.runs.len() {
             digest.tallies.push(Tally {
@@ -511,6 +565,15 @@ impl Digest {
         if let Some(observed) = digest.observed.as_mut().filter(|_| !reader.is_empty()) {
             observed.decode_odd_values(&mut reader)?;
             digest.has_odd_values = true;
+        }
+        if !reader.is_empty() {
+            digest.panes = Some(PaneCounts::decode(&mut reader)?);
+            for run in &mut digest.runs {
+                for leftover in &mut run.leftovers {
+                    leftover.skew_ms = reader.signed()?;
+                }
+                run.skew_ms = reader.signed()?;
+            }
         }
         reader.finish().map(|()| digest)
     }

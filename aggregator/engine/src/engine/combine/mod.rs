@@ -107,6 +107,7 @@ use backlog::Backlog;
 use broadcast::Broadcasting;
 pub use counters::{BAD_REASONS_MAX, BAD_VALUE_BYTES_MAX, BadRecord, BadRecords, CombinerCounters};
 use counting::Counting;
+pub(crate) use counting::counted_windows;
 use deduplication::Deduplication;
 pub use fold::ahead;
 use fold::known_rows::KnownRows;
@@ -296,6 +297,8 @@ struct Source {
     disorder_ms: i64,
     /// The latest event time that this combiner has read.
     newest_ms: i64,
+    /// The event time of the last record that was about in order, less its timestamp.
+    skew_ms: i64,
     /// The records since the last flush that no internal partition has.
     tally: Tally,
     /// See [`Combiner::expect_missed`].
@@ -343,6 +346,7 @@ impl<J: Job> Combiner<J> {
             config.internal_partition_count > 0,
             "a job without internal partitions"
         );
+        let counting = Counting::new(&*job);
         let internals = (0..config.internal_partition_count).map(|_| Internal {
             watermark: WATERMARK_MIN,
             judged_at: WATERMARK_MIN,
@@ -389,7 +393,7 @@ impl<J: Job> Combiner<J> {
             omits_covers: false,
             leftovers: None,
             counters: CombinerCounters::default(),
-            counting: Counting::default(),
+            counting,
         }
     }
 
@@ -503,6 +507,7 @@ impl<J: Job> Combiner<J> {
             reported_to: WATERMARK_MIN,
             disorder_ms: self.job.rules().map_or(0, |rules| rules.source_disorder_ms),
             newest_ms: WATERMARK_MIN,
+            skew_ms: 0,
             tally: Tally::default(),
             missed_ahead: Vec::new(),
         };

@@ -11,7 +11,7 @@
 //!           | for each tally: its disorder
 //!           | for each tally: has the summary of a table u8, the summary
 //!           | for each tally: has a newest time u8, that time signed
-//!           | if there are any: the times of unreadable records
+//!           | the times of unreadable records | the counts by pane
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ use super::broadcast::TableSummary;
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 pub use crate::windowing::disorder::{Disorder, RecordAhead};
 use crate::windowing::incomplete::Incomplete;
+use crate::windowing::pane_counts::PaneCounts;
 
 /// The tallies of one batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub struct Tallies {
     pub counted: Vec<(i32, i64)>,
     /// The times of unreadable records.
     pub lost: Incomplete,
+    /// `None` from an earlier release. Only the first internal partition gets the losses.
+    pub(crate) panes: Option<PaneCounts>,
 }
 
 /// Counts of the records in some offsets of a source partition.
@@ -201,9 +204,10 @@ impl Tallies {
                 .iter()
                 .for_each(|it| put_signed(&mut out, *it));
         }
-        if !self.lost.is_empty() {
+        if !self.lost.is_empty() || self.panes.is_some() {
             self.lost.encode(&mut out);
         }
+        self.panes.iter().for_each(|it| it.encode(&mut out));
         out
     }
 
@@ -245,6 +249,9 @@ impl Tallies {
         }
         if !reader.is_empty() {
             tallies.lost = Incomplete::decode(&mut reader)?;
+        }
+        if !reader.is_empty() {
+            tallies.panes = Some(PaneCounts::decode(&mut reader)?);
         }
         Ok(tallies)
     }

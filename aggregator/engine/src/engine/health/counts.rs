@@ -8,6 +8,7 @@ use crate::compiled::plan::{Form, Plan};
 use crate::compiled::tree::Kind;
 use crate::engine::merge::{ChangeFaults, Failures, MergeObserved};
 use crate::query::expression::{GAVE_NULL, TIME_AS_NUMBER};
+use crate::types::fault::Fault;
 
 const EXPECTED_NULL: &str = "if that is expected, write coalesce(…, NULL) around the conversion";
 
@@ -52,7 +53,9 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
     let example = failures.example();
     let remedy = match example {
         _ if example.ends_with(GAVE_NULL) => EXPECTED_NULL,
-        _ if example.contains("division by zero") => "if NULL is meant, divide by NULLIF(x, 0)",
+        _ if example.contains(Fault::DivisionByZero.text()) => {
+            "if NULL is meant, divide by NULLIF(x, 0)"
+        }
         // These reasons have their remedies.
         _ if example.contains("the histogram") || example.contains("many histograms") => "",
         _ if example.contains("too many values") => "give ARRAY_AGG a limit, or use smaller groups",

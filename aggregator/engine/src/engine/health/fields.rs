@@ -36,7 +36,8 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
             continue;
         }
         let unnest = source.unnest.join(".");
-        let fields = fields_of(&samples_as_json(plan, observed, input), &unnest);
+        let samples = samples_as_json(plan, observed, input);
+        let fields = fields_of(&samples, &unnest);
         let subject = match inputs.len() {
             1 => "no record".to_owned(),
             _ => format!("no record of '{}'", source.topic),
@@ -44,6 +45,12 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         let found = explain(plan, &source.topic, &missing, &fields);
         warnings.extend(found.into_iter().map(|(field, advice)| {
             let summary = format!("{subject} has `{}`", field.text);
+            let advice = match samples.iter().any(|it| has_text(it, &field.text))
+                && advice == listing(&fields)
+            {
+                true => format!("texts stand in single quotes: write '{}'", field.text),
+                false => advice,
+            };
             let outer = on_outer_name(plan, observed, input, field, &fields);
             let parts = Vec::from_iter(outer.into_iter().chain([advice]));
             let advice = parts.join("; ");
@@ -52,6 +59,12 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         }));
     }
     warnings
+}
+
+/// True if a field of the record has this text as its value.
+fn has_text(value: &serde_json::Value, text: &str) -> bool {
+    let mut members = value.as_object().into_iter().flat_map(|it| it.values());
+    value == text || members.any(|it| has_text(it, text))
 }
 
 /// The first of those warnings that is about a name which a subquery may mean as an outer column.

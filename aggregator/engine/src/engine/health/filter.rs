@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::fields::is_missing;
 use super::sites::{Site, sample_values, sites};
 use super::{Warning, WarningKind, count_text};
 use crate::compiled::observed::{Observed, Place};
@@ -43,7 +44,7 @@ pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warn
 /// `clause` is `having`, or the `where` of an outer query.
 pub(super) fn on_results(count: u64, clause: &str, conditions: &[&Expression]) -> Option<Warning> {
     let results = count_text(count, "result");
-    let summary = format!("{results} left out by {clause}, and none kept");
+    let summary = format!("{results} filtered by {clause}, and none kept");
     let (kind, advice) = (WarningKind::AllLeftOutByHaving, never_true(conditions)?);
     Some(Warning::new(kind, summary, &advice))
 }
@@ -51,14 +52,28 @@ pub(super) fn on_results(count: u64, clause: &str, conditions: &[&Expression]) -
 fn on_where(plan: &Plan, observed: &Observed, site: &Site<'_>, count: u64) -> Option<Warning> {
     let mut advice = never_true(&site.conditions)?;
     let examples = examples(plan, observed, site);
-    if !examples.is_empty() {
+    if site
+        .conditions
+        .iter()
+        .any(|it| it.text().to_uppercase().ends_with("= NULL"))
+    {
+        advice.push_str(": test for NULL with IS NULL or IS NOT NULL");
+    } else if !examples.is_empty() {
         advice.push_str(&format!(": in recent records, {}", examples.join(", and ")));
+    }
+    // The missing field has a warning of its own, with the remedy.
+    for condition in &site.conditions {
+        condition.node.visit(&mut |node| {
+            if matches!(node, Node::Field { name, .. } if is_missing(plan, observed, name)) {
+                advice.clear();
+            }
+        });
     }
     let records = match site.place {
         Place::Input(_) | Place::Changelog(_) => count_text(count, "record"),
         Place::Node(_) => count_text(count, "row"),
     };
-    let summary = format!("{records} left out by where, and none kept");
+    let summary = format!("{records} filtered by where, and none kept");
     Some(Warning::new(
         WarningKind::AllLeftOutByWhere,
         summary,

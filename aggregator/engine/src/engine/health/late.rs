@@ -18,6 +18,8 @@ const UNITS: [(i64, &str, &str); 4] = [
 ];
 /// A watermark that is less far ahead of the clock gets no advice.
 const AHEAD_MS_MIN: i64 = 1_000;
+/// A bound delays every result. Beyond this one, the advice is a lateness, which delays none.
+const ADVISED_BOUND_MS_MAX: i64 = 900_000;
 /// Stands for the sentences on the bound if none is known.
 const UNMEASURED: &str = "The job has not measured how late they were. If it has no bound, a \
                           recomputation takes all stored records in any order. Otherwise that \
@@ -69,10 +71,16 @@ pub fn on_late_records(
         let limit = max_ahead(plan, record.by_ms);
         sentences.push(format!("To reject records that are so far ahead, {limit}."));
     }
-    if plan.supports_auto_lateness() && !plan.has_floor() && plan.wording.form.has_fields() {
-        sentences.push("With allowed_lateness: auto, they would revise their windows.".to_owned());
+    let may_revise =
+        plan.supports_auto_lateness() && !plan.has_floor() && plan.wording.form.has_fields();
+    if may_revise && disorder.behind_ms.max(disorder.late_by_ms) > ADVISED_BOUND_MS_MAX {
+        sentences.push(format!(
+            "To let such records revise their windows, set allowed_lateness: auto, apply that and \
+             run: {reset} earliest"
+        ));
+    } else {
+        sentences.push(format!("{}: {reset} earliest", on_bound(plan, disorder)));
     }
-    sentences.push(format!("{}: {reset} earliest", on_bound(plan, disorder)));
     Some(sentences.join(" "))
 }
 

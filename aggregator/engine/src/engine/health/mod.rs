@@ -29,9 +29,10 @@ use serde::{Deserialize, Serialize};
 use super::combine::CombinerCounters;
 use super::merge::MergeObserved;
 use crate::compiled::observed::{Observed, SAMPLES_MAX, Sample};
-use crate::compiled::plan::{Form, Plan};
+use crate::compiled::plan::{EventTime, Form, Plan};
 use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 use crate::query::expression::{Expression, Node};
+use crate::types::message::{Message, with_help};
 use sites::{Sampler, sample_values, sites};
 
 pub use bounds::aggregates_window_bounds;
@@ -135,6 +136,19 @@ impl Warning {
     }
 }
 
+/// A warning as a message. Its remedy is the part of its text after the summary.
+pub fn message_of(warning: &Warning) -> Message {
+    let message = Message::warning(&warning.text);
+    let advice = warning
+        .text
+        .strip_prefix(&warning.summary)
+        .and_then(|it| it.strip_prefix("; "));
+    match advice.filter(|_| message.help.is_none()) {
+        Some(advice) => Message::warning(with_help(&warning.summary, advice)),
+        None => message,
+    }
+}
+
 /// The warnings that follow from the source records. This decodes the samples again, so call it
 /// about once a second at most.
 pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
@@ -173,6 +187,8 @@ pub(crate) fn of_run(
         ..Counts::default()
     };
     let mut warnings = of_records(plan, counters);
+    // Without advice, it follows from a missing field. Only a job's metrics need both.
+    warnings.retain(|it| it.kind != WarningKind::AllLeftOutByWhere || it.text != it.summary);
     warnings.extend(of_counts(plan, &counts.with(merge)));
     warnings.extend(of_failures(&counters.observed.failures));
     warnings.extend(of_mixed_series(&counters.observed.failures));
@@ -223,7 +239,7 @@ pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>
     }
     let warnings = failures.into_iter().map(|(alert, cause)| {
         let advice = format!(
-            "{cause}. The rule treats such a result as no data: mend the rule, or convert the \
+            "{cause}. The rule treats such a result as no data: correct the rule, or convert the \
              column with try_cast in the declaration of '{}'",
             plan.source.topic
         );
@@ -316,10 +332,29 @@ pub fn failing_rules(plan: &Plan, counters: &CombinerCounters) -> Option<Vec<Str
     (failures.len() == SAMPLES).then(|| failing.map(|rule| rule.title.clone()).collect())
 }
 
+/// The field that the named part of a query reads, if that is only one.
+pub(crate) fn sole_field_of(plan: &Plan, part: &str) -> Option<String> {
+    let (sites, mut names) = (sites(plan), Vec::new());
+    let named = sites.iter().flat_map(|site| &site.expressions);
+    let named = named.filter(|(name, _)| *name == part).map(|(_, it)| *it);
+    let time = match &plan.event_time {
+        EventTime::Field { expression, .. } if part == "time" => Some(expression),
+        _ => None,
+    };
+    for expression in named.chain(time) {
+        expression.node.visit(&mut |node| {
+            if let Node::Field { name, .. } = node {
+                names.push(name.to_string());
+            }
+        });
+    }
+    names.dedup();
+    names.pop().filter(|_| names.is_empty())
+}
+
 /// How many records combine has read, where each element of an unnested list is one.
 pub fn rows_in(counters: &CombinerCounters) -> u64 {
-    let decoded = counters.observed.decoded.iter().sum();
-    counters.records_in.max(decoded)
+    counters.records_in
 }
 
 /// The [`Warning::summary`] for a rule that cannot be evaluated.

@@ -14,6 +14,7 @@ use crate::compiled::failures::{Failures, Inaccuracy};
 use crate::compiled::flow::Written;
 use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
+use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{DeadLetter, Event, SourceRecord};
 use crate::windowing::window::Window;
@@ -25,8 +26,7 @@ const KEYLESS_RUN: u64 = 256;
 const RECORD_OVERHEAD_BYTES: usize = 96;
 
 /// The reason in the dead letter of a result that the derived topic cannot take.
-pub const RESULT_TOO_LARGE: &str =
-    "the result is larger than max.message.bytes of the derived topic; raise that config";
+pub const RESULT_TOO_LARGE: &str = Fault::ResultTooLarge.text();
 
 /// See the top of this file.
 pub(super) struct Results<'a, J> {

@@ -428,8 +428,8 @@ impl Versions {
             (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
             (_, _, Gate::Open) if version.is_replacing_results() => "deletes the results of earlier versions that it has not replaced".to_owned(),
             (_, _, Gate::Open) => return None,
-            (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the version before has ended, and computes them anew from {from}"),
-            (_, Begin::Reset(from), _) => format!("computes anew from {from}, and takes over once it has caught up"),
+            (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the version before has ended, and recomputes them from {from}"),
+            (_, Begin::Reset(from), _) => format!("recomputes from {from}, and takes over once it has caught up"),
             (_, _, Gate::Before(_)) => format!("takes over with what begins at {}{cause}", timestamp_text(version.times().start)),
             _ => "waits until the version before hands over; if that one cannot, replace it with job reset".to_owned(),
         })

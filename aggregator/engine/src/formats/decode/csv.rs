@@ -12,10 +12,10 @@ use super::binary::Slots;
 use super::lines::{BYTE_ORDER_MARK, text_of};
 use super::{DecodeError, Field, Projection, path_text};
 use crate::formats::format::{Csv, CsvType};
+use crate::types::fault::Fault;
 use crate::types::value::{Value, write_json_string};
 
-pub(crate) const CSV_HEADER_IN_ANOTHER_ORDER: &str =
-    "CSV: the header line has the columns in another order";
+pub(crate) const CSV_HEADER_IN_ANOTHER_ORDER: &str = Fault::CsvHeaderOrder.text();
 const OUT_OF_PLACE: &str = "CSV: a quote or a line break is out of place";
 
 /// The first words of the comments in Zeek's logs.
@@ -88,7 +88,7 @@ impl Reader {
                 match cell.field(column.kind) {
                     Some(field) => slots.set(*slot, field),
                     None if bad_values_are_null => bad_values += 1,
-                    None => return Err(column.reason("CSV: a cell of the column")),
+                    None => return Err(column.reason(Fault::CsvCell.text())),
                 }
             }
             Ok(())
@@ -240,7 +240,7 @@ impl Reader {
         };
         let mut others = b",;\t|".iter().filter(|other| line.contains(other));
         Some(match others.any(|other| fits(*other)) {
-            true => "CSV: the line has another delimiter than the declared one",
+            true => Fault::CsvDelimiter.text(),
             false => misfit,
         })
     }
@@ -253,7 +253,7 @@ impl Reader {
     ) -> Result<(), &'static str> {
         let mut rest = Some(line);
         for column in &self.columns {
-            let text = rest.ok_or("CSV: the line has too few columns")?;
+            let text = rest.ok_or(Fault::CsvTooFew.text())?;
             let cell;
             (cell, rest) = self.split(text).ok_or(OUT_OF_PLACE)?;
             take(column, cell)?;
@@ -261,7 +261,7 @@ impl Reader {
         match rest {
             None => Ok(()),
             Some(rest) if self.skips_rest => self.check_rest(rest).ok_or(OUT_OF_PLACE),
-            Some(_) => Err("CSV: the line has too many columns"),
+            Some(_) => Err(Fault::CsvTooMany.text()),
         }
     }
 

@@ -16,6 +16,7 @@ use crate::formats::encode::AvroResults;
 use crate::formats::format::{Format, Plain};
 use crate::formats::schema::SchemaType;
 use crate::types::declared::DeclaredType;
+use crate::types::fault::Fault;
 use crate::types::value::Value;
 
 /// Bounds the JSON of a binary value, in which each element repeats the names of its fields.
@@ -306,9 +307,9 @@ impl Decoder {
             (WriterSchema::Protobuf(file), SchemaType::Protobuf) => {
                 return Ok(Reader::Protobuf(protobuf::Reader::new(file, nodes)));
             }
-            (WriterSchema::Avro(_), _) => "the value has the format avro",
-            (WriterSchema::Protobuf(_), _) => "the value has the format protobuf",
-            (WriterSchema::Json, _) => "the value has the format json_schema",
+            (WriterSchema::Avro(_), _) => Fault::IsAvro.text(),
+            (WriterSchema::Protobuf(_), _) => Fault::IsProtobuf.text(),
+            (WriterSchema::Json, _) => Fault::IsJsonSchema.text(),
         }))
     }
 }
@@ -355,7 +356,7 @@ fn read_plain(plain: Plain, value: &[u8]) -> Result<Value<'_>, DecodeError> {
 
 /// The value without the faults that jobs tolerate in JSON.
 fn valid_json(value: &[u8]) -> Result<Cow<'_, str>, DecodeError> {
-    repaired(value).ok_or(DecodeError::Unfit("the value is not JSON"))
+    repaired(value).ok_or(DecodeError::Unfit(Fault::NotJson.text()))
 }
 
 fn utf8(value: &[u8]) -> Result<&str, DecodeError> {

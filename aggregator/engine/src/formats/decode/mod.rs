@@ -43,6 +43,7 @@ use streamgauge_protocol::batch::RecordRef;
 
 use crate::formats::decode::naming::Naming;
 use crate::types::decimal::{Decimal, DecimalError};
+use crate::types::fault::Fault;
 use crate::types::required::Required;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::{Value, nearest_double};
@@ -68,7 +69,7 @@ const PLAIN_FIELD: &str = "value";
 pub const JSON_DEPTH_MAX: usize = 128;
 
 /// The kind of [`Field::NoContainer`] for which `json_value` is the remedy.
-pub(crate) const JSON_TEXT: &str = "a text that holds JSON";
+pub(crate) const JSON_TEXT: &str = Fault::JsonText.text();
 
 /// A path in SQL notation, for messages: `customer.addresses[1].city`.
 pub fn path_text(path: &[PathStep]) -> String {
@@ -440,16 +441,16 @@ impl DecodeError {
     /// The kind of mistake without its position, for counting.
     pub fn kind(&self) -> &'static str {
         match self {
-            DecodeError::NoValue => "the record has no value",
-            DecodeError::NotUtf8 { .. } => "the value is not UTF-8",
-            DecodeError::Malformed { .. } => "the value is not JSON",
-            DecodeError::NotAnObject => "the value is JSON, but not an object",
+            DecodeError::NoValue => Fault::NoValue.text(),
+            DecodeError::NotUtf8 { .. } => Fault::NotUtf8.text(),
+            DecodeError::Malformed { .. } => Fault::NotJson.text(),
+            DecodeError::NotAnObject => Fault::NotAnObject.text(),
             DecodeError::TooDeep => "the value is nested too deep",
             DecodeError::NeedsSchema { .. } => "the schema has not been fetched",
-            DecodeError::NoSchemaId => "the value does not begin with a schema id",
-            DecodeError::UnknownSchema => "the registry has no schema with the value's id",
-            DecodeError::InvalidSchema => "the value's schema cannot be parsed",
-            DecodeError::NotOfSchema => "the value does not fit its schema",
+            DecodeError::NoSchemaId => Fault::NoSchemaId.text(),
+            DecodeError::UnknownSchema => Fault::UnknownSchema.text(),
+            DecodeError::InvalidSchema => Fault::InvalidSchema.text(),
+            DecodeError::NotOfSchema => Fault::NotOfSchema.text(),
             DecodeError::NoData => "the value is a header line, a comment or a blank line",
             DecodeError::Unfit(reason) => reason,
             DecodeError::NotOfType(_) => "a field does not have its declared type",
@@ -521,9 +522,7 @@ impl Projection {
             .resize_with(self.paths.len(), || Field::Value(Value::Null));
         let bytes = value.ok_or(DecodeError::NoValue)?;
         if split_schema_id(bytes).is_ok() {
-            return Err(DecodeError::Unfit(
-                "the value is not JSON, and seems to begin with a schema id",
-            ));
+            return Err(DecodeError::Unfit(Fault::HasSchemaId.text()));
         }
         let mut notes = row.layouts.wants_notes().then(Notes::default);
         let mut scanner = json::Scanner::new(Source::of_bytes(bytes), &self.nodes, &mut row.fields)

@@ -11,10 +11,11 @@ use super::csv::Column;
 use super::lines::{BYTE_ORDER_MARK, Framing, text_of, without_line_breaks};
 use super::{DecodeError, Field, Projection};
 use crate::formats::format::{Csv, CsvType};
+use crate::types::fault::Fault;
 use crate::types::regexp::RegexBudget;
 use crate::types::value::{Value, write_json_string};
 
-const NO_MATCH: &str = "regex: the line does not match the pattern";
+const NO_MATCH: &str = Fault::NoMatch.text();
 
 #[derive(Clone, Debug)]
 pub(super) struct Reader {
@@ -50,7 +51,7 @@ impl Reader {
                 match field.clone() {
                     Some(field) => slots.set(*slot, field),
                     None if bad_values_are_null => bad_values += 1,
-                    None => return Err(group.reason("regex: a value of the group")),
+                    None => return Err(group.reason(Fault::RegexGroup.text())),
                 }
             }
             Ok(())
@@ -84,7 +85,7 @@ impl Reader {
     fn line<'a>(&self, value: &'a [u8]) -> Result<Cow<'a, str>, DecodeError> {
         let line = without_line_breaks(value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value));
         match self.framing.is_some_and(|it| it.has_several_rows(line)) {
-            true => Err(DecodeError::Unfit("the value has several lines")),
+            true => Err(DecodeError::Unfit(Fault::SeveralLines.text())),
             false if line.trim_ascii().is_empty() => Err(DecodeError::NoData),
             false => Ok(text_of(line)),
         }

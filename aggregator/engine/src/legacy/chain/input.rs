@@ -15,6 +15,7 @@ use crate::formats::decode::rows::Unread;
 use crate::formats::decode::{Row, path_text};
 use crate::formats::format::Format;
 use crate::types::codec::{CodecError, Reader, put_bytes};
+use crate::types::fault::Fault;
 
 const HAS_VALUE: u8 = 1;
 const HAS_SUBSTITUTE_TIME: u8 = 2;
@@ -160,7 +161,7 @@ impl Input {
         key: &mut Vec<u8>,
         out: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
-        self.put_key(record.key.ok_or("the record of a table has no key")?, key)?;
+        self.put_key(record.key.ok_or(Fault::NoTableKey.text())?, key)?;
         let (mut flags, mut event_time) = (0, record.timestamp);
         if let Some(row) = row {
             let is_substitute;

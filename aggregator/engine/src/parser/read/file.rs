@@ -59,6 +59,12 @@ impl File {
                 let before = line(error.place.line.saturating_sub(1));
                 let advice =
                     advice.or_else(|| typing::advice_on_characters(before?, "the line before"));
+                let advice = advice.or_else(|| typing::advice_on_brackets(&lines));
+                let advice = advice.or_else(|| {
+                    let (line, before) = lines.get(..error.place.line)?.split_last()?;
+                    typing::advice_on_indentation(before, line)
+                        .filter(|_| error.reason.contains("mapping"))
+                });
                 reader.mistake(&error.place, "", error.reason, advice);
                 return Err(reader.mistakes);
             }
@@ -90,6 +96,22 @@ impl File {
             }
             if prometheus::is_rule_file(&document.root) {
                 reader.refuse_rule_file(&document.root.place);
+                continue;
+            }
+            if let Some(second) = keys_named(&document.root, "topic").nth(1) {
+                let help = "to begin another declaration, put a line `---` before this one";
+                reader.mistake(second, "topic", "is given twice", Some(help.to_owned()));
+                continue;
+            }
+            let has = |name| keys_named(&document.root, name).next().is_some();
+            if has("receivers") && !has("topic") {
+                let help = format!("start the broker with `--set alert.receivers.file={file}`");
+                reader.mistake(
+                    &document.root.place,
+                    "",
+                    "is a receivers file, not a declaration",
+                    Some(help),
+                );
                 continue;
             }
             if let Some(topics) = &mut topics
@@ -129,6 +151,22 @@ impl File {
             }
             declarations.push(draft);
         }
+        for (key, reason, help) in documents
+            .iter()
+            .flat_map(|it| typing::unintended_keys(&it.root))
+        {
+            // The other errors of that line only follow from this one.
+            if reader
+                .mistakes
+                .extract_if(.., |it| it.line == key.line)
+                .count()
+                > 0
+            {
+                // Compiling the cut expressions would repeat the error.
+                declarations.clear();
+                reader.mistake(key, "", reason, Some(help.to_owned()));
+            }
+        }
         let has_topics = topics.is_some_and(|topics| !topics.is_empty());
         if declarations.is_empty()
             && dashboards.is_empty()
@@ -164,11 +202,24 @@ impl File {
                     Some(other) => format!("{other}; {advice}"),
                     None => advice,
                 });
+            } else if mistake.suggestion.is_none() {
+                mistake.suggestion = line.and_then(|it| typing::advice_on_sql(it));
             }
         }
         self.mistakes.sort_by_key(|it| (it.line, it.column));
         self.mistakes
     }
+}
+
+fn keys_named<'n>(root: &'n super::Node, name: &'n str) -> impl Iterator<Item = &'n Text> {
+    let entries = match &root.kind {
+        Kind::Map(entries) => &entries[..],
+        _ => &[],
+    };
+    entries
+        .iter()
+        .map(|(key, _)| key)
+        .filter(move |key| key.text == name)
 }
 
 impl Reader<'_> {

@@ -384,7 +384,8 @@ impl Reader<'_> {
                     place,
                     field,
                     format!("'{topic}' is already the source or the derived topic"),
-                    None,
+Some("each topic that the job writes needs a name of its own; only `from` and `join` name \
+ its input".to_owned()),
                 );
             }
         }
@@ -587,7 +588,11 @@ impl Reader<'_> {
     fn mapping<'n>(&mut self, node: &'n Node, path: &str, known: &[&str]) -> Option<Mapping<'n>> {
         let Kind::Map(entries) = &node.kind else {
             let reason = format!("must be a mapping with the fields {}", known.join(", "));
-            self.mistake(&node.place, path, reason, None);
+            let is_topic = known.first() == Some(&"topic")
+                && !path.is_empty()
+                && matches!(node.kind, Kind::Scalar);
+            let help = is_topic.then(|| format!("write {{ topic: {} }}", node.place.text));
+            self.mistake(&node.place, path, reason, help);
             return None;
         };
         let mapping = Mapping {
@@ -599,7 +604,11 @@ impl Reader<'_> {
         for (key, _) in entries {
             let field = mapping.path(&key.text);
             if !known.contains(&key.text.as_str()) {
-                let suggestion = did_you_mean(&key.text, known.iter().copied())
+                let similar = || {
+                    did_you_mean(&key.text, known.iter().copied()).filter(|_| key.text.len() > 1)
+                };
+                let suggestion = typing::advice_on_field(&key.text, known)
+                    .or_else(similar)
                     .or_else(|| Some(format!("known are {}", known.join(", "))));
                 self.mistake(key, &field, "unknown field", suggestion);
             } else if !seen.insert(key.text.as_str()) {

@@ -56,10 +56,24 @@ pub(super) struct Head {
 
 impl Reader<'_> {
     pub(super) fn alerts(&mut self, mapping: &Mapping<'_>, head: Head) -> Option<Draft> {
+        let is_job = ["aggregate", "select", "sql"]
+            .iter()
+            .any(|it| self.find(mapping, it).is_some());
+        if let Some(rules) = self.find(mapping, "rules").filter(|_| is_job) {
+            let job = head.topic.as_deref().unwrap_or("JOB");
+            let help = format!(
+                "before `rules`, begin a second declaration with the lines `---`, `topic: \
+                 {job}-alerts` \
+                 and `from: {{ topic: {job} }}`"
+            );
+            self.mistake(&rules.place, "rules", "cannot be part of a job", Some(help));
+            return None;
+        }
         let not_here = FIELDS.iter().filter(|field| !ALERT_FIELDS.contains(field));
         for field in not_here {
             if let Some(node) = self.find(mapping, field) {
-                let reason = "has no effect beside 'rules', which are judged on the results in the \
+                let reason = "has no effect beside 'rules', which are evaluated on the \
+                 results in the \
                               topic of 'from'";
                 self.mistake(&node.place, field, reason, None);
             }

@@ -32,7 +32,7 @@ impl Reader<'_> {
     ) -> Query {
         for field in REPLACED {
             if let Some(node) = self.find(mapping, field) {
-                let reason = "belongs into the statement, since 'sql' is given";
+                let reason = "belongs in the statement, since 'sql' is given";
                 self.mistake(&node.place, field, reason, None);
             }
         }
@@ -232,7 +232,7 @@ impl Reader<'_> {
     /// Reads `pattern` beside a statement, where it has only the bound on state.
     pub(super) fn settings_of_pattern(&mut self, node: &Node, pattern: Option<&mut Pattern>) {
         let Some(pattern) = pattern else {
-            let reason = "belongs into the statement as MATCH_RECOGNIZE, since 'sql' is given";
+            let reason = "belongs in the statement as MATCH_RECOGNIZE, since 'sql' is given";
             return self.mistake(&node.place, "pattern", reason, None);
         };
         if let Some(mapping) = self.mapping(node, "pattern", &["max_partial_matches"])

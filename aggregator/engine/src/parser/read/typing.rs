@@ -1,6 +1,61 @@
 //! Advice for errors whose cause is hard to see in the line: characters that an editor or a web
 //! page has put there, and brackets that YAML takes for its own.
 
+use super::{Kind, Node};
+use crate::query::declaration::Text;
+
+/// The keys inside `{ }` that were not meant as keys, each with the cause and the remedy.
+pub(super) fn unintended_keys(node: &Node) -> Vec<(&Text, &'static str, &'static str)> {
+    let entries = match &node.kind {
+        Kind::Map(entries) => entries,
+        Kind::List(items) => return items.iter().flat_map(unintended_keys).collect(),
+        Kind::Scalar | Kind::Null => return Vec::new(),
+    };
+    let is_cut = |(_, it): &(Text, Node)| {
+        it.place.text.matches('(').count() > it.place.text.matches(')').count()
+    };
+    let has_cut_call = entries.iter().any(is_cut);
+    let found = entries.iter().flat_map(|(key, value)| match value.kind {
+        Kind::Null if has_cut_call => {
+            vec![(
+                key,
+                "inside { }, YAML ends a value at a comma",
+                "put the whole expression in double quotes",
+            )]
+        }
+        Kind::Null if key.text.starts_with(|it: char| it.is_ascii_digit()) => {
+            vec![(
+                key,
+                "inside { }, YAML ends a value at a comma",
+                "write numbers without commas, as in 1000.5",
+            )]
+        }
+        Kind::Null if key.text.contains(':') => {
+            vec![(
+                key,
+                "YAML reads this as one word",
+                "put a space after the colon",
+            )]
+        }
+        _ => unintended_keys(value),
+    });
+    found.collect()
+}
+
+/// Advice for a syntax error of YAML in a line whose indentation does not follow from those before.
+pub(super) fn advice_on_indentation(before: &[&str], line: &str) -> Option<String> {
+    let indent = |line: &str| line.len() - line.trim_start_matches([' ', '-']).len();
+    let mut before = before
+        .iter()
+        .rev()
+        .filter(|it| !it.trim().is_empty() && !it.trim().starts_with('#'));
+    let outer = before.clone().find(|it| indent(it) <= indent(line))?;
+    let is_first_child =
+        before.next() == Some(outer) && outer.trim_end().ends_with([':', '|', '>', ',', '{', '[']);
+    (indent(outer) < indent(line) && !is_first_child)
+        .then(|| "indent this line like the other fields of its level".to_owned())
+}
+
 /// Advice for a syntax error of YAML in this line.
 pub(super) fn advice_on_yaml(line: &str) -> Option<String> {
     let indent = line.len() - line.trim_start().len();
@@ -24,6 +79,75 @@ pub(super) fn advice_on_yaml(line: &str) -> Option<String> {
         '@' => "a name with @ stands in backticks, and these in quotes: '`@timestamp`'".to_owned(),
         first => format!("a value that begins with {first} stands in quotes"),
     })
+}
+
+/// Advice for an unknown field that is another word for a `known` one, or belongs in one.
+pub(super) fn advice_on_field(field: &str, known: &[&str]) -> Option<String> {
+    let meant: &[&str] = match field {
+        "name" | "job" | "output" => &["alert", "dashboard", "topic"],
+        "source" | "input" => &["from"],
+        "filter" | "condition" | "when" | "threshold" => &["expr", "where"],
+        "query" => &["sql"],
+        "alerts" => &["rules"],
+        "receiver" | "receivers" => &["notify"],
+        "metrics" | "aggregations" => &["aggregate"],
+        _ => &[],
+    };
+    if let Some(meant) = meant.iter().find(|it| known.contains(it)) {
+        return Some(format!("did you mean '{meant}'?"));
+    }
+    if let Some((first, _)) = field.split_once(' ').filter(|it| known.contains(&it.0)) {
+        return Some(format!("put a colon after {first}"));
+    }
+    let home = match field {
+        "severity" | "team" => "labels",
+        "summary" | "description" | "message" => "annotations",
+        "max_out_of_orderness" | "idle_timeout" => "time",
+        "format" | "start" | "unnest" => "from",
+        _ => return None,
+    };
+    known
+        .contains(&home)
+        .then(|| format!("move it, as in {home}: {{ {field}: … }}"))
+}
+
+/// Advice for a syntax error of YAML in a file that leaves a bracket open.
+pub(super) fn advice_on_brackets(lines: &[&str]) -> Option<String> {
+    let count = |sign| {
+        lines
+            .iter()
+            .map(|it| it.matches(sign).count())
+            .sum::<usize>()
+    };
+    let (open, close) = [('[', ']'), ('{', '}')]
+        .into_iter()
+        .find(|it| count(it.0) > count(it.1))?;
+    let at = lines
+        .iter()
+        .rposition(|it| it.matches(open).count() > it.matches(close).count())?;
+    Some(format!(
+        "close the '{open}' in line {} with '{close}'",
+        at + 1
+    ))
+}
+
+/// Advice for an error without a remedy, in a line with the syntax of another language.
+pub(super) fn advice_on_sql(line: &str) -> Option<String> {
+    const SLIPS: [(&str, &str); 5] = [
+        ("&&", "write AND instead of &&"),
+        (" form ", "did you mean 'FROM'?"),
+        ("select top ", "instead of TOP, end the query with LIMIT"),
+        (" contains ", "write LIKE '%text%'"),
+        (
+            " in [",
+            "write the list in parentheses, as in IN ('a', 'b')",
+        ),
+    ];
+    let unquoted = Vec::from_iter(line.split('\'').step_by(2))
+        .join("''")
+        .to_lowercase();
+    let (_, advice) = SLIPS.iter().find(|(slip, _)| unquoted.contains(slip))?;
+    Some((*advice).to_owned())
 }
 
 /// Advice for any error in or after this line, which the advice calls `subject`.

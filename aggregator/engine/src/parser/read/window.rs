@@ -37,7 +37,10 @@ impl Reader<'_> {
                 true => format!("needs one of {}", names(&KINDS, ", ")),
                 false => format!("cannot be {} at once", names(&named, " and ")),
             };
-            self.mistake(&node.place, "window", reason, None);
+            let is_sliding = entries.iter().any(|(key, _)| key.text == "sliding");
+            let help =
+                is_sliding.then(|| "a sliding window is { hopping: 5m, every: 1m }".to_owned());
+            self.mistake(&node.place, "window", reason, help);
             return None;
         };
         let mapping = self.mapping(node, "window", known)?;

@@ -29,7 +29,8 @@ pub(super) use lower::Read;
 pub(super) use meaning::Meaning;
 pub(super) use refusal::Refusal;
 use syntax::SqlText;
-pub use syntax::{FileTables, Inspection};
+pub(crate) use syntax::Truncation;
+pub use syntax::{FileTables, Inspection, with_tumble};
 pub(super) use syntax::{
     Settings, advice_on_slashes, column_name, comment_warnings, quoted_names, similar_time_zone,
 };

@@ -24,10 +24,6 @@ impl Form {
     pub fn has_fields(self) -> bool {
         matches!(self, Form::Yaml | Form::SqlInYaml)
     }
-
-    pub fn is_job(self) -> bool {
-        !matches!(self, Form::Query | Form::ScriptQuery)
-    }
 }
 
 /// The facts about the text of a job that its plan has lost.

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::evaluate::error;
 use super::{Arithmetic, CastTarget, EvaluationError};
 use crate::types::decimal::Decimal;
+use crate::types::fault::Fault;
 use crate::types::timestamp::Epoch;
 use crate::types::value::{Value, read_number};
 
@@ -62,7 +63,7 @@ pub(super) fn arithmetic<'r>(
         Arithmetic::Subtract | Arithmetic::Difference => left.checked_sub(right),
         Arithmetic::Multiply => left.checked_mul(right),
         Arithmetic::Divide | Arithmetic::DivideIntegers | Arithmetic::Modulo if right.is_zero() => {
-            return Err(error(subject, "division by zero"));
+            return Err(error(subject, Fault::DivisionByZero.text()));
         }
         Arithmetic::Divide => left.checked_div(right),
         Arithmetic::DivideIntegers => (left.checked_rem(right))
@@ -95,7 +96,7 @@ pub(super) fn check_divisor(
 ) -> Result<(), EvaluationError> {
     let divides = matches!(operator.sign(), "/" | "%") && left.to_number().is_some();
     match divides && right.to_number() == Some(Value::Int(0)) {
-        true => Err(error(operator.sign(), "division by zero")),
+        true => Err(error(operator.sign(), Fault::DivisionByZero.text())),
         false => Ok(()),
     }
 }

@@ -32,17 +32,19 @@ use crate::engine::combine::CombinerCounters;
 use crate::engine::health::{missing_outer_name, misused_bound, unexpected_field};
 pub use crate::engine::runs::external_sort::SpillStore;
 use crate::parser::{AdHocJob, AdHocStatement};
-pub use crate::parser::{Environment, FileTables, Inspection, Samples, ScanBounds};
+pub use crate::parser::{Environment, FileTables, Inspection, Samples, ScanBounds, with_tumble};
 use crate::query::declaration::{Declaration, Redeclare};
 pub use crate::query::logical::ONE_ROW_TOPIC;
 use crate::tools::remedy::ORDER_BY_TIME;
 use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
+use crate::types::message::with_help;
 pub use ahead::Spawn;
 pub use columns::SqlType;
 pub use detect::{DECISIVE_VALUES, Detection, table};
 pub use fields::{Field, Fields, TimeField};
 pub use rows::{DELETED, Row};
+pub use run::unreadable_warnings;
 pub use run::{Run, RunOptions, Step, Tally, Watermarks};
 pub use scan::{PAST_PERIOD_RECORDS_MAX, PartitionScan};
 
@@ -256,7 +258,7 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
             .first()
             .filter(|_| count > decoded.saturating_sub(left_out + counters.observed.skipped) / 2)
         {
-            return Err(format!("{reason}; {ORDER_BY_TIME}"));
+            return Err(with_help(reason, ORDER_BY_TIME));
         }
     }
     Ok(())

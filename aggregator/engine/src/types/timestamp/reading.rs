@@ -8,6 +8,7 @@ use super::parts::{Context, Unread, Zone};
 use super::pattern::TimePattern;
 use super::{read_in, read_usual, spellings};
 use crate::types::decimal::Decimal;
+use crate::types::fault::Fault;
 use crate::types::timestamp::Unit;
 use crate::types::value::Value;
 
@@ -71,8 +72,8 @@ impl TimeReading {
             Value::Decimal(number) => self.read_epoch(*number),
             Value::Double(number) => self.read_double(*number),
             Value::Timestamp(time) => Ok(*time),
-            Value::Null => Err("time: the field is missing or null"),
-            _ => Err("time: the field is neither text nor a number"),
+            Value::Null => Err(Fault::TimeMissing.text()),
+            _ => Err(Fault::TimeType.text()),
         }
     }
 
@@ -147,16 +148,12 @@ impl TimeReading {
 
     fn reason(&self, unread: Unread) -> &'static str {
         match (unread, self.format.is_some()) {
-            (Unread::NoTime, false) => "time: the text is not an ISO-8601 date and time",
-            (Unread::NoTime, true) => "time: the text does not fit time.format",
-            (Unread::AmbiguousOrder, _) => {
-                "time: the order of day, month and year is ambiguous; set time.format"
-            }
-            (Unread::NoYear, false) => "time: the text has no year; set time.format",
-            (Unread::NoYear, true) => "time: the record has no timestamp",
-            (Unread::AmbiguousZone, _) => {
-                "time: the zone's abbreviation is ambiguous or unknown; set time.time_zone"
-            }
+            (Unread::NoTime, false) => Fault::NotIso.text(),
+            (Unread::NoTime, true) => Fault::TimeFormat.text(),
+            (Unread::AmbiguousOrder, _) => Fault::DateOrder.text(),
+            (Unread::NoYear, false) => Fault::NoYear.text(),
+            (Unread::NoYear, true) => Fault::NoTimestamp.text(),
+            (Unread::AmbiguousZone, _) => Fault::TimeZone.text(),
         }
     }
 
@@ -210,8 +207,8 @@ impl fmt::Display for TimeReading {
     }
 }
 
-const WRONG_UNIT: &str = "time: outside the years 1980 to 2199; is time.unit right?";
-const NO_EPOCH: &str = "time: the number is no epoch time of the years 1980 to 2199";
+const WRONG_UNIT: &str = Fault::TimeUnit.text();
+const NO_EPOCH: &str = Fault::NoEpoch.text();
 
 fn has_offset(zone: Zone<'_>) -> bool {
     matches!(zone, Zone::Offset(_) | Zone::Name("Z"))

@@ -28,6 +28,7 @@ use std::fmt::Write as _;
 
 use super::decimal::{Decimal, compare_with_double};
 use super::timestamp::timestamp_text;
+use crate::types::fault::Fault;
 
 pub use spelling::read_number;
 pub(crate) use spelling::{
@@ -103,8 +104,8 @@ impl<'a> Value<'a> {
     /// Like [`Value::type_name`], for a value that is no number where one is needed.
     pub(crate) fn name_as_no_number(&self) -> &'static str {
         match self {
-            Value::String(text) if is_number_with_comma(text) => "a string of digits with a comma",
-            Value::String(text) if has_unit(text) => "a string of digits with a unit",
+            Value::String(text) if is_number_with_comma(text) => Fault::DigitsWithComma.text(),
+            Value::String(text) if has_unit(text) => Fault::DigitsWithUnit.text(),
             other => other.type_name(),
         }
     }

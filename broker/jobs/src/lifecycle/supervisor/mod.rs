@@ -365,7 +365,7 @@ impl Supervisor {
             }
             NotYet::Paused => {
                 let reason = self.cluster.pause_reason(name).unwrap_or_else(|| {
-                    format!("it is paused; to go on: streamgauge job resume {name}")
+                    format!("it is paused; to resume it: streamgauge job resume {name}")
                 });
                 // Nobody looks at the sources now, so their lag is not known.
                 status.update(|status| status.sources.clear());

@@ -24,7 +24,7 @@ impl Supervisor {
             // Its internal topic is a change of the metadata, after which this is looked at again.
             let internal = self.internal_of(source);
             let internal = internal.ok_or_else(|| {
-                let reason = format!("the aggregation that makes topic '{source}' has not begun");
+                let reason = format!("the job that writes topic '{source}' has not begun");
                 NotYet::Waiting(reason)
             })?;
             return Ok(TimeSpec::Reports { internal });

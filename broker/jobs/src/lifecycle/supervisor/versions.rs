@@ -55,7 +55,7 @@ impl Supervisor {
             .iter()
             .flat_map(|plan| plan.source_topics());
         if let Some(source) = sources.filter(|_| may_rebind).find(is_unsettled) {
-            let reason = format!("the job that makes topic '{source}' has not begun");
+            let reason = format!("the job that writes topic '{source}' has not begun");
             return Err(NotYet::Waiting(reason));
         }
         // The sources may have been created after the job.
@@ -74,7 +74,7 @@ impl Supervisor {
                 taking.await.map_err(NotYet::Retry)?;
                 self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
                 Err(NotYet::Waiting(
-                    "the job is planned anew for its sources".to_owned(),
+                    "the job is replanned for its sources".to_owned(),
                 ))
             }
             (_, Some(table)) => Err(NotYet::Waiting(format!(

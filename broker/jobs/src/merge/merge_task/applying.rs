@@ -257,14 +257,18 @@ impl Running {
         if outputs.results.len() + outputs.late.len() + outputs.dead_letters.len() > 0 {
             self.follow_compression();
         }
-        self.bookkeeper.note(&outputs);
+        self.bookkeeper.note(&self.task.plan, &outputs);
         if let Some(to_ms) = self.task.start.replaced.and_then(|it| it.moved_to_ms) {
             self.bookkeeper.note_moved(&outputs, to_ms);
         }
         if self.merger.is_done() {
             let dropped = self.merger.take_dropped();
-            self.bookkeeper
-                .enter_losses(&self.task.plan, &dropped, self.batch_at_ms);
+            self.bookkeeper.enter_losses(
+                &self.task.plan,
+                &dropped,
+                self.merger.watermark(),
+                self.batch_at_ms,
+            );
             let start_offset = |source| self.task.start.start_offset(source);
             self.bookkeeper.finish(self.merger.covers(), start_offset);
         }

@@ -103,7 +103,7 @@ impl Running {
         let pinned = self.merger.state_bytes().pinned;
         let mut reason = full_state(partition, size, pinned, self.task.limits, limits);
         if self.awaits_expiry() {
-            reason.push_str("; it also goes on by itself once more keys have expired than arrived");
+            reason.push_str("; it also resumes by itself once more keys have expired than arrived");
         }
         self.task.links.pauses.set(partition, Some(reason));
     }

@@ -208,7 +208,10 @@ impl Running {
             // A handover that follows the answer must find the version's gaps.
             if let Some(ledger) = self.bookkeeper.take_change() {
                 let status = &self.task.links.status;
-                status.set_losses(self.task.internal_partition, self.bookkeeper.losses.clone());
+                status.set_losses(
+                    self.task.internal_partition,
+                    self.bookkeeper.losses.report(),
+                );
                 status.set_ledger(self.task.internal_partition, ledger);
                 self.publish_coverage();
             }

@@ -36,7 +36,8 @@ impl MergeTask {
         let plan = mark.plan(&self.plan.topic, self.start.source_declaration.as_deref());
         let mut plan = plan.map_err(|failure| {
             JobError::Permanent(format!(
-                "earlier rules, by which the log still has to be judged, cannot be read: {failure}"
+                "earlier rules, by which the log still has to be evaluated, cannot be \
+                 read: {failure}"
             ))
         })?;
         if let Some(allowed_lateness_ms) = mark.allowed_lateness_ms {

@@ -5,6 +5,7 @@ import { colour, faded, seriesToken } from './colours.js';
 import { h } from './dom.js';
 import { axis, day, duration, isSameDay, minute, moment, second, unrounded } from './format.js';
 import { stacked } from './stack.js';
+import { isMajor } from './losses.js';
 
 const rem = () => parseFloat(getComputedStyle(document.documentElement).fontSize);
 /** Lines grow with the type, or they vanish on a wall. */
@@ -235,7 +236,7 @@ export function windowChart(
       if (bbox.left + bbox.width - from > rem() * 2.6 * devicePixelRatio)
         label(u, 'open', from + 4 * devicePixelRatio, bbox.top + bbox.height - 6 * devicePixelRatio, false);
     }
-    for (const { cause, from, to } of data.incomplete ?? []) {
+    for (const { cause, from, to } of (data.incomplete ?? []).filter(isMajor)) {
       ctx.fillStyle = faded(colour('quiet'), cause === 'indirect' ? 0.06 : 0.2);
       ctx.fillRect(px(u, from), bbox.top, Math.max(2, px(u, to) - px(u, from)), bbox.height);
     }

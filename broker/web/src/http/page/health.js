@@ -8,6 +8,7 @@ import { api } from './live.js';
  * @typedef {object} JobSummary
  * @property {string} topic
  * @property {string} state
+ * @property {{ health: string, details: string[] }} verdict
  * @property {?number} [behind_ms]
  * @property {boolean} [is_behind] True if the job's declaration does not explain `behind_ms`.
  * @property {?{ text: string }} [blindness] Set while most recent records are unreadable or late.
@@ -33,20 +34,24 @@ export const warningOf = (job) => job.warnings?.find(({ kind }) => !MILD.include
  * @returns {string}
  */
 export function markOf(job) {
-  if (job?.blindness) return 'blind';
+  if (job?.blindness) return 'failing';
   if (!job?.warnings?.length) return '';
-  return warningOf(job) ? 'warning' : 'all left out';
+  return warningOf(job) ? 'warning' : 'all filtered';
 }
 
 /**
  * @param {JobSummary} job
  * @returns {boolean}
  */
-export const isTroubled = (job) => job.state !== 'running' || !!markOf(job) || !!job.is_behind;
+export const isTroubled = (job) => job.verdict.health !== 'healthy';
 
 /**
- * A message of the broker, with what stands in backticks as code.
+ * A message of the broker, with what stands in backticks as code, and its remedy on a new line.
  * @param {string} message
  * @returns {(string | Node)[]}
  */
-export const withCode = (message) => message.split('`').map((piece, i) => (i % 2 ? h('code', {}, piece) : piece));
+export const withCode = (message) =>
+  message.split('; help: ').flatMap((line, at) => [
+    ...(at ? [h('br', {}), 'help: '] : []),
+    ...line.split('`').map((piece, i) => (i % 2 ? h('code', {}, piece) : piece)),
+  ]);

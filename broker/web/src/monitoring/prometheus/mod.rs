@@ -21,6 +21,7 @@ use streamgauge_engine::plan::read_timestamp;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_protocol::memory::Shortage;
+use streamgauge_results::ResultsError;
 use streamgauge_results::promql::lookup::{Found, Lookup};
 use streamgauge_results::promql::memory::Memory;
 use streamgauge_results::promql::metrics::{Metric, metrics};
@@ -56,7 +57,10 @@ impl Failure {
     fn of_query(error: PromqlError, permit: &QueryPermit) -> Failure {
         let lacks_memory = match (Memory::of(permit).shortage(), &error) {
             (Some(shortage), _) => shortage.is_temporary(),
-            (None, PromqlError::Results(error)) => Shortage::is_in(&error.to_string()),
+            (None, PromqlError::Results(ResultsError::Unreadable { error, .. })) => {
+                Shortage::is_in(&error.to_string())
+            }
+            (None, PromqlError::Results(_)) => false,
             (None, _) => return error.into(),
         };
         Failure {

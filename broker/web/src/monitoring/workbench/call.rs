@@ -14,7 +14,6 @@ use streamgauge_node::services::Broker;
 use streamgauge_operations::OperationError;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::memory::Shortage;
 use streamgauge_security::Caller;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -139,9 +138,6 @@ impl From<Failure> for Answer {
             problem, errors, ..
         }: Failure,
     ) -> Answer {
-        if problem.status == StatusCode::BAD_REQUEST && Shortage::is_in(&problem.reason) {
-            return Problem::unavailable(problem.reason).into();
-        }
         if errors.is_empty() {
             return problem.into();
         }
@@ -175,7 +171,9 @@ impl From<ClientError> for Failure {
             ) => StatusCode::FORBIDDEN,
             Some(ErrorCode::UnknownTopicOrPartition) => StatusCode::NOT_FOUND,
             Some(ErrorCode::TopicAlreadyExists) => StatusCode::CONFLICT,
-            _ if error.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,
+            _ if error.is_retriable() || streamgauge_client::shortage_of(&error).is_some() => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             _ => StatusCode::BAD_REQUEST,
         };
         let reason = match &error {

@@ -23,7 +23,8 @@ struct ToValidate {
 pub(super) async fn validate(call: &Call) -> Result<Answer, Failure> {
     let ToValidate { changes } = call.body()?;
     let errors = errors_of(call, changes).await?.into_iter();
-    let errors = Vec::from_iter(errors.map(|error| error.map(|it| it.to_string())));
+    let errors =
+        Vec::from_iter(errors.map(|error| error.map(|it| streamgauge_client::without_code(&it))));
     Ok(json(&json!({ "errors": errors }))?)
 }
 

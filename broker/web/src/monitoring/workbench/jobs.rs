@@ -8,6 +8,7 @@ use streamgauge_engine::check::state_warnings;
 use streamgauge_engine::declaration::{Declaration, Documents};
 use streamgauge_operations::changes::{in_apply_order, submit};
 use streamgauge_operations::dependents::Dependents;
+use streamgauge_operations::receivers;
 use streamgauge_operations::{OperationError, backtest, jobs};
 use streamgauge_results::topic::drawn_columns;
 
@@ -84,13 +85,14 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
     } = call.body()?;
     let (mut client, mut jobs, mut changes) = (call.client().await?, Vec::new(), Vec::new());
     let declarations = parse(declaration).await?;
+    let unheard = receivers::warnings(call.client().await?, &declarations).await;
     for declaration in in_apply_order(&declarations) {
         let topic = &declaration.topic;
         // This route refuses every plain topic, and has its own error for that.
         let mut planned = jobs::plan(&mut client, declaration, None, true).await?;
         if planned.before.as_ref().is_some_and(|it| it.job().is_none()) {
             let reason =
-                format!("topic '{topic}' exists, and no job makes it; choose another name");
+                format!("topic '{topic}' exists, and no job writes it; choose another name");
             let status = StatusCode::CONFLICT;
             return Err(Problem { status, reason }.into());
         }
@@ -101,12 +103,18 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
             }
             consequence.extend(planned.effects.iter().map(|note| format!("; {note}")));
         }
-        let warnings = state_warnings(declaration);
+        let of_state = state_warnings(declaration)
+            .into_iter()
+            .map(|it| it.to_string());
+        let of_rules = unheard
+            .iter()
+            .filter(|it| it.0 == *topic)
+            .map(|it| it.1.clone());
         jobs.push(json!({
             "topic": topic,
             "done": planned.outcome().as_str(),
             "consequence": planned.consequence,
-            "warnings": Vec::from_iter(warnings.iter().map(ToString::to_string)),
+            "warnings": Vec::from_iter(of_state.chain(of_rules)),
         }));
         changes.push(planned.change);
     }

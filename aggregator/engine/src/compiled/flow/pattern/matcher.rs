@@ -23,6 +23,7 @@ use crate::query::declaration::{AfterMatch, STEPS_MAX};
 use crate::types::codec::{
     CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
 };
+use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
 
 /// An event may go into thousands of runs. Offering it is interrupted once they have grown by so
@@ -239,9 +240,7 @@ impl Matcher {
         self.runs.truncate(runs_max);
         match std::mem::replace(&mut self.is_overfull, true) {
             true => Ok(()),
-            false => {
-                Err("pattern: a key has more partial matches than max_partial_matches".to_owned())
-            }
+            false => Err(Fault::TooManyMatches.text().to_owned()),
         }
     }
 

@@ -193,6 +193,7 @@ impl Combiner<Plan> {
         self.add_values(fold.source_partition, readings, &run.records);
         if let Some(last) = heads[from..end].last() {
             fold.next_offset = last.offset + 1;
+            fold.note_skew(readings.times[end - 1], last.timestamp);
         }
         end - from
     }
@@ -255,10 +256,27 @@ impl Combiner<Plan> {
                 let counting = times.filter(|(_, outcome)| **outcome == Outcome::Counts);
                 fold.earliest_ms = counting.fold(fold.earliest_ms, |it, (time, _)| it.min(*time));
             }
+            let before = run.records.len();
             run.add(records.start as u32, &outcomes[..count], node);
+            let times = &readings.times[records.start..records.start + count];
+            self.count_run(times, outcomes, (run.records.len() - before) as u64);
             records.start += count;
         }
         records.start
+    }
+
+    /// Counts consecutive records by pane, of which so many have passed the filter.
+    #[inline]
+    pub(super) fn count_run(&mut self, times: &[i64], outcomes: &[Outcome], kept: u64) {
+        let panes = &mut self.counting.panes;
+        match times.first().filter(|_| panes.is_current(times)) {
+            Some(time) => panes.count(*time, kept, times.len() as u64 - kept),
+            None => {
+                for (time, outcome) in times.iter().zip(outcomes) {
+                    panes.count_one(*time, *outcome == Outcome::Counts);
+                }
+            }
+        }
     }
 
     /// Goes from the nodes of panes to rows.
@@ -343,6 +361,9 @@ impl Combiner<Plan> {
                 fold.earliest_ms = fold.earliest_ms.min(time);
                 run.records.push((at as u32, row.0));
             }
+            self.counting
+                .panes
+                .count_one(time, readings.block.outcomes[at] == Outcome::Counts);
             self.observe(fold, time);
             fold.meter.advance(time, || readings.block.heads[at].offset);
             Some(())

@@ -10,7 +10,7 @@ use crate::compiled::job::Job;
 use crate::compiled::observed::Sample;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::Combiner;
-use crate::formats::decode::columns::{Columns, Outcome};
+use crate::formats::decode::columns::{Columns, Head, Outcome};
 use crate::formats::decode::reading::Reading;
 use crate::windowing::accumulator::Position;
 
@@ -74,8 +74,7 @@ impl Combiner<Plan> {
                 let earliest_ms = fold.state.watermark.saturating_add(1);
                 let (record, key) = (|| record_at(start + at), || key_at(start + at));
                 match events.read(at, record, key, earliest_ms, &mut out) {
-                    Some(reading)
-                        if self.add_if_usual(fold, head.offset, &reading, waits, &out) => {}
+                    Some(reading) if self.add_if_usual(fold, head, &reading, waits, &out) => {}
                     Some(reading) => {
                         self.add_reading(fold, &record_at(start + at), reading, &scratch, &out)
                     }
@@ -169,6 +168,8 @@ impl Combiner<Plan> {
             heads[from + times.iter().position(|it| *it == latest).unwrap_or(0)].offset
         });
         fold.next_offset = heads[end - 1].offset + 1;
+        fold.note_skew(times[times.len() - 1], heads[end - 1].timestamp);
+        self.count_run(times, &events.block.outcomes[from..end], sent);
         self.counters.records_in += times.len() as u64;
         self.counters.filtered += times.len() as u64 - sent;
         times.len()
@@ -180,7 +181,9 @@ impl Combiner<Plan> {
     fn add_if_usual(
         &mut self,
         fold: &mut Fold<Plan>,
-        offset: i64,
+        &Head {
+            offset, timestamp, ..
+        }: &Head,
         reading: &Reading,
         waits: bool,
         bytes: &[u8],
@@ -197,8 +200,12 @@ impl Combiner<Plan> {
             return false;
         }
         self.counters.records_in += 1;
+        self.counting
+            .panes
+            .count_one(event_time, matches!(reading, Reading::Event { .. }));
         self.observe(fold, event_time);
         fold.meter.advance(event_time, || offset);
+        fold.note_skew(event_time, timestamp);
         let Reading::Event { key_bytes, .. } = *reading else {
             self.counters.filtered += 1;
             return true;

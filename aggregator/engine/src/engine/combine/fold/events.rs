@@ -8,6 +8,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, source_record};
 use crate::compiled::job::Job;
 use crate::engine::combine::{Combiner, DELTA_SAVED_BYTES};
+use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, PartialBatchBuilder, SourceRecord, Straggler};
 use crate::windowing::watermark::SourceWatermark;
@@ -95,7 +96,7 @@ impl<J: Job> Combiner<J> {
                 fold,
                 record,
                 partition,
-                Cow::Borrowed("event time out of range"),
+                Cow::Borrowed(Fault::TimeRange.text()),
             );
         }
         let is_ahead = event_time > fold.latest_ms.max(fold.state.watermark.saturating_add(1));
@@ -130,7 +131,10 @@ impl<J: Job> Combiner<J> {
                 return;
             }
         }
-        if waits && event_time <= watermark && self.leaves_over(record, fold.state.watermark) {
+        if waits
+            && event_time <= watermark
+            && self.leaves_over(record, fold.state.watermark, fold.skew_ms)
+        {
             return;
         }
         if waits {

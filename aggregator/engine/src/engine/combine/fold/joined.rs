@@ -81,7 +81,10 @@ impl Combiner<Plan> {
             }
             self.observe(fold, time);
             fold.meter.advance(time, || events.block.heads[at].offset);
-            if events.block.outcomes[at] == Outcome::Filtered {
+            let is_filtered = events.block.outcomes[at] == Outcome::Filtered;
+            self.counting.panes.count_one(time, !is_filtered);
+            fold.note_skew(time, events.block.heads[at].timestamp);
+            if is_filtered {
                 self.counters.filtered += 1;
                 continue;
             }

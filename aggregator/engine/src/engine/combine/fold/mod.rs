@@ -23,10 +23,12 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::Combiner;
 use super::lost_groups::{Lost, sender_of};
 use super::pending::RowIndex;
+use crate::compiled::flow::split_source;
 use crate::compiled::job::Job;
 use crate::formats::decode::columns::{SMALL_RECORD_BYTES, is_large};
 use crate::formats::decode::reading::Reading;
 use crate::types::bounds::{HEADER_BYTES, ROW_BYTES_MAX};
+use crate::types::fault::Fault;
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{Accumulator, encode_all};
 use crate::windowing::disorder::{Disorder, DisorderMeter};
@@ -75,12 +77,34 @@ struct Fold<J> {
     /// Memory for the key of an event.
     key: String,
     meter: DisorderMeter,
+    /// See `Source::skew_ms`.
+    skew_ms: i64,
     /// In a digester: the least event time that was taken as on time, and that a higher watermark
     /// would have made late.
     earliest_ms: i64,
 }
 
+/// A time this close to the newest event time is neither a straggler's nor a replay's.
+const NEAR_MS_MAX: u64 = 60_000;
+
 impl<J> Fold<J> {
+    /// Call this after the record has moved the newest event time.
+    #[inline]
+    fn note_skew(&mut self, event_time: i64, timestamp: i64) {
+        if event_time.abs_diff(self.meter.newest_ms) <= NEAR_MS_MAX {
+            self.skew_ms = event_time.saturating_sub(timestamp);
+        }
+    }
+
+    /// The likely event time of a record that has none. Live records are stamped at about their
+    /// event time. In a replay of older events, the record belongs beside its predecessor.
+    fn likely_time(&self, timestamp: i64) -> i64 {
+        match timestamp.abs_diff(self.meter.newest_ms) <= NEAR_MS_MAX {
+            true => timestamp,
+            false => timestamp.saturating_add(self.skew_ms),
+        }
+    }
+
     fn lost<'g>(&self, cause: Loss, group: Option<&'g [u8]>) -> Lost<'g> {
         Lost {
             cause: Some(cause),
@@ -95,8 +119,8 @@ impl<J> Fold<J> {
 /// Windows of other event times could lie outside of what 64 bits hold.
 const EVENT_TIMES: Range<i64> = i64::MIN / 4..i64::MAX / 4;
 
-const FROM_THE_FUTURE: &str = "time: further ahead of the broker's clock than time.max_ahead";
-const OVERSIZED: &str = "the record is too large for streamgauge.working.memory.max.bytes";
+const FROM_THE_FUTURE: &str = Fault::TimeAhead.text();
+const OVERSIZED: &str = Fault::Oversized.text();
 
 /// True if a session that was closed at `late_at` could touch the record. The record must not
 /// become a part of it, so merge has to close that session first.
@@ -148,6 +172,14 @@ impl<J: Job> Combiner<J> {
                 )
             }
         };
+        self.counting
+            .panes
+            .turn_to(split_source(source_partition).0);
+        let source = self.sources.get(&source_partition)?;
+        if source.next_offset < source.covered_max {
+            // The next records are counted for only some internal partitions.
+            self.distribute_panes(|_| true);
+        }
         let source = self.sources.get(&source_partition)?;
         self.missing_schema = None;
         // A watermark stands for the records that were read elsewhere, or before a restart.
@@ -162,6 +194,7 @@ impl<J: Job> Combiner<J> {
                 disorder: Disorder::default(),
             },
             job,
+            skew_ms: source.skew_ms,
             pane: None,
             sessions: match assigner {
                 WindowAssigner::Session(sessions) => Some(sessions),
@@ -292,7 +325,7 @@ impl<J: Job> Combiner<J> {
         if let Some(source) = self.sources.get_mut(&fold.source_partition) {
             source.tally.add(&tally);
             source.tally.disorder.add(&fold.meter.disorder);
-            source.newest_ms = fold.meter.newest_ms;
+            (source.newest_ms, source.skew_ms) = (fold.meter.newest_ms, fold.skew_ms);
             source.next_offset = fold.next_offset;
             if let Some(versions) = fold
                 .versions
@@ -353,6 +386,30 @@ impl<J: Job> Combiner<J> {
         scratch: &J::Scratch<'_>,
         group: &[u8],
     ) {
+        let timed = match reading {
+            Reading::Row { event_time } | Reading::Event { event_time, .. } => {
+                Some((event_time, true))
+            }
+            Reading::Filtered { event_time } => Some((event_time, false)),
+            _ => None,
+        };
+        let set_aside = self.counting.set_aside();
+        self.fold_reading(fold, record, reading, scratch, group);
+        if let Some((time, is_kept)) = timed.filter(|_| self.counting.set_aside() == set_aside) {
+            self.counting.panes.count_one(time, is_kept);
+            fold.note_skew(time, record.timestamp);
+        }
+    }
+
+    #[inline]
+    fn fold_reading(
+        &mut self,
+        fold: &mut Fold<J>,
+        record: &RecordRef<'_>,
+        reading: Reading,
+        scratch: &J::Scratch<'_>,
+        group: &[u8],
+    ) {
         self.counters.records_in += 1;
         let earliest_ms = fold.state.watermark.saturating_add(1);
         if fold.takes_upserts && !matches!(reading, Reading::NeedsSchema { .. }) {
@@ -392,7 +449,7 @@ impl<J: Job> Combiner<J> {
         };
         if !EVENT_TIMES.contains(&event_time) {
             let partition = self.partition_of_source(fold);
-            let reason = Cow::Borrowed("event time out of range");
+            let reason = Cow::Borrowed(Fault::TimeRange.text());
             return self.add_dead_letter(fold, record, partition, reason);
         }
         // A time that the watermark has reached does no harm. A clock that was ahead may have moved
@@ -449,7 +506,7 @@ impl<J: Job> Combiner<J> {
             self.unless_covered(fold, record.offset, row)
                 .inspect(|row| self.pending.extend_session(*row, pane.span))
         } else if is_late || fold.always_whole {
-            if self.leaves_over(record, fold.state.watermark) {
+            if self.leaves_over(record, fold.state.watermark, fold.skew_ms) {
                 return;
             }
             match self.judge(fold, watermark, &pane, group) {
@@ -500,7 +557,7 @@ impl<J: Job> Combiner<J> {
             self.counters.filtered += 1;
             return;
         };
-        if !self.leaves_over(record, fold.state.watermark) {
+        if !self.leaves_over(record, fold.state.watermark, fold.skew_ms) {
             self.add_late_candidate(
                 fold,
                 record,
@@ -699,7 +756,7 @@ impl<J: Job> Combiner<J> {
         reason: Cow<'static, str>,
         (time, group): (Option<i64>, Option<&[u8]>),
     ) {
-        if self.leaves_over(record, fold.state.watermark) {
+        if self.leaves_over(record, fold.state.watermark, fold.skew_ms) {
             return;
         }
         if record.value.is_some() && !self.job.is_table(fold.source_partition) {
@@ -707,11 +764,13 @@ impl<J: Job> Combiner<J> {
                 sender: group.is_none().then(|| sender_of(record)),
                 ..fold.lost(Loss::Unreadable, group)
             });
-            if let Some(internal) = self.internals.get_mut(partition as usize) {
-                internal
-                    .tallies
-                    .lost
-                    .add_instant(Loss::Unreadable, time.unwrap_or(record.timestamp));
+            let is_parsed = time.is_some() || group.is_some();
+            let time = time.unwrap_or_else(|| fold.likely_time(record.timestamp));
+            self.counting.panes.count_unreadable(time, is_parsed);
+            if !self.is_covered(fold, record.offset, 0)
+                && let Some(first) = self.internals.first_mut()
+            {
+                first.tallies.lost.add_instant(Loss::Unreadable, time);
             }
         }
         if self.job.keeps_dead_letters()

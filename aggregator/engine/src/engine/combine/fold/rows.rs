@@ -30,7 +30,7 @@ impl<J: Job> Combiner<J> {
             Split::Unread(reading) => reading,
             Split::Rows(values) if values.is_empty() => Reading::Skipped,
             // A digest cannot leave over some rows of a record.
-            Split::Rows(_) if self.leaves_over(record, fold.state.watermark) => {
+            Split::Rows(_) if self.leaves_over(record, fold.state.watermark, fold.skew_ms) => {
                 self.counters.records_in += 1;
                 return true;
             }

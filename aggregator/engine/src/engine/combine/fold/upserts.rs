@@ -16,6 +16,7 @@ use crate::compiled::job::Job;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::reading::Reading;
 use crate::types::codec::put_bytes;
+use crate::types::fault::Fault;
 use crate::windowing::accumulator::encode_all;
 use crate::windowing::partial::Upsert;
 use crate::windowing::watermark::UNORDERED;
@@ -144,7 +145,7 @@ impl<J: Job> Combiner<J> {
             }
         };
         if !EVENT_TIMES.contains(&event_time) {
-            return Err(Cow::Borrowed("event time out of range"));
+            return Err(Cow::Borrowed(Fault::TimeRange.text()));
         }
         let latest_ms = fold.latest_ms.max(fold.state.watermark.saturating_add(1));
         if is_chained || event_time <= latest_ms {

@@ -246,7 +246,10 @@ fn a_record_whose_clock_runs_ahead_is_named() {
     let outcome = run_times(&plan, &[vec![-5, 1_800, -4, -3]]);
     let record = "offset 1 of partition 0 in topic 's' has the time 2026-01-01T12:30:01.000Z, \
                   which was 30m ahead";
-    for (now_ms, wanted) in [(NOW_MS, "30m into the future"), (NOW_MS + 3_600_000, "31m")] {
+    for (now_ms, wanted) in [
+        (NOW_MS, "30m into the future"),
+        (NOW_MS + 3_600_000, "set allowed_lateness: auto"),
+    ] {
         let advice = outcome.on_late_records(&plan, now_ms).unwrap();
         for part in ["2 records", record, "set time.max_ahead: 1m", wanted] {
             assert!(advice.contains(part), "{part}: {advice}");

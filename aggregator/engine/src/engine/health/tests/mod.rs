@@ -198,11 +198,11 @@ fn a_field_inside_a_text_needs_json_value() {
 
 #[test]
 fn a_text_in_double_quotes_is_a_field() {
-    let (quotes, none) = ("texts stand in single quotes: write 'paid'", "none kept");
+    let quotes = "texts stand in single quotes: write 'paid'";
     let record = [r#"{"status":"paid"}"#];
     for condition in ["status = \"paid\"", "status IN ('x', \"paid\")"] {
         let body = format!("where: {condition}\naggregate: {{ n: count(*) }}");
-        check(&body, &record, &[quotes, none]);
+        check(&body, &record, &[quotes]);
     }
     let body = "aggregate:\n  n: count(*) filter (where status <> \"paid\")";
     check(body, &record, &[quotes]);
@@ -226,7 +226,7 @@ fn a_hyphen_in_a_name_is_a_subtraction() {
 fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
     let body = "where: status = 'paid'\naggregate: { n: count(*) }";
     let (upper, lower) = (r#"{"status":"PAID"}"#, r#"{"status":"paid"}"#);
-    let expected = "2 records left out by where, and none kept; `status = 'paid'` was never true: \
+    let expected = "2 records filtered by where, and none kept; `status = 'paid'` was never true: \
                     in recent records, status is 'PAID'";
     check(body, &[upper, "{", upper], &[expected]);
     check(body, &[upper, "{", "{", lower], &[]);
@@ -245,7 +245,7 @@ fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
 fn having_that_leaves_out_everything_is_named() {
     let body = "group_by: [k]\naggregate: { n: count(*) }\nhaving: n >= 2";
     let (a, b) = (r#"{"k":"a"}"#, r#"{"k":"b"}"#);
-    check(body, &[a], &["1 result left out by having"]);
+    check(body, &[a], &["1 result filtered by having"]);
     check(body, &[a, b, b], &[]);
 }
 
@@ -302,7 +302,7 @@ fn expressions_are_examined_wherever_they_stand() {
     let (never, mixed) = ("cur is 'EUR'", "compared numbers with texts");
     let (counts, having) = (
         "SELECT cur, COUNT(*) n FROM s GROUP BY cur",
-        "left out by having",
+        "filtered by having",
     );
     let first = "SELECT * FROM s QUALIFY ROW_NUMBER() OVER (PARTITION BY v ORDER BY cur) = 1";
     for (sql, expected) in [
@@ -347,11 +347,11 @@ fn expressions_are_examined_wherever_they_stand() {
         ),
         (
             &format!("SELECT * FROM ({counts}) WHERE n > 2"),
-            "1 result left out by where",
+            "1 result filtered by where",
         ),
         (
             &format!("SELECT COUNT(*) FROM ({counts}) WHERE n > 2"),
-            "1 result left out by where",
+            "1 result filtered by where",
         ),
         (
             &format!("SELECT * FROM ({counts} HAVING COUNT(*) > 2)"),
@@ -371,9 +371,9 @@ fn expressions_are_examined_wherever_they_stand() {
         check_text(&text, &vec![&records[..]; inputs], &[expected]);
     }
     let table = "topic: t\nfrom: { topic: s, changelog: upsert }\nwhere: cur = 'eur'\n";
-    check_text(table, &[&records], &["2 records left out by where"]);
+    check_text(table, &[&records], &["2 records filtered by where"]);
     let quoted = table.replace('\'', "\"");
-    check_text(&quoted, &[&records], &["write 'eur'", "none kept"]);
+    check_text(&quoted, &[&records], &["write 'eur'"]);
 }
 
 #[test]

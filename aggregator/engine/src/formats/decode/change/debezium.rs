@@ -6,8 +6,9 @@ use streamgauge_protocol::batch::RecordRef;
 
 use super::{Event, Object, RowChange, elements, log_number, mongodb, text_of};
 use crate::formats::decode::rows::Unread;
+use crate::types::fault::Fault;
 
-pub(crate) const NO_EVENT: &str = "the value is no Debezium event: 'op' is none of c, r, u and d";
+pub(crate) const NO_EVENT: &str = Fault::NoDebeziumEvent.text();
 
 /// The default of the connector's `unavailable.value.placeholder`.
 const PLACEHOLDER: &str = "__debezium_unavailable_value";

@@ -7,11 +7,10 @@ use std::collections::HashSet;
 use super::{Event, Object, RowChange, elements, is_number, log_number, text_of};
 use crate::formats::decode::rows::Unread;
 use crate::formats::decode::{DecodeError, compact};
+use crate::types::fault::Fault;
 
-const NO_MAXWELL: &str =
-    "the value is no Maxwell event: it needs 'data', and the 'type' insert, update or delete";
-const NO_CANAL: &str =
-    "the value is no Canal event: it needs a list 'data', and the 'type' INSERT, UPDATE or DELETE";
+const NO_MAXWELL: &str = Fault::NoMaxwellEvent.text();
+const NO_CANAL: &str = Fault::NoCanalEvent.text();
 
 /// MySQL's numeric types, and their codes in `java.sql.Types`.
 const NUMBER_TYPES: [&str; 11] = [

@@ -22,6 +22,7 @@ use indexmap::IndexMap;
 use super::binary::Slots;
 use super::{DecodeError, Field, PathStep, Projection, path_text};
 use crate::formats::format::LineFormat;
+use crate::types::fault::Fault;
 use crate::types::value::{Value, write_json_string};
 
 pub(super) use framing::Framing;
@@ -139,14 +140,14 @@ impl Reader {
     ) -> Result<(), DecodeError> {
         let value = value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value);
         if Framing::of_lines(self.format).has_several_rows(value) {
-            return Err(DecodeError::Unfit("the value has several lines"));
+            return Err(DecodeError::Unfit(Fault::SeveralLines.text()));
         }
         let line = value.trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             return Err(DecodeError::NoData);
         }
         if line.starts_with(b"{\"") {
-            return Err(DecodeError::Unfit("the value has the format json"));
+            return Err(DecodeError::Unfit(Fault::IsJson.text()));
         }
         match self.format {
             LineFormat::Influx => influx::split(line, take),

@@ -13,6 +13,7 @@ use super::{DecodeError, Decoder, Projection, RecordInput, Row, Schemas};
 use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::format::Format;
 use crate::formats::source::{BadValues, Source};
+use crate::types::fault::Fault;
 
 pub(crate) use key::KeyReader;
 use unnest::Unnest;
@@ -22,7 +23,7 @@ pub(crate) const ROWS_MAX: usize = 1 << 17;
 /// The most bytes in the rows of one record. Each row repeats what surrounds its element, and the
 /// record's key and headers.
 const BYTES_MAX: usize = 64 << 20;
-const TOO_MANY_ROWS: &str = "the record gives more than 131,072 rows, or more than 64 MiB";
+const TOO_MANY_ROWS: &str = Fault::TooManyRows.text();
 
 /// Reads the records of one input of a job.
 #[derive(Clone, Debug, Default)]

@@ -195,6 +195,13 @@ impl<'t> Cursor<'t> {
             Some(tokens) if !tokens.is_empty() && depth == 0 => Ok(tokens),
             _ if depth > 0 => Err(self.refuse_end("a bracket is not closed")),
             _ => Err(match self.peek() {
+                Some(token)
+                    if token.is_any(&["ORDER", "GROUP", "WINDOW", "LIMIT"])
+                        && !self.tokens.get(self.at + 1).is_some_and(|it| it.is("BY")) =>
+                {
+                    let refusal = token.refuse(format!("'{}' is a keyword", token.text()));
+                    refusal.suggest("if it is a column, put its whole name in double quotes")
+                }
                 Some(token) => token.refuse(format!("{name} is empty")),
                 None => self.refuse_end(&format!("{name} is empty")),
             }),
@@ -225,9 +232,9 @@ pub(super) fn unsupported(token: &Token) -> Refusal {
             .refuse("MATCH_RECOGNIZE must follow the first table in FROM")
             .suggest("write the join in a subquery, or in a view"),
         "LATERAL" => token.refuse("LATERAL takes only a subquery or UNNEST"),
-        "WHERE" | "ORDER" | "FROM" | "GROUP" | "HAVING" | "BY" | "JOIN" | "ON" => {
-            token.refuse(format!("{name} stands in the wrong place"))
-        }
+        "WHERE" | "ORDER" | "FROM" | "GROUP" | "HAVING" | "BY" | "JOIN" | "ON" => token
+            .refuse(format!("{name} stands in the wrong place"))
+            .suggest("the order is SELECT, FROM, JOIN, WHERE, GROUP BY, HAVING, ORDER BY, LIMIT"),
         _ if token.is_any(&CLAUSES) || token.is_any(&AFTER_TABLE) => {
             token.refuse(format!("{name} is not supported"))
         }

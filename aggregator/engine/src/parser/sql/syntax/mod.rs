@@ -32,6 +32,7 @@ mod table;
 mod table_function;
 mod token;
 mod tree;
+mod tumble;
 mod whole_value;
 mod zone;
 
@@ -69,6 +70,8 @@ pub(crate) use tree::{
     Body, FromClause, Grouping, Item, JoinClause, Query, Select, Selected, SetOperand, Star,
     Subquery, Table, TableSource, Tail, UnnestClause, View,
 };
+pub(crate) use tumble::Truncation;
+pub use tumble::with_tumble;
 pub(crate) use whole_value::computes_with_value;
 pub(in crate::parser) use zone::similar_time_zone;
 pub(crate) use zone::{time_zone_named, time_zone_set_by};

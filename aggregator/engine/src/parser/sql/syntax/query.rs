@@ -176,13 +176,18 @@ impl Parser {
         tokens: &[Token],
         word: &Token,
     ) -> Result<Vec<Selected>, Refusal> {
-        let columns = split(tokens);
+        let (columns, last_comma) = (split(tokens), tokens.last().filter(|it| it.spells(",")));
         if columns.len() > COLUMNS_MAX {
             return Err(word.refuse(format!("SELECT has more than {COLUMNS_MAX} columns")));
         }
         let column = |(position, tokens): (usize, &[Token])| {
             let (tokens, alias) = match tokens {
-                [] => return Err(word.refuse("SELECT has an empty column")),
+                [] => {
+                    return Err(last_comma
+                        .unwrap_or(word)
+                        .refuse("SELECT has an empty column")
+                        .suggest("remove the extra comma"));
+                }
                 [star, rest @ ..] if star.spells("*") => return self.star(None, star, rest),
                 [table, dot, star, rest @ ..] if dot.spells(".") && star.spells("*") => {
                     return self.star(Some(table), star, rest);

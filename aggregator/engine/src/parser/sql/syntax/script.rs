@@ -143,6 +143,12 @@ impl Script {
                     .map(|it| it.text().to_ascii_uppercase()),
             );
             let refusal = first.refuse(format!("{} is not supported", words.join(" ")));
+            if first.is_any(&["DELETE", "UPDATE", "TRUNCATE"]) {
+                return Err(refusal.suggest(
+                    "a topic is append-only; leave records out \
+                 with WHERE in the queries that read it",
+                ));
+            }
             return Err(refusal.suggest(
                 "a script has CREATE TABLE, CREATE VIEW and SET, and then SELECT or INSERT INTO",
             ));

@@ -114,7 +114,7 @@ impl Compiler<'_, '_> {
                 let reason =
                     format!("the aggregate function '{name}' cannot be used on a single record");
                 let mut error = refuse(expr, reason);
-                let place = "a condition over results belongs into 'having'";
+                let place = "a condition over results belongs in 'having'";
                 error.suggestion = Some(place.to_string());
                 return Err(error);
             }

@@ -114,10 +114,15 @@ impl Compiler<'_, '_> {
             let (right, right_type) = self.node(other, depth)?;
             let right = self.folded(date_as_timestamp(right));
             let mismatch = || {
+                let is_chained =
+                    left_type == StaticType::Boolean && first.to_string().contains(['<', '>', '=']);
                 let (left_type, right_type) = (left_type.name(), right_type.name());
                 let reason =
                     format!("cannot compare '{first}' ({left_type}) with '{other}' ({right_type})");
-                refuse(first, reason)
+                let mut error = refuse(first, reason);
+                error.suggestion = is_chained
+                    .then(|| "join two comparisons with AND, as in 1 < x AND x < 9".to_owned());
+                error
             };
             let text = match (left_type, right_type) {
                 (StaticType::String, StaticType::Number) => Some((first, &nodes[0])),

@@ -11,6 +11,7 @@ use crate::formats::decode::Counter;
 use crate::query::expression::EvaluationError;
 use crate::query::expression::evaluate::incomparable;
 use crate::types::bounds::GROWN_BYTES_MAX;
+use crate::types::fault::Fault;
 use crate::types::value::Value;
 
 pub(super) type Fallible<T> = Result<T, EvaluationError>;
@@ -172,7 +173,7 @@ impl<'c, 'r> Arguments<'c, 'r> {
     }
 
     pub(super) fn out_of_range(&self) -> EvaluationError {
-        self.error("the time is outside the years -9999 to 9999")
+        self.error(Fault::YearRange.text())
     }
 
     pub(super) fn wrong_type(&self, at: usize, wanted: &str) -> EvaluationError {

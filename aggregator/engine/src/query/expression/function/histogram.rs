@@ -11,6 +11,7 @@ use super::nested::{json_of, unescaped, value_of};
 use super::{Call, Function, Parameter, Returns};
 use crate::formats::decode::children;
 use crate::query::expression::Node;
+use crate::types::fault::Fault;
 use crate::types::value::Value;
 use crate::windowing::accumulator::histogram::{
     BUCKETS_MAX, Buckets, Explicit, Exponential, Histogram, Kind, Point, Sample, is_count,
@@ -42,7 +43,7 @@ pub(crate) const POINT_FIELDS: [&str; 19] = [
 /// So many of the first of them are in every point.
 pub(crate) const COMMON_POINT_FIELDS: usize = 3;
 
-const NO_HISTOGRAM: &str = "needs a histogram, with bucket_counts or a scale";
+const NO_HISTOGRAM: &str = Fault::NoHistogram.text();
 const NO_POINT: &str = "needs a histogram or a _bucket series with le; select those by their name";
 
 type Reading<T> = Result<T, &'static str>;

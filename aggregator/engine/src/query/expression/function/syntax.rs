@@ -272,6 +272,33 @@ pub(crate) fn nearest_function(name: &str) -> Option<String> {
     if WINDOW_FUNCTIONS.contains(&&*name.to_ascii_lowercase()) {
         return Some("in SQL, it is a window function if OVER (…) follows".to_owned());
     }
+    let lower = name.to_ascii_lowercase();
+    if [
+        "distinct_count",
+        "count_unique",
+        "unique",
+        "nunique",
+        "dcount",
+    ]
+    .contains(&&*lower)
+    {
+        return Some("write count(DISTINCT field)".to_owned());
+    }
+    if let Some(Ok(rank @ 10..100_u8)) = lower.strip_prefix('p').map(str::parse) {
+        return Some(format!("write approx_percentile(field, 0.{rank})"));
+    }
+    let spelled_out = [
+        ("average", "avg"),
+        ("total", "sum"),
+        ("minimum", "min"),
+        ("maximum", "max"),
+    ];
+    if let Some((_, short)) = spelled_out
+        .iter()
+        .find(|it| it.0.eq_ignore_ascii_case(name))
+    {
+        return Some(format!("did you mean '{short}'?"));
+    }
     let own = scalar_functions()
         .chain(aggregate_functions())
         .map(|known| known.name);

@@ -76,6 +76,31 @@ fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, CompileError> {
     tokens.map_err(|error| syntax_error(error.into()))
 }
 
+/// Advice for a word after the end of an expression, as other query languages would have it.
+fn advice_on_rest(token: &Token, text: &str) -> Option<&'static str> {
+    let word = token.to_string();
+    let follows_number = text
+        .split(&word)
+        .any(|it| it.trim_end().ends_with(|last: char| last.is_ascii_digit()));
+    match word.to_lowercase().trim_end_matches('s') {
+        _ if follows_number && word.starts_with(['.', ':']) => {
+            Some("write an address or a time in single quotes")
+        }
+        "k" | "kb" | "mb" | "gb" if follows_number => {
+            Some("write the number in full, without a unit")
+        }
+        "=>" => Some("did you mean '>='?"),
+        "for" => Some("in a rule, `for` is a field beside `expr`, as in for: 5m"),
+        "" | "m" | "h" | "d" | "min" | "second" | "minute" | "hour" | "day" if follows_number => {
+            Some(match text.contains(['+', '-']) {
+                true => "write a duration like INTERVAL '5' MINUTE",
+                false => "write a plain number, in the unit of the column",
+            })
+        }
+        _ => None,
+    }
+}
+
 /// `text` is the spelling of the tokens.
 fn parse_tokens(text: &str, tokens: Vec<TokenWithSpan>) -> Result<Expr, CompileError> {
     #[cfg(test)]
@@ -100,6 +125,7 @@ fn parse_tokens(text: &str, tokens: Vec<TokenWithSpan>) -> Result<Expr, CompileE
         TokenWithSpan { token, span } => Err(CompileError {
             line: span.start.line as usize,
             column: span.start.column as usize,
+            suggestion: advice_on_rest(&token, text).map(str::to_owned),
             ..CompileError::new(format!("is not an SQL expression: unexpected '{token}'"))
         }),
     }

@@ -66,6 +66,10 @@ impl Run {
     }
 
     fn fail_to_read(&mut self, error: ReadError) -> Result<Option<Step>, String> {
+        if let ReadError::Memory(shortage) = &error {
+            // This lets the caller distinguish the failure from an invalid query.
+            self.memory.shortage = Some(*shortage);
+        }
         match error {
             ReadError::Memory(shortage) if shortage.is_temporary() => {
                 self.memory.lacks(shortage);

@@ -25,6 +25,7 @@ use crate::engine::merge::{Merger, MergerConfig};
 use crate::engine::runs::external_sort::{ExternalSort, SpillStore};
 use crate::formats::decode::DecodeError;
 use crate::query::declaration::legacy::NEVER_MS;
+use crate::tools::trial::on_unreadable;
 use crate::tools::trial::{Unreadable, counters_of, may_be_revised, unreadable_in};
 use crate::types::value::Value;
 use crate::windowing::emission::Emission;
@@ -432,4 +433,14 @@ impl Run {
         warnings.sort_by_key(|warning| warning.kind);
         warnings
     }
+}
+
+/// A warning for each reason why the query has skipped records, the most frequent first.
+pub fn unreadable_warnings(run: &Run) -> Vec<String> {
+    let tally = run.tally();
+    let reasons = tally
+        .unreadable
+        .iter()
+        .map(|(reason, it)| (reason.as_str(), it));
+    on_unreadable(&run.plan, run.combiner.counters(), reasons)
 }

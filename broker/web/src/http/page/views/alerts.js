@@ -164,7 +164,8 @@ function current(node) {
   let latest = null;
   const list = () => keyed(rows, filter.apply(latest), keyOf, () => withDetails(alertRow()));
   const filter = alertFilter(list);
-  node.append(title, problem, filter.node, rows);
+  const firstStep = h('p', { class: 'quiet' }, 'Open one of the ', h('a', { href: link('jobs') }, 'jobs'), ', and choose “Add an alert”.');
+  node.append(title, firstStep, problem, filter.node, rows);
   return (data) => {
     const loud = data.now.filter(isLoud).length;
     const hasSilenced = data.now.some((a) => a.state !== 'pending' && a.silenced);
@@ -179,6 +180,7 @@ function current(node) {
             ? 'No alert is firing'
             : 'No rule is declared yet',
     );
+    firstStep.hidden = !!data.rules || data.now.length > 0;
     latest = data;
     list();
     problem.hidden = !data.problem;

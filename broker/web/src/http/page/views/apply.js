@@ -5,6 +5,7 @@ import { openForm } from '../dialog.js';
 import { h, text } from '../dom.js';
 import { codeEditor, diagnosticOf } from '../editor.js';
 import { api, post, Refusal, send } from '../live.js';
+import { withCode } from '../health.js';
 
 /**
  * @typedef {object} Applied
@@ -116,7 +117,7 @@ function effect({ topic, done, consequence, warnings }, isNew) {
     {},
     h('b', {}, what[done]),
     consequence && h('p', {}, consequence),
-    ...warnings.map((warning) => h('p', { 'data-warn': true }, warning)),
+    ...warnings.map((warning) => h('p', { 'data-warn': true }, ...withCode(warning))),
   );
 }
 

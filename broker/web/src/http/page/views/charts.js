@@ -3,10 +3,11 @@
 import { content, h, text } from '../dom.js';
 import { api, get, refresh } from '../live.js';
 import { command, nothing, part } from '../part.js';
-import { declareRange, place, set } from '../state.js';
+import { declareRange, link, place, set } from '../state.js';
 import { freeName } from './apply.js';
 import { openBoardEditor } from './board-editor.js';
 import { panelGrid } from './grid.js';
+import { importFile } from './import.js';
 import { pickers } from './variables.js';
 
 const SCREENFUL = 12;
@@ -91,8 +92,13 @@ function dashboard(context, name) {
 
 const firstSteps = () =>
   nothing(
-    'No topic is derived yet. Declare an aggregation, and its chart appears here by itself.',
-    command('streamgauge apply -f examples/orders-per-minute.yaml'),
-    h('p', { class: 'quiet' }, 'Or watch a made-up shop first:'),
+    'No jobs yet. Query a topic and save the query as a job, and its chart appears here.',
+    h(
+      'p',
+      { class: 'actions' },
+      h('button', { onclick: () => importFile('') }, 'Import a file'),
+      h('a', { href: link('query') }, 'Write a query'),
+    ),
+    h('p', { class: 'quiet' }, 'Or watch a simulated shop first:'),
     command('streamgauge demo'),
   );

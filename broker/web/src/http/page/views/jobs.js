@@ -1,8 +1,8 @@
-// Why is there no newer result yet? One sentence answers; the picture below proves it.
+// A job's page: its verdict, its chart, what its next result waits for, and its records.
 
 import { content, flag, h, keyed, live, s, text } from '../dom.js';
 import { bytes, duration, moment, number, period, plural, second } from '../format.js';
-import { isTroubled, markOf, withCode } from '../health.js';
+import { isTroubled, withCode } from '../health.js';
 import { api } from '../live.js';
 import { command, part, quoted } from '../part.js';
 import { link } from '../state.js';
@@ -11,26 +11,26 @@ import { listAndDetail } from './list.js';
 import { showChart } from './panel.js';
 import { json } from './records.js';
 
-const STATES = {
-  waiting: 'waiting',
-  restarting: 'restarting',
-  paused: 'paused',
-  failed: 'stopped',
-  unknown: 'no answer',
-  elsewhere: 'moving',
-};
-
 export function jobs(main, context) {
   listAndDetail(main, context, {
     view: 'jobs',
     title: 'Jobs',
     nameOf: (job) => job.topic,
-    emptyText: 'No job runs. Each derived topic has one.',
-    figure: (job) =>
-      job.state !== 'running' ? STATES[job.state] : markOf(job) || (job.is_quiet ? 'quiet' : delay(job.behind_ms)),
+    emptyText: 'No jobs yet. Run a query, and save it as a job.',
+    figure,
     warn: isTroubled,
     detail: (node, name) => node.append(...detail(name, context)),
   });
+}
+
+/**
+ * @param {import('../health.js').JobSummary & { is_quiet: boolean }} job
+ * @returns {string} The job's delay, unless it has another problem.
+ */
+function figure(job) {
+  const { health } = job.verdict;
+  if (health !== 'healthy' && !(health === 'degraded' && job.is_behind)) return health;
+  return job.is_quiet ? 'quiet' : delay(job.behind_ms);
 }
 
 /**
@@ -40,6 +40,7 @@ export function jobs(main, context) {
  */
 function detail(name, context) {
   const what = h('p', { class: 'quiet' });
+  const verdict = h('p', { class: 'job-verdict', 'aria-live': 'off' });
   const warnings = h('ul', { class: 'warnings' });
   const chart = h('div', {});
   const controls = jobControls(name);
@@ -53,10 +54,16 @@ function detail(name, context) {
   }
   const make = (node) => {
     const update = job(node, what, warnings);
-    return (data) => (follow(data), update(data));
+    return (data) => {
+      follow(data);
+      content(verdict, data.verdict, ({ health, details }) => [h('b', {}, health), ...withCode(details.length ? `: ${details.join(', ')}` : '')]);
+      flag(verdict, 'data-warn', isTroubled(data));
+      update(data);
+    };
   };
   return [
     h('header', { class: 'head' }, h('div', {}, h('h1', {}, name), what), controls.actions),
+    verdict,
     controls.status,
     warnings,
     chart,
@@ -73,10 +80,10 @@ function job(node, what, warnings) {
   const examples = h('div', { class: 'examples' });
   const advice = h('ul', { class: 'advice' });
   node.append(
-    h('h2', {}, 'Why is there no newer result yet?'),
+    h('h2', {}, 'Next result'),
     answer,
     picture,
-    h('h2', {}, 'What became of the records'),
+    h('h2', {}, 'Records'),
     counts,
     examples,
     advice,
@@ -101,7 +108,7 @@ function job(node, what, warnings) {
     for (const { version, handover, reason } of [data, ...(data.other_versions ?? [])])
       if (handover) rest.push(`Version ${version} ${handover}.${sentence(reason)}`);
     const clause = data.has_outer_where ? 'where' : 'having';
-    if (job.leftOut && job.results) rest.push(`${plural(job.leftOut, 'result')} left out by ${clause}.`);
+    if (job.leftOut && job.results) rest.push(`${plural(job.leftOut, 'result')} filtered by ${clause}.`);
     if (job.onDisk) rest.push(`The state takes ${bytes(job.onDisk)} on disk and ${bytes(job.inMemory)} in memory.`);
     rest.push(...stages(Object.values(data.merges)));
     keyed(advice, rest, (line) => line, (line) => h('li', {}, line));
@@ -164,7 +171,6 @@ function read(data) {
     onDisk: merges.reduce((sum, merge) => sum + (merge.storage?.disk_bytes ?? 0), 0),
     inMemory: merges.reduce((sum, merge) => sum + (merge.storage?.memory_bytes ?? merge.state_bytes), 0),
     late: merges.reduce((sum, merge) => sum + merge.late, 0),
-    unreadableCount: Object.values(data.unreadable).reduce((sum, { count }) => sum + count, 0),
   };
 }
 
@@ -181,18 +187,18 @@ function explain(job) {
   if (state === 'failed')
     return [
       h('b', {}, 'The job has stopped.'),
-      `${sentence(reason)} Somebody has to change that; nothing is lost, it goes on where it stopped.`,
+      `${sentence(reason)} Once that is fixed, it resumes without losing records.`,
     ];
   if (state === 'restarting')
     return [
-      h('b', {}, 'The job has failed and is tried again.'),
-      `${sentence(reason)} So far ${plural(restarts, 'restart')}. Nothing is lost: it goes on where it stopped.`,
+      h('b', {}, 'The job has failed and is restarting.'),
+      `${sentence(reason)} So far ${plural(restarts, 'restart')}. Nothing is lost: it resumes where it stopped.`,
     ];
   if (state === 'paused')
     return [h('b', {}, 'The job is paused.'), sentence(reason) || ' It keeps its state and its offsets.'];
   if (state !== 'running') return [h('b', {}, 'The job waits.'), sentence(reason)];
   if (!partitions.length) return [h('b', {}, 'The job is starting.')];
-  if (job.blindness) return [h('b', {}, 'The job is blind.'), sentence(job.blindness.text)];
+  if (job.blindness) return [h('b', {}, 'The job cannot use its input.')];
   if (job.watermark == null) {
     const hasRead = job.combine.records_in > 0;
     return [h('b', {}, hasRead ? `No record of ${source} has given the job a time yet.` : `No record has come from ${source} yet.`)];
@@ -348,15 +354,15 @@ function delay(ms, behind = '') {
 
 const FATES = [
   ['counted', 'used by the job'],
-  ['filtered', 'left out'],
-  ['late', 'their time was over'],
+  ['filtered', 'by its conditions'],
+  ['late', 'their window had closed'],
   ['unreadable', 'not as declared'],
 ];
 
-function fate({ combine, late, unreadableCount: unreadable }) {
-  const { records_in: read, filtered, late_candidates } = combine;
-  const all = { counted: Math.max(0, read - filtered - unreadable - Math.min(late, late_candidates)), filtered, late, unreadable };
-  const since = 'Late records count since the topic was created, all others since the broker took on the job.';
+function fate({ account }) {
+  if (!account) return h('p', { class: 'quiet' }, 'The counts appear when the job runs.');
+  const all = { ...account, counted: account.processed };
+  const since = 'Since this version of the job began.';
   return h(
     'dl',
     { class: 'figures fate', title: since },
@@ -374,7 +380,8 @@ function fate({ combine, late, unreadableCount: unreadable }) {
 
 /** An example for each reason why records are in no result. */
 function unused(job) {
-  const examples = Object.entries(job.unreadable).map(([reason, { count, remedy, latest }]) => ({
+  const reasons = Object.entries(job.unreadable).sort(([, a], [, b]) => b.count - a.count);
+  const examples = reasons.map(([reason, { count, remedy, latest }]) => ({
     ...latest,
     ...job.place(latest.partition),
     reason,
@@ -407,7 +414,7 @@ function example() {
     content(head, e, () => [
       h('b', {}, e.head),
       h('span', {}, sentence(e.reason)),
-      h('small', {}, sentence(e.remedy)),
+      h('small', {}, ...withCode(sentence(e.remedy))),
       e.topic ? h('a', { href: link('topics', e.topic) }, e.topic) : '',
     ]);
     const source = e.offset < 0 ? '' : `, offset ${e.offset} of partition ${e.partition} in ${e.of}`;

@@ -102,8 +102,8 @@ function alertsNow(node, on) {
  * @returns {string}
  */
 function headline([first, ...others]) {
-  if (!others.length) return `${first.topic} ${first.blindness ? 'is blind' : 'has a warning'}`;
-  return `${first.topic} and ${plural(others.length, 'other job')} ${first.blindness ? 'are blind' : 'have warnings'}`;
+  if (!others.length) return `${first.topic} ${first.blindness ? 'cannot use its input' : 'has a warning'}`;
+  return `${first.topic} and ${plural(others.length, 'other job')} ${first.blindness ? 'cannot use their input' : 'have warnings'}`;
 }
 
 /**

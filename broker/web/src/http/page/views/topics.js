@@ -186,6 +186,6 @@ function explain({ records, searched, searched_since_ms: since }, filter) {
     return span < 1000 ? 'They come faster than one can read: these are the newest of each second.' : '';
   }
   const among = `among the newest ${plural(searched, 'record')}`;
-  const going = since ? `, back to ${moment(since)}; the search goes on` : '';
+  const going = since ? `, back to ${moment(since)}; still searching` : '';
   return records.length ? `Found ${among}${going}.` : `No record has this text ${among}${going}.`;
 }

@@ -3,6 +3,7 @@
 import { content, h, keyed, live, s, text } from '../dom.js';
 import { isSameDay, minute, moment, number, period, unrounded } from '../format.js';
 import { change, formatOf } from '../units.js';
+import { lossNotes } from '../losses.js';
 
 /** @typedef {import('./board-text.js').Chart} Chart */
 /** @typedef {import('../units.js').Format} Format */
@@ -45,7 +46,7 @@ import { change, formatOf } from '../units.js';
  * @property {boolean} has_having
  * @property {boolean} lacks_groups
  * @property {boolean} has_emptied_partition
- * @property {{ cause: string, from: number, to: number }[]} [incomplete]
+ * @property {import('../losses.js').Mark[]} [incomplete]
  */
 
 /**
@@ -112,12 +113,9 @@ function byColumn(columns, remarks) {
  */
 function omissions({ is_combined, has_having, lacks_groups, has_emptied_partition, incomplete = [] }) {
   const lost = has_emptied_partition ? ['without a partition whose results were all deleted'] : [];
-  const direct = incomplete.filter(({ cause }) => cause !== 'indirect');
-  const causes = new Set(direct.map(({ cause }) => (cause === 'reset' ? 'a reset' : `${cause} records`)));
-  if (causes.size) lost.push(`incomplete because of ${[...causes].join(' and ')}`);
-  else if (incomplete.length) lost.push('may depend on records lost earlier');
+  lost.push(...lossNotes(incomplete));
   if (!lacks_groups) return has_having ? ['only groups that pass HAVING', ...lost] : lost;
-  return [is_combined ? 'too many groups to add up' : 'too many groups: larger ones may be missing'];
+  return [is_combined ? 'too many groups to add up' : 'too many groups: larger ones may be missing', ...lost];
 }
 
 /**

@@ -1,0 +1,126 @@
+//! Finds the alert rules that would notify nobody, and the receivers that do not exist.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::Value;
+use streamgauge_client::Client;
+use streamgauge_engine::declaration::{Declaration, Rule};
+use streamgauge_engine::message::{not_found_or, with_help};
+
+use crate::ask;
+
+const ASK_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The warnings, each with the topic of its declaration. There are none if the broker does not
+/// answer in time, or the user may not list alerts.
+///
+/// Call this before applying: the first alert topic starts the notifier, which then does not answer
+/// for a while. The client is consumed, since a timeout interrupts its request.
+pub async fn warnings(mut client: Client, jobs: &[Declaration]) -> Vec<(String, String)> {
+    let mut warnings = Vec::new();
+    let asking = async {
+        jobs.iter().find(|job| !job.rules.is_empty())?;
+        let known = receivers(&mut client).await?;
+        for job in jobs {
+            let mut warn = |text| warnings.push((job.topic.clone(), text));
+            let named = BTreeSet::from_iter(job.rules.iter().flat_map(|it| notified(job, it)));
+            for name in named.into_iter().filter(|it| !known.contains(it)) {
+                warn(unknown_receiver(name, &known));
+            }
+            if known.is_empty() {
+                let unheard = job.rules.iter().filter(|it| notified(job, it).is_empty());
+                let names = Vec::from_iter(unheard.map(|it| &*it.alert.text)).join(", ");
+                if !names.is_empty() {
+                    let text =
+                        format!("rule {names} would notify nobody: no receivers are configured");
+                    warn(with_help(
+                        text,
+                        format!("add `notify: [ops]`, {}", first_receiver("ops")),
+                    ));
+                }
+                continue;
+            }
+            for rule in &job.rules {
+                let route = get(&mut client, &route_target(job, rule)).await;
+                if let Some(reason) = route.as_ref().and_then(why_nobody) {
+                    warn(format!(
+                        "rule {} would notify nobody: {reason}",
+                        rule.alert.text
+                    ));
+                }
+            }
+        }
+        Some(())
+    };
+    let _ = tokio::time::timeout(ASK_TIME_MAX, asking).await;
+    warnings
+}
+
+pub fn unknown_receiver<S: AsRef<str>>(name: &str, known: &[S]) -> String {
+    let help = match Vec::from_iter(known.iter().map(AsRef::as_ref)).join(", ") {
+        names if names.is_empty() => first_receiver(name),
+        names => format!("alert.receivers.file has {names}"),
+    };
+    not_found_or("receiver", name, known, &help)
+}
+
+/// The remedy for a cluster without receivers, with a minimal file.
+fn first_receiver(name: &str) -> String {
+    format!(
+        "save `receivers: {{ {name}: {{ webhook: {{ url: \"https://example.com/hook\" }} }} }}` as \
+         receivers.yaml, and restart the broker with `--set alert.receivers.file=receivers.yaml`"
+    )
+}
+
+async fn get(client: &mut Client, target: &str) -> Option<Value> {
+    ask::parse(&ask::call_with(client, "GET", target, None).await.ok()?).ok()
+}
+
+/// The names in the receivers file of the broker that sends notifications.
+async fn receivers(client: &mut Client) -> Option<Vec<String>> {
+    let answer = get(client, "/api/alerts?limit=0").await?;
+    // A receiver that only alerts name is listed without a kind.
+    let listed = answer["receivers"].as_array()?.iter();
+    let defined = listed.filter(|receiver| !receiver["kind"].is_null());
+    let names = defined.filter_map(|it| it["receiver"].as_str().or(it["name"].as_str()));
+    Some(
+        BTreeSet::from_iter(names)
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
+    )
+}
+
+fn why_nobody(route: &Value) -> Option<&str> {
+    let receivers = route["receivers"].as_array()?;
+    let is_discarded = receivers.iter().all(|it| it["status"] == "discarded");
+    let reason = match receivers.iter().any(|it| it["route"].is_string()) {
+        true => "its route discards it, unless another matches the labels of a group",
+        false => "its receivers discard it",
+    };
+    route["no_receiver"]
+        .as_str()
+        .or(is_discarded.then_some(reason))
+}
+
+fn notified<'d>(job: &'d Declaration, rule: &'d Rule) -> &'d [String] {
+    rule.notify.as_ref().unwrap_or(&job.notify)
+}
+
+/// The request that previews the routing of a rule's alerts.
+fn route_target(job: &Declaration, rule: &Rule) -> String {
+    let labels = rule
+        .labels
+        .iter()
+        .map(|(name, value)| (name.as_str(), value));
+    let labels = labels.chain([("alertname", &rule.alert)]);
+    let labels = labels.map(|(name, value)| ("label", format!("{name}=\"{}\"", value.text)));
+    let query = labels.chain(
+        notified(job, rule)
+            .iter()
+            .map(|name| ("notify", name.clone())),
+    );
+    let query = query.map(|(name, value)| format!("{name}={}", ask::encoded(&value)));
+    format!("/api/alerts/route?{}", Vec::from_iter(query).join("&"))
+}

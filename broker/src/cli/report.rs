@@ -1,0 +1,83 @@
+//! Prints errors, warnings and notes to stderr, all in one form.
+
+use std::fmt::Display;
+use std::sync::OnceLock;
+
+use streamgauge_engine::message::{Message, Severity};
+
+use super::terminal::{printable, printable_lines};
+
+/// The most characters of a source line on each side of its caret.
+const CONTEXT_MAX: usize = 100;
+
+/// The options with which this command has reached its cluster. A suggested command needs them too.
+pub(super) static CONNECTION_OPTIONS: OnceLock<String> = OnceLock::new();
+
+pub(super) fn report(message: &Message) {
+    eprint!("{}", rendered(message));
+}
+
+/// `line` may end with a remedy; see [`streamgauge_engine::message::with_help`].
+pub(super) fn warn(line: impl Display) {
+    report(&Message::warning(line));
+}
+
+pub(super) fn warn_about(subject: &str, line: impl Display) {
+    report(&Message::warning(line).about(subject));
+}
+
+pub(super) fn error(line: impl Display) {
+    report(&Message::error(line));
+}
+
+pub(super) fn rendered(message: &Message) -> String {
+    // Warnings quote records. An error may have several lines by design.
+    let mut text = match message.severity {
+        Severity::Error => format!(
+            "error: {}\n",
+            printable_lines(&message.text).replace('\n', "\n  ")
+        ),
+        Severity::Warning => format!("warning: {}\n", printable(&message.text)),
+        Severity::Note => format!("note: {}\n", printable(&message.text)),
+    };
+    if let Some((line, column)) = &message.source {
+        let (line, skipped) = (line.replace('\t', " "), column.saturating_sub(CONTEXT_MAX));
+        let part = |end: usize| printable(&String::from_iter(line.chars().take(end).skip(skipped)));
+        let indent = " ".repeat(part(*column).chars().count());
+        text.push_str(&format!("  {}\n  {indent}^\n", part(column + CONTEXT_MAX)));
+    }
+    if let Some(help) = &message.help {
+        text.push_str(&format!("help: {}\n", runnable(help)));
+    }
+    text
+}
+
+/// A remedy whose commands, which stand in backticks, reach the same cluster.
+pub(super) fn runnable(help: &str) -> String {
+    let options = CONNECTION_OPTIONS.get().map_or("", String::as_str);
+    let parts = help.split('`').enumerate().map(|(at, part)| {
+        match part.strip_prefix("streamgauge ").filter(|_| at % 2 == 1) {
+            Some(command) if !command.starts_with("serve") && !command.ends_with("--help") => {
+                format!("{part}{options}")
+            }
+            _ => part.to_owned(),
+        }
+    });
+    printable(&Vec::from_iter(parts).join("`"))
+}
+
+pub(super) fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-:,".contains(c);
+    match text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+/// The remedy for a duration such as `7d` in a Kafka setting, whose name ends in its unit.
+pub(super) fn duration_help(setting: &str, value: &str) -> Option<String> {
+    let units = [(".ms", 1), (".minutes", 60_000), (".hours", 3_600_000)];
+    let (_, unit_ms) = units.into_iter().find(|(end, _)| setting.ends_with(end))?;
+    let count = humantime::parse_duration(value).ok()?.as_millis() / unit_ms;
+    (count > 0).then(|| format!("write {setting}={count}"))
+}
