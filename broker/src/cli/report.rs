@@ -47,9 +47,22 @@ pub(super) fn rendered(message: &Message) -> String {
         text.push_str(&format!("  {}\n  {indent}^\n", part(column + CONTEXT_MAX)));
     }
     if let Some(help) = &message.help {
-        text.push_str(&format!("help: {}\n", runnable(help)));
+        let options = CONNECTION_OPTIONS.get().filter(|_| ends_in_command(help));
+        let options = printable(options.map_or("", String::as_str));
+        text.push_str(&format!("help: {}{options}\n", runnable(help)));
     }
     text
+}
+
+/// True for a broker's remedy such as `to resume it: streamgauge job resume orders`.
+fn ends_in_command(help: &str) -> bool {
+    help.rsplit_once(": streamgauge ").is_some_and(|(_, rest)| {
+        connects(rest) && !["; ", ", ", ". ", "`"].iter().any(|it| rest.contains(it))
+    })
+}
+
+fn connects(command: &str) -> bool {
+    !command.starts_with("serve") && !command.ends_with("--help")
 }
 
 /// A remedy whose commands, which stand in backticks, reach the same cluster.
@@ -57,7 +70,7 @@ pub(super) fn runnable(help: &str) -> String {
     let options = CONNECTION_OPTIONS.get().map_or("", String::as_str);
     let parts = help.split('`').enumerate().map(|(at, part)| {
         match part.strip_prefix("streamgauge ").filter(|_| at % 2 == 1) {
-            Some(command) if !command.starts_with("serve") && !command.ends_with("--help") => {
+            Some(command) if connects(command) => {
                 format!("{part}{options}")
             }
             _ => part.to_owned(),
@@ -80,4 +93,21 @@ pub(super) fn duration_help(setting: &str, value: &str) -> Option<String> {
     let (_, unit_ms) = units.into_iter().find(|(end, _)| setting.ends_with(end))?;
     let count = humantime::parse_duration(value).ok()?.as_millis() / unit_ms;
     (count > 0).then(|| format!("write {setting}={count}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ends_in_command;
+
+    #[test]
+    fn connection_options_follow_only_a_final_command_that_connects() {
+        for (help, expected) in [
+            ("check `from`, or: streamgauge job resume a.b", true),
+            ("create it: streamgauge topic create a; or wait", false),
+            ("start one: streamgauge serve", false),
+            ("run `streamgauge job list`", false),
+        ] {
+            assert_eq!(ends_in_command(help), expected, "{help}");
+        }
+    }
 }
