@@ -7,9 +7,11 @@ use streamgauge_protocol::messages::incremental_alter_configs_request::{
 };
 
 use crate::client::{Client, text};
+use crate::network::broker_id;
 use crate::windows;
 
 const RESOURCE_TOPIC: i8 = 2;
+const RESOURCE_BROKER: i8 = 4;
 pub const PAUSED: &str = "aggregation.paused";
 
 /// The operator of a run.
@@ -65,15 +67,31 @@ pub async fn operate(mut client: Client, kind: Kind, jobs: Vec<(&'static str, St
 
 /// Returns true if the change was confirmed.
 pub async fn set(client: &mut Client, topic: &str, name: &str, value: &str) -> bool {
+    let broker = client.any_broker();
+    alter(client, broker, (RESOURCE_TOPIC, topic), name, value).await
+}
+
+/// Like [`set`], for a setting of a broker.
+pub async fn set_of_broker(client: &mut Client, node: usize, name: &str, value: &str) -> bool {
+    let id = broker_id(node).to_string();
+    alter(client, node, (RESOURCE_BROKER, &id), name, value).await
+}
+
+async fn alter(
+    client: &mut Client,
+    broker: usize,
+    (kind, resource): (i8, &str),
+    name: &str,
+    value: &str,
+) -> bool {
     let config = AlterableConfig::default()
         .with_name(text(name))
         .with_value(Some(text(value)));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(RESOURCE_TOPIC)
-        .with_resource_name(text(topic))
+        .with_resource_type(kind)
+        .with_resource_name(text(resource))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let broker = client.any_broker();
     let answer = client.call(broker, 1, &request).await;
     answer.is_some_and(|answer| {
         answer

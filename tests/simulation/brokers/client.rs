@@ -15,7 +15,7 @@ use streamgauge_tests::random::Random;
 pub use streamgauge_tests::requests::text;
 
 /// A client that gets no answer for so long gives its connection up for lost.
-const PATIENCE: Duration = Duration::from_secs(40);
+const PATIENCE_MS: u64 = 40_000;
 
 /// State that all clients share.
 #[derive(Default)]
@@ -125,13 +125,30 @@ impl Client {
         version: i16,
         request: &R,
     ) -> Option<R::Response> {
+        (self.call_within(broker, version, request, PATIENCE_MS)).await
+    }
+
+    /// False while a broker's machine is gone, so that no new connection to it opens.
+    pub fn reaches(&self, broker: usize) -> bool {
+        !self.network.is_blackholed(broker)
+    }
+
+    /// Like [`Self::call`], with a request timeout.
+    pub async fn call_within<R: Request>(
+        &mut self,
+        broker: usize,
+        version: i16,
+        request: &R,
+        timeout_ms: u64,
+    ) -> Option<R::Response> {
+        let patience = Duration::from_millis(timeout_ms);
         let frame = encode_request(1, "client", version, request).expect("a valid request");
         let call = self.network.ask(
             self.connection(broker),
             broker,
             frame.slice(FRAME_SIZE_BYTES..),
         )?;
-        let answer = tokio::time::timeout(PATIENCE, call.answer()).await.ok()??;
+        let answer = tokio::time::timeout(patience, call.answer()).await.ok()??;
         let answer = answer.slice(FRAME_SIZE_BYTES..);
         let (_, response) =
             decode_response::<R::Response>(answer, version).expect("a broker's answer");

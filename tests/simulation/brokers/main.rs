@@ -3,8 +3,8 @@
 //!
 //! Each seed is one run. `SIMULATION_SEEDS=1000` runs more of them, starting at `SIMULATION_FIRST`.
 //! `SIMULATION_SEED=17` repeats one run, and `ALERTS_SEED=17` one of the scenario of alerts.
-//! `ROUTING_SEED=17` does so for the scenario of routes, `TIERS_SEED=17` for tiered storage, and
-//! `SHARES_SEED=17` for share groups.
+//! `ROUTING_SEED=17` does so for the scenario of routes, `TIERS_SEED=17` for tiered storage,
+//! `SHARES_SEED=17` for share groups, and `SHOPS_SEED=17` for pages through faults of the cluster.
 
 // `host` replaces functions of Linux's C library.
 #![cfg(target_os = "linux")]
@@ -23,6 +23,7 @@ mod node;
 mod restored;
 mod rollup;
 mod shares;
+mod shops;
 mod tally;
 mod tiers;
 mod topics;
@@ -75,6 +76,13 @@ const ROUTING: Scenario = Scenario {
     variable: "ROUTING_SEED",
     seeds: alerts::routing::SEEDS,
     full_seeds: 28,
+};
+
+const SHOPS: Scenario = Scenario {
+    test: "counts_and_pages_stay_right",
+    variable: "SHOPS_SEED",
+    seeds: shops::SEEDS,
+    full_seeds: 6 * shops::SEEDS,
 };
 
 const LOST_DISKS: Scenario = Scenario {
@@ -251,6 +259,13 @@ fn receivers_hear_of_alerts_or_of_blindness() {
             sum.alerts > seeds && sum.blind_alerts > 0,
             "little was heard"
         );
+    }
+}
+
+#[test]
+fn counts_and_pages_stay_right() {
+    if let Some((seeds, sum)) = run_all(SHOPS, shops::run) {
+        assert!(sum.alerts > seeds, "little was heard");
     }
 }
 

@@ -103,6 +103,8 @@ struct Net {
     connected: BTreeSet<(usize, usize)>,
     /// Cut links, each in one direction, and the times at which their connections are lost.
     cut: BTreeMap<(usize, usize), u64>,
+    /// The brokers whose packets are all dropped, those of clients too.
+    blackholed: BTreeSet<usize>,
     unreliable: bool,
     aims: Option<Aims>,
     connections_lost: u64,
@@ -132,6 +134,7 @@ impl Network {
             up: BTreeSet::new(),
             connected: BTreeSet::new(),
             cut: BTreeMap::new(),
+            blackholed: BTreeSet::new(),
             unreliable: false,
             aims: None,
             connections_lost: 0,
@@ -158,8 +161,27 @@ impl Network {
         net.cut.insert((from, to), until);
     }
 
+    /// Cuts both directions of a link. Its connections stand until they time out.
+    pub fn cut_silently(&self, one: usize, other: usize) {
+        let mut net = self.net();
+        let until = net.now_ms + SILENCE_MS_MAX;
+        net.cut
+            .extend([((one, other), until), ((other, one), until)]);
+    }
+
+    /// Drops all messages between clients and a broker.
+    pub fn blackhole(&self, broker: usize) {
+        self.net().blackholed.insert(broker);
+    }
+
+    pub fn is_blackholed(&self, broker: usize) -> bool {
+        self.net().blackholed.contains(&broker)
+    }
+
     pub fn mend_links(&self) {
-        self.net().cut.clear();
+        let mut net = self.net();
+        net.cut.clear();
+        net.blackholed.clear();
     }
 
     pub fn is_cut(&self) -> bool {
@@ -233,6 +255,12 @@ impl Network {
         let due = std::mem::replace(&mut net.under_way, later);
         let mut arrived = Vec::new();
         for ((_, sequence), letter) in due {
+            if let (Place::Client(_), Place::Broker(broker))
+            | (Place::Broker(broker), Place::Client(_)) = (letter.from, letter.to)
+                && net.blackholed.contains(&broker)
+            {
+                continue;
+            }
             if net.is_held_back(&letter) {
                 let at = net.now_ms + HELD_BACK_MS;
                 net.under_way.insert((at, sequence), letter);

@@ -347,7 +347,7 @@ pub async fn send(client: &mut Client, topic: &str, data: PartitionProduceData) 
     }
 }
 
-async fn leader(client: &mut Client, topic: &str, partition: i32) -> Option<usize> {
+pub async fn leader(client: &mut Client, topic: &str, partition: i32) -> Option<usize> {
     let request = MetadataRequest::default().with_topics(Some(vec![
         MetadataRequestTopic::default().with_name(Some(TopicName(text(topic)))),
     ]));

@@ -25,7 +25,7 @@ use pipeline::{Pipeline, Producer, SOURCE};
 /// These seeds have each fault once.
 pub const SEEDS: u64 = FAULTS.len() as u64;
 
-const RECEIVERS: &str = concat!(
+pub const RECEIVERS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/simulation/brokers/alerts/receivers.yaml"
 );
@@ -196,6 +196,6 @@ async fn receive(shared: Shared, delivery: Delivery) -> Result<(), Failure> {
 }
 
 /// Prints a line of the run's history, which is shown if it fails.
-fn note(what: std::fmt::Arguments<'_>) {
+pub fn note(what: std::fmt::Arguments<'_>) {
     println!("{:>7} ms: {what}", host::world_ms() - host::WALL_START_MS);
 }

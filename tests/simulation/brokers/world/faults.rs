@@ -221,6 +221,19 @@ impl World {
         }
     }
 
+    /// Cuts the link between two nodes until the world settles.
+    pub fn cut_link(&mut self, one: usize, other: usize) {
+        self.network.cut_silently(one, other);
+    }
+
+    /// Drops all packets to and from a node until the world settles.
+    pub fn blackhole(&mut self, node: usize) {
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            self.cut_link(node, other);
+        }
+        self.network.blackhole(node);
+    }
+
     fn fault(&mut self) {
         let node = self.random.below(self.nodes.len() as u64) as usize;
         let is_alone = self.nodes.len() == 1;

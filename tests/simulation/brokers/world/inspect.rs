@@ -39,7 +39,7 @@ impl World {
     }
 
     /// A replica that is damaged or not open, or a move that is not complete.
-    pub(super) fn damaged(&self) -> Option<String> {
+    pub fn damaged(&self) -> Option<String> {
         self.brokers().find_map(|broker| {
             let damaged = broker.node.topics.all().into_iter().find_map(|topic| {
                 let closed = [topic.damaged(), topic.offline()].concat();
@@ -56,7 +56,7 @@ impl World {
         })
     }
 
-    pub(super) fn images_differ(&self) -> Option<String> {
+    pub fn images_differ(&self) -> Option<String> {
         let images: Vec<Image> = self
             .brokers()
             .map(|broker| broker.node.controller.read(Image::clone))
@@ -191,7 +191,7 @@ impl World {
     }
 
     /// The last value of each key with its timestamp, unless that is a tombstone.
-    pub(super) fn read_current(&self, topic: &str) -> Vec<(String, i64)> {
+    pub fn read_current(&self, topic: &str) -> Vec<(String, i64)> {
         let mut current = BTreeMap::new();
         for index in self.indexes(topic) {
             for batch in self.batches(topic, index) {
