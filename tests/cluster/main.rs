@@ -18,6 +18,7 @@ mod large_state;
 mod links;
 mod listeners;
 mod moves;
+mod network;
 mod racks;
 mod rebalance;
 mod recovery;

@@ -7,7 +7,8 @@
 #                              scenario of alerts, those in routing/ for that of routes, those in tiers/ for
 #                              that of tiered storage, those in shares/ for that of share groups, those in
 #                              jobs/ for that of the job runtime, and those in groups/ for that of consumer
-#                              groups; those in restores/ are for that of restored clusters
+#                              groups; those in restores/ are for that of restored clusters, and those in shops/
+#                              for that of pages through faults of the cluster
 #
 # The simulator tries SEEDS (default 300) seeds for each bug, for at most SECONDS_MAX (default 240).
 # The script works on a copy of the tree with its uncommitted changes, and builds in PLANTED_TARGET_DIR
@@ -21,7 +22,7 @@ export CARGO_INCREMENTAL=1 CARGO_PROFILE_DEV_CODEGEN_UNITS=256
 
 bugs=("$@")
 if [ $# = 0 ]; then
-  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch alerts/*.patch brokers/*.patch groups/*.patch jobs/*.patch restores/*.patch routing/*.patch shares/*.patch tiers/*.patch)
+  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch alerts/*.patch brokers/*.patch groups/*.patch jobs/*.patch restores/*.patch routing/*.patch shares/*.patch shops/*.patch tiers/*.patch)
 fi
 
 copy=$(mktemp -d)
@@ -51,6 +52,7 @@ for bug in "${bugs[@]}"; do
     routing/*) target=(--workspace --test simulation-brokers) filter=alerts_follow ;;
     restores/*) target=(--workspace --test simulation-brokers) filter=restored_jobs ;;
     shares/*) target=(--workspace --test simulation-brokers) filter=shared_records ;;
+    shops/*) target=(--workspace --test simulation-brokers) filter=counts_and_pages ;;
     tiers/*) target=(--workspace --test simulation-brokers) filter=tiered_records ;;
     brokers/*) target=(--workspace --test simulation-brokers) filter=whatever_fails ;;
     *) target=(--workspace --test simulation) filter=whatever_fails ;;
@@ -67,7 +69,7 @@ for bug in "${bugs[@]}"; do
     cargo test --quiet "${target[@]}" -- --nocapture --include-ignored "$filter" \
     >"$copy/run" 2>&1 || code=$?
   # The simulator of groups prints each seed before it runs it.
-  if [ $code = 101 ] && seed=$(grep -Eo '(SIMULATION|ALERTS|RESTORES|ROUTING|SHARES|TIERS|JOBS|GROUPS)_SEED=[0-9]*' "$copy/run" |
+  if [ $code = 101 ] && seed=$(grep -Eo '(SIMULATION|ALERTS|RESTORES|ROUTING|SHARES|SHOPS|TIERS|JOBS|GROUPS)_SEED=[0-9]*' "$copy/run" |
     if [ "${bug#groups/}" = "$bug" ]; then sed -n 1p; else tail -1; fi); then
     found=$((${seed#*=} + 1))
     said=$(grep -A3 -m1 'panicked at' "$copy/run" | sed -e 1d -e '/^note/d' -e '/simulation failed/d' |

@@ -360,7 +360,7 @@ fn cached_as(name: &str, wanted: &[u8], fill: impl FnOnce(&Path)) -> PathBuf {
 }
 
 /// Waits for a lock that excludes other threads and processes until the file is dropped.
-pub(crate) fn lock(directory: &Path, name: &str) -> File {
+pub fn lock(directory: &Path, name: &str) -> File {
     fs::create_dir_all(directory).expect("the directory of the lock can be made");
     let file = File::create(directory.join(format!("{name}.lock")));
     let file = file.expect("the lock file can be made");

@@ -250,6 +250,13 @@ impl Copies {
         })
     }
 
+    /// The partitions that a broker has last claimed to lead.
+    pub(super) fn led_by(&self, broker: i32) -> impl Iterator<Item = PartitionKey> {
+        let states = self.by_broker.get(&broker).into_iter();
+        let states = states.flat_map(|copy| &copy.states);
+        states.filter_map(|(key, state)| matches!(state, State::Led { .. }).then_some(*key))
+    }
+
     /// Whether a broker has told that its replica of the partition is offline.
     pub fn is_offline(&self, broker: i32, partition: PartitionKey) -> bool {
         let copy = self.by_broker.get(&broker);

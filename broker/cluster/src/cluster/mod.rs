@@ -35,6 +35,7 @@ pub mod saved_jobs;
 pub mod throttle;
 pub mod tiered_topics;
 pub mod topic_changes;
+pub mod vanished;
 pub mod witnesses;
 
 use std::sync::atomic::AtomicBool;
@@ -132,6 +133,7 @@ pub struct Cluster {
     /// Copies of the other brokers' tables.
     copies: RwLock<Copies>,
     losses: Mutex<Losses>,
+    vanished: Mutex<vanished::Vanished>,
     /// The changes of partitions on this broker, from which the table is kept up to date.
     pub changes: Arc<Changes>,
     /// The bounds on what the shards send to lagging replicas.
@@ -155,6 +157,7 @@ impl Cluster {
             table: watch::Sender::new(Table::new(Uuid::new_v4())),
             copies: RwLock::default(),
             losses: Mutex::new(Losses::new(clock::steady_ms())),
+            vanished: Mutex::default(),
             changes: Arc::default(),
             quotas: Arc::default(),
             backlogs: Arc::default(),
@@ -310,6 +313,8 @@ impl Cluster {
             .set_reached(broker, is_reached, clock::steady_ms());
         self.table
             .send_if_modified(|table| table.set_reached(broker, is_reached));
+        (self.vanished()).set_reached(broker, is_reached, clock::steady_ms());
+        self.find_vanished();
     }
 
     fn read_copies<T>(&self, look: impl FnOnce(&Copies) -> T) -> T {
@@ -318,6 +323,7 @@ impl Cluster {
 
     fn write_copies(&self, change: impl FnOnce(&mut Copies)) {
         change(&mut self.copies.write().unwrap_or_else(PoisonError::into_inner));
+        self.find_vanished();
     }
 }
 

@@ -91,6 +91,8 @@ pub enum Feature {
     SavePoints,
     /// Posted alerts in the notifier's log. Earlier brokers would resolve them.
     PostedAlerts,
+    /// In the internal topic of alert rules: the wait for the producers of a vanished broker.
+    AwaitedProducers,
 }
 
 impl Feature {
@@ -136,6 +138,7 @@ impl Feature {
             | Self::CoreParallelism
             | Self::SavePoints
             | Self::PostedAlerts => 33,
+            Self::AwaitedProducers => 34,
         }
     }
 }

@@ -14,6 +14,7 @@
 //! | 31 | 4.4-IV0 | revised results, more formats and functions, result limits; KIP-848; links |
 //! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
 //! | 33 | | `//` in SQL, job guards and producer ids, `auto` lateness, resets, save points |
+//! | 34 | | rules that wait for the producers of a vanished broker |
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// The levels that this program knows.
 pub const KNOWN: Levels = Levels {
     min: FIRST,
-    max: 33,
+    max: 34,
 };
 
 /// Why a cluster below the level of [`Feature::ShareGroups`] refuses them and their settings.

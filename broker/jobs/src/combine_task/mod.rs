@@ -8,6 +8,7 @@ mod history;
 mod lookups;
 mod lost_groups;
 mod pacing;
+mod producers;
 mod progress;
 mod read_ahead;
 mod reading;
@@ -117,6 +118,7 @@ struct Running<'a> {
     ahead: ahead::ReadAhead,
     mirrors: Mirrors,
     pacing: pacing::Pacing,
+    producers: &'a mut producers::Producers,
     /// False if a table, a mirror or an earlier version decides anew after each chunk what is read.
     reads_blocks: bool,
     losses: Losses,
@@ -153,6 +155,7 @@ impl CombineTask {
     pub async fn run(mut self) -> Result<(), JobError> {
         let mut stop = self.stop.clone();
         let mut is_job_start = true;
+        let mut producers = producers::Producers::new(&self);
         let expects_values = lost_groups::expects_values(&self.plan, &*self.job.cluster);
         self.status
             .blind_spots(|it| it.expects_values = Some(expects_values));
@@ -171,7 +174,7 @@ impl CombineTask {
             // Refusals up to now concern the previous combiner.
             self.refusals.mark_unchanged();
             let tables = Vec::from_iter(states.iter().flat_map(|state| state.tables.clone()));
-            let mut running = Running::start(&mut self, states)?;
+            let mut running = Running::start(&mut self, &mut producers, states)?;
             running.restore_tables(&tables).await?;
             let ended = running.run().await;
             running.drain().await;
@@ -265,7 +268,11 @@ impl CombineTask {
 }
 
 impl<'a> Running<'a> {
-    fn start(task: &'a mut CombineTask, states: Vec<MergeState>) -> Result<Running<'a>, JobError> {
+    fn start(
+        task: &'a mut CombineTask,
+        producers: &'a mut producers::Producers,
+        states: Vec<MergeState>,
+    ) -> Result<Running<'a>, JobError> {
         let count = |logs: usize| i32::try_from(logs).unwrap_or(i32::MAX);
         let usual = CombinerConfig::new(count(task.internals.len()), count(task.sources.len()));
         let config = CombinerConfig {
@@ -332,6 +339,7 @@ impl<'a> Running<'a> {
             lookups: None,
             ends: vec![0; epochs.len()],
             task,
+            producers,
             combiner,
             epochs,
             in_flight: FuturesOrdered::new(),

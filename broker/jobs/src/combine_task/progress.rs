@@ -74,7 +74,10 @@ impl Running<'_> {
     /// Shows why a job that runs is slow to emit results.
     pub(super) fn publish_reason(&self) {
         let of_table = self.mirrors.table_wait().map(|(_, reason)| reason);
-        let reason = self.task.times.refusal().or(of_table);
+        let of_producers = self.producers.awaited().map(|(partition, _)| {
+            format!("the leader of source partition {partition} has vanished, and its producers get up to 75 s to find the new one")
+        });
+        let reason = self.task.times.refusal().or(of_table).or(of_producers);
         self.task.status.update(|job| {
             if job.state == JobState::Running {
                 job.reason = reason;
@@ -103,6 +106,7 @@ impl Running<'_> {
             mirror_age_ms: self.mirrors.age().map(|age| age.as_millis() as i64),
             mirror_stable_age_ms: self.mirrors.stable_age().map(|age| age.as_millis() as i64),
             table_wait_ms,
+            producer_wait_ms: self.producers.awaited().map(|(_, waited_ms)| waited_ms),
             is_surveying: self.is_surveying,
             transaction_ms_max: task.job.cluster.transaction_timeout_ms_max(),
             appends: Cursor::new(answered, self.appended),

@@ -35,6 +35,13 @@ impl Running<'_> {
         let now_ms = (self.task.clock)();
         let lagging = self.mirrors.update(&mut self.combiner, now_ms);
         self.task.pauses.set_of_link(lagging);
+        self.await_producers(now_ms);
+        if self.lacks_table() {
+            for source in self.task.sources.keys() {
+                self.combiner.has_unread(*source).map_err(combine_error)?;
+            }
+            return Ok(false);
+        }
         self.look_ahead(now_ms).await;
         self.admit_records(now_ms).map_err(combine_error)?;
         let (mut available, mut caught_up, mut short) = (Vec::new(), Vec::new(), None);
@@ -48,8 +55,11 @@ impl Running<'_> {
             {
                 available.push(partition);
                 self.combiner.has_unread(partition).map_err(combine_error)?;
-            } else if next_offset < source.high_watermark() || !source.is_serving() {
-                // Records may wait behind an open transaction, or in a producer until there is a
+            } else if next_offset < source.high_watermark()
+                || !source.is_serving()
+                || self.producers.are_awaited(partition)
+            {
+                // Records may wait behind an open transaction, or in a producer until it finds a
                 // leader. The rows of a table hold back nothing until they can be read.
                 if !self.is_table(partition) {
                     self.combiner.has_unread(partition).map_err(combine_error)?;
@@ -149,6 +159,12 @@ impl Running<'_> {
             }
         }
         Ok(())
+    }
+
+    /// True while the end of a table is unknown, so that a lookup could find an old row.
+    fn lacks_table(&self) -> bool {
+        let mut sources = self.task.sources.iter();
+        !self.reads_blocks && sources.any(|(at, log)| self.is_table(*at) && !log.is_serving())
     }
 
     fn is_table(&self, partition: i32) -> bool {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use streamgauge_cluster::cluster::append_times::has_append_times;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
+use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, vanished};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
 use streamgauge_cluster::controller::features::{Feature, Supports};
@@ -44,7 +44,7 @@ use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use super::cluster_log::{ClusterLog, PartitionPlace};
 use super::log::{Chunk, JobLog, LogError, LogParts, NOT_STARTED};
 use super::partition_request::{self, Operation};
-use super::reader::PartitionReader;
+use super::reader::{Liveness, PartitionReader};
 use crate::safeguards::budget::StateBudget;
 use crate::safeguards::crashes::CrashDetector;
 
@@ -255,6 +255,28 @@ impl PartitionPlace for BrokerPartition {
             drop(long_poll);
             answer.map_err(|error| LogError::Failed(error.to_string()))
         })
+    }
+}
+
+impl Liveness for BrokerPartition {
+    fn is_current(&self) -> bool {
+        let (node, PartitionKey { topic_id, index }) = (&self.node, self.key);
+        let replica = node
+            .topics
+            .by_id(topic_id)
+            .and_then(|it| it.partition(index));
+        let Some((replica, known)) = replica.zip(node.leadership(topic_id, index)) else {
+            return false;
+        };
+        let view = replica.view();
+        let is_in_sync =
+            || known.in_sync.contains(&node.id()) && node.cluster.is_alive(known.leader);
+        known.leader_epoch == view.leader_epoch()
+            && (view.is_serving() || view.follows() && is_in_sync())
+    }
+
+    fn has_stuck_clients(&self, of_this_partition: bool) -> bool {
+        vanished::has_stuck_clients(&self.node.cluster, of_this_partition.then_some(self.key))
     }
 }
 
@@ -515,21 +537,17 @@ impl JobCluster for BrokerCluster {
     }
 
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>> {
-        let key = PartitionKey {
-            topic_id,
-            index: partition,
-        };
         if self.is_only_broker() {
             // No other broker can be the leader.
             let handle = self.node.topics.by_id(topic_id)?.partition(partition)?;
             return Some(Arc::new(handle));
         }
         self.node.topics.by_id(topic_id)?;
-        Some(Arc::new(ClusterLog::new(self.place(key))))
+        Some(Arc::new(ClusterLog::new(self.reader(topic_id, partition))))
     }
 
     fn reader(&self, topic_id: Uuid, partition: i32) -> PartitionReader {
-        PartitionReader::new(self.place(PartitionKey {
+        PartitionReader::with_liveness(self.place(PartitionKey {
             topic_id,
             index: partition,
         }))

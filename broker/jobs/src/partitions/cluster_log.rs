@@ -1,9 +1,10 @@
 //! A partition's log, whichever broker leads the partition.
 //!
 //! Committed records are read from the replica on this broker if there is one, also if it is a
-//! follower. It may be a moment behind. Appends and questions go to the leader. Without a replica
-//! here, everything is asked of the leader, and a task follows the leader's high watermark: closely
-//! while somebody waits for it to move.
+//! follower. Appends and questions go to the leader. Only a current replica tells where the log
+//! ends: one that is catching up or cut off from its leader counts as absent. A task then follows
+//! the leader's high watermark, closely while somebody waits for it to move. While the leader does
+//! not answer either, the log is not serving, so that nobody takes it for quiet.
 //!
 //! Appends to a leader on another broker wait in a queue. They are sent one request at a time, each
 //! with everything that has gathered, so they arrive in order. After an error it is unknown what
@@ -20,6 +21,7 @@ use streamgauge_replica::shard::event::TimeBound;
 use streamgauge_replica::shard::mirror::SourceEnd;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::log::{Chunk, JobLog, LogError, LogParts};
 use super::partition_request::{self, Operation, Positions};
@@ -36,6 +38,8 @@ const WAIT_MS: u32 = 1_000;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How often the leader is asked for its positions while nobody waits for them to change.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The leader's positions count as current for this long.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(3);
 
 type Queued = (Bytes, oneshot::Sender<Result<i64, LogError>>);
 
@@ -61,11 +65,15 @@ struct Shared {
     reader: PartitionReader,
     /// The positions that the leader reported last, or that the replica here had last.
     told: Mutex<Option<Positions>>,
+    /// When the leader last reported them.
+    answered_at: Mutex<Option<Instant>>,
     /// Appends below this offset have been acknowledged.
     appended_end: AtomicI64,
     waiters: Mutex<Vec<Arc<Notify>>>,
     /// Notified when somebody begins to wait.
     is_waited_for: Notify,
+    /// Notified when somebody finds that neither a replica here nor the leader tells the positions.
+    is_unknown: Notify,
 }
 
 /// See the file's head.
@@ -85,13 +93,15 @@ impl Drop for ClusterLog {
 
 impl ClusterLog {
     /// Must be called within a runtime, which runs the log's tasks.
-    pub fn new(place: impl PartitionPlace) -> Self {
+    pub fn new(reader: PartitionReader) -> Self {
         let shared = Arc::new(Shared {
-            reader: PartitionReader::new(place),
+            reader,
             told: Mutex::default(),
+            answered_at: Mutex::default(),
             appended_end: AtomicI64::new(0),
             waiters: Mutex::default(),
             is_waited_for: Notify::new(),
+            is_unknown: Notify::new(),
         });
         shared.tell(shared.positions());
         let (queue, queued) = mpsc::unbounded_channel();
@@ -109,7 +119,7 @@ impl ClusterLog {
 
 impl Shared {
     fn local(&self) -> Option<Arc<dyn JobLog>> {
-        self.reader.replica()
+        self.reader.current_replica()
     }
 
     fn led_here(&self) -> Option<Arc<dyn JobLog>> {
@@ -130,11 +140,30 @@ impl Shared {
         *told = positions;
         drop(told);
         if is_news {
-            let waiters =
-                std::mem::take(&mut *self.waiters.lock().unwrap_or_else(PoisonError::into_inner));
-            for waiter in waiters {
-                waiter.notify_one();
-            }
+            self.wake_waiters();
+        }
+    }
+
+    /// Takes the positions that the leader has just reported.
+    fn take_answer(&self, positions: Positions) {
+        let was_answered = self.is_answered();
+        self.tell(Some(positions));
+        *(self.answered_at.lock()).unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        if !was_answered {
+            self.wake_waiters();
+        }
+    }
+
+    fn is_answered(&self) -> bool {
+        let answered_at = *(self.answered_at.lock()).unwrap_or_else(PoisonError::into_inner);
+        answered_at.is_some_and(|at| at.elapsed() < ANSWER_AGE_MAX)
+    }
+
+    fn wake_waiters(&self) {
+        let waiters =
+            std::mem::take(&mut *self.waiters.lock().unwrap_or_else(PoisonError::into_inner));
+        for waiter in waiters {
+            waiter.notify_one();
         }
     }
 
@@ -143,11 +172,17 @@ impl Shared {
         waiters.iter().any(|waiter| Arc::strong_count(waiter) > 1)
     }
 
+    /// The leader has come at least as far as it has told, and as any replica.
     fn positions(&self) -> Option<Positions> {
-        match self.local() {
-            Some(replica) => Some(Positions::of(&*replica)),
-            None => self.told(),
-        }
+        let own = self.reader.replica().map(|it| Positions::of(&*it));
+        own.into_iter()
+            .chain(self.told())
+            .reduce(|own, told| Positions {
+                start_offset: own.start_offset.max(told.start_offset),
+                high_watermark: own.high_watermark.max(told.high_watermark),
+                stable_offset: own.stable_offset.max(told.stable_offset),
+                leader_epoch: own.leader_epoch.max(told.leader_epoch),
+            })
     }
 
     fn note_appended(&self, end: i64) {
@@ -156,10 +191,12 @@ impl Shared {
 
     async fn catch_up(&self) -> Result<(), LogError> {
         let goal = self.reader.positions().await?;
+        // A follower stays in sync with a lag of up to 30 s. This shows what it lacks meanwhile.
+        self.tell(Some(goal));
         let changed = Arc::new(Notify::new());
         loop {
             let Some(replica) = self.local() else {
-                self.tell(Some(goal));
+                self.take_answer(goal);
                 return Ok(());
             };
             replica.wake(&changed);
@@ -211,17 +248,18 @@ async fn send_appends(shared: Arc<Shared>, mut queued: mpsc::UnboundedReceiver<Q
     }
 }
 
-/// Keeps track of the leader's positions while there is no replica here.
+/// Keeps track of the leader's positions while there is no current replica here.
 async fn follow(shared: Arc<Shared>) {
     loop {
-        if let Some(replica) = shared.local() {
+        if shared.local().is_some() {
             // Remember the positions for when the replica has been moved away.
-            shared.tell(Some(Positions::of(&*replica)));
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            shared.tell(shared.positions());
+            drop(tokio::time::timeout(LOOK_INTERVAL, shared.is_unknown.notified()).await);
             continue;
         }
         let known = shared.told();
-        let wait_ms = if shared.has_waiters() { WAIT_MS } else { 0 };
+        let may_wait = shared.has_waiters() && shared.is_answered();
+        let wait_ms = if may_wait { WAIT_MS } else { 0 };
         let question = Operation::Positions {
             high_watermark: known.map_or(-1, |known| known.high_watermark),
             leader_epoch: known.map_or(-1, |known| known.leader_epoch),
@@ -229,7 +267,7 @@ async fn follow(shared: Arc<Shared>) {
         };
         let answer = shared.ask(&question, PATIENCE).await;
         match answer.and_then(partition_request::positions) {
-            Ok(positions) => shared.tell(Some(positions)),
+            Ok(positions) => shared.take_answer(positions),
             Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
         if !shared.has_waiters() {
@@ -257,7 +295,10 @@ impl JobLog for ClusterLog {
 
     fn read(&self, offset: i64, bytes_max: usize) -> BoxFuture<'static, Result<Chunk, LogError>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.reader.read(offset, bytes_max).await })
+        Box::pin(async move {
+            let reader = &shared.reader;
+            reader.read_with(reader.replica(), offset, bytes_max).await
+        })
     }
 
     fn parts(&self) -> Option<Arc<dyn LogParts>> {
@@ -307,8 +348,15 @@ impl JobLog for ClusterLog {
     }
 
     fn is_serving(&self) -> bool {
-        self.shared.led_here().is_some()
-            || (self.shared.reader.has_leader_elsewhere() && self.shared.positions().is_some())
+        let shared = &self.shared;
+        let Some(replica) = shared.local() else {
+            let is_answered = shared.is_answered();
+            if !is_answered {
+                shared.is_unknown.notify_one();
+            }
+            return is_answered && shared.reader.has_leader_elsewhere();
+        };
+        replica.is_serving() || shared.reader.has_leader_elsewhere()
     }
 
     fn time_bound(&self, wanted_ms: i64) -> BoxFuture<'static, Result<TimeBound, LogError>> {
@@ -379,7 +427,7 @@ impl JobLog for ClusterLog {
     }
 
     fn wake(&self, waiter: &Arc<Notify>) {
-        if let Some(replica) = self.shared.local() {
+        if let Some(replica) = self.shared.reader.replica() {
             replica.wake(waiter);
         }
         let mut waiters = self

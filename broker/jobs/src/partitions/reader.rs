@@ -16,20 +16,55 @@ use super::partition_request::{self, Operation, Positions};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
+/// What a broker knows of a partition beyond its [`PartitionPlace`].
+pub(crate) trait Liveness: Send + Sync + 'static {
+    /// True if the replica here leads, or gets each record a moment after its leader.
+    fn is_current(&self) -> bool;
+
+    /// True while clients may still wait for a vanished broker: for one that has led this
+    /// partition, or else for any.
+    fn has_stuck_clients(&self, _of_this_partition: bool) -> bool {
+        false
+    }
+}
+
 /// See the file's head.
 pub struct PartitionReader {
-    place: Box<dyn PartitionPlace>,
+    place: Arc<dyn PartitionPlace>,
+    /// Without it, a replica is always current.
+    liveness: Option<Arc<dyn Liveness>>,
 }
 
 impl PartitionReader {
     pub fn new(place: impl PartitionPlace) -> PartitionReader {
         PartitionReader {
-            place: Box::new(place),
+            place: Arc::new(place),
+            liveness: None,
         }
     }
 
+    pub(crate) fn with_liveness(place: impl PartitionPlace + Liveness) -> PartitionReader {
+        let place = Arc::new(place);
+        PartitionReader {
+            liveness: Some(Arc::clone(&place) as _),
+            place,
+        }
+    }
+
+    /// The replica here, however far behind. Its records are right, but its end says nothing.
     pub(crate) fn replica(&self) -> Option<Arc<dyn JobLog>> {
         self.place.replica()
+    }
+
+    /// The replica here, unless it is catching up or cut off from its leader.
+    pub(crate) fn current_replica(&self) -> Option<Arc<dyn JobLog>> {
+        let is_current = self.liveness.as_ref().is_none_or(|it| it.is_current());
+        is_current.then(|| self.replica()).flatten()
+    }
+
+    /// See [`Liveness::has_stuck_clients`].
+    pub(crate) fn has_stuck_clients(&self, of_this_partition: bool) -> bool {
+        (self.liveness.as_ref()).is_some_and(|it| it.has_stuck_clients(of_this_partition))
     }
 
     /// The replica here, if it leads.
@@ -53,7 +88,7 @@ impl PartitionReader {
 
     /// The current positions of the leader's log. A follower may lack acknowledged records.
     pub(crate) async fn positions(&self) -> Result<Positions, LogError> {
-        if let Some(here) = self.led_here() {
+        if let Some(here) = self.current_replica().filter(|it| it.is_serving()) {
             return Ok(Positions::of(&*here));
         }
         let request = Operation::Positions {
@@ -88,7 +123,18 @@ impl PartitionReader {
 
     /// See [`JobLog::read`].
     pub async fn read(&self, offset: i64, bytes_max: usize) -> Result<Chunk, LogError> {
-        let Some(here) = self.replica() else {
+        let replica = self.current_replica();
+        self.read_with(replica, offset, bytes_max).await
+    }
+
+    /// Reads from this replica, or from the leader what the replica lacks.
+    pub(crate) async fn read_with(
+        &self,
+        replica: Option<Arc<dyn JobLog>>,
+        offset: i64,
+        bytes_max: usize,
+    ) -> Result<Chunk, LogError> {
+        let Some(here) = replica else {
             return self.read_there(offset, bytes_max).await;
         };
         let is_leading = here.is_serving();

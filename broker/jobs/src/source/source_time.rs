@@ -196,6 +196,12 @@ impl SourceTimes {
             })
     }
 
+    /// True if only the partition's records move its watermark.
+    pub(crate) fn is_by_records(&self, partition: i32) -> bool {
+        let time = self.partitions.get(&partition).map(|state| &state.time);
+        matches!(time, Some(SourceTime::Records))
+    }
+
     /// False if the partition's watermark needs event times that a digest does not have.
     pub fn may_delegate(&self, partition: i32) -> bool {
         let time = self.partitions.get(&partition).map(|state| &state.time);

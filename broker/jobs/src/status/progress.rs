@@ -171,6 +171,8 @@ pub(crate) struct Sample {
     pub mirror_stable_age_ms: Option<i64>,
     /// For how long the streams have waited for a transaction on the source of a mirrored table.
     pub table_wait_ms: Option<i64>,
+    /// For how long the watermark has waited for the producers of a vanished broker.
+    pub producer_wait_ms: Option<i64>,
     /// True if combine has just read a part of a survey of the job's history.
     pub is_surveying: bool,
     /// The longest time for which a producer may keep a transaction open.
@@ -292,7 +294,7 @@ impl Tracker {
         let stable_at_ms = self.stable_offsets.complete_at_ms();
         let complete_at_ms = self.offsets.complete_at_ms();
         let open_ms = stable_at_ms.map_or(0, |at_ms| at_ms - complete_at_ms.unwrap_or(first_ms));
-        let open_ms = open_ms.max(table_wait_ms.unwrap_or(0));
+        let open_ms = open_ms.max(table_wait_ms.max(sample.producer_wait_ms).unwrap_or(0));
         let is_age_known = stable_at_ms.or(table_wait_ms).is_none() || complete_at_ms.is_some();
         self.transactions
             .note(open_ms, is_age_known, sample.transaction_ms_max, now_ms);

@@ -12,7 +12,7 @@ use streamgauge_protocol::batch::{BatchBuilder, Header};
 use tokio::time::sleep;
 
 use super::brokers::{Lives, runtime};
-use super::memory_brokers::{BROKERS, MemoryBrokers, UNAWARE_MS_MAX};
+use super::memory_brokers::{BROKERS, MemoryBrokers};
 use super::stages::few_seeds;
 use super::trees::{QUERIES, send, sorted, sums_of};
 use super::{BASE_MS, World};
@@ -263,14 +263,6 @@ fn changelogs_in_tasks_are_exact_through_changes_of_leaders_and_resets() {
                 lives.have_trouble(random).await;
             }
             brokers.heal();
-            if job == Job::Lookups {
-                // The orders meet unread changes of the table, which no deposed leader hides.
-                for id in 1..=BROKERS {
-                    lives.stop(id, true).await;
-                }
-                (0..3).for_each(|round| source.round(&cluster, round, random));
-                sleep(Duration::from_millis(UNAWARE_MS_MAX)).await;
-            }
             (1..=BROKERS).for_each(|id| lives.start(id));
             let expected = source.finish(&cluster);
             let versions = || cluster.derived_topic("out").unwrap().versions.all().len();

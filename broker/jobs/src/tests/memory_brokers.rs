@@ -23,15 +23,13 @@ use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInf
 use crate::partitions::cluster_log::{ClusterLog, PartitionPlace};
 use crate::partitions::log::{Chunk, JobLog, LogError, LogParts};
 use crate::partitions::partition_request::{self, Operation};
-use crate::partitions::reader::PartitionReader;
+use crate::partitions::reader::{Liveness, PartitionReader};
 use crate::safeguards::budget::StateBudget;
 use crate::status::StatusRegistry;
 use crate::test_util::Random;
 use crate::test_util::memory::{MemoryCluster, MemoryLog};
 
 pub const BROKERS: i32 = 3;
-/// A deposed leader keeps its old log end for up to this time.
-pub const UNAWARE_MS_MAX: u64 = 1_500;
 /// Out of a hundred requests, how many are lost, how many get no answer, and how many arrive late.
 const LOST: u64 = 2;
 const UNANSWERED: u64 = 2;
@@ -128,7 +126,7 @@ impl MemoryBrokers {
         let before = state.leadership(*topic_id, *partition);
         let rank = state.random.below(self.replicas.unsigned_abs().into()) as i32;
         let kept = state.random.below(4) as usize;
-        let unaware = Duration::from_millis(state.random.below(UNAWARE_MS_MAX));
+        let unaware = Duration::from_millis(state.random.below(1500));
         let leaderless = Duration::from_millis(state.random.below(400));
         let leadership = Leadership {
             leader: replica_of(*partition, rank),
@@ -371,6 +369,14 @@ struct MemoryPlace {
     key: PartitionKey,
 }
 
+impl Liveness for MemoryPlace {
+    /// A broker hears of a later leader epoch from the other brokers, before its replica does.
+    fn is_current(&self) -> bool {
+        let leadership = self.brokers.leadership(self.key);
+        leadership.deposed_is(self.broker).is_none()
+    }
+}
+
 impl PartitionPlace for MemoryPlace {
     fn replica(&self) -> Option<Arc<dyn JobLog>> {
         let replica = self.brokers.replica(self.broker, self.key)?;
@@ -532,11 +538,13 @@ impl JobCluster for MemoryBroker {
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>> {
         self.brokers.cluster.find(topic_id, partition)?;
         let place = self.place(topic_id, partition);
-        Some(Arc::new(ClusterLog::new(place)))
+        Some(Arc::new(ClusterLog::new(PartitionReader::with_liveness(
+            place,
+        ))))
     }
 
     fn reader(&self, topic_id: Uuid, partition: i32) -> PartitionReader {
-        PartitionReader::new(self.place(topic_id, partition))
+        PartitionReader::with_liveness(self.place(topic_id, partition))
     }
 
     fn runs_here(&self, internal_topic: &str) -> bool {

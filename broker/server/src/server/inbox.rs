@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
-use streamgauge_cluster::cluster::{Cluster, ClusterAnswer, rejoin, save_points};
+use streamgauge_cluster::cluster::{Cluster, ClusterAnswer, rejoin, save_points, vanished};
 use streamgauge_cluster::controller::{Controller, Placed};
 use streamgauge_node::services::Broker;
 use streamgauge_process::logging;
@@ -68,6 +68,7 @@ impl ClusterInbox {
 
 impl Inbox for ClusterInbox {
     fn raft(&self, from: i32, mut messages: Vec<GroupMessage>) {
+        vanished::note_heard(&self.cluster, from);
         // Raft sends dropped messages again.
         if !self.cluster.accepts_raft_from(from) {
             return;
@@ -85,6 +86,7 @@ impl Inbox for ClusterInbox {
 
     /// Groups need not lie on the same shard everywhere.
     fn pulse(&self, from: i32, mark: Mark) {
+        vanished::note_heard(&self.cluster, from);
         for shard in &self.placed.shards {
             shard.send(Event::Pulse { broker: from, mark });
         }

@@ -96,10 +96,8 @@ pub(super) fn lose_a_partition(run: &mut Run, node: usize) {
 impl Run {
     /// The node that runs one of the jobs.
     fn node_of_job(&self, choice: usize) -> usize {
-        let job = JOBS[choice % JOBS.len()];
-        let mut brokers = self.world.brokers();
-        let node = brokers.position(|broker| broker.jobs.all().iter().any(|it| it.name == job));
-        node.expect("the job runs")
+        let internal = format!("__aggregation-{}", JOBS[choice % JOBS.len()]);
+        self.world.leading_node(&internal, 0).expect("the job runs")
     }
 
     fn reassign(&mut self, shop: usize, nodes: &[usize]) {

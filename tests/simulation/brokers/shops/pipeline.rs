@@ -77,7 +77,7 @@ pub async fn produce(mut client: Client, model: Shared, shop: usize, timeout_ms:
     let producer_id = windows::producer_id(&mut client).await;
     let (mut sequence, mut next_ms, mut leader) = (0, world_ms(), client.any_broker());
     // With the padding, a throttle holds a replica back for long.
-    let (name, padding) = (SHOPS[shop], "x".repeat(1_500));
+    let (name, padding) = (SHOPS[shop], "x".repeat(4_000));
     loop {
         sleep_ms(1 + (next_ms - world_ms()).max(0) as u64).await;
         let mut batch = BatchBuilder::new().producer(producer_id, 0, sequence);

@@ -226,12 +226,13 @@ impl World {
         self.network.cut_silently(one, other);
     }
 
-    /// Drops all packets to and from a node until the world settles.
+    /// Stops a node, and drops all packets to and from it until the world settles.
     pub fn blackhole(&mut self, node: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             self.cut_link(node, other);
         }
         self.network.blackhole(node);
+        self.around[node].stopped_until = u64::MAX;
     }
 
     fn fault(&mut self) {

@@ -196,13 +196,33 @@ impl Judge {
 
     /// True if these verdicts on the next window would change the phase of an alert.
     pub(super) fn would_change(&self, rules: &Rules, window: Window, verdicts: Verdicts) -> bool {
-        let mut alerts = rules.iter().zip(&self.alerts).enumerate();
-        alerts.any(|(at, (rule, alert))| {
-            alert
-                .now
-                .after(rule.patience, window, verdicts.get(at))
-                .phase
-                != alert.told.phase
+        self.changed_by(rules, window, verdicts).next().is_some()
+    }
+
+    /// True if they would raise an alert whose condition holds without any records too.
+    pub(super) fn would_raise_if_empty(
+        &self,
+        rules: &Rules,
+        group: &[u8],
+        window: Window,
+        verdicts: Verdicts,
+    ) -> bool {
+        let holds = |verdicts: Verdicts, at| verdicts.get(at) == Verdict::Holds;
+        self.changed_by(rules, window, verdicts)
+            .any(|at| holds(verdicts, at) && holds(self.preview(rules, group, window, None), at))
+    }
+
+    /// The positions of the rules whose alerts would change their phase.
+    fn changed_by(
+        &self,
+        rules: &Rules,
+        window: Window,
+        verdicts: Verdicts,
+    ) -> impl Iterator<Item = usize> {
+        let alerts = rules.iter().zip(&self.alerts).enumerate();
+        alerts.filter_map(move |(at, (rule, alert))| {
+            let after = alert.now.after(rule.patience, window, verdicts.get(at));
+            (after.phase != alert.told.phase).then_some(at)
         })
     }
 

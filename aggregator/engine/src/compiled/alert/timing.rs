@@ -12,6 +12,8 @@
 //!   empty ones wait. If the group then skips them, they change no alert.
 //! - **Outage.** If an evaluation is overdue by the broker's clock, senders may have queues to
 //!   replay. Windows from before the recovery then change no alert for a while.
+//! - **A vanished broker.** Its producers are stuck until their requests time out, so any window may
+//!   lack records. A window waits if it raises an alert that an empty one would raise too.
 //! - **Old records on an idle source.** The clock has passed all their windows, but the source
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!
@@ -58,6 +60,8 @@ pub struct BatchTimes {
     pub(crate) clock_ms: i64,
     /// The watermark of the source's job before the batch.
     pub(crate) source_ms: i64,
+    /// True while records may be stuck in the clients of a vanished broker.
+    pub(crate) awaits_producers: bool,
 }
 
 /// The window of a group that is evaluated next.
@@ -250,7 +254,8 @@ impl Timing {
                 0
             };
             if self.lag_ms >= kept_ms {
-                let is_batch = behind_ms <= BATCH_MS_MAX && self.recovery.is_none();
+                let is_outage = self.recovery.is_some() || times.awaits_producers;
+                let is_batch = behind_ms <= BATCH_MS_MAX && !is_outage;
                 self.lag_kept_to = is_batch.then(|| times.over_before.saturating_add(self.lag_ms));
             }
             self.lag_ms = self.lag_ms.max(kept_ms);
@@ -275,9 +280,13 @@ impl Timing {
             return true;
         }
         let is_newest = target.is_last && target.has_result;
-        if self.recovery.is_some_and(|it| window.start() < it.from_ms)
-            && (is_newest || !target.has_result)
-            && judge.would_change(rules, window, verdicts())
+        let may_have_backlog = match self.recovery {
+            Some(it) if window.start() < it.from_ms => is_newest || !target.has_result,
+            _ => times.awaits_producers && target.is_last && !target.has_result,
+        };
+        if may_have_backlog && judge.would_change(rules, window, verdicts())
+            || times.awaits_producers
+                && judge.would_raise_if_empty(rules, group, window, verdicts())
         {
             self.held_to = Some(over_at.saturating_add(RECHECK_MS));
             return false;

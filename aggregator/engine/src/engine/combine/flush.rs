@@ -113,6 +113,7 @@ impl<J: Job> Combiner<J> {
             reported_to: internal.watermark.max(internal.told_to_report),
             source_ms: self.flushed_source_ms,
             clock_ms: now_ms,
+            awaits_producers: self.awaits_producers,
         });
         let raises_floor = self.floor > internal.sent_floor.max(Some(WATERMARK_MIN));
         let ends_backlog = internal.is_holding_back && !is_backlog;

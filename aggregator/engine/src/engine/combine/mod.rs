@@ -79,6 +79,7 @@ mod lanes;
 mod lost_groups;
 mod open_panes;
 pub mod pending;
+pub mod producers;
 mod rest;
 pub mod survey;
 pub mod tally;
@@ -246,6 +247,8 @@ pub struct Combiner<J: Job> {
     source_watermarks: BTreeMap<i32, i64>,
     flushed_source_ms: i64,
     lost: LostGroups,
+    /// See [`producers`].
+    awaits_producers: bool,
     /// The greatest [`Internal::watermark`].
     internal_watermark_max: i64,
     /// See [`Combiner::want_report`].
@@ -368,6 +371,7 @@ impl<J: Job> Combiner<J> {
             source_watermarks: BTreeMap::new(),
             flushed_source_ms: WATERMARK_MIN,
             lost: LostGroups::default(),
+            awaits_producers: false,
             has_group_time: job.rules().is_some_and(|rules| rules.has_group_time()),
             job,
             known_rows: KnownRows::default(),

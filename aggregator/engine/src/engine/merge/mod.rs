@@ -461,6 +461,7 @@ impl<J: Job> Merger<J> {
             over_after: mark.reported_to.max(watermark_after).max(header.report_to),
             clock_ms: mark.clock_ms,
             source_ms: mark.source_ms,
+            awaits_producers: mark.awaits_producers,
         }));
         self.operator.set_losses(marks.losses.take());
         let mut outputs = Outputs::default();

@@ -109,6 +109,9 @@ pub(crate) struct RuleMark {
     pub clock_ms: i64,
     /// The watermark of the source's job before the batch. It may be ahead of the clock.
     pub source_ms: i64,
+    /// True while records may be stuck in the clients of a vanished broker. The header ends with
+    /// this, from `metadata.version` 34 on.
+    pub awaits_producers: bool,
 }
 
 impl RuleMark {
@@ -123,6 +126,7 @@ impl RuleMark {
             reported_to: reader.signed()?,
             clock_ms: reader.signed()?,
             source_ms: reader.signed()?,
+            awaits_producers: false,
         })
     }
 }

@@ -17,7 +17,8 @@
 //!                     | the marks that the flags name: as in `marks.rs`
 //!                     | if it omits covers: their checksum unsigned
 //!                     | if it drops duplicates: their latest time signed
-//!                     | if its losses have senders: those
+//!                     | if its losses have senders, or its rules await producers: the senders
+//!                     | if its rules await producers: u8 = 1
 //! record 1…  u8 = 1   rows until the record's end, each
 //!                       pane start signed | pane length unsigned | group bytes
 //!                       | accumulators bytes (see accumulator)
@@ -327,9 +328,12 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     if let Some(time) = marks.duplicates_to {
         put_signed(&mut out, time);
     }
-    if let Some(losses) = marks.losses.as_ref().filter(|it| !it.senders.is_empty()) {
+    let awaits_producers = marks.rules.is_some_and(|it| it.awaits_producers);
+    let losses = marks.losses.as_ref();
+    if let Some(losses) = losses.filter(|it| awaits_producers || !it.senders.is_empty()) {
         marks::put_ranges(&mut out, &losses.senders);
     }
+    out.extend(awaits_producers.then_some(1));
     out
 }
 
@@ -531,7 +535,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
     let floor = has_floor
         .then(|| FloorMark::decode(&mut reader))
         .transpose()?;
-    let rules = has_rules
+    let mut rules = has_rules
         .then(|| RuleMark::decode(&mut reader))
         .transpose()?;
     let mut losses = has_losses
@@ -541,6 +545,9 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
     let duplicates_to = drops_duplicates.then(|| reader.signed()).transpose()?;
     if let Some(losses) = losses.as_mut().filter(|_| !reader.is_empty()) {
         losses.senders = marks::read_ranges(&mut reader)?;
+    }
+    if let Some(rules) = rules.as_mut().filter(|_| !reader.is_empty()) {
+        rules.awaits_producers = reader.bool()?;
     }
     reader.finish()?;
     let header = PartialHeader {

@@ -1,0 +1,43 @@
+//! Waits for producers that still send to a broker whose machine has vanished.
+//!
+//! Their records arrive once their requests have timed out, up to a minute after those of others.
+//! A job that would drop them holds its watermark. A job that revises its windows goes on, and the
+//! rules on its results hold back only the alerts that missing records would cause.
+
+use super::Combiner;
+use crate::compiled::job::Job;
+use crate::windowing::watermark::UNORDERED;
+
+/// See the top of this file.
+pub trait AwaitsProducers {
+    /// Stops the records of a partition from moving its watermark, or lets them move it again. The
+    /// partition must have no [disorder](Combiner::set_disorder) of its own.
+    fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64);
+
+    /// Tells rules whether producers are awaited. This needs `metadata.version` 34.
+    fn await_producers(&mut self, are_awaited: bool);
+}
+
+impl<J: Job> AwaitsProducers for Combiner<J> {
+    fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64) {
+        let Some(source) = self.sources.get_mut(&source_partition) else {
+            return;
+        };
+        let disorder_ms = if is_held { UNORDERED } else { 0 };
+        if std::mem::replace(&mut source.disorder_ms, disorder_ms) == UNORDERED && !is_held {
+            let newest_ms = match self.job.caps_watermark_at_clock() {
+                true => source.newest_ms.min(now_ms),
+                false => source.newest_ms,
+            };
+            let mut state = source.state;
+            state.observe(newest_ms, self.job.max_out_of_orderness_ms());
+            source.raise(state.watermark);
+            self.grace.raise(source.state.watermark);
+            self.advance_watermark_of_job();
+        }
+    }
+
+    fn await_producers(&mut self, are_awaited: bool) {
+        self.awaits_producers = are_awaited;
+    }
+}

@@ -1,0 +1,141 @@
+//! Decides for how long a job waits for the producers of a partition whose leader has vanished.
+//!
+//! The wait lasts until the partition's next record, and then twice as long again: other producers
+//! time out a little later, and the first one's backlog would make theirs late. So producers with
+//! short timeouts cause a short wait. `cluster::vanished` bounds it.
+
+use std::collections::BTreeMap;
+
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::combine::producers::AwaitsProducers;
+use streamgauge_engine::flow::split_source;
+use streamgauge_engine::job::Job as _;
+use streamgauge_process::clock;
+
+use super::{CombineTask, Running};
+use crate::partitions::reader::PartitionReader;
+
+/// The waits of a job. They outlast its combiners, which start anew with each leader.
+pub(super) struct Producers {
+    /// Any partition tells whether some broker has vanished.
+    first: Option<PartitionReader>,
+    /// By source partition.
+    waits: BTreeMap<i32, Wait>,
+}
+
+/// Times are by the steady clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Wait {
+    since_ms: i64,
+    /// Later records have been sent to the new leader.
+    end_offset: i64,
+    until_ms: Option<i64>,
+}
+
+impl Wait {
+    fn new(end_offset: i64, now_ms: i64) -> Wait {
+        Wait {
+            since_ms: now_ms,
+            end_offset,
+            until_ms: None,
+        }
+    }
+
+    fn note(&mut self, end_offset: i64, has_leader: bool, now_ms: i64) {
+        if !has_leader {
+            self.end_offset = end_offset;
+        } else if end_offset > self.end_offset || end_offset == 0 {
+            // A partition that has never had a record has no producers.
+            let waited_ms = now_ms - self.since_ms;
+            self.until_ms.get_or_insert(now_ms + 2 * waited_ms);
+        }
+    }
+
+    fn holds(self, now_ms: i64) -> bool {
+        self.until_ms.is_none_or(|it| now_ms < it)
+    }
+}
+
+impl Producers {
+    pub(super) fn new(task: &CombineTask) -> Producers {
+        let first = task.spec.inputs.first();
+        Producers {
+            first: first.map(|it| task.job.cluster.reader(it.topic.topic_id, 0)),
+            waits: BTreeMap::new(),
+        }
+    }
+
+    /// The partition whose producers are awaited the longest, and for how long they have been.
+    pub(super) fn awaited(&self) -> Option<(i32, i64)> {
+        let now_ms = clock::steady_ms();
+        let waits = self.waits.iter().filter(|(_, it)| it.holds(now_ms));
+        let waits = waits.map(|(source, it)| (split_source(*source).1, now_ms - it.since_ms));
+        waits.max_by_key(|(_, waited_ms)| *waited_ms)
+    }
+
+    pub(super) fn are_awaited(&self, source: i32) -> bool {
+        (self.waits.get(&source)).is_some_and(|it| it.holds(clock::steady_ms()))
+    }
+}
+
+impl Running<'_> {
+    /// Call this before reading.
+    pub(super) fn await_producers(&mut self, clock_ms: i64) {
+        let (task, Producers { first, waits }) = (&*self.task, &mut *self.producers);
+        let is_outage = (first.as_ref()).is_some_and(|it| it.has_stuck_clients(false));
+        let may_tell_rules = is_outage && task.job.cluster.supports(Feature::AwaitedProducers);
+        self.combiner.await_producers(may_tell_rules);
+        if !is_outage && waits.is_empty() || task.plan.rules.is_some() {
+            return;
+        }
+        // Late records revise the windows of such a job, so only the rules on them need to wait.
+        let revises = task.plan.has_floor() && task.plan.keeps_closed_windows();
+        let must_wait = is_outage && !(revises && may_tell_rules);
+        let now_ms = clock::steady_ms();
+        for (&source, log) in &task.sources {
+            let (input, index) = split_source(source);
+            let is_stuck = |topic_id| {
+                task.job
+                    .cluster
+                    .reader(topic_id, index)
+                    .has_stuck_clients(true)
+            };
+            if must_wait
+                && task.times.is_by_records(source)
+                && !task.plan.is_table(source)
+                && (task.spec.inputs.get(input)).is_some_and(|it| is_stuck(it.topic.topic_id))
+            {
+                let wait = waits.entry(source);
+                let wait = wait.or_insert_with(|| Wait::new(log.high_watermark(), now_ms));
+                wait.note(log.high_watermark(), log.is_serving(), now_ms);
+                (self.combiner).hold_watermark(source, wait.holds(now_ms), clock_ms);
+            } else if waits.remove(&source).is_some() {
+                self.combiner.hold_watermark(source, false, clock_ms);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_lasts_three_times_as_long_as_the_first_producer_takes() {
+        let mut wait = Wait::new(7, 1_000);
+        // The replica here learns of the old leader's last records.
+        wait.note(9, false, 1_500);
+        wait.note(9, true, 2_000);
+        assert!(wait.holds(i64::MAX));
+        wait.note(10, true, 11_000);
+        wait.note(11, true, 12_000);
+        assert!(wait.holds(30_999) && !wait.holds(31_000));
+    }
+
+    #[test]
+    fn an_empty_partition_is_not_awaited() {
+        let mut wait = Wait::new(0, 1_000);
+        wait.note(0, true, 1_000);
+        assert!(!wait.holds(1_000));
+    }
+}
