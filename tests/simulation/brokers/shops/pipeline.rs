@@ -54,7 +54,7 @@ topic: {alerts}
 from: {{ topic: {job} }}
 rules:
   - {{ alert: {SPIKE}, expr: m > 5, labels: {{ job: {job} }} }}
-  - {{ alert: {SILENT}, expr: n = 0, for: 6s, labels: {{ job: {job} }} }}
+  - {{ alert: {SILENT}, expr: n < 4, for: 6s, labels: {{ job: {job} }} }}
 notify: [ops]
 "
         );
