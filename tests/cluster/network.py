@@ -26,6 +26,7 @@ CLIENT = 9
 SHOPS = ["amber", "birch", "cedar"]
 JOBS = {"revised": "auto", "bounded": "0s"}
 BOOTSTRAP = ",".join(f"10.91.0.{node}:29092" for node in NODES)
+OF_LOST_BROKER = ["BrokerDown", "PartitionsUnderReplicated"]
 # The timeouts that the cluster guide recommends.
 QUICK_LIBRDKAFKA = {"socket.timeout.ms": 5000, "request.timeout.ms": 4000}
 QUICK_JAVA = {"request.timeout.ms": 5000}
@@ -165,7 +166,7 @@ class Receiver(http.server.BaseHTTPRequestHandler):
             labels = alert["labels"]
             if labels["alertname"] == "Spike":
                 pages.add((labels["job"], labels["shop"], alert["startsAt"]))
-            elif scenario == "cut" or labels["alertname"] != "BrokerDown":
+            elif scenario == "cut" or labels["alertname"] not in OF_LOST_BROKER:
                 false_pages.append(alert)
         self.send_response(200)
         self.end_headers()

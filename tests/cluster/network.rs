@@ -1,10 +1,11 @@
 //! Brokers in network namespaces of their own, where packets vanish as they do between machines.
 //! `network.py` has the scenarios.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use streamgauge_tests::broker::{empty_directory, streamgauge};
+use streamgauge_tests::broker::{empty_directory, program, streamgauge};
 use streamgauge_tests::fetch::{java, lock, missing, python, target_dir};
 use streamgauge_tests::process::run;
 
@@ -39,7 +40,7 @@ fn run_scenario(name: &str) {
 /// A network without a route out. All processes in it end with the first.
 fn namespace() -> Option<Command> {
     let unshare = |options: &str| {
-        let mut command = Command::new("unshare");
+        let mut command = program(Path::new("unshare"));
         command.args([options, "--kill-child", "--mount-proc"]);
         command
     };
