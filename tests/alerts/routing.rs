@@ -99,7 +99,11 @@ time_intervals: [{{ name: freeze, time_intervals: [{{ years: ['{muted_in}'] }}] 
         assert!(words.contains(expected), "{labels:?}: {said}");
     }
     let refused = shop.run(&["alert", "route", "severity:page"], "");
-    assert!(refused.stderr.contains("is no label"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("is not a label"),
+        "{}",
+        refused.stderr
+    );
     assert_eq!(tickets.taken(), Vec::<Value>::new());
 
     shop.set_receivers(&file("1999"));

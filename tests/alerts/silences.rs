@@ -71,7 +71,7 @@ fn a_silence_is_planned_in_local_time_previewed_listed_and_cancelled() {
     assert!(listed("list --all").ends_with("expired\n"));
 
     for (line, reason) in [
-        ("add a=b --from tonight", "is no time such as 22:00"),
+        ("add a=b --from tonight", "is not a time such as 22:00"),
         ("add a=b --from 2020-01-01", "would end in the past"),
         ("add a=b --until 22:00 --for 2h", "cannot be used with"),
         ("add a!=b", "add a matcher that needs a label"),

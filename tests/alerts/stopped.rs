@@ -165,7 +165,10 @@ fn each_way_to_stop_a_rule_is_heard_and_a_quiet_source_is_not() {
     until_unhealthy(&shop, &stopped);
 
     run(&["job", "resume", "paused"], "");
-    assert_heard(&hook, &[("resolved RuleBlind Chained", "sees again")]);
+    assert_heard(
+        &hook,
+        &[("resolved RuleBlind Chained", "is evaluated again")],
+    );
     until_unhealthy(&shop, &["Deleted", "Full", "Orphan", "Own"]);
     assert_eq!(hook.taken(), Vec::<Value>::new());
 }
@@ -318,7 +321,7 @@ fn missed_input_blinds_a_rule_until_the_gap_is_accepted() {
     until_unhealthy(&shop, &["Gap"]);
 
     run(&["job", "accept-gap", "gap"], "");
-    assert_heard(&hook, &[("resolved RuleBlind Gap", "sees again")]);
+    assert_heard(&hook, &[("resolved RuleBlind Gap", "is evaluated again")]);
     until_unhealthy(&shop, &[]);
 }
 
@@ -416,7 +419,10 @@ fn rolling_restarts_page_nobody_and_do_not_repeat_a_blind_rule() {
         }
     }
     run(&["job", "resume", "paused"], "");
-    assert_heard(&hook, &[("resolved RuleBlind paused", "sees again")]);
+    assert_heard(
+        &hook,
+        &[("resolved RuleBlind paused", "is evaluated again")],
+    );
     let read = [
         "consume",
         "paused-alerts",

@@ -42,7 +42,7 @@ fails(bomb, Code.RESOURCE_EXHAUSTED, "decompressed.max.bytes")
 deflated = export.future(logs(1000), compression=grpc.Compression.Deflate)
 fails(deflated, Code.UNIMPLEMENTED, "expected gzip")
 fails(method(SERVICES + "trace.v1.TraceService/Export"), Code.UNIMPLEMENTED, "traces.topic")
-fails(method(SERVICES + "metrics.v1.MetricsService/Export"), Code.NOT_FOUND, "no topic metrics")
+fails(method(SERVICES + "metrics.v1.MetricsService/Export"), Code.NOT_FOUND, "'metrics' does not exist")
 fails(method("/100%/" + "x" * 5000), Code.UNIMPLEMENTED, "not /100%/x")
 fails(method(LOGS, grpc.insecure_channel(sys.argv[2])), Code.UNIMPLEMENTED, "grpc.listeners")
 

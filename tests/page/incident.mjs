@@ -42,7 +42,7 @@ export async function incident({ address, complaints, open, shoot, check, until,
     await sees('.legend', /^cart & <b>'é'\?a=1#%20%$/);
     await look('chart');
     await page.getByRole('button', { name: 'Records at that time' }).click();
-    await sees('.drawer h3', /^Made of 60 records/);
+    await sees('.drawer h3', /^Computed from 60 records/);
     await sees('.query-offer', /^Query these recordsstatus >= 500All records of the group/);
     await sees('.query-offer', /dropped as late or unreadable/);
     await look('records');

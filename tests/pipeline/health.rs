@@ -104,7 +104,7 @@ fn every_command_names_what_the_job_does_not_see() {
         (
             "all_left_out_by_where",
             format!("where: status = \"paid\"\n{count}"),
-            "texts stand in single quotes",
+            "a string needs single quotes",
         ),
         (
             "all_left_out_by_having",

@@ -298,7 +298,7 @@ fn a_new_version_takes_over_with_the_next_window_and_a_reset_replaces_history() 
     );
     let said = on(&broker, "apply -f -", &times(10)).stderr;
     assert!(
-        said.contains("version 2 takes over with what begins at 2026-01-01T12:02"),
+        said.contains("version 2 takes over with the results that begin at 2026-01-01T12:02"),
         "{said}"
     );
     broker.kill_and_restart();

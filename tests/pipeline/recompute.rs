@@ -158,8 +158,9 @@ fn any_source_of_a_union_join_or_pattern_counts_also_in_a_script() {
     jobs.write("all.sql", &edited);
     let applied = jobs.apply("all.sql", "--from earliest");
     for (topic, _) in rows {
-        let note =
-            format!("{topic}: not recomputed, because source 'moves' has lost its beginning");
+        let note = format!(
+            "{topic}: not recomputed, because the oldest records of source 'moves' were deleted"
+        );
         assert!(applied.stderr.contains(&note), "{}", applied.stderr);
     }
     applied.expect_success("apply --from");

@@ -153,7 +153,7 @@ fn expect_no_missing_receiver(page: SocketAddr) {
 }
 
 fn tells_of_the_end(line: &str) -> bool {
-    line.starts_with("broker 2 has ended")
+    line.starts_with("broker 2 has exited")
 }
 
 fn kill_second_broker(said: &[String]) {

@@ -53,7 +53,7 @@ pub async fn deliver(
     }
     let report = send(outgoing, receivers, unfinished).await;
     if let Err(Resigned) = reader::request(&mailbox, report).await {
-        logging::debug!("another broker tells of alerts now");
+        logging::debug!("another broker sends the notifications now");
     }
 }
 
@@ -74,7 +74,7 @@ pub async fn send(
         logging::warn!(
             receiver = group.receiver,
             reason = failure.reason,
-            "a message about alerts did not arrive, and will be sent again"
+            "a notification failed, and will be retried"
         );
     } else if let Some(reason) = &feedback.rejected {
         logging::warn!(

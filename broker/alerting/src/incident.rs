@@ -15,7 +15,7 @@ const RECENT_MS: i64 = 3_600_000;
 /// That exceeds its default `group_wait` and `group_interval` together.
 pub const HELD_MS: i64 = 6 * 60_000;
 /// The `reason` of such an alert in a message.
-const REASON: &str = "it was over before it could be notified";
+const REASON: &str = "it resolved before it could be notified";
 
 /// For how long the alert fired, in event time.
 pub fn duration_ms(end: &Change) -> i64 {

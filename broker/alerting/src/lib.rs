@@ -411,7 +411,7 @@ async fn read_alerts(
         ));
         match reading.join_next().await {
             Some(Err(panic)) if panic.is_panic() => {
-                logging::error!(%panic, "the reader of alerts has failed, and begins again");
+                logging::error!(%panic, "the reader of alert topics has failed, and restarts");
                 tokio::time::sleep(PANIC_DELAY).await;
             }
             _ => return,

@@ -149,7 +149,7 @@ impl Matcher {
 
     /// Reads one of several conditions whose patterns share a budget.
     pub fn parse_within(text: &str, budget: &mut RegexBudget) -> Result<Matcher, String> {
-        let expected = || format!("{text:?} is no condition on a label, such as shop=\"amber\"");
+        let expected = || format!("{text:?} is not a label matcher such as shop=\"amber\"");
         let at = text.find(['=', '!']).ok_or_else(expected)?;
         let (name, rest) = text.split_at(at);
         let name = name.trim();

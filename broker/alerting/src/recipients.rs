@@ -97,7 +97,7 @@ pub(crate) fn imagined_in(
             .insert(dialect.label_name(name).to_owned(), value.to_owned())
             .is_some()
         {
-            return Err(format!("the label {name} is there twice; remove one"));
+            return Err(format!("the label {name} is given twice"));
         }
     }
     let name = all.remove(ALERT_NAME).unwrap_or_default();
@@ -130,14 +130,14 @@ fn parse_label(text: &str) -> Result<(&str, &str), String> {
         return match is_name(text.trim()) {
             true => Ok((ALERT_NAME, text.trim())),
             false => Err(format!(
-                "{text:?} is no label such as severity=page; if it is the alert's name, put \
-                 {ALERT_NAME}= before it"
+                "{text:?} is not a label such as severity=page; help: if it is the alert's name, \
+                 put {ALERT_NAME}= before it"
             )),
         };
     };
     let (name, value) = (name.trim(), value.trim());
     if !is_name(name) || value.starts_with(['~', '=']) {
-        return Err(format!("{text:?} is no label such as severity=page"));
+        return Err(format!("{text:?} is not a label such as severity=page"));
     }
     if let Some(quoted) = value.strip_prefix('"').and_then(|it| it.strip_suffix('"'))
         && !quoted.contains("=\"")

@@ -14,7 +14,7 @@ use super::error::{ClientError, check};
 
 /// The configs of a topic take about 2 KiB in a response.
 const DESCRIBED_TOPICS_MAX: usize = 250;
-const LEFT_OUT: &str = "the broker's answer leaves it out";
+const LEFT_OUT: &str = "it is missing from the broker's response";
 
 /// The outcome for each topic that was asked for.
 pub type ByTopic<T> = BTreeMap<String, Result<T, ClientError>>;

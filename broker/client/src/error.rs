@@ -22,7 +22,7 @@ pub enum ClientError {
         api: &'static str,
         after: Duration,
     },
-    #[error("{address} does not serve {api} in a version that this client speaks")]
+    #[error("{address} supports no version of {api} that this client supports")]
     Unsupported { address: String, api: &'static str },
     #[error("{address}: {source}")]
     Frame { address: String, source: FrameError },

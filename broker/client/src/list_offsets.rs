@@ -74,7 +74,7 @@ impl Client {
         let offset_of = |index| {
             offsets.remove(&index).ok_or_else(|| ClientError::Invalid {
                 what: format!("{topic}-{index}"),
-                reason: "the broker's answer leaves it out".to_owned(),
+                reason: "it is missing from the broker's response".to_owned(),
             })
         };
         partitions.map(offset_of).collect()

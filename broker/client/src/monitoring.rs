@@ -52,8 +52,9 @@ impl Client {
             match self.call_any(&request, ANY_VERSION).await {
                 Ok(response) => break response,
                 Err(ClientError::Io { address, source }) if is_closed(&source) => {
-                    let reason = "closed the connection when asked a question of Streamgauge; \
-                                  is it Streamgauge, and as new as this program?";
+                    let reason = "closed the connection on a request that is specific to \
+                                  Streamgauge; help: check that the broker is Streamgauge, and not \
+                                  older than this program";
                     return Err(ClientError::Protocol {
                         address,
                         reason: reason.to_owned(),

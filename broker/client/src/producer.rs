@@ -366,7 +366,7 @@ fn outcome(batch: &Batch, response: &ProduceResponse) -> Result<(), ClientError>
     let Some(partition) = partition else {
         return Err(ClientError::Invalid {
             what: batch.partition.to_string(),
-            reason: "the broker's answer leaves it out".to_owned(),
+            reason: "it is missing from the broker's response".to_owned(),
         });
     };
     if partition.error_code == ErrorCode::DuplicateSequenceNumber.code() {

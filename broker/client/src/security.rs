@@ -94,7 +94,7 @@ impl ClientSecurity {
             Some("SSL") => (false, true),
             Some("SASL_PLAINTEXT") => (true, false),
             Some("SASL_SSL") => (true, true),
-            Some(other) => return Err(format!("there is no security.protocol {other}")),
+            Some(other) => return Err(format!("security.protocol {other} is unknown")),
         };
         Ok(Self {
             tls: has_tls
@@ -197,7 +197,7 @@ impl Login {
             what,
             Some(match answer.mechanisms.is_empty() {
                 true => "the listener asks for no login; help: connect without SASL".to_owned(),
-                false => format!("the listener takes {:?}", answer.mechanisms),
+                false => format!("the listener's SASL mechanisms are {:?}", answer.mechanisms),
             }),
         )?;
         let mut lifetime_ms = 0;

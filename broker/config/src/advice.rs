@@ -123,7 +123,7 @@ fn on_security(config: &BrokerConfig) -> Vec<String> {
         && security.peer_certs_dir.is_none()
     {
         advice.push(format!(
-            "whoever reaches {address} can pass for a broker; set streamgauge.peer.certs.dir"
+            "whoever reaches {address} can impersonate a broker; set streamgauge.peer.certs.dir"
         ));
     }
     if security.authorizer.is_none() && config.settings.get("super.users").is_some() {

@@ -640,8 +640,8 @@ impl Reader<'_> {
             self.conflict(
                 Some(name),
                 format!(
-                    "{name} does not name this broker, whose node.id is {node_id}; to join a cluster that is \
-                     there, set {PEER_LISTENER}"
+                    "{name} does not name this broker, whose node.id is {node_id}; help: to join \
+                     an existing cluster, set {PEER_LISTENER}"
                 ),
             );
         }
@@ -667,7 +667,7 @@ impl Reader<'_> {
             self.conflict(
                 Some(PEER_JOIN),
                 format!(
-                    "{PEER_JOIN} is set, but this broker could found a new cluster; set \
+                    "{PEER_JOIN} is set, but this broker could form a new cluster; help: set \
                      controller.quorum.voters to the cluster's original list, and use a node.id \
                      that is not in it"
                 ),
@@ -695,7 +695,7 @@ impl Reader<'_> {
         if voters.is_empty() {
             self.conflict(
                 Some(PEER_LISTENER),
-                format!("{PEER_LISTENER} asks for controller.quorum.voters, the cluster to join"),
+                format!("{PEER_LISTENER} needs controller.quorum.voters, the cluster to join"),
             );
         }
         Some(address)
@@ -715,7 +715,7 @@ impl Reader<'_> {
             if listener.is_on_every_interface() {
                 self.conflict(
                     Some(name),
-                    format!("{name} must say a host that clients can connect to, not {listener}"),
+                    format!("{name} must name a host that clients can connect to, not {listener}"),
                 );
             }
             if !listeners.iter().any(|other| other.name == listener.name) {

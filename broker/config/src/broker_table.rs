@@ -589,8 +589,8 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     unset("streamgauge.remote.sse.kms.key.id", String, NotEmpty,
         "The KMS key with which S3 encrypts new objects. By default, the bucket decides."),
     unset("streamgauge.remote.ssl.truststore.location", String, NotEmpty,
-        "A PEM file with the authorities that may certify the S3 server. By default, those that \
-         the machine trusts."),
+        "A PEM file with the CA certificates that verify the S3 server. By default, those that the \
+         machine trusts."),
     setting("streamgauge.remote.upload.interval.ms", Long, "300000", AtLeast(1),
         "How often the new records of tiered and backed-up topics are uploaded, however few they \
          are, and a save point is taken. A restore can lose the records of this long."),
@@ -666,7 +666,7 @@ pub static ALIASES: &[(&str, &str)] = &[
 ];
 
 const PEER_SECURITY: &str =
-    "brokers know each other by the certificates in streamgauge.peer.certs.dir";
+    "brokers authenticate each other with the certificates in streamgauge.peer.certs.dir";
 
 /// Security settings of Kafka that would mean nothing here, and why.
 pub static WITHOUT_MEANING: &[(&str, &str)] = &[

@@ -104,9 +104,10 @@ impl ConfigLoader {
                 true => self.set(&property.name, &property.value, origin),
                 false => self.problems.push(ConfigProblem::Syntax {
                     origin,
-                    reason: "expected a setting as name=value; a value that continues on the next \
-                             line ends with a backslash"
-                        .to_owned(),
+                    reason:
+                        "expected a setting as name=value; help: a value that continues on the \
+                             next line ends with a backslash"
+                            .to_owned(),
                 }),
             }
         }
@@ -367,7 +368,7 @@ fn suggestion(key: &str) -> Option<&'static str> {
 }
 
 fn suggested(suggestion: &Option<&'static str>) -> String {
-    suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"))
+    suggestion.map_or_else(String::new, |name| format!("; help: did you mean {name}?"))
 }
 
 fn named_origin(origin: &Option<Origin>) -> String {

@@ -39,12 +39,13 @@ impl Reader<'_> {
         };
         let proxy_url = self.text("streamgauge.schema.registry.proxy.url");
         if urls.iter().any(|url| url.contains('@')) {
-            let reason = format!("is shown to clients; put user and password into {USER_INFO}");
+            let reason =
+                format!("is shown to clients; help: put user and password into {USER_INFO}");
             self.conflict(Some(REGISTRY_URL), reason);
         } else if let Some(url) = urls.iter().find(|url| !is_web_address(url)) {
             self.conflict(
                 Some(REGISTRY_URL),
-                format!("'{url}' is no URL such as https://registry:8081"),
+                format!("'{url}' is not a URL such as https://registry:8081"),
             );
         }
         if user_info.as_ref().is_some_and(|text| !text.contains(':')) {

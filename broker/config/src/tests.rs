@@ -251,7 +251,7 @@ fn every_mistake_is_reported_at_once_with_its_place() {
     assert_eq!(
         error.to_string().lines().collect::<Vec<_>>(),
         [
-            "s.yaml:1: unknown setting num.partition; did you mean num.partitions?",
+            "s.yaml:1: unknown setting num.partition; help: did you mean num.partitions?",
             "s.yaml:4: log.dirs is set twice",
             "s.yaml:5: Invalid value x for configuration node.id: Not a number of type INT",
             "s.yaml:6: listeners holds \"foo\": expected NAME://host:port",
@@ -269,10 +269,10 @@ fn a_broker_that_asks_to_join_cannot_be_a_founder() {
     assert_eq!(Vec::from_iter(config.join_peers()), [(4, "d:2".to_owned())]);
     assert_eq!(config.voters(), [1]);
     for (settings, reason) in [
-        (joining.replace("1@a", "5@a"), "could found a new cluster"),
+        (joining.replace("1@a", "5@a"), "could form a new cluster"),
         (
             "streamgauge.peer.join: 4@d:2".to_owned(),
-            "could found a new cluster",
+            "could form a new cluster",
         ),
         (joining.replace("4@d", "d"), "expected id@host:port"),
     ] {
@@ -494,7 +494,7 @@ fn public_ports_are_secured_or_warned_of() {
     let advice = |settings: &str| super::advice::on_broker(&load(settings).unwrap()).join("\n");
     assert_eq!(advice("listeners: PLAINTEXT://localhost:1"), "");
     assert!(advice("listeners: PLAINTEXT://:1").contains("PLAINTEXT://:1 has no security"));
-    assert!(advice("controller.quorum.voters: 1@a:1").contains("can pass for a broker"));
+    assert!(advice("controller.quorum.voters: 1@a:1").contains("can impersonate a broker"));
     let mixed = "listeners: PLAINTEXT://localhost:1,SASL_PLAINTEXT://:2\nhttp.listeners: 0.0.0.0:3";
     assert!(load(mixed).unwrap().security.http_login_required);
     assert!(advice(mixed).starts_with("HTTP://0.0.0.0:3 has no TLS"));

@@ -140,7 +140,7 @@ impl Field {
                 ""
             };
             format!(
-                "has {text} in column {}, which is no {kind} (see --null, --type{more})",
+                "has {text} in column {}, which is not a {kind} (see --null, --type{more})",
                 quoted(name)
             )
         })?;

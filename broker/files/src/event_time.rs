@@ -135,8 +135,8 @@ pub(crate) fn on_unused_clock(survey: &Survey, decided: &Conventions) -> Option<
     let may_be_clock = next.times_of_day * 2 > next.values() || has_word(name, CLOCK_WORDS);
     (may_be_clock && !has_word(name, DURATION_WORDS)).then(|| {
         format!(
-            "all event times are at midnight; if column {} has the time of day, use {} {}, if \
-             necessary with a --time-format such as 'yyyy-MM-dd HHmm'",
+            "all event times are at midnight; help: if column {} has the time of day, use {} {}, \
+             if necessary with a --time-format such as 'yyyy-MM-dd HHmm'",
             quoted(name),
             flag("time", date),
             flag("time", name)

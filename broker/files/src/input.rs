@@ -60,7 +60,9 @@ impl Input {
         let file = match path.as_os_str() == "-" {
             true => spooled(io::stdin().lock())?,
             false if path.is_dir() => {
-                return Err(io::Error::other("is a directory; name the files in it"));
+                return Err(io::Error::other(
+                    "is a directory; help: name the files in it",
+                ));
             }
             false if path.is_file() => File::open(path)?,
             false => spooled(File::open(path)?)?,
@@ -147,7 +149,8 @@ impl Input {
             (_, [1..=255, 0, 1..=255, 0, ..]) => return Ok((UTF_16LE, None)),
             (_, [0, 1..=255, 0, 1..=255, ..]) => return Ok((UTF_16BE, None)),
             _ if head.iter().take(1024).any(|it| *it == 0) => {
-                let reason = "is binary, and neither Parquet nor Avro; export it as CSV or JSON";
+                let reason =
+                    "is binary, and neither Parquet nor Avro; help: export it as CSV or JSON";
                 return Err(Error::Invalid(reason.to_owned()));
             }
             _ => {}
@@ -179,13 +182,13 @@ impl Input {
         }
         match example {
             Some(example) if with_runs * 4 > invalid + valid => Err(Error::Invalid(format!(
-                "is not UTF-8, and windows-1252 would give {example}; name its encoding, as in \
-                 --encoding windows-1251, gbk, shift_jis or euc-kr"
+                "is not UTF-8, and windows-1252 would give {example}; help: name its encoding, as \
+                 in --encoding windows-1251, gbk, shift_jis or euc-kr"
             ))),
             Some(example) if valid * 100 < invalid => {
                 let warning = format!(
-                    "the text is not UTF-8, and is read as windows-1252; if {example} is wrong, \
-                     use --encoding"
+                    "the text is not UTF-8, and is read as windows-1252; help: if {example} is \
+                     wrong, use --encoding"
                 );
                 Ok((WINDOWS_1252, Some(warning)))
             }

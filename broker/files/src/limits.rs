@@ -53,7 +53,7 @@ impl Limits {
                 "has more than 128 KiB in the row of line {line}"
             ))),
             None => Err(Error::Invalid(format!(
-                "the row in line {line} has more than 64 MiB; write a line for each record"
+                "the row in line {line} has more than 64 MiB; help: write a line for each record"
             ))),
         }
     }
@@ -61,6 +61,6 @@ impl Limits {
 
 pub(crate) fn not_uploadable(cause: &str) -> Error {
     Error::Invalid(format!(
-        "{cause}, so it cannot be uploaded; load it with streamgauge import"
+        "{cause}, so it cannot be uploaded; help: load it with streamgauge import"
     ))
 }

@@ -225,7 +225,7 @@ impl Reader {
             .warnings
             .extend((bad_count > 0).then(|| format!("{bad_count} of {all} left out{bad}")));
         report.warnings.extend(new_year.zip(options.year).map(|(place, year)| {
-            format!("a new year seems to begin in {place}, but all times are read in {year}; split the file there")
+            format!("a new year seems to begin in {place}, but all times are read in {year}; help: split the file there")
         }));
         let has_event_time = self.converter.fields.values().any(|it| it.is_event_time);
         report.warnings.extend(timeless.filter(|_| has_event_time).map(|(count, place)| {
@@ -359,7 +359,7 @@ fn check_names(survey: &Survey, options: &Options) -> Result<(), Error> {
     let hint = did_you_mean(name, survey.columns.keys().map(String::as_str));
     let hint = hint.unwrap_or_else(|| format!("it has {}", listed(survey.columns.keys())));
     Err(Error::Invalid(format!(
-        "has no column {} for the event time ({hint}); name one with --time, or use --time {NO_TIME}",
+        "has no column {} for the event time ({hint}); help: name one with --time, or use --time {NO_TIME}",
         quoted(name)
     )))
 }
@@ -406,7 +406,7 @@ fn on_wrapped_rows(survey: &Survey) -> Option<String> {
             .any(|it| it.text.starts_with('['))
     })?;
     Some(format!(
-        "the file is one row; for a row of each element of its list, use {}",
+        "the file is one row; help: for a row of each element of its list, use {}",
         flag("unnest", name)
     ))
 }

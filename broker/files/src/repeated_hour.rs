@@ -111,8 +111,8 @@ impl RepeatedHours {
                  does not show which is meant; it is read as the first"
             )),
             (_, Some(place)) => Some(format!(
-                "the times repeat from {place}, as at the end of summer time; if they are local, \
-                 name their zone, as in --time-zone Europe/Berlin"
+                "the times repeat from {place}, as at the end of summer time; help: if they are \
+                 local, name their zone, as in --time-zone Europe/Berlin"
             )),
             _ => None,
         }

@@ -224,7 +224,7 @@ impl Inference<'_> {
                 if profile.count(NUMBERS) == values && !is_label {
                     self.warnings.push(format!(
                         "column {column} has numbers as texts, such as {}, which sort as texts; \
-                         convert them with {}",
+                         help: convert them with {}",
                         pair(profile.examples(NUMBERS)),
                         flag("type", &format!("{name}=number"))
                     ));
@@ -311,7 +311,7 @@ impl Inference<'_> {
                 if found.is_some_and(|it| !has(with_fraction(it))) && !has(Whole) {
                     self.warnings.push(format!(
                         "column {} has {}, read as thousands like the numbers of other columns or \
-                         files; if it has decimals, use --decimal",
+                         files; help: if it has decimals, use --decimal",
                         quoted(name),
                         pair(profile.examples(AMBIGUOUS))
                     ));
@@ -382,7 +382,7 @@ impl Inference<'_> {
                 let others = profile.examples(TIMES).filter(|it| it.text != date.text);
                 let flags = Vec::from_iter(own.iter().map(|it| flag("date-order", &name_of(*it))));
                 return Err(format!(
-                    "has {}, where the order of day and month is open; decide with {}",
+                    "has {}, where the order of day and month is ambiguous; decide with {}",
                     pair([date].into_iter().chain(others)),
                     flags.join(" or ")
                 ));

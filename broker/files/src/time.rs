@@ -48,7 +48,7 @@ impl TimeParser {
         let found = zone.map(|name| {
             TimeZoneDatabase::bundled().get(name).map_err(|_| {
                 Error::Invalid(format!(
-                    "'{name}' is no time zone; write one such as Europe/Berlin"
+                    "'{name}' is not a time zone; write one such as Europe/Berlin"
                 ))
             })
         });

@@ -53,6 +53,7 @@ pub fn encoded(name: &str) -> String {
 }
 
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, OperationError> {
-    serde_json::from_slice(json)
-        .map_err(|error| OperationError::Refused(format!("the broker's answer: {error}")))
+    serde_json::from_slice(json).map_err(|error| {
+        OperationError::Refused(format!("invalid response from the broker: {error}"))
+    })
 }

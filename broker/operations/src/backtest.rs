@@ -157,7 +157,7 @@ async fn compile(client: &mut Client, declaration: &Declaration) -> Result<Plan,
     let declared = Declaration::parse_all(&text, source).unwrap_or_default();
     let Some(made_by) = declared.into_iter().next() else {
         return Err(OperationError::Refused(format!(
-            "{}: no job writes topic '{source}'; rules are evaluated on the results of one",
+            "{}: no job writes topic '{source}', and rules are evaluated only on a job's results",
             declaration.topic
         )));
     };
@@ -239,8 +239,8 @@ async fn read(
         .await?;
         if bytes > bytes_max {
             let excess = match rules.are_over_table() {
-                true => "rows and changes; compact it, or set an earlier --to",
-                false => "results in that period; test a shorter time",
+                true => "rows and changes; help: compact it, or set an earlier --to",
+                false => "results in that period; help: test a shorter time",
             };
             return Err(OperationError::Refused(format!(
                 "topic '{topic}' has more than {} MiB of {excess}",

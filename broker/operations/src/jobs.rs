@@ -173,7 +173,7 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
             false => "with the first window that begins after the change",
         },
         [Ok(old), _] if old.is_stateless() => "with the next record",
-        _ => "with the next record, and the old one ends all that is open",
+        _ => "with the next record, and the old one emits its pending results",
     };
     format!(
         "a new version takes over {when} (differs in {}){hint}",
@@ -191,7 +191,7 @@ pub fn reset_text(from: &Position, clears_topic: bool) -> String {
     if clears_topic {
         return format!(
             "the job stops, and a new version deletes all rows and recomputes them from {from}. \
-             Records before that place, or deleted ones, are in none of its rows"
+             The new rows do not include earlier or deleted records"
         );
     }
     format!("recomputing from {from}; consumers receive results again, and may receive tombstones")
@@ -236,8 +236,8 @@ pub async fn delete(client: &mut Client, topic: &str) -> Result<(), OperationErr
         .is_some_and(|it| it.is_adopted())
     {
         return Err(OperationError::Refused(format!(
-            "topic '{topic}' has records of other producers; `streamgauge job detach` deletes only \
-             the job, and `streamgauge topic delete` all records too"
+            "topic '{topic}' has records of other producers; help: `streamgauge job detach` \
+             deletes only the job, and `streamgauge topic delete` all records too"
         )));
     }
     Ok(client.delete_topic(topic).await?)

@@ -69,8 +69,8 @@ impl Reset<'_> {
         }
         if partitions.is_empty() {
             return Err(OperationError::Refused(format!(
-                "group {group} has no committed offsets; name the topics to reset (--topic on the \
-                 command line)"
+                "group {group} has no committed offsets; help: name the topics to reset (--topic \
+                 on the command line)"
             )));
         }
         let (mut consumer, mut offsets) = (
@@ -97,7 +97,7 @@ impl Reset<'_> {
             set.map_err(|error| match error.code() {
                 Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => {
                     OperationError::Refused(format!(
-                        "group {group} has members; stop its consumers first"
+                        "group {group} has members; help: stop its consumers first"
                     ))
                 }
                 _ => error.into(),
@@ -120,7 +120,10 @@ impl Reset<'_> {
         for topic in self.topics {
             let all = client.describe_topic(topic).await?.partitions;
             if let Some(index) = self.partition.filter(|index| !all.contains_key(index)) {
-                let reason = format!("topic {topic} has no partition {index}, only {}", all.len());
+                let last = all.len().saturating_sub(1);
+                let reason = format!(
+                    "topic {topic} has no partition {index}; help: its partitions are 0 to {last}"
+                );
                 return Err(OperationError::Refused(reason));
             }
             let wanted = all

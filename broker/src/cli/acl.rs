@@ -130,7 +130,7 @@ pub(super) async fn run(command: AclCommand) -> Result<(), CommandError> {
                 .await?;
             if removed.is_empty() {
                 return Err(CommandError::Refused(
-                    "there is no such ACL; see streamgauge acl list".to_owned(),
+                    "there is no such ACL; help: run `streamgauge acl list`".to_owned(),
                 ));
             }
             removed

@@ -70,7 +70,7 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
     let declarations = read_documents(&args.files)?.declarations.into_iter();
     let (jobs, declarations): (Vec<_>, Vec<_>) = declarations.partition(|it| it.rules.is_empty());
     if declarations.is_empty() {
-        let reason = "there are no alert rules in what -f names";
+        let reason = "the files have no alert rules";
         return Err(CommandError::Refused(reason.to_owned()));
     }
     let now_ms = clock::now_ms();
@@ -79,7 +79,7 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
     let from = args.from.unwrap_or_else(|| to.saturating_sub(last_ms));
     if from >= to {
         let (from, to) = (time_text(from), time_text(to));
-        let reason = format!("there is no time from {from} to {to}");
+        let reason = format!("the period from {from} to {to} is empty");
         return Err(CommandError::Refused(reason));
     }
     for declaration in &declarations {
@@ -204,7 +204,7 @@ fn notes(report: &Report) -> Vec<String> {
     } = report;
     let (from, to) = (time_text(report.from), time_text(report.to));
     let mut notes = vec![format!(
-        "judged {results} results of '{source}' from {from} to {to}"
+        "evaluated {results} results of '{source}' from {from} to {to}"
     )];
     if report.is_table {
         notes.push(format!(
@@ -215,7 +215,7 @@ fn notes(report: &Report) -> Vec<String> {
     for rule in &report.rules {
         if let Some(until) = rule.learning_until {
             notes.push(format!(
-                "{} says nothing before {}: until then it learns what is usual",
+                "{} cannot fire before {}: until then it learns its baseline",
                 rule.alert,
                 time_text(until)
             ));

@@ -14,7 +14,8 @@ use super::topic::row;
 pub(super) enum BrokerCommand {
     /// List all brokers with their leader counts, load and disk usage.
     List(AnswerArgs),
-    /// Move a broker's replicas and its vote to the others, and unregister it once it is stopped.
+    /// Move a broker's replicas and its quorum vote to the others, and unregister it once it is
+    /// stopped.
     Remove(reassign::RemoveArgs),
     /// Even out replicas, bytes and leaders across the brokers and racks.
     Rebalance(reassign::MoveArgs),

@@ -47,7 +47,7 @@ fn broker(text: &str) -> Result<(i32, Vec<String>), String> {
 
 fn client(name: &str) -> Result<String, String> {
     match name.is_empty() || name.contains('/') {
-        true => Err("the name must do as that of a file".to_owned()),
+        true => Err("the name must be a valid file name".to_owned()),
         false => Ok(name.to_owned()),
     }
 }

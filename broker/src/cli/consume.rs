@@ -94,9 +94,9 @@ pub(super) async fn run(args: &ConsumeArgs) -> Result<(), CommandError> {
             if let Some(partition) = args.partition
                 && !topic.partitions.contains_key(&partition)
             {
-                let count = topic.partitions.len();
+                let last = topic.partitions.len().saturating_sub(1);
                 return Err(CommandError::Refused(format!(
-                    "topic {} has no partition {partition}, only {count}",
+                    "topic {} has no partition {partition}; help: its partitions are 0 to {last}",
                     args.topic
                 )));
             }
@@ -204,7 +204,7 @@ fn ended_idle(
     match args.max_messages {
         None => Ok(()),
         Some(wanted) => Err(CommandError::Refused(format!(
-            "{} of {wanted} records had come when none came for {}",
+            "received {} of {wanted} records, and then none for {}",
             wanted - left,
             humantime::format_duration(timeout)
         ))),

@@ -35,7 +35,7 @@ pub(super) async fn run(
     let mut entries = fs::read_dir(directory).map_err(failed())?.flatten();
     if entries.any(|it| !it.file_name().as_encoded_bytes().starts_with(b".")) {
         return Err(CommandError::Refused(format!(
-            "{} has files, which an export does not overwrite; name a new directory",
+            "{} has files, which an export does not overwrite; help: name a new directory",
             directory.display()
         )));
     }

@@ -56,7 +56,7 @@ async fn delete(args: &GroupArgs) -> Result<(), CommandError> {
             print(&format!("deleted group {group}\n"))
         }
         Err(error) => match error.code() {
-            Some(ErrorCode::NonEmptyGroup) => refuse("has members; stop its consumers first"),
+            Some(ErrorCode::NonEmptyGroup) => refuse("has members; help: stop its consumers first"),
             Some(ErrorCode::GroupIdNotFound) => Err(unknown(&mut client, &args.group).await),
             _ => Err(error.into()),
         },

@@ -24,7 +24,8 @@ pub(super) struct ImportArgs {
     /// The files to read, in order; - is stdin. gzip and zstd are decompressed.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Print the decisions and the first records of each file, and write nothing. Needs no broker.
+    /// Print the detected format, the column types and the first records of each file, and write
+    /// nothing. Needs no broker.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

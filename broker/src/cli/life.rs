@@ -215,7 +215,9 @@ pub(super) async fn dependent_notes(
 ) -> Vec<String> {
     match Dependents::of(client, topic).await {
         Ok(dependents) => notes(&dependents),
-        Err(error) => vec![format!("it is unknown what depends on this job: {error}")],
+        Err(error) => vec![format!(
+            "cannot list the jobs and rules that depend on this job: {error}"
+        )],
     }
 }
 

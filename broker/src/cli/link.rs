@@ -50,14 +50,14 @@ pub(super) struct PromoteArgs {
     /// The mirrors to promote, as names or as regular expressions such as 'orders.*'.
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Promote without waiting, even if records or the positions of groups are lost, for example
-    /// because the source is.
+    /// Promote without waiting, even if records or committed offsets are lost, for example because
+    /// the source cluster is gone.
     #[arg(long)]
     force: bool,
     /// Only report how the mirrors differ from their sources. Clients may still run.
     #[arg(long)]
     dry_run: bool,
-    /// A group whose position need not move, as a regular expression. Can be repeated.
+    /// A group whose offsets need not be copied, as a regular expression. Can be repeated.
     #[arg(long, value_name = "GROUP")]
     ignore_group: Vec<String>,
     /// Give up after this time, such as 5m. Default: no limit.

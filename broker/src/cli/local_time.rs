@@ -37,7 +37,9 @@ pub(super) fn read(text: &str, zone: &TimeZone, after_ms: i64) -> Result<i64, St
         (!text.contains(['+', '-'])).then(|| day.to_datetime(time))
     });
     let local = local.ok_or_else(|| {
-        format!("{text:?} is no time such as 22:00, '2026-01-31 22:00' or 2026-01-31T22:00+01:00")
+        format!(
+            "{text:?} is not a time such as 22:00, '2026-01-31 22:00' or 2026-01-31T22:00+01:00"
+        )
     })?;
     let time = zone.to_ambiguous_timestamp(local).unambiguous();
     time.map(Timestamp::as_millisecond).map_err(|_| {
@@ -74,9 +76,9 @@ mod tests {
         for (typed, reason) in [
             ("02:30", "clock change"),
             ("2026-10-25 02:30", "clock change"),
-            ("22:00+05:00", "is no time"),
-            ("12", "is no time"),
-            ("tonight", "is no time"),
+            ("22:00+05:00", "is not a time"),
+            ("12", "is not a time"),
+            ("tonight", "is not a time"),
         ] {
             assert!(found(typed).unwrap_err().contains(reason), "{typed}");
         }

@@ -83,7 +83,11 @@ impl Check<'_> {
             match lacks_records(client, topic, needed_from_ms).await {
                 Ok(false) => {}
                 Ok(true) if needs_no_record => {}
-                Ok(true) => return Ok(Some(format!("source '{topic}' has lost its beginning"))),
+                Ok(true) => {
+                    return Ok(Some(format!(
+                        "the oldest records of source '{topic}' were deleted"
+                    )));
+                }
                 Err(error) if !is_unknown_topic(&error) => return Err(error.into()),
                 Err(_) if self.declarations.iter().any(|it| it.topic == *topic) => {}
                 Err(_) => return Ok(Some(format!("source '{topic}' does not exist"))),

@@ -50,7 +50,7 @@ pub(super) fn parse_plain(line: &[u8], separator: Option<&[u8]>) -> Result<Parse
 
 pub(super) fn parse_json(line: &[u8]) -> Result<ParsedRecord, String> {
     let object: Map<String, Value> =
-        serde_json::from_slice(line).map_err(|error| format!("is no JSON object: {error}"))?;
+        serde_json::from_slice(line).map_err(|error| format!("is not a JSON object: {error}"))?;
     let mut record = ParsedRecord::default();
     for (name, value) in object {
         match name.as_str() {
@@ -134,7 +134,7 @@ fn bytes_of(value: Value) -> Option<Vec<u8>> {
 fn integer(name: &str, value: &Value) -> Result<i64, String> {
     value
         .as_i64()
-        .ok_or_else(|| format!("has a {name} that is no integer"))
+        .ok_or_else(|| format!("has a {name} that is not an integer"))
 }
 
 fn headers(value: Value) -> Result<Vec<ParsedHeader>, String> {
@@ -189,7 +189,7 @@ fn base64(bytes: &[u8]) -> String {
 }
 
 fn from_base64(name: &str, value: &Value) -> Result<Vec<u8>, String> {
-    let wrong = || format!("has a {name} that is no base64 text");
+    let wrong = || format!("has a {name} that is not valid base64");
     let text = value.as_str().ok_or_else(wrong)?;
     if !text.len().is_multiple_of(4) {
         return Err(wrong());
@@ -274,7 +274,7 @@ mod tests {
     #[test]
     fn wrong_lines_are_refused_with_the_reason() {
         let wrong = |line: &str| parse_json(line.as_bytes()).unwrap_err();
-        assert!(wrong("[1]").contains("no JSON object"));
+        assert!(wrong("[1]").contains("not a JSON object"));
         assert!(wrong(r#"{"valeu":1}"#).contains("did you mean 'value'"));
         assert!(wrong(r#"{"value_base64":"a"}"#).contains("base64"));
         assert!(wrong(r#"{"timestamp":"now"}"#).contains("timestamp"));

@@ -14,7 +14,7 @@ pub(super) struct ResetArgs {
     /// The id of the group.
     group: String,
     /// The new position: earliest, latest, an offset, or a time such as 2026-03-02T10:00:00Z. An
-    /// offset outside of the log becomes its nearer end.
+    /// offset outside of the log is clamped to its start or end.
     #[arg(long, value_parser = position)]
     to: StartOffset,
     /// A topic to reset; may be repeated. Default: all partitions for which the group has offsets.

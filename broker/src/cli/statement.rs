@@ -195,7 +195,7 @@ mod tests {
             ..arguments(good)
         });
         assert!(
-            found.starts_with("--topic: 'it's' is no topic name"),
+            found.starts_with("--topic: 'it's' is not a valid topic name"),
             "{found}"
         );
         let found = told(StatementArgs {
@@ -203,7 +203,7 @@ mod tests {
             ..arguments(good)
         });
         assert!(
-            found.starts_with("--max-out-of-orderness: '5' is no duration"),
+            found.starts_with("--max-out-of-orderness: '5' is not a duration"),
             "{found}"
         );
     }

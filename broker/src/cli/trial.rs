@@ -58,7 +58,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
             let text = declaration_of(&mut client, topic).await?;
             let has_mistakes = |_| {
                 CommandError::Refused(format!(
-                    "the declaration has errors; see streamgauge job describe {topic}"
+                    "the declaration has errors; help: run `streamgauge job describe {topic}`"
                 ))
             };
             let declarations = Declaration::parse_all(&text, topic).map_err(has_mistakes)?;

@@ -166,7 +166,7 @@ fn wait_until_moved(broker: &Broker) {
         let others = &status(broker, job)["other_versions"];
         others
             .to_string()
-            .contains("takes over with what begins at")
+            .contains("takes over with the results that begin at")
     };
     let are_cut = poll(TIME_MAX, || INNER_JOINS.iter().all(is_cut).then_some(()));
     assert!(are_cut.is_some(), "{}", say(broker, "job list", ""));

@@ -16,17 +16,17 @@ pub(super) fn regex_format(
     let regex = budget
         .regex(pattern)
         .map_err(|reason| match pattern.contains("%{") {
-            true => format!("Grok patterns are not supported; {EXAMPLE}"),
+            true => format!("Grok patterns are not supported; help: {EXAMPLE}"),
             false => reason,
         })?;
     let names = Vec::from_iter(regex.capture_names().flatten());
     if names.is_empty() {
-        return Err(format!("the pattern has no named group; {EXAMPLE}"));
+        return Err(format!("the pattern has no named group; help: {EXAMPLE}"));
     }
     if let Some((name, _)) = types.iter().find(|(name, _)| !names.contains(&&**name)) {
         let advice = did_you_mean(name, names.iter().copied());
         let advice = advice.unwrap_or_else(|| format!("it has {}", names.join(", ")));
-        return Err(format!("the pattern has no group '{name}'; {advice}"));
+        return Err(format!("the pattern has no group '{name}'; help: {advice}"));
     }
     let groups = names.into_iter().map(|name| {
         let declared = types.iter().find(|(typed, _)| typed == name);

@@ -52,13 +52,13 @@ fn a_source_says_how_its_lists_keys_and_bad_values_are_read() {
     assert_eq!(read(JOB).from.bad_values, BadValues::Reject);
     for path in ["a..b", "'a[*]'", "$.a", "'`a'", "a."] {
         let text = JOB.replace("topic: s", &format!("topic: s, unnest: {path}"));
-        check_refused(&text, "is no path");
+        check_refused(&text, "is not a path");
     }
     let table = "topic: t\nfrom: { topic: s, as: s }\nselect: [s.a]\n\
                  join: { table: u, as: u, on: u.key = s.a, unnest: x }";
     check_refused(table, "join.unnest: cannot be used with a table");
     let alerts = ALERTS.replace("topic: t", "topic: t, unnest: x");
-    check_refused(&alerts, "from.unnest: has no effect beside 'rules'");
+    check_refused(&alerts, "from.unnest: has no effect with 'rules'");
 }
 
 #[test]
@@ -74,11 +74,11 @@ fn a_join_takes_the_time_settings_that_it_leaves_out_from_the_job() {
     let zone = JOB.replace("field: at", "field: at, time_zone: Kolkata");
     check_refused(
         &zone,
-        "time.time_zone: 'Kolkata' is no time zone (did you mean 'Asia/Kolkata'?)",
+        "time.time_zone: 'Kolkata' is not a time zone (did you mean 'Asia/Kolkata'?)",
     );
     check_refused(
         &JOB.replace("field: at", "format: dd/MM"),
-        "belongs to a field",
+        "needs time.field",
     );
     check_refused(
         &JOB.replace("at }", "at, format: HH }"),
@@ -320,10 +320,7 @@ fn characters_that_are_hard_to_see_are_named() {
     check_refused(&JOB.replace("topic: s", "topic:\u{a0}s"), "U+00A0");
     check_refused(&JOB.replace(" { n: count(*) }", "\n\tn: count(*)"), "tab");
     check_refused(&JOB.replace("at }", "@timestamp }"), "'`@timestamp`'");
-    check_refused(
-        &JOB.replace("at }", "at, format: %F }"),
-        "% stands in quotes",
-    );
+    check_refused(&JOB.replace("at }", "at, format: %F }"), "% needs quotes");
 }
 
 #[test]

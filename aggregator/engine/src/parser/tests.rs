@@ -86,12 +86,12 @@ aggregate: { a: summ(x), shop: count(*) }
 ";
     let found = mistakes(text);
     for part in [
-        "f.yaml:1:8: topic: 'bad name' is no topic name",
+        "f.yaml:1:8: topic: 'bad name' is not a valid topic name",
         "f.yaml:2:1: frm: unknown field (did you mean 'from'?)",
-        "from.format: 'xml' is none of json",
+        "from.format: 'xml' is not one of json",
         "f.yaml:4:9: time.feild: unknown field (did you mean 'field'?)",
-        "time.max_out_of_orderness: '5' is no duration (write a number with its unit",
-        "group_by.window_end: is the name of a column that results have anyway",
+        "time.max_out_of_orderness: '5' is not a duration (write a number with its unit",
+        "group_by.window_end: is reserved for a column of the results",
         "window.offset: must be smaller than the time between two windows",
         "aggregate.shop: the column 'shop' is named twice",
         "f.yaml:8:17: aggregate.a: unknown aggregate function 'summ' (did you mean 'sum'?)",
@@ -198,7 +198,7 @@ fn it_is_declared_when_results_are_written_and_under_which_key() {
     for (line, reason) in [
         (
             "emit: sometimes",
-            "emit: 'sometimes' is none of on_close, on_change",
+            "emit: 'sometimes' is not one of on_close, on_change",
         ),
         ("emit: { every: 0s }", "every: must be greater than 0"),
         (
@@ -251,15 +251,15 @@ fn days_weeks_and_months_follow_the_calendar() {
     for (window, expected) in [
         (
             "{ tumbling: 1d, time_zone: Europe/Brlin }",
-            "window.time_zone: 'Europe/Brlin' is no time zone (did you mean 'Europe/Berlin'?)",
+            "window.time_zone: 'Europe/Brlin' is not a time zone (did you mean 'Europe/Berlin'?)",
         ),
         (
             "{ tumbling: 1d, time_zone: New York }",
-            "'New York' is no time zone (did you mean 'America/New_York'?)",
+            "'New York' is not a time zone (did you mean 'America/New_York'?)",
         ),
         (
             "{ tumbling: 1d, time_zone: '+02:00' }",
-            "'+02:00' is no time zone (write a name such as Europe/Berlin)",
+            "'+02:00' is not a time zone (write a name such as Europe/Berlin)",
         ),
         (
             "{ tumbling: 24h, time_zone: Europe/Berlin }",
@@ -283,7 +283,7 @@ fn days_weeks_and_months_follow_the_calendar() {
         ),
         (
             "{ tumbling: 1month 2d }",
-            "window.tumbling: '1month 2d' is no whole number of months",
+            "window.tumbling: '1month 2d' is not a whole number of months",
         ),
         ("{ tumbling: 0mo }", "must be greater than 0"),
         ("{ tumbling: 9999999999y }", "longer than a thousand years"),

@@ -413,7 +413,7 @@ fn a_job_without_key_or_time_is_told_what_to_add() {
         ),
         (
             "sql: SELECT v - LAG(v) OVER (PARTITION BY k ORDER BY window_time) AS v FROM {sums}",
-            "lack their key 'k'; select it",
+            "lack their key 'k'; help: select it",
         ),
         (
             "sql: SELECT a.k, b.v FROM {sums} a LEFT JOIN {sums} b ON a.k = b.k AND {same}",

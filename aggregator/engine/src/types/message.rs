@@ -34,7 +34,9 @@ impl Message {
     /// `line` is a sentence, or the result of [`with_help`].
     pub fn new(severity: Severity, line: impl Display) -> Message {
         let line = line.to_string();
-        let (text, help) = match line.rsplit_once(HELP_SEPARATOR) {
+        // In a list of errors, the remedy of one must not take in those after it.
+        let split = line.rsplit_once(HELP_SEPARATOR);
+        let (text, help) = match split.filter(|(_, help)| !help.contains('\n')) {
             Some((text, help)) => (text.to_owned(), Some(help.to_owned())),
             None => (line, None),
         };
@@ -54,17 +56,19 @@ impl Message {
         Message::new(Severity::Warning, line)
     }
 
-    /// A validation error in this input, which may be empty if it is not at hand.
+    /// A validation error in this input, which may be empty if it is not at hand. Its reason
+    /// may end with a remedy.
     pub fn located(severity: Severity, diagnostic: &Diagnostic, input: &str) -> Message {
         let mut bare = diagnostic.clone();
-        let help = bare.suggestion.take();
+        let suggestion = bare.suggestion.take();
+        let Message { text, help, .. } = Message::new(severity, &bare);
         let mut lines = input.trim_start_matches('\u{feff}').lines();
         let line = bare.line.checked_sub(1).and_then(|at| lines.nth(at));
         Message {
             severity,
-            text: bare.to_string(),
+            text,
             source: line.map(|it| (it.to_owned(), bare.column.saturating_sub(1))),
-            help,
+            help: (help.into_iter().chain(suggestion)).reduce(|own, more| format!("{own}; {more}")),
         }
     }
 
@@ -111,5 +115,34 @@ pub fn grouped(number: u64) -> String {
     match number {
         ..1_000 => number.to_string(),
         _ => format!("{},{:03}", grouped(number / 1_000), number % 1_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_in_a_validation_error_becomes_its_one_help() {
+        for (suggestion, help) in [(None, "cast it"), (Some("quote it"), "cast it; quote it")] {
+            let error = Diagnostic {
+                file: "f.yaml".to_owned(),
+                line: 1,
+                column: 2,
+                field: String::new(),
+                reason: with_help("is text", "cast it"),
+                suggestion: suggestion.map(str::to_owned),
+            };
+            let message = Message::located(Severity::Error, &error, "");
+            assert_eq!(message.text, "f.yaml:1:2: is text");
+            assert_eq!(message.help.as_deref(), Some(help));
+        }
+    }
+
+    #[test]
+    fn a_later_error_of_a_list_is_not_part_of_a_remedy() {
+        let list = format!("{}\nb is missing", with_help("a is text", "cast it"));
+        let message = Message::error(&list);
+        assert_eq!((message.text, message.help), (list, None));
     }
 }

@@ -55,8 +55,8 @@ impl RegexBudget {
         // Further patterns are refused without being compiled.
         self.used_bytes = self.bytes_max;
         Err(format!(
-            "the regular expressions need more than {} MiB together; use fewer of them, or smaller \
-             repeat counts",
+            "the regular expressions need more than {} MiB together; help: use fewer of them, or \
+             smaller repeat counts",
             self.bytes_max >> 20
         ))
     }

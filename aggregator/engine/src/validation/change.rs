@@ -33,7 +33,7 @@ pub enum Change {
 pub fn check_change(old: &Plan, new: &Plan) -> Change {
     if old.topic != new.topic {
         return Change::Refused(format!(
-            "topic: '{}' cannot become '{}'; declare a new topic",
+            "topic: '{}' cannot become '{}'; help: declare a new topic",
             old.topic, new.topic
         ));
     }
@@ -42,7 +42,8 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
     if let (Some(before), Some(after)) = (old.partitions, new.partitions) {
         if after < before {
             return Change::Refused(format!(
-                "partitions: {before} cannot become {after}; topics do not shrink"
+                "partitions: {before} cannot become {after}, since a topic's partition count \
+                 cannot decrease"
             ));
         }
         if after > before {

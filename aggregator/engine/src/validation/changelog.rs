@@ -148,21 +148,21 @@ pub fn source_warnings(
             Some(_) if !plan.can_take_upserts() => revisions_are_appended(declaration, topic),
             Some(changelog) if changelog.is_keyed_by_group && is_compacted(topic) => format!(
                 "topic '{topic}' is compacted and has key: group, so it keeps only the last window \
-                 of each group: a backlog or a reset of this job misses the others; declare it \
-                 with key: window"
+                 of each group: a backlog or a reset of this job misses the others; help: declare \
+                 it with key: window"
             ),
             Some(_) if plan.event_time.follows_clock() && !plan.writes_records() => format!(
-                "the results in topic '{topic}' can be revised, and by a clock a revision may count \
-                 in a later window than the result that it replaces; write time: record"
+                "the results in topic '{topic}' can be revised, and by a clock a revision may \
+                 count in a later window than the result that it replaces; help: write time: record"
             ),
             Some(_) if counts_at_window_end(&plan) => format!(
                 "by window_end, the last result of topic '{topic}' in each window counts in the \
-                 next window; write time: {{ field: window_time }}"
+                 next window; help: write time: {{ field: window_time }}"
             ),
             None if is_compacted(topic) && !plan.writes_records() => format!(
                 "topic '{topic}' is compacted, but this job aggregates it as a stream: each \
-                 version of a key counts, a tombstone takes nothing back, and a reset may give \
-                 other results; to aggregate the last row of each key, write changelog: upsert, \
+                 version of a key counts, a tombstone retracts nothing, and a reset may give other \
+                 results; help: to aggregate the last row of each key, write changelog: upsert, \
                  and to look up its rows, join it as a table"
             ),
             _ => continue,
@@ -198,6 +198,6 @@ fn revisions_are_appended(declaration: &Declaration, topic: &str) -> String {
     };
     format!(
         "the results in topic '{topic}' can be revised, and {step} takes each revision as a new \
-         record, so a result may count several times; {remedy}"
+         record, so a result may count several times; help: {remedy}"
     )
 }

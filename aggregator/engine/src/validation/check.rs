@@ -78,9 +78,9 @@ pub fn check_aggregation(
         return match old {
             None => Ok(()),
             Some(_) => Err(format!(
-                "the aggregation of '{topic}' cannot be taken away; `streamgauge job pause` stops \
-                 the job, `streamgauge job detach` removes it and keeps the topic, and \
-                 `streamgauge job delete` removes it with its results"
+                "the config aggregation of '{topic}' cannot be deleted; help: `streamgauge job \
+                 pause` stops the job, `streamgauge job detach` removes it and keeps the topic, \
+                 and `streamgauge job delete` removes it with its results"
             )),
         };
     };
@@ -97,7 +97,7 @@ pub fn check_aggregation(
         .is_some_and(|(old, new)| old != new)
     {
         return Err(
-            "rules: a topic holds either alerts or results; declare a new topic".to_owned(),
+            "rules: a topic holds either alerts or results; help: declare a new topic".to_owned(),
         );
     }
     let check_partitions = |declared: Option<i32>| match declared {
@@ -170,9 +170,9 @@ pub fn check_handover(topic: &str, old: &str, new: &str) -> Result<(), String> {
         return Ok(());
     };
     Err(format!(
-        "{cause}, so a new version cannot take over where the job stands; to compute the results \
-         anew from the records that the sources retain, use apply --from earliest, and to begin \
-         without state, --from latest"
+        "{cause}, so a new version cannot take over from the running one; help: to compute the \
+         results anew from the records that the sources retain, use apply --from earliest, and to \
+         begin without state, --from latest"
     ))
 }
 
@@ -201,7 +201,7 @@ pub fn text_to_store(topic: &str, old: Option<&str>, new: &str, partitions: i32)
 pub fn check_partition_growth(topic: &str, aggregation: Option<&str>) -> Result<(), String> {
     match aggregation {
         Some(text) if !text.trim().is_empty() => Err(format!(
-            "topic '{topic}' is derived: its groups and their state would move between partitions; raise `partitions` in its declaration instead"
+            "topic '{topic}' is derived: its groups and their state would move between partitions; help: raise `partitions` in its declaration instead"
         )),
         _ => Ok(()),
     }
@@ -299,13 +299,14 @@ fn compile_parsed(
         SourceTopic::Derived(text) => text,
         SourceTopic::Plain => {
             return Err(CompileFailure::NoSource(format!(
-                "no job writes topic '{source}'; rules are evaluated on the results of one, so \
-                 name a derived topic in from.topic"
+                "no job writes topic '{source}', and rules are evaluated only on a job's results; \
+                 help: name a derived topic in from.topic"
             )));
         }
         SourceTopic::Missing => {
             return Err(CompileFailure::NoSource(format!(
-                "source topic '{source}' does not exist; apply the declaration that makes it"
+                "source topic '{source}' does not exist; help: apply the declaration that creates \
+                 it"
             )));
         }
     };
@@ -319,8 +320,8 @@ fn compile_parsed(
     let plan = Plan::compile(&made_by).ok();
     if let Some(missing) = plan.as_ref().and_then(|it| it.unknown_results(exists)) {
         return Err(CompileFailure::NoSource(format!(
-            "'{source}' reads the results in '{missing}', which does not exist; apply the \
-             declaration that makes it"
+            "'{source}' reads the results in '{missing}', which does not exist; help: apply the \
+             declaration that creates it"
         )));
     }
     rules_plan(declaration, &made_by, find).map_err(|mistakes| in_lines(&mistakes))

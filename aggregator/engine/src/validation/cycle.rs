@@ -15,8 +15,8 @@ pub fn check_cycles(job: &Declaration, others: &[(&str, &str)]) -> Result<(), St
     };
     let (first, _) = path.split_once(" -> ").unwrap_or((&path, ""));
     Err(format!(
-        "from.topic: records would go round these topics for ever: {path} -> {first}; let one of \
-         the jobs read or write another topic"
+        "from.topic: the jobs would form a cycle: {path} -> {first}; help: let one of the jobs \
+         read or write another topic"
     ))
 }
 

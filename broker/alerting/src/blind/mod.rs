@@ -184,7 +184,10 @@ pub(crate) fn assess(
         let doubt = doubt.or(of_causes);
         match before {
             Some(before) if doubt.is_none() && has_recovered(monitor, &chain, before) => {
-                let summary = format!("Rule {title} sees again (before: {})", reason_of(before));
+                let summary = format!(
+                    "Rule {title} is evaluated again (before: {})",
+                    reason_of(before)
+                );
                 assessment
                     .changes
                     .push(resolved(before, summary, RECOVERED, now_ms));

@@ -523,7 +523,8 @@ fn the_end_of_the_alert_names_the_job_and_the_cause() {
     let firing = step(RULES, &jobs(Sight::Blind), &[], 0);
     assert_eq!(
         step(RULES, &jobs(Sight::Sees), &firing, 1)[0].summary(),
-        "Rule Many sees again (before: in job minutes, all of the last 5 records are unreadable)"
+        "Rule Many is evaluated again (before: in job minutes, all of the last 5 records are \
+         unreadable)"
     );
 }
 

@@ -172,7 +172,7 @@ fn native_receivers(
         let (name, line) = (&key.text, key.line);
         let mut refuse = |reason| notes.refuse(Mistake { line, reason });
         if !seen.insert(name) {
-            refuse(format!("receiver {name} is there twice"));
+            refuse(format!("receiver {name} is defined twice"));
         }
         match receiver(node, &mut |name: &str| files.read(name)) {
             Ok((receiver, templates, heartbeat)) => {
@@ -499,7 +499,7 @@ fn endpoint(
     let authorization = secret("authorization", here, file, read_secret)?;
     let authorization = authorization.map(|text| {
         let mut header = HeaderValue::try_from(text)
-            .map_err(|_| "authorization is no value of a header, such as `Bearer …`")?;
+            .map_err(|_| "authorization is not a header value such as `Bearer …`")?;
         header.set_sensitive(true);
         Ok::<_, String>(header)
     });
@@ -589,7 +589,7 @@ fn email_of(written: WrittenEmail, read_secret: &mut impl ReadSecret) -> Result<
         .collect();
     let to = to?;
     if to.is_empty() {
-        return Err("to names nobody".to_owned());
+        return Err("`to` has no address".to_owned());
     }
     let (here, file) = (written.password, written.password_file);
     let password = secret("password", here, file, read_secret)?;
@@ -654,7 +654,7 @@ fn mailbox(text: &str) -> Result<(), String> {
     });
     match is_address {
         true => Ok(()),
-        false => Err(format!("{text:?} is no address such as name@host")),
+        false => Err(format!("{text:?} is not an address such as name@host")),
     }
 }
 
@@ -706,7 +706,8 @@ impl<'de> Deserialize<'de> for Span {
         let span = span
             .filter(|span| *span <= 292 * 366 * 86_400_000)
             .map(Span);
-        let wrong = || D::Error::custom(format!("{text:?} is no time such as 30s, 5m or 4h"));
+        let wrong =
+            || D::Error::custom(format!("{text:?} is not a duration such as 30s, 5m or 4h"));
         span.ok_or_else(wrong)
     }
 }
@@ -839,7 +840,7 @@ mod tests {
             "r.yaml:2: receiver none: needs exactly one of",
             "r.yaml:3: receiver two: needs exactly one of",
             "r.yaml:4: receiver field: unknown field `uri`, expected one of `url`",
-            "r.yaml:5: receiver wait: \"soon\" is no time",
+            "r.yaml:5: receiver wait: \"soon\" is not a duration",
             "r.yaml:6: receiver gone: url_file: nowhere: not there",
             "r.yaml:7: receiver ftp: a url must have the form",
             "r.yaml:8: receiver am: an Alertmanager groups alerts itself",

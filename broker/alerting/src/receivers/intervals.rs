@@ -39,7 +39,7 @@ pub(super) fn read(
         if all.contains_key(&name) {
             return Err(Mistake::at(
                 node,
-                format!("{name} is there twice; rename one"),
+                format!("{name} is defined twice; rename one"),
             ));
         }
         let mut intervals = Vec::new();
@@ -69,7 +69,8 @@ fn interval(settings: Settings<'_>) -> Result<Interval, Mistake> {
         let ranges = settings.items(name).iter().map(|node| {
             let text = scalar(node).unwrap_or_default();
             range(text, value).ok_or_else(|| {
-                let reason = format!("{name}: {text:?} is no ascending range such as {examples}");
+                let reason =
+                    format!("{name}: {text:?} is not an ascending range such as {examples}");
                 Mistake::at(node, reason)
             })
         });
@@ -140,7 +141,7 @@ fn zone(node: &Node) -> Result<TimeZone, Mistake> {
     TimeZone::get(name).map_err(|_| {
         let why = match name {
             "Local" => "could differ between brokers",
-            _ => "is no time zone",
+            _ => "is not a time zone",
         };
         let reason = format!("location: {name:?} {why}; name one such as Europe/Berlin");
         Mistake::at(node, reason)

@@ -299,7 +299,7 @@ pub async fn follow(
             ),
             Ok(new) => {
                 let count = new.by_name.len();
-                logging::info!(receivers = count, "the receivers of alerts have changed");
+                logging::info!(receivers = count, "the alert receivers have changed");
                 warn(&new);
                 receivers.send_replace(Arc::new(new));
                 None
@@ -311,7 +311,7 @@ pub async fn follow(
         }
         if let Some(mistakes) = &mistakes {
             logging::error!(
-                "the receivers of alerts stay as they were, because of mistakes:\n{mistakes}"
+                "the receivers file has errors, so its previous content stays in use:\n{mistakes}"
             );
         }
         problem.send_replace(mistakes);

@@ -69,7 +69,7 @@ impl<'n> Settings<'n> {
                 let hint = hint.unwrap_or_else(|| format!("there are {all}"));
                 format!("unknown setting {name}; {hint}")
             } else if entries[..at].iter().any(|(other, _)| other.text == name) {
-                format!("{name} is there twice; remove one")
+                format!("{name} is set twice; remove one")
             } else {
                 continue;
             };

@@ -60,13 +60,13 @@ fn what_cannot_work_is_refused_with_its_line_and_the_remedy() {
         ),
         (child("receiver: null"), "'null' needs quotes"),
         (child("matchers: [{ team: db }]"), "single quotes"),
-        (child("matchers: [team]"), "no condition on a label"),
+        (child("matchers: [team]"), "not a label matcher"),
         (child("matchers: ['{team=db']"), "a label's name"),
         (child("matchers: [team=db env=test]"), "with commas"),
         (child("match_re: { team: '(' }"), ":4: route: "),
         (child("group_by: [a, '...']"), "remove it or the others"),
         (child("repeat_interval: 0s"), "greater than 0"),
-        (child("{ continue: true, continue: false }"), "there twice"),
+        (child("{ continue: true, continue: false }"), "set twice"),
         (
             child("active_time_intervals: [day]") + night,
             "no \"day\", only [\"n\"]",
@@ -108,7 +108,7 @@ fn what_cannot_work_is_refused_with_its_line_and_the_remedy() {
             "end_time must",
         ),
         ("location: Local", "differ between brokers"),
-        ("location: Mars/Olympus", "no time zone"),
+        ("location: Mars/Olympus", "not a time zone"),
     ];
     let receivers = [
         (

@@ -26,7 +26,7 @@ pub fn addressed(email: &Email, own: &Value) -> Result<Email, String> {
     let mut email = email.clone();
     if !own.is_null() {
         let [from, to] = ["from", "to"].map(|name| {
-            let wrong = || format!("{name}: {} is no address such as name@host", own[name]);
+            let wrong = || format!("{name}: {} is not an address such as name@host", own[name]);
             let all = mailboxes(&own[name]).ok_or_else(wrong)?;
             Ok::<_, String>(Vec::from_iter(all.iter().map(|it| it.email.to_string())))
         });

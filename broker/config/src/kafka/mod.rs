@@ -174,12 +174,13 @@ impl KafkaSettings {
             })
         };
         if !self.list(BOOTSTRAP_SERVERS).iter().all(is_own) {
-            let reason = "names another node, but not its id; set controller.quorum.voters to the \
-                          id@host:port of the cluster's first brokers";
+            let reason = "names another node, but not its id; help: set controller.quorum.voters \
+                          to the id@host:port of the cluster's first brokers";
             return Err(self.conflict(BOOTSTRAP_SERVERS, reason));
         }
         if self.list(ROLES) == ["BROKER"] {
-            let reason = "says that other nodes are the controllers; set controller.quorum.voters";
+            let reason =
+                "says that other nodes are the controllers; help: set controller.quorum.voters";
             return Err(self.conflict(ROLES, reason));
         }
         if let Some(controller) = controller.filter(|controller| controller.port != 0) {
@@ -190,8 +191,8 @@ impl KafkaSettings {
             return Err(ConfigProblem::Conflict {
                 origin: self.origin(ZOOKEEPER),
                 reason: format!(
-                    "unknown setting {ZOOKEEPER}: brokers find each other without ZooKeeper; set \
-                     {VOTERS}, or remove it for a single broker"
+                    "unknown setting {ZOOKEEPER}: brokers find each other without ZooKeeper; help: \
+                     set {VOTERS}, or remove it for a single broker"
                 ),
             });
         }
@@ -217,7 +218,7 @@ impl KafkaSettings {
             false => Err(self.conflict(
                 setting,
                 "names a listener with TLS or SASL, but traffic between brokers is protected only \
-                 by streamgauge.peer.certs.dir; set that",
+                 by streamgauge.peer.certs.dir; help: set that",
             )),
         }
     }

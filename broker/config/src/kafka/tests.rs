@@ -154,7 +154,7 @@ fn the_controller_listener_is_the_peer_listener() {
     assert_eq!(addresses(listeners), ["a:9093", "[::1]:19093"]);
     let joins = "node.id=4\nadvertised.listeners=PLAINTEXT://d:9092";
     assert_eq!(addresses(joins), ["here:9093", "0.0.0.0:9093"]);
-    warning(&load(THREE).unwrap(), "can pass for a broker");
+    warning(&load(THREE).unwrap(), "can impersonate a broker");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn what_cannot_be_ignored_is_an_error_with_its_line() {
     for (more, reason) in [
         (
             "num.io.thread=8",
-            ":12: unknown setting num.io.thread; did you mean num.io.threads?",
+            ":12: unknown setting num.io.thread; help: did you mean num.io.threads?",
         ),
         (
             "principal.builder.class=a.B",

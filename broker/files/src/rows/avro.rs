@@ -62,7 +62,7 @@ struct Header {
 impl Header {
     fn read(file: &mut impl Read) -> io::Result<Header> {
         if exactly(file, 4)? != b"Obj\x01" {
-            return Err(io::Error::other("it is no object container file"));
+            return Err(io::Error::other("it is not an object container file"));
         }
         let mut metadata = BTreeMap::new();
         while let count @ (..=-1 | 1..) = long(file)? {

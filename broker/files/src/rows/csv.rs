@@ -94,8 +94,8 @@ impl Table<'_> {
             Some(Totals::Skip) => return visit(place, Item::Skipped("total")),
             None => {
                 return Err(Error::Invalid(format!(
-                    "{place} may have the sums of other rows: {}; decide with --totals skip or \
-                     --totals keep",
+                    "{place} may have the sums of other rows: {}; help: decide with --totals skip \
+                     or --totals keep",
                     quoted(line)
                 )));
             }

@@ -73,7 +73,7 @@ impl CsvLayout {
             }
             (Some(line @ 1..), _) => {
                 return Err(Error::Invalid(format!(
-                    "--header {line} is no row among the first {} lines",
+                    "--header {line} is not a row among the first {} lines",
                     lines.len()
                 )));
             }
@@ -87,9 +87,9 @@ impl CsvLayout {
                 let line = table.rows.get(table.first_full()).map_or(1, |it| it.0.0);
                 let text = lines.get(line as usize - 1).map_or("", String::as_str);
                 Err(Error::Invalid(format!(
-                    "line {line} may be a header or a row: {}; decide with --header {line}, or with \
-                     --columns NAME,… or --header 0 if there is none, or read whole lines with \
-                     --format text",
+                    "line {line} may be a header or a row: {}; help: decide with --header {line}, \
+                     or with --columns NAME,… or --header 0 if there is none, or read whole lines \
+                     with --format text",
                     quoted(text)
                 )))
             }

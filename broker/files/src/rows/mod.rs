@@ -62,7 +62,7 @@ impl Rows {
             _ => {
                 if let Some(archive) = detect_archive(&beginning) {
                     return Err(Error::Invalid(format!(
-                        "{archive}; save a spreadsheet as CSV"
+                        "{archive}; help: save a spreadsheet as CSV"
                     )));
                 }
                 (encoding, warning) = match options.encoding {

@@ -114,7 +114,7 @@ impl Destination {
         while consumer.position(partition) < Some(offsets.end) {
             if began.elapsed() > SAMPLE_TIME_MAX {
                 return Err(OperationError::Refused(format!(
-                    "{partition} returns no records; check its brokers"
+                    "{partition} returns no records; help: check its brokers"
                 )));
             }
             for fetched in consumer.poll_batches(Duration::from_millis(500)).await? {
@@ -228,7 +228,7 @@ impl Destination {
         };
         if text("cleanup.policy").contains("compact") && !has_keys {
             return Err(OperationError::Refused(format!(
-                "topic {topic} is compacted; name a column with --key"
+                "topic {topic} is compacted; help: name a column with --key"
             )));
         }
         let (now_ms, mut oldest_ms) = (now_ms(), i64::MAX);
@@ -236,8 +236,8 @@ impl Destination {
             let check = |name: &str, needed: i64, what: String| match needed <= limit(name) {
                 true => Ok(()),
                 false => Err(OperationError::Refused(format!(
-                    "{}: {what} is past the topic's limit, so nothing is written; \
-                     raise that with: {}",
+                    "{}: {what} is past the topic's limit, so nothing is written; help: raise the \
+                     limit with `{}`",
                     file.name(),
                     remedy(name, needed.saturating_mul(2))
                 ))),
@@ -288,8 +288,8 @@ impl Destination {
                      delete these records"
                 )),
                 false => self.warnings.push(format!(
-                    "retention will soon delete the records from before {}; \
-                     keep them with: {}",
+                    "retention will soon delete the records from before {}; help: keep them with \
+                     `{}`",
                     timestamp_text(now_ms - limit(RETENTION)),
                     remedy(RETENTION, -1)
                 )),

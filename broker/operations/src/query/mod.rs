@@ -423,7 +423,7 @@ fn new_run(
 }
 
 fn stalled() -> OperationError {
-    let reason = "the brokers have returned no records for a minute; check their state";
+    let reason = "the brokers have returned no records for a minute; help: check their state";
     OperationError::Refused(reason.to_owned())
 }
 

@@ -137,7 +137,7 @@ impl Query<'_> {
         {
             if fallback.is_within(&rows) {
                 let text = "the query ended before its newest records, so rows can be missing \
-                            anywhere in the order; narrow it by time, or use a smaller LIMIT";
+                            anywhere in the order; help: narrow it by time, or use a smaller LIMIT";
                 self.warn(text.to_owned());
                 return rows;
             }
@@ -155,7 +155,7 @@ impl Query<'_> {
                 return rows;
             }
             (Some(it), Some(Limit::Time | Limit::Memory)) if it.is_cut() => {
-                let text = "the query ran out of time or memory, and no period is complete; \
+                let text = "the query ran out of time or memory, and no period is complete; help: \
                             narrow it with WHERE or a smaller LIMIT";
                 self.warn(text.to_owned());
                 return rows;

@@ -272,7 +272,7 @@ fn warnings(
     if streams.len() > 1 && options.from_ms.or(options.to_ms).is_some() {
         texts.push(format!(
             "the time range limits each of the topics {}, so a join finds no rows that were \
-             written outside it; to limit one topic only, use WHERE on its time",
+             written outside it; help: to limit one topic only, use WHERE on its time",
             Vec::from_iter(streams).join(", ")
         ));
     }

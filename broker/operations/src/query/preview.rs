@@ -104,7 +104,7 @@ pub async fn describe(
         return Err(lacking(shortage).into());
     }
     if rows.is_empty() && summary.unreadable == 0 && summary.limit == Some(Limit::Time) {
-        let reason = format!("no record of topic '{topic}' was read in time; retry");
+        let reason = format!("no record of topic '{topic}' was read in time; help: retry");
         return Err(OperationError::Refused(reason));
     }
     let (mut memory, parsed_bytes) = (query.take_memory(), keep_parsable(&mut rows));

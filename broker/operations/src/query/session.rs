@@ -170,7 +170,7 @@ impl Session {
             });
         }
         let message =
-            Some("a job makes it, so a query also needs DescribeConfigs on it".to_owned());
+            Some("a job writes it, so a query also needs DescribeConfigs on it".to_owned());
         Err(ClientError::Refused {
             what: format!("topic {topic}"),
             code,
@@ -245,7 +245,7 @@ impl Session {
             format!("/api/topics/{path}/schema?partition={partition}&offset={offset}&part={part}");
         match ask::call_with(self.client(), "GET", &target, None).await {
             Err(OperationError::Client(ClientError::Protocol { .. })) => Err(failed(
-                "the broker has no registry; name one with --schema-registry".to_owned(),
+                "the broker has no registry; help: name one with --schema-registry".to_owned(),
             )),
             answer => ask::parse(&answer?),
         }

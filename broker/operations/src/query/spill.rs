@@ -86,7 +86,7 @@ impl SpillFile {
         let (path, advice) = (self.directory.path.display(), self.directory.advice);
         format!(
             "the query exceeds its memory, and cannot write a temporary file in {path}: {error}; \
-             {advice}, or narrow the query"
+             help: {advice}, or narrow the query"
         )
     }
 }

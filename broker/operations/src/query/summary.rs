@@ -110,9 +110,9 @@ impl Summary {
                 _ => "narrow the query, or use `streamgauge sql`",
             };
             texts.push(format!(
-                "only the newest records were read: the answer covers the record timestamps from \
+                "only the newest records were read: the result covers the record timestamps from \
                  {from} to {to}, and lacks some or all of the earlier records, also in joins and \
-                 window functions; {remedy}"
+                 window functions; help: {remedy}"
             ));
         }
         if let Some(shortage) = self.shortage {
@@ -126,8 +126,8 @@ impl Summary {
         if self.tally.has_skipped_tail {
             texts.push(format!(
                 "a partition was read until {PAST_PERIOD_RECORDS_MAX} records in a row were past \
-                 the period; records that were appended even later are missing; to include them, \
-                 compare `_timestamp` in WHERE instead of setting an end time"
+                 the period; records that were appended even later are missing; help: to include \
+                 them, compare `_timestamp` in WHERE instead of setting an end time"
             ));
         }
         self.warnings

@@ -577,7 +577,11 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
         ("windows, by: [shpo]", "error", "are [shop, host]"),
         ("windows, columns: [m]", "error", "no column m"),
         ("windows, column: m", "warning", "no column m"),
-        ("windows, column: n, columns: [n]", "error", "beside"),
+        (
+            "windows, column: n, columns: [n]",
+            "error",
+            "cannot be combined",
+        ),
         ("windows, columns: [n, n]", "error", "twice"),
         ("windows, unit: { m: EUR }", "error", "unit names m"),
         ("windows, unit: currency", "error", "such as EUR"),
@@ -593,7 +597,7 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
         ("windows, stack: true, column: mean", "warning", "no total"),
         ("windows, stack: true, zero: false", "error", "at zero"),
         ("windows, stack: true, type: bars", "error", "type: line"),
-        ("windows, zero: 5", "error", "none of true, false"),
+        ("windows, zero: 5", "error", "not one of true, false"),
         (
             "windows }\nrange: { from: now-1h, to: now",
             "error",

@@ -59,12 +59,12 @@ pub(super) struct DiffArgs {
     /// Also recompute the results from this position: earliest, latest, a time, a duration such as
     /// 2h, an offset, or per-partition offsets such as 0:120,1:90. Alerts are not recomputed.
     /// With several declarations, a job that can keep its state is not recomputed if its source has
-    /// lost its beginning.
+    /// lost its oldest records.
     #[arg(long, value_name = "POSITION", value_parser = life::position)]
     from: Option<Position>,
     /// Let a job write to a topic that has other producers' records. With --from, also recompute a
-    /// job whose source has lost its beginning, or whose results a downstream join would receive
-    /// twice.
+    /// job whose source has lost its oldest records, or whose results a downstream join would
+    /// receive twice.
     #[arg(long)]
     force: bool,
     /// Also delete the jobs and dashboards that the files do not declare. The state and the results

@@ -44,7 +44,7 @@ pub(super) async fn steps<'w>(
     let scripts = scripts_in_directories(&args.files);
     if let Some((file, topic)) = scripts.iter().find(|it| topics.contains(&it.1)) {
         return Err(CommandError::Refused(format!(
-            "{file} declares '{topic}'; add it with -f"
+            "{file} declares '{topic}'; help: add it with -f"
         )));
     }
     let mut spared = Vec::new();
@@ -80,7 +80,7 @@ pub fn name_skipped(files: &[PathBuf], depth: Depth) {
             let read = Resources::read(std::slice::from_ref(file), depth);
             lines.extend(read.declared.declarations.iter().map(|(_, job)| {
                 format!(
-                    "{}: not applied: a directory stands for its YAML files; add -f {name}",
+                    "{}: not applied: only the YAML files of a directory are read; add -f {name}",
                     job.topic
                 )
             }));
@@ -151,7 +151,8 @@ async fn job_step<'w>(
     let refusal = |reason: String| {
         CommandError::Refused(format!(
             "'{topic}' is not pruned, because it may have records of other producers, and \
-             {reason}; to delete the job with all records: streamgauge topic delete {topic}"
+             {reason}; help: to delete the job with all records, run `streamgauge topic delete \
+             {topic}`"
         ))
     };
     let is_shared = is_shared(client, args, &topic)

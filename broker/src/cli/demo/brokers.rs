@@ -105,7 +105,7 @@ impl Brokers {
                 let ended = node.child.try_wait().ok().flatten();
                 if ended.is_some() || Instant::now() > deadline {
                     return Err(CommandError::Refused(format!(
-                        "broker {} does not start; {} says why",
+                        "broker {} failed to start; help: see its log, {}",
                         node.id,
                         node.log.display()
                     )));
@@ -127,7 +127,7 @@ impl Brokers {
                     node.has_ended = true;
                     let log = node.log.display();
                     print(&format!(
-                        "broker {} has ended ({status}); its log: {log}\n",
+                        "broker {} has exited ({status}); its log: {log}\n",
                         node.id
                     ))?;
                 }

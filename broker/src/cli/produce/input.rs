@@ -52,7 +52,9 @@ pub(super) fn check(paths: &[PathBuf]) -> Result<ProgressBar, CommandError> {
 /// `None` for a pipe or a device, which must be opened only once.
 fn size_of(path: &Path) -> io::Result<Option<u64>> {
     match path.metadata()? {
-        found if found.is_dir() => Err(io::Error::other("is a directory; name the files in it")),
+        found if found.is_dir() => Err(io::Error::other(
+            "is a directory; help: name the files in it",
+        )),
         found if found.is_file() => File::open(path).map(|_| Some(found.len())),
         _ => Ok(None),
     }

@@ -76,7 +76,8 @@ impl<R: BufRead> Lines<R> {
     }
 
     fn read_utf16(&mut self, unit_of: fn([u8; 2]) -> u16) -> io::Result<String> {
-        let damaged = || io::Error::other("begins as UTF-16, but is damaged; save it as UTF-8");
+        let damaged =
+            || io::Error::other("begins as UTF-16, but is damaged; help: save it as UTF-8");
         let mut units = Vec::new();
         while units.last() != Some(&b'\n'.into())
             && units.len() < LINE_BYTES_MAX + 2
@@ -110,7 +111,8 @@ pub(super) fn doubt_about(first_line: &[u8]) -> Option<&'static str> {
         );
     }
     line.trim().contains('\r').then_some(
-        "the lines end with CR alone, so they become one record; pass them through tr '\\r' '\\n'",
+        "the lines end with CR alone, so they become one record; help: pipe them through `tr '\\r' \
+         '\\n'`",
     )
 }
 

@@ -117,7 +117,7 @@ impl<'a> Output<'a> {
             };
             let file = &self.file;
             CommandError::Refused(format!(
-                "{file}{error}; {written}; if it is text, use --lines"
+                "{file}{error}; {written}; help: if it is text, use --lines"
             ))
         })
     }

@@ -205,7 +205,7 @@ pub(super) async fn quorum(client: &mut Client) -> Result<Quorum, ClientError> {
     let mut partitions = response.topics.into_iter().flat_map(|it| it.partitions);
     let log = partitions.next().ok_or_else(|| ClientError::Invalid {
         what: WHAT.to_owned(),
-        reason: "the broker's answer leaves it out".to_owned(),
+        reason: "it is missing from the broker's response".to_owned(),
     })?;
     check(WHAT, log.error_code, log.error_message)?;
     let member = |state: &ReplicaState| (state.replica_id.0, state.replica_directory_id);

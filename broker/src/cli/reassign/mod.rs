@@ -62,7 +62,7 @@ pub(super) struct MoveArgs {
     /// Limit the bytes per second that each broker sends and receives for the moves, such as 50MB.
     #[arg(long, value_name = "RATE", value_parser = throttle::parse_rate)]
     throttle: Option<u64>,
-    /// The most partitions that are copied at a time.
+    /// The maximum number of partitions that are copied at a time.
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=50))]
     max_moves: u8,
@@ -226,7 +226,10 @@ async fn cancel(client: &mut Client, task: Task, format: Format) -> Result<(), C
     survey = prepare::survey(client, |_| true).await?;
     if notes.is_empty() {
         if let Some(other) = State::load(&survey)? {
-            let reason = format!("the unfinished command is {}; cancel that one", other.task);
+            let reason = format!(
+                "the unfinished command is {}; help: cancel that one",
+                other.task
+            );
             return Err(CommandError::Refused(reason));
         }
         notes.push("There is nothing to cancel.".to_owned());

@@ -79,7 +79,7 @@ pub(super) async fn prepare(
                 && !survey.brokers.contains_key(&id)
             {
                 return Err(CommandError::Refused(format!(
-                    "broker {id} is not registered; see `streamgauge broker list`"
+                    "broker {id} is not registered; help: run `streamgauge broker list`"
                 )));
             }
             State::new(task, quorum.voters.len())

@@ -128,10 +128,12 @@ impl SqlArgs {
     fn check_output(&self) -> Result<(), CommandError> {
         let reason = match () {
             () if self.output != Some(Output::Parquet) => return Ok(()),
-            () if io::stdout().is_terminal() => "is binary; send it to a file, with > rows.parquet",
-            () if self.follow => "needs a query that ends; leave out --follow",
+            () if io::stdout().is_terminal() => {
+                "is binary; help: send it to a file, with > rows.parquet"
+            }
+            () if self.follow => "needs a query that ends; help: leave out --follow",
             () if self.statement.is_none() && io::stdin().is_terminal() => {
-                "holds one query; pass it as an argument"
+                "holds one query; help: pass it as an argument"
             }
             () => return Ok(()),
         };
@@ -170,7 +172,8 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
     let files = tables::files_of(sql);
     let local = match &files {
         Some(_) if args.follow || args.job.is_some() => {
-            let reason = "--follow and --job need topics; load the file with streamgauge import";
+            let reason =
+                "--follow and --job need topics; help: load the file with streamgauge import";
             return Err(CommandError::Refused(reason.to_owned()));
         }
         Some(files) => {
@@ -250,7 +253,7 @@ fn print_warnings(summary: &Summary) {
 
 fn print_listing(listing: Listing, args: &SqlArgs) -> Result<(), CommandError> {
     if args.output == Some(Output::Parquet) {
-        let reason = "--output parquet needs a SELECT; use table, json or csv";
+        let reason = "--output parquet needs a SELECT; help: use table, json or csv";
         return Err(CommandError::Refused(reason.to_owned()));
     }
     let mut writer = args.writer(Some(&listing.columns));

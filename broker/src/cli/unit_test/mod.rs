@@ -92,7 +92,7 @@ fn run_case(
                 .find(|it| !simulation.topics.contains_key(*it))
             {
                 return Err(CommandError::Refused(format!(
-                    "records lacks the source '{source}'; write [] if it is empty"
+                    "records lacks the source '{source}'; help: write [] if it is empty"
                 )));
             }
             let fates = simulation.run(&plan)?;
@@ -109,7 +109,8 @@ fn run_case(
         let actual = match job.rules.is_empty() {
             true => current_rows(plan, records)?,
             false if plan.writes_rows() && !case.has_timestamps() => {
-                let reason = "rules on a table go by the clock, so its records need a timestamp";
+                let reason =
+                    "rules on a table use the record timestamps, so its records need a timestamp";
                 return Err(CommandError::Refused(reason.to_owned()));
             }
             false => fired(&simulation.alerts(job, 0)?),

@@ -68,7 +68,7 @@ pub(super) async fn ask<T, F: Future<Output = Result<T, ErrorCode>>>(
         }
     };
     let answer = tokio::time::timeout(PATIENCE, asking).await;
-    answer.map_err(|_| Problem::unavailable("the notifier of alerts is starting; ask again"))
+    answer.map_err(|_| Problem::unavailable("the notifier of alerts is starting; retry"))
 }
 
 /// The alerts of the moment, at most so many, if the notifier is not [`elsewhere`].

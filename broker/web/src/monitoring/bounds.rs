@@ -90,7 +90,7 @@ pub(super) async fn find(
     let topic = topics::find(broker, name)?;
     let number = |name| {
         let number = question.number(name)?.filter(|it| *it >= 0);
-        number.ok_or_else(|| Problem::bad_request(format!("{name} must be a number from 0 on")))
+        number.ok_or_else(|| Problem::bad_request(format!("{name} must be a number of at least 0")))
     };
     let (offsets, bytes) = (number("start")?..number("end")?, number("bytes")? as u64);
     let text = question.parameter("field").unwrap_or("null");

@@ -149,7 +149,8 @@ fn check(
             false => "variables, and for a chart's type, columns, by, unit, compare and reduce",
         };
         let reason = format!(
-            "{METADATA_VERSION} is too low for {fields}; raise it to {level} with kafka-features"
+            "{METADATA_VERSION} is too low for {fields}; help: raise it to {level} with \
+             kafka-features"
         );
         return Err(vec![error(file, reason)]);
     }
@@ -289,7 +290,7 @@ pub(super) fn read(text: &str) -> Result<Dashboard, Vec<Diagnostic>> {
     let documents = Documents::parse(text, FILE_NAME)?;
     let reason = match documents.dashboards.as_slice() {
         [dashboard] if documents.declarations.is_empty() => return Ok(dashboard.clone()),
-        [_] => "a derived topic is no part of a dashboard".to_owned(),
+        [_] => "the text must declare only a dashboard, and no job".to_owned(),
         others => format!("one dashboard is needed, not {}", others.len()),
     };
     Err(vec![error(FILE_NAME, reason)])

@@ -42,7 +42,7 @@ impl Question {
     /// `target` is path and query, as in a request line.
     pub fn new(method: &str, target: &str, body: Bytes) -> Result<Question, Problem> {
         let method = Method::from_bytes(method.as_bytes())
-            .map_err(|_| Problem::bad_request("the method is not one of HTTP"))?;
+            .map_err(|_| Problem::bad_request("the HTTP method is invalid"))?;
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let parts = path.split('/').filter(|part| !part.is_empty());
         let path: Result<Vec<String>, Problem> = parts

@@ -191,7 +191,7 @@ fn cursor(question: &Question, order: Order) -> Result<Option<Place>, Problem> {
         let window_end = window_end.parse().ok()?;
         Some(Place::new(order, window_end, group))
     });
-    let wrong = || Problem::bad_request("cursor is not from the field next of an answer");
+    let wrong = || Problem::bad_request("cursor must be the field next of an earlier response");
     place.map(Some).ok_or_else(wrong)
 }
 

@@ -23,7 +23,7 @@ const MATCHERS_MAX: usize = 100;
 /// A regular expression is expanded to 2,000 times its length before its compiled size is known.
 const MATCHERS_BYTES_MAX: usize = 32 << 10;
 const COMMENT_BYTES_MAX: usize = 4_096;
-pub(super) const TOO_MANY: &str = "there are too many silences; end some of them first";
+pub(super) const TOO_MANY: &str = "there are too many silences; help: end some of them first";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -46,7 +46,7 @@ impl NewSilence {
         let new: NewSilence = serde_json::from_slice(body).map_err(|error| error.to_string())?;
         let text = |value: &Value| match value.as_str() {
             Some(text) => Ok(text.to_owned()),
-            None => Err(format!("{value} is no text")),
+            None => Err(format!("{value} is not a string")),
         };
         let count = new.matchers.as_array().map(Vec::len);
         let count = count.or(new.matchers.as_object().map(|labels| labels.len()));
@@ -79,8 +79,8 @@ impl NewSilence {
             comment: new.comment,
         };
         if silence.is_boundless() {
-            let reason = "would silence every alert without its labels; add a matcher that needs \
-                          a label, such as alert=~\".+\"";
+            let reason = "would silence every alert without its labels; help: add a matcher that \
+                          needs a label, such as alert=~\".+\"";
             return Err(reason.to_owned());
         }
         check_bounds(&silence, now_ms)?;
@@ -93,7 +93,7 @@ pub(super) fn check_size(count: usize, bytes: usize) -> Result<(), String> {
     if count > MATCHERS_MAX || bytes > MATCHERS_BYTES_MAX {
         return Err(format!(
             "has more than {MATCHERS_MAX} matchers, or they are longer than {MATCHERS_BYTES_MAX} \
-             bytes together; split it into several"
+             bytes together; help: split it into several"
         ));
     }
     Ok(())
@@ -248,7 +248,7 @@ mod tests {
             ("", "EOF"),
             (r#"{"matchers":{},"hours":1}"#, "every alert"),
             (r#"{"matchers":["shop=~\".*\""],"hours":1}"#, "every alert"),
-            (r#"{"matchers":{"shop":5},"hours":1}"#, "no text"),
+            (r#"{"matchers":{"shop":5},"hours":1}"#, "not a string"),
             (r#"{"matchers":{"shop":"a"}}"#, "needs hours or until"),
             (r#"{"matchers":{"shop":"a"},"hours":-1}"#, "end before"),
             (

@@ -58,7 +58,7 @@ pub(super) fn group(
             let group = question.parameter("group").unwrap_or("{}");
             let mut group: BTreeMap<String, Box<RawValue>> =
                 serde_json::from_str(group).map_err(|error| {
-                    Problem::bad_request(format!("group is no JSON object: {error}"))
+                    Problem::bad_request(format!("group is not a JSON object: {error}"))
                 })?;
             names.iter().filter_map(|name| group.remove(name)).collect()
         }

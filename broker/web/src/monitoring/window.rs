@@ -71,12 +71,13 @@ pub(super) async fn find(
         derived.ok_or_else(|| Problem::not_found(format!("job '{topic}' does not exist")))?;
     if derived.plan.writes_table() {
         return Err(Problem::bad_request(format!(
-            "topic {topic} is a table, and has no windows; streamgauge topic rows lists its rows"
+            "topic {topic} is a table, and has no windows; help: run `streamgauge topic rows \
+             {topic}`"
         )));
     }
     if let EventTime::Processing = derived.plan.event_time {
         return Err(Problem::bad_request(
-            "this job goes by the time at which it read each record, which is not kept",
+            "this job uses processing time, which is not stored with the records",
         ));
     }
     if derived.plan.writes_records() || derived.plan.source_topics().len() > 1 {
@@ -162,7 +163,7 @@ fn wanted(question: &Question, derived: Arc<Derived>) -> Result<Wanted, Problem>
     if !derived.plan.groups_source_records() {
         return Err(Problem::bad_request(
             "this query aggregates the rows of a subquery, an UNNEST or a changelog, so no source \
-             record belongs to one result; query the source topic for the window's times",
+             record belongs to one result; help: query the source topic for the window's times",
         ));
     }
     let start_ms = question.number("start")?;
@@ -491,7 +492,7 @@ mod tests {
         let reason = |target: &str| searched(target).err().unwrap().reason;
         assert!(reason("/w?start=5").contains("columns shop"));
         assert!(reason("/w?group=%7B%7D").contains("start is missing"));
-        assert!(reason("/w?start=5&group=x").contains("no JSON object"));
+        assert!(reason("/w?start=5&group=x").contains("not a JSON object"));
         let turned = "/w?start=5&end=4&group=%7B%22shop%22:1%7D";
         assert!(reason(turned).contains("later than start"));
     }

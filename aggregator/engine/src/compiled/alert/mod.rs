@@ -390,8 +390,8 @@ fn refuse_forget_after(table: &str, mistakes: &mut Mistakes<'_>) {
         && declaration.forget_after_ms.is_some()
     {
         let reason = format!(
-            "has no meaning for rules on a table, whose alerts last as long as their rows; set it \
-             in the declaration of '{table}'"
+            "has no meaning for rules on a table, whose alerts last as long as their rows; help: \
+             set it in the declaration of '{table}'"
         );
         let mistake = declaration.diagnostic(&rule.alert, "forget_after", reason);
         mistakes.found.push(mistake);
@@ -408,14 +408,15 @@ fn why_not(source: &Plan) -> Option<String> {
     }
     if source.writes_records() && !source.writes_table() {
         return Some(format!(
-            "'{topic}' is no aggregation, so its rules need the plan that series_plan makes of it"
+            "'{topic}' is not an aggregation, so its rules need the plan that series_plan makes of \
+             it"
         ));
     }
     let mut groups = source.group_by.iter();
     groups.any(|group| group.name == "alert").then(|| {
         format!(
-            "the results in '{topic}' are grouped by a column 'alert', which is what an alert calls \
-             its own name; give the column another name"
+            "the results in '{topic}' are grouped by a column 'alert', which is reserved for the \
+             alert's name; help: give the column another name"
         )
     })
 }

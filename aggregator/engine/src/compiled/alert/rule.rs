@@ -229,13 +229,13 @@ impl Rule {
             }
             (None, Some(anomaly)) if silence == Silence::Unchanged => {
                 let reason = "anomaly needs the results of windows, and the source is a table; \
-                              use expr, or give its aggregation a window";
+                              help: use expr, or give its aggregation a window";
                 mistakes.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
                 None
             }
             (None, Some(anomaly)) if columns.has_simultaneous_rows => {
                 let reason = "anomaly needs one result for each key and window, and the source can \
-                              have several; use expr, or aggregate its rows in a window";
+                              have several; help: use expr, or aggregate its rows in a window";
                 mistakes.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
                 None
             }
@@ -294,16 +294,17 @@ impl Rule {
                 NoData::Ok
             }
             (Some(NoData::Zero | NoData::Firing), Silence::BetweenRows) => {
-                let reason = "the rows of the source come at any time, so none is ever missing; to \
-                              detect silence, aggregate in a window, and order and join its \
-                              results by window_time";
+                let reason = "the rows of the source come at any time, so none is ever missing; \
+                              help: to detect silence, aggregate in a window, and order and join \
+                              its results by window_time";
                 let error = CompileError::new(reason);
                 mistakes.add(declared, "no_data", &declared.alert, error);
                 NoData::Ok
             }
             (Some(NoData::Zero | NoData::Firing), Silence::NoRows) => {
-                let reason = "the source can have several rows for a key and a window; to detect \
-                              silence, put the rule on the aggregation that the source reads";
+                let reason = "the source can have several rows for a key and a window; help: to \
+                              detect silence, put the rule on the aggregation that the source \
+                              reads";
                 let error = CompileError::new(reason);
                 mistakes.add(declared, "no_data", &declared.alert, error);
                 NoData::Ok
@@ -315,8 +316,8 @@ impl Rule {
         let is_of_sessions = silence == Silence::NoWindow;
         if is_of_sessions && no_data == NoData::Ok && declared.for_ms > 0 {
             let reason = "a session is evaluated once, when it ends, and the silence after it ends \
-                          what was pending; leave out 'for', or set 'no_data: keep' to wait for \
-                          the next session";
+                          what was pending; help: leave out 'for', or set 'no_data: keep' to wait \
+                          for the next session";
             mistakes.add(declared, "for", &declared.alert, CompileError::new(reason));
         }
         // Otherwise the alert of a session would be over before anybody is told of it.

@@ -451,7 +451,7 @@ fn mistakes_in_rules_are_told_with_their_place() {
         ),
         (
             "- { alert: A, anomaly: { of: shop, season: 2m, sensitivity: 0 } }\n",
-            &["rules.A.anomaly.sensitivity: '0' is no number from 1 to 20"],
+            &["rules.A.anomaly.sensitivity: '0' is not a number from 1 to 20"],
         ),
         (
             "- { alert: A, anomaly: { of: window_time, season: 2m } }\n",
@@ -497,7 +497,7 @@ fn what_belongs_to_aggregations_is_refused_beside_rules() {
     assert!(
         mistakes[0]
             .to_string()
-            .contains("window: has no effect beside 'rules'")
+            .contains("window: has no effect with 'rules'")
     );
     let text = format!("{SOURCE}notify: [ops]\n");
     let mistakes = Declaration::parse_all(&text, "f.yaml").unwrap_err();

@@ -26,8 +26,8 @@ impl Plan {
             _ if self.event_time.follows_clock() => None,
             (DeclaredLateness::Auto, Some(operator)) => {
                 return Err(format!(
-                    "auto cannot revise the results of {operator}; write a duration instead, or \
-                     raise time.max_out_of_orderness"
+                    "auto cannot revise the results of {operator}; help: write a duration instead, \
+                     or raise time.max_out_of_orderness"
                 ));
             }
             (DeclaredLateness::Auto, None) => Some(AutoLateness::Declared),

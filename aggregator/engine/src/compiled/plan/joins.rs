@@ -96,7 +96,7 @@ fn why_not(
     if inputs[..input].iter().any(|other| other.name == *name) {
         return Some((
             "join.as",
-            format!("two topics are called '{name}'; give each its own name with 'as'"),
+            format!("two topics are called '{name}'; help: give each its own name with 'as'"),
         ));
     }
     let Declaration {
@@ -114,7 +114,7 @@ fn why_not(
         Within::Table => return None,
         _ if join.time.is_some() && time.clock.is_some() => (
             "join.time",
-            "has no effect: the job goes by a clock of the brokers",
+            "has no effect: the job uses append time or processing time",
         ),
         Within::Interval { .. } if *has_window => (
             "join.within",
@@ -131,7 +131,7 @@ fn why_not(
         ),
         Within::SameWindow if matches!(window?.kind, WindowKind::Session { .. }) => (
             "join.within",
-            "two topics have no sessions in common; use an interval or other windows",
+            "two topics have no sessions in common; help: use an interval or other windows",
         ),
         Within::SameWindow if window?.overlap() > OVERLAP_MAX => (
             "window.every",

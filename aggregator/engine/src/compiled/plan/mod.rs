@@ -178,7 +178,7 @@ impl Plan {
         let aggregation = aggregation.unwrap_or_default();
         let (rows, decoder) = Rows::new(&declaration.from, projection, &schemas);
         let window = windows(declaration)
-            .ok_or_else(|| formats::mistake(declaration, "window", "no such windows can be"))?;
+            .ok_or_else(|| formats::mistake(declaration, "window", "these windows are invalid"))?;
         Ok(Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,
@@ -330,8 +330,8 @@ impl Plan {
     pub fn lookup_warning(&self) -> Option<String> {
         let topic = self.tree.as_ref()?.table_without_versions()?;
         Some(format!(
-            "FOR SYSTEM_TIME AS OF goes by the record timestamps of topic '{topic}', not by a time \
-             field, so it can find rows from the future; keep one row of each key with \
+            "FOR SYSTEM_TIME AS OF uses the record timestamps of topic '{topic}', not by a time \
+             field, so it can find rows from the future; help: keep one row of each key with \
              ROW_NUMBER() OVER (PARTITION BY key ORDER BY time DESC) = 1"
         ))
     }

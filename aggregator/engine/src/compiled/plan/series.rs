@@ -260,7 +260,9 @@ impl Plan {
 impl Chain<'_> {
     fn series(&self, plan: &Plan, job: &Declaration) -> Result<Series, String> {
         let Some(logical) = plan.logical() else {
-            return Err("it runs with the operators of an earlier release; reset it".to_owned());
+            return Err(
+                "it runs with the operators of an earlier release; help: reset it".to_owned(),
+            );
         };
         let reads_results = Cell::new(false);
         let upstream = |scan: &Scan| {

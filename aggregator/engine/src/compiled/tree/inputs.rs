@@ -67,7 +67,7 @@ impl Compiler<'_> {
         let needs_key = wanted.iter().any(|column| column.1 == Origin::RowKey);
         if needs_key && scan.sources.iter().any(|source| !source.unnest.is_empty()) {
             let reason = "the query revises single rows, but the rows of from.unnest share the key \
-                          of their record; write CROSS JOIN UNNEST(…) in SQL instead";
+                          of their record; help: write CROSS JOIN UNNEST(…) in SQL instead";
             self.refuse(&relation.place, "from.unnest", reason);
         }
         let adds_key = is_changelog && needs_key;

@@ -224,8 +224,8 @@ impl Compiler<'_> {
             };
             if let Some(key) = keys.into_iter().find(is_time) {
                 let reason = format!(
-                    "FOR SYSTEM_TIME AS OF cannot find the versions of this view by '{0}'; keep \
-                     one row of each key, with QUALIFY ROW_NUMBER() OVER (PARTITION BY … \
+                    "FOR SYSTEM_TIME AS OF cannot find the versions of this view by '{0}'; help: \
+                     keep one row of each key, with QUALIFY ROW_NUMBER() OVER (PARTITION BY … \
                      ORDER BY {0} DESC) = 1",
                     key.text
                 );

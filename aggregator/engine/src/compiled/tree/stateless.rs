@@ -123,7 +123,7 @@ impl Compiler<'_> {
                 [only] => of_rest(slots, *only),
                 _ => {
                     let reason = format!(
-                        "'{}' may be a field of several joined topics; name the columns in \
+                        "'{}' may be a field of several joined topics; help: name the columns in \
                          place of *",
                         path_text(path)
                     );
@@ -249,7 +249,7 @@ impl Compiler<'_> {
             self.refuse(place, "window", reason);
         }
         window.assigner().unwrap_or_else(|| {
-            self.refuse(place, "window", "no such windows can be");
+            self.refuse(place, "window", "these windows are invalid");
             WindowAssigner::endless()
         })
     }

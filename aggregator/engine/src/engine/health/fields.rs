@@ -48,7 +48,7 @@ pub(super) fn missing(plan: &Plan, observed: &Observed) -> Vec<Warning> {
             let advice = match samples.iter().any(|it| has_text(it, &field.text))
                 && advice == listing(&fields)
             {
-                true => format!("texts stand in single quotes: write '{}'", field.text),
+                true => format!("a string needs single quotes: write '{}'", field.text),
                 false => advice,
             };
             let outer = on_outer_name(plan, observed, input, field, &fields);
@@ -274,7 +274,7 @@ fn advice(
     }
     if is_compared_in_double_quotes(&wanted, sql) {
         return format!(
-            "double quotes name a field, and texts stand in single quotes: write '{wanted}'"
+            "double quotes name a field, and a string needs single quotes: write '{wanted}'"
         );
     }
     let texts = fields.iter().filter(|field| field.holds_json);

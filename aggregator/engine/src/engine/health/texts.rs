@@ -89,7 +89,7 @@ pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> O
         values.is_empty() && matches!(operand, Node::Call(call) if call.may_extract_number())
     });
     if is_unseen {
-        let summary = format!("`{place}` orders the texts of regexp_extract by the alphabet");
+        let summary = format!("`{place}` orders the texts of regexp_extract alphabetically");
         let advice = "no sampled record has one. If they are numbers, such as 93 or 93ms, let the \
                       group match only the number, and write cast(… as double); otherwise write \
                       cast(… as string)";
@@ -248,7 +248,7 @@ impl Order<'_> {
         });
         let example = times.find_map(|example| example)?;
         let advice = format!(
-            "values such as \"{}\" are ordered by the alphabet, since their year or the order of \
+            "values such as \"{}\" are ordered alphabetically, since their year or the order of \
              their parts is unknown: write {}",
             shortened(example),
             self.rewritten("to_timestamp(", ", 'format')")
@@ -309,8 +309,8 @@ impl Order<'_> {
             ),
         };
         let advice = format!(
-            "values such as \"{}\" are ordered by the alphabet, which puts \"9\" above \"30\": \
-             if {condition}, write {}",
+            "values such as \"{}\" are ordered alphabetically, which puts \"9\" above \"30\": if \
+             {condition}, write {}",
             shortened(example),
             self.rewritten(before, after)
         );
@@ -329,7 +329,7 @@ impl Order<'_> {
             None => self.rewritten("cast(", " as double)"),
         };
         let advice = format!(
-            "values such as \"{}\" are ordered by the alphabet, which puts \"9\" above \"30\": \
+            "values such as \"{}\" are ordered alphabetically, which puts \"9\" above \"30\": \
              write {remedy}",
             shortened(example)
         );

@@ -422,16 +422,16 @@ impl Versions {
             false => "",
         };
         Some(match (self.duty(number), &version.begin, self.gate(number)) {
-            (Duty::NameCut(_), ..) => "finds the place at which the next version takes over".to_owned(),
-            (Duty::Pass, ..) => format!("writes what begins before {until}"),
-            (Duty::Close, ..) => format!("takes the last records for what begins before {until}"),
+            (Duty::NameCut(_), ..) => "determines the point at which the next version takes over".to_owned(),
+            (Duty::Pass, ..) => format!("writes the results that begin before {until}"),
+            (Duty::Close, ..) => format!("reads the last records for the results that begin before {until}"),
             (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
             (_, _, Gate::Open) if version.is_replacing_results() => "deletes the results of earlier versions that it has not replaced".to_owned(),
             (_, _, Gate::Open) => return None,
-            (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the version before has ended, and recomputes them from {from}"),
+            (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the previous version has ended, and recomputes them from {from}"),
             (_, Begin::Reset(from), _) => format!("recomputes from {from}, and takes over once it has caught up"),
-            (_, _, Gate::Before(_)) => format!("takes over with what begins at {}{cause}", timestamp_text(version.times().start)),
-            _ => "waits until the version before hands over; if that one cannot, replace it with job reset".to_owned(),
+            (_, _, Gate::Before(_)) => format!("takes over with the results that begin at {}{cause}", timestamp_text(version.times().start)),
+            _ => "waits until the previous version hands over; if that one cannot, replace it with job reset".to_owned(),
         })
     }
 
@@ -441,7 +441,7 @@ impl Versions {
         // A reset is the way out, so it has room of its own.
         if self.list.len() >= VERSIONS_MAX * if is_reset { 2 } else { 1 } {
             return Err(format!(
-                "{} earlier versions of the job have not ended; wait for that, or replace them with apply --from",
+                "{} earlier versions of the job have not ended; help: wait for that, or replace them with apply --from",
                 self.list.len()
             ));
         }

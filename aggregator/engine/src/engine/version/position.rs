@@ -53,7 +53,7 @@ impl FromStr for Position {
         };
         position.ok_or_else(|| {
             format!(
-                "'{text}' is no position; write earliest, latest, a time such as \
+                "'{text}' is not a position; write earliest, latest, a time such as \
                  2026-11-22T10:00:00Z, an offset, or offsets by partition such as 0:1200,1:900"
             )
         })

@@ -706,7 +706,7 @@ fn mistakes_in_a_format_are_named() {
         ("{ csv: [x, x] }", "'x' is named twice"),
         (
             "{ csv: [x: int] }",
-            "from.format.csv.x: 'int' is none of text, number, boolean",
+            "from.format.csv.x: 'int' is not one of text, number, boolean",
         ),
         ("{ csv: [x], delimiter: ab }", "must be one ASCII character"),
         ("{ csv: [a, b] }", "has no field 'x', only a, b"),

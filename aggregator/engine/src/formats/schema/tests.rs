@@ -43,7 +43,7 @@ fn invalid_avro_schemas_are_refused_with_a_reason() {
     let fixed = r#"{"type": "fixed", "name": "F", "size": 1}"#;
     for (text, reason) in [
         (r#""Order""#, "Order is not defined"),
-        (r#"["int", "int"]"#, "int comes twice"),
+        (r#"["int", "int"]"#, "int occurs twice"),
         (r#"["int", ["long"]]"#, "cannot hold a union"),
         (
             r#"{"type": "record", "name": "R"}"#,
@@ -51,7 +51,7 @@ fn invalid_avro_schemas_are_refused_with_a_reason() {
         ),
         (
             r#"{"type": "enum", "name": "E", "symbols": ["a b"]}"#,
-            "no valid name",
+            "not a valid name",
         ),
         (&format!("[{fixed}, {fixed}]"), "defined twice"),
         (&"[".repeat(100_000), "not JSON"),

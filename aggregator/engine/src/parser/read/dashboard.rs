@@ -132,7 +132,7 @@ impl Reader<'_> {
             let reason = "zero and stack apply only to type: line";
             self.mistake(mapping.place, "charts", reason, None);
         } else if stack && !zero {
-            let reason = "a stack begins at zero; remove stack or zero";
+            let reason = "a stack begins at zero; help: remove stack or zero";
             self.mistake(mapping.place, "charts", reason, None);
         }
         ChartView { zero, stack }
@@ -149,7 +149,12 @@ impl Reader<'_> {
         let columns = self.column_list(&mapping, "columns");
         if let (Some(column), Some(_)) = (&column, &columns) {
             let advice = Some("list all columns in columns".to_owned());
-            self.mistake(column, "charts.column", "is given beside columns", advice);
+            self.mistake(
+                column,
+                "charts.column",
+                "cannot be combined with columns",
+                advice,
+            );
         }
         let by = self.column_list(&mapping, "by");
         let unit = self.chart_unit(&mapping);

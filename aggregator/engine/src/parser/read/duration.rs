@@ -48,7 +48,7 @@ impl Reader<'_> {
                 _ => ("is longer than a thousand years", None),
             },
             Err(_) => (
-                "is no duration",
+                "is not a duration",
                 Some(format!(
                     "write {other}a number with its unit, e.g. 500ms, 5s, 1m or 1h 30m"
                 )),

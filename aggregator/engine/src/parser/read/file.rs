@@ -129,7 +129,8 @@ impl File {
             reader.is_legacy = legacy::is_marked(&own_text);
             reader.meaning = Meaning::new(Semantics::of(&own_text));
             if reader.meaning.semantics > Semantics::CURRENT {
-                let reason = "is stored for the planner of a later release; upgrade this broker";
+                let reason =
+                    "is stored for the planner of a later release; help: upgrade this broker";
                 reader.mistake(&document.root.place, "", reason, None);
             }
             let Some(mut draft) = reader.declaration(&document.root, own_text) else {

@@ -40,7 +40,7 @@ impl Reader<'_> {
             .changelogs
             .extend(changelog.map(|mode| (input, mode)));
         let (topic, within) = if self.find(&mapping, "table").is_some() {
-            let reason = "has no effect beside 'table', which is always read from its beginning";
+            let reason = "has no effect with 'table', which is always read from its beginning";
             self.refuse_fields(&mapping, &["topic", "within", "start"], reason);
             self.refuse_unnest_of_table(&mapping);
             (self.topic(&mapping, "table", true), Some(Within::Table))

@@ -250,7 +250,7 @@ impl Reader<'_> {
         let is_session =
             window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
         if reports_empty && is_session {
-            let reason = "sessions are never empty; use other windows";
+            let reason = "sessions are never empty; help: use other windows";
             self.mistake(mapping.place, "empty", reason, None);
         } else if forget_after.is_some() && !may_forget {
             let reason = "has an effect with 'empty: zero' only";
@@ -404,7 +404,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 self.mistake(
                     &column.expression,
                     &path,
-                    "is the name of a column that results have anyway; choose another",
+                    "is reserved for a column of the results; help: choose another name",
                     None,
                 );
             } else if !seen.insert(column.name.as_str()) {
@@ -466,11 +466,11 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 self.mistake(
                     key,
                     &path,
-                    "would reset the job at every apply; use apply --from",
+                    "would reset the job at every apply; help: use apply --from",
                     None,
                 );
             } else if key.text == "aggregation.detach" {
-                let reason = "would delete the job at every apply; use job detach";
+                let reason = "would delete the job at every apply; help: use job detach";
                 self.mistake(key, &path, reason, None);
             } else if !matches!(value.kind, Kind::Scalar) {
                 self.mistake(&value.place, &path, "must be a single value", None);
@@ -531,7 +531,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                     &column.expression,
                     path,
                     format!(
-                        "'{}' is no column name (letters, digits and _)",
+                        "'{}' is not a valid column name (letters, digits and _)",
                         column.name
                     ),
                     suggestion,
@@ -609,7 +609,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 };
                 let suggestion = typing::advice_on_field(&key.text, known)
                     .or_else(similar)
-                    .or_else(|| Some(format!("known are {}", known.join(", "))));
+                    .or_else(|| Some(format!("use one of {}", known.join(", "))));
                 self.mistake(key, &field, "unknown field", suggestion);
             } else if !seen.insert(key.text.as_str()) {
                 self.mistake(key, &field, "is given twice", None);
@@ -670,7 +670,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
             || text.text == ".."
         {
             let reason = format!(
-                "'{}' is no topic name (1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-')",
+                "'{}' is not a valid topic name (1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-')",
                 text.text
             );
             self.mistake(&text, path, reason, None);
@@ -696,7 +696,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
             .map(|(_, choice)| *choice);
         if chosen.is_none() {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-            let reason = format!("'{}' is none of {}", text.text, names.join(", "));
+            let reason = format!("'{}' is not one of {}", text.text, names.join(", "));
             self.mistake(&text, path, reason, did_you_mean(&text.text, names));
         }
         chosen

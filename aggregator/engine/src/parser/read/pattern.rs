@@ -66,7 +66,7 @@ impl Reader<'_> {
             Quantifier::parse(suffix).filter(|_| absent.is_none() || suffix.is_empty());
         if name.is_empty() || quantifier.is_none() {
             let forms = "write a, a?, a*, a+, a{3}, a{3,}, a{3,5}, a+? or 'not a'";
-            let reason = format!("'{}' is no step", head.text);
+            let reason = format!("'{}' is not a valid step", head.text);
             self.mistake(head, path, reason, Some(forms.into()));
             return None;
         }

@@ -81,7 +81,7 @@ impl Reader<'_> {
     }
 
     fn aggregation(&mut self, mapping: &Mapping<'_>, query: &mut Query) -> Option<()> {
-        let reason = "has no effect beside 'aggregate', which has the columns of the results";
+        let reason = "has no effect with 'aggregate', which has the columns of the results";
         self.refuse_fields(mapping, &["select"], reason);
         query.having = self.text(mapping, "having", false);
         let group_by = self.find(mapping, "group_by");
@@ -121,8 +121,8 @@ impl Reader<'_> {
         }
         self.refuse_fields(mapping, &["emit", "empty", "forget_after"], NOT_AGGREGATED);
         if query.pattern.is_some() {
-            let reason = "has no effect on a pattern, which takes events in their order; raise \
-                          time.max_out_of_orderness";
+            let reason = "has no effect on a pattern, which takes events in their order; help: \
+                          raise time.max_out_of_orderness";
             self.refuse_fields(mapping, &["allowed_lateness"], reason);
         } else if query.join.is_empty() {
             let reason = "has no effect: without window, join or pattern no record is late";
@@ -174,5 +174,5 @@ impl Reader<'_> {
     }
 }
 
-const NOT_AGGREGATED: &str = "belongs to aggregations, but this job writes single records; a second \
-                              job can aggregate them";
+const NOT_AGGREGATED: &str = "belongs to aggregations, but this job writes single records; help: \
+                              aggregate them in a second job";

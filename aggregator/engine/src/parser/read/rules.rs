@@ -72,9 +72,8 @@ impl Reader<'_> {
         let not_here = FIELDS.iter().filter(|field| !ALERT_FIELDS.contains(field));
         for field in not_here {
             if let Some(node) = self.find(mapping, field) {
-                let reason = "has no effect beside 'rules', which are evaluated on the \
-                 results in the \
-                              topic of 'from'";
+                let reason = "has no effect with 'rules', which are evaluated on the results in \
+                 the topic of 'from'";
                 self.mistake(&node.place, field, reason, None);
             }
         }
@@ -84,7 +83,7 @@ impl Reader<'_> {
             .as_ref()
             .is_some_and(|from| from.format != Format::Json)
         {
-            let reason = "has no effect beside 'rules', which take the format from the declaration \
+            let reason = "has no effect with 'rules', which take the format from the declaration \
                           of their source";
             self.mistake(mapping.place, "from.format", reason, None);
         }
@@ -95,7 +94,7 @@ impl Reader<'_> {
                 ("from.bad_values", from.bad_values != BadValues::Reject),
             ];
             for (field, _) in settings.iter().filter(|(_, is_set)| *is_set) {
-                let reason = "has no effect beside 'rules'; it belongs to the job that reads the \
+                let reason = "has no effect with 'rules'; help: move it to the job that reads the \
                               records";
                 self.mistake(mapping.place, field, reason, None);
             }
@@ -190,8 +189,8 @@ impl Reader<'_> {
             (self.required).raise(Required::Level32.when(namesakes.clone().next().is_some()));
             if !namesakes.all(differs) {
                 let path = format!("rules.{}", rule.alert.text);
-                let reason = "is the name of two alerts that receivers could not tell apart; give \
-                              each its own name, or its own value of a label such as severity";
+                let reason = "is the name of two alerts that receivers could not tell apart; help: \
+                              give each its own name, or its own value of a label such as severity";
                 self.mistake(&rule.alert, &path, reason, None);
             }
         }
@@ -229,7 +228,8 @@ impl Reader<'_> {
         let keep_firing_for_ms = self.duration(&mapping, "keep_firing_for", false);
         let recover = self.text(&mapping, "recover", false);
         if let (Some(recover), Some(_)) = (&recover, &anomaly) {
-            let reason = "has an effect with 'expr' only; 'keep_firing_for' also holds an alert up";
+            let reason = "has an effect with 'expr' only; help: use 'keep_firing_for' to delay the \
+                resolution";
             self.mistake(recover, &mapping.path("recover"), reason, None);
         }
         let no_data = self.choice(&mapping, "no_data", &choices);
@@ -238,13 +238,14 @@ impl Reader<'_> {
         for (label, text) in &labels {
             let path = format!("{path}.labels.{label}");
             if ALERT_NAMES.contains(&label.as_str()) {
-                let reason = "is what receivers call the alert's name; choose another";
+                let reason = "is reserved for the alert's name; help: choose another label";
                 self.mistake(text, &path, reason, None);
             } else if !is_column_name(label) || label.len() > NAME_BYTES_MAX {
-                let reason = format!("'{label}' is no label name (letters, digits and _)");
+                let reason = format!("'{label}' is not a valid label name (letters, digits and _)");
                 self.mistake(text, &path, reason, None);
             } else if text.text.contains("{{") {
-                let reason = "is the same for all groups; a text that changes is an annotation";
+                let reason =
+                    "cannot be a template; help: use an annotation for a text that changes";
                 self.mistake(text, &path, reason, None);
             }
         }
@@ -279,7 +280,7 @@ impl Reader<'_> {
             let number: Option<f64> = text.text.parse().ok();
             let number = number.filter(|number| SENSITIVITIES.contains(number));
             if number.is_none() {
-                let reason = format!("'{}' is no number from 1 to 20", text.text);
+                let reason = format!("'{}' is not a number from 1 to 20", text.text);
                 self.mistake(&text, &mapping.path("sensitivity"), reason, None);
             }
             number

@@ -33,7 +33,11 @@ impl Reader<'_> {
         let placeholder = pattern.map(|pattern| Scan::placeholder(&pattern.text));
         let topic = match self.find(&mapping, "topic") {
             _ if placeholder.is_some() => {
-                self.refuse_fields(&mapping, &["topic"], "cannot stand beside 'topic_pattern'");
+                self.refuse_fields(
+                    &mapping,
+                    &["topic"],
+                    "cannot be combined with 'topic_pattern'",
+                );
                 placeholder
             }
             Some(
@@ -98,7 +102,10 @@ impl Reader<'_> {
         let start = self.choice(mapping, "start", &starts).unwrap_or_default();
         let alias = self.text(mapping, "as", false);
         if let Some(alias) = alias.as_ref().filter(|alias| !is_column_name(&alias.text)) {
-            let reason = format!("'{}' is no name (letters, digits and _)", alias.text);
+            let reason = format!(
+                "'{}' is not a valid name (letters, digits and _)",
+                alias.text
+            );
             self.mistake(alias, &mapping.path("as"), reason, None);
         }
         Some(Source {
@@ -122,7 +129,7 @@ impl Reader<'_> {
         let names = unnest_names(&text.text);
         if names.is_none() {
             let reason = format!(
-                "'{}' is no path of 1 to {UNNEST_STEPS_MAX} names",
+                "'{}' is not a path of 1 to {UNNEST_STEPS_MAX} names",
                 text.text
             );
             let advice = "write names with dots between them, such as Records or batch.events, or \

@@ -222,8 +222,7 @@ impl Reader<'_> {
         let written = time_name(time.field.as_ref());
         let of_statement = time_name(join.time.as_ref().map_or(of_job, |own| own.field.as_ref()));
         if !is_table && written != of_statement {
-            let reason =
-                format!("is '{written}', but the statement's join goes by '{of_statement}'");
+            let reason = format!("is '{written}', but the statement's join uses '{of_statement}'");
             self.mistake(mapping.place, "join.time", reason, None);
         }
         join.time = Some(time);
@@ -267,7 +266,7 @@ impl Reader<'_> {
         };
         if let Some(written) = written.filter(|written| !agrees(written)) {
             let reason =
-                format!("is '{written}', but the statement's windows go by '{of_statement}'");
+                format!("is '{written}', but the statement's windows use '{of_statement}'");
             self.mistake(&node.place, "time", reason, None);
         }
         Some(time)

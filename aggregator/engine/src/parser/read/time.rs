@@ -36,12 +36,13 @@ impl Reader<'_> {
             time_zone,
         } = self.time_field(&mapping, field);
         if field.is_none() {
-            let reason = "belongs to a field; the record timestamp is always milliseconds";
+            let reason = "needs time.field: the record timestamp is always milliseconds";
             if unit.is_some() {
                 self.mistake(&node.place, "time.unit", reason, None);
             }
             self.refuse_fields(&mapping, &["format"], reason);
-            let reason = "belongs to a field; the zone of days and months is window.time_zone";
+            let reason =
+                "needs time.field; help: for the zone of days and months, set window.time_zone";
             self.refuse_fields(&mapping, &["time_zone"], reason);
         }
         let mut duration = |field| self.duration(&mapping, field, false);

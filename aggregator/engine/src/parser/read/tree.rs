@@ -373,7 +373,7 @@ impl Reader<'_> {
             self.refuse_fields(
                 mapping,
                 &["key"],
-                "has no effect beside 'top', whose key has the rank",
+                "has no effect with 'top', whose key has the rank",
             );
         }
         if !all.iter().any(|relation| keeps_keys_for_ever(relation)) && !job.reports_empty {

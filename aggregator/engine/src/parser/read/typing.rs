@@ -70,14 +70,14 @@ pub(super) fn advice_on_yaml(line: &str) -> Option<String> {
     }
     if let Some(path) = path_with_brackets(line) {
         return Some(format!(
-            "within [ ] or {{ }}, an expression with brackets stands in double quotes: \"{path}\""
+            "within [ ] or {{ }}, an expression with brackets needs double quotes: \"{path}\""
         ));
     }
     let mut values = line.split([':', '[', ',']).skip(1).map(str::trim_start);
     let value = values.find(|value| value.starts_with(['%', '`', '@']))?;
     Some(match value.chars().next()? {
-        '@' => "a name with @ stands in backticks, and these in quotes: '`@timestamp`'".to_owned(),
-        first => format!("a value that begins with {first} stands in quotes"),
+        '@' => "a name with @ needs backticks inside quotes: '`@timestamp`'".to_owned(),
+        first => format!("a value that begins with {first} needs quotes"),
     })
 }
 

@@ -90,7 +90,7 @@ impl Reader<'_> {
             return Ok(Some(name));
         }
         let suggestion = similar_time_zone(&text.text);
-        let reason = format!("'{}' is no time zone", text.text);
+        let reason = format!("'{}' is not a time zone", text.text);
         self.mistake(&text, &mapping.path("time_zone"), reason, Some(suggestion));
         Err(())
     }
@@ -111,7 +111,7 @@ impl Reader<'_> {
         let Some(length) = length else {
             let mut units = usual.split(|letter: char| !letter.is_alphabetic());
             if units.any(|unit| matches!(calendar_length(1, unit), Some(Length::Months(_)))) {
-                let reason = format!("'{}' is no whole number of months or years", text.text);
+                let reason = format!("'{}' is not a whole number of months or years", text.text);
                 self.mistake(&text, &mapping.path(field), reason, None);
                 return None;
             }

@@ -96,7 +96,7 @@ impl TableDefinition {
         };
         if let Some((name, _)) = self.options.iter().find(|(name, _)| !is_known(&name.text)) {
             let advice = did_you_mean(&name.text, OPTIONS)
-                .unwrap_or(format!("known are {}", OPTIONS.join(", ")));
+                .unwrap_or(format!("use one of {}", OPTIONS.join(", ")));
             return Err(
                 Refusal::at(name, format!("the option '{}' is not known", name.text))
                     .suggest(advice),
@@ -125,7 +125,7 @@ impl TableDefinition {
                     "has no effect: a job does not end"
                 }
                 _ if is_secret => {
-                    "is not used, and whoever can describe the topic sees it; remove it"
+                    "is not used, and whoever can describe the topic sees it; help: remove it"
                 }
                 known if OPTIONS.contains(&known) => return None,
                 other => &format!("has no effect; {}", did_you_mean(other, OPTIONS)?),
@@ -449,7 +449,7 @@ fn unknown_format(place: &Text, others: &str) -> Refusal {
         format!("the format '{}' is not supported", place.text),
     );
     refusal.suggest(format!(
-        "known are json, json-registry, avro-confluent, protobuf-confluent, {others}"
+        "use one of json, json-registry, avro-confluent, protobuf-confluent, {others}"
     ))
 }
 

@@ -376,7 +376,7 @@ impl Declaration {
             ..=JOB_BYTES_MAX => Ok(()),
             bytes => Err(format!(
                 "the declaration of '{}' has {bytes} bytes, and the limit is {JOB_BYTES_MAX}; \
-                 shorten its comments, or split the job",
+                 help: shorten its comments, or split the job",
                 self.topic
             )),
         }

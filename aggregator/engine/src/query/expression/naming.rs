@@ -154,7 +154,7 @@ impl Naming {
                 let forms = names.map(|name| format!("{name}."));
                 let forms = forms.collect::<Vec<_>>().join(" or ");
                 return Err(format!(
-                    "'{name}' does not say which topic has it; begin it with {forms}"
+                    "'{name}' does not say which topic has it; help: begin it with {forms}"
                 ));
             }
             _ => {}
@@ -223,7 +223,7 @@ impl Naming {
         let mut owners = self.inputs.iter().enumerate().filter(|it| it.1.has(path));
         match (owners.next(), owners.next()) {
             (Some((_, one)), Some((_, other))) => Err(format!(
-                "'{}' is ambiguous; begin it with {}. or {}.",
+                "'{}' is ambiguous; help: begin it with {}. or {}.",
                 path_text(path),
                 one.name,
                 other.name
@@ -254,13 +254,13 @@ impl Naming {
         if is_aggregated && did_you_mean(name, all.iter().copied()).is_none() {
             let known = all.join(", ");
             return Err(format!(
-                "'{name}' is neither in GROUP BY nor in an aggregate; known are {known}"
+                "'{name}' is neither in GROUP BY nor in an aggregate; help: the columns are {known}"
             ));
         }
         let advice = did_you_mean(name, all.iter().copied().filter(|known| known != name));
         let mut advice = advice.unwrap_or_else(|| match all.is_empty() {
             true => "name a topic after FROM".to_owned(),
-            false => format!("known are {}", all.join(", ")),
+            false => format!("the columns are {}", all.join(", ")),
         });
         let is_element = |input: &&InputName| input.schema.needs_name && !input.schema.is_closed;
         if let Some(element) = self.inputs.iter().rfind(is_element) {
@@ -269,7 +269,7 @@ impl Naming {
                 element.name
             );
         }
-        Err(format!("there is no column '{name}' here; {advice}"))
+        Err(format!("there is no column '{name}' here; help: {advice}"))
     }
 
     /// The expression of a computed column, unless that is being compiled: there, the name stands

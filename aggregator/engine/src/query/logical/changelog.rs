@@ -130,11 +130,11 @@ impl Relation {
             }
         };
         let reason = format!(
-            "{user} cannot take rows back, but {cause} in line {} revises its rows",
+            "{user} does not support retractions, but {cause} in line {} revises its rows",
             self.place.line
         );
         let remedy = "apply it to the records themselves, or to the results of windows such as \
-                      TUMBLE, whose time is window_time; time_bucket is no window";
+                      TUMBLE, whose time is window_time; time_bucket is not a window";
         Err(PlanError::new(place, reason, remedy))
     }
 

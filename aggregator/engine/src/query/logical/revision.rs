@@ -45,7 +45,10 @@ impl Relation {
         place: &Text,
     ) -> Result<Relation, PlanError> {
         if !over.is_cumulative() {
-            let reason = format!("'{}' is no time column: it has a sign", key.expression.text);
+            let reason = format!(
+                "'{}' is not a time column: it has a sign",
+                key.expression.text
+            );
             return Err(PlanError::new(&key.expression, reason, CUMULATIVE));
         }
         over.order_if_revised = Some(vec![key]);

@@ -60,7 +60,7 @@ impl Relation {
         place: &Text,
     ) -> Result<i64, PlanError> {
         let refuse = |why: &str, remedy: &str| {
-            let reason = format!("'{}' is no time column: {why}", place.text);
+            let reason = format!("'{}' is not a time column: {why}", place.text);
             Err(PlanError::new(place, reason, remedy))
         };
         if matches!(column, ColumnRef::Of(_, Origin::EventTime)) {
@@ -87,13 +87,13 @@ impl Relation {
                     (Some(Role::WindowStart), TimeUse::Bound, Some(size_ms)) => Ok(1 - size_ms),
                     _ => refuse(
                         "after a window, rows have the time of that window",
-                        "select window_time, or TUMBLE_ROWTIME(…), and go by that",
+                        "select window_time, or TUMBLE_ROWTIME(…), and use that",
                     ),
                 }
             }
             (Operator::Over(over), _) if over.waits_for_successors() => refuse(
                 "after LEAD, a row has the time of the successor that it has waited for",
-                "go by _time, or use LAG, which gives the later row the same step",
+                "use _time, or LAG, which gives the later row the same step",
             ),
             (Operator::Match(found), _) => {
                 let mut columns = found.columns.iter();
@@ -103,7 +103,7 @@ impl Relation {
                     Some("match_rowtime()" | "match_end") => Ok(0),
                     _ => refuse(
                         "a match has the time of its last event",
-                        "add MATCH_ROWTIME() AS matched_at to MEASURES, and go by that",
+                        "add MATCH_ROWTIME() AS matched_at to MEASURES, and use that",
                     ),
                 }
             }
@@ -350,14 +350,14 @@ impl Scan {
             .timeless_type(column)
             .filter(|_| usage == TimeUse::Order)
         {
-            let reason = format!("'{}' is no time column: its type is {kind}", place.text);
+            let reason = format!("'{}' is not a time column: its type is {kind}", place.text);
             let remedy = "order by the column of WATERMARK, a timestamp or PROCTIME()";
             return Err(PlanError::new(place, reason, remedy));
         }
         let time = self.time_of(column, place);
         let is_attribute = !self.schema.is_closed || matches!(time, Some(ScanTime::Processing));
         let (Some(time), true) = (time, usage != TimeUse::Bound || is_attribute) else {
-            let reason = format!("'{}' is no time column", place.text);
+            let reason = format!("'{}' is not a time column", place.text);
             return Err(PlanError::new(place, reason, "declare a WATERMARK for it"));
         };
         match (&self.time, &time) {
@@ -373,10 +373,10 @@ impl Scan {
             (Some(known), _) if letters(known).eq(letters(&time)) => {}
             (Some(known), _) => {
                 let reason = format!(
-                    "a topic has one event time, and this one goes by '{}' already",
+                    "a topic has one event time, and this one uses '{}' already",
                     self.watermark_column.as_deref().unwrap_or(known.text())
                 );
-                return Err(PlanError::new(place, reason, "go by that column here too"));
+                return Err(PlanError::new(place, reason, "use that column here too"));
             }
         }
         Ok(())

@@ -108,7 +108,7 @@ impl<'w> Writer<'w> {
 
     fn in_window(&self, time: &TimeSource) -> Result<[String; 2], String> {
         if time.clock == Some(Clock::Processing) {
-            return Err("the job goes by processing time, which records do not keep".to_owned());
+            return Err("the job uses processing time, which records do not keep".to_owned());
         }
         let bounds = [
             (">=", self.selection.times.start),

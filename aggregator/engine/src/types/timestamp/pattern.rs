@@ -43,7 +43,7 @@ impl TimePattern {
             return Err(format!("is longer than {PATTERN_BYTES_MAX} bytes"));
         }
         if pattern.contains(['‘', '’', '“', '”']) {
-            return Err("has a quote that YAML and Java do not know".to_owned());
+            return Err("has a typographic quote; help: write ' in its place".to_owned());
         }
         let mut letters = pattern.trim().chars().peekable();
         let pieces = match pattern.contains('%') {
@@ -188,7 +188,11 @@ fn strftime_piece(letter: char) -> Result<Piece, String> {
         'z' | 'Z' => Piece::Zone,
         'n' | 't' => Piece::Blanks,
         '%' => Piece::Letter('%'),
-        's' => return Err("has %s; for epoch seconds write unit: s in place of a format".into()),
+        's' => {
+            return Err(
+                "has %s; help: for epoch seconds write unit: s in place of a format".into(),
+            );
+        }
         _ => return Err(format!("has %{letter}, which is not supported")),
     })
 }
@@ -239,7 +243,7 @@ fn java_piece(letter: char, count: usize) -> Result<Piece, String> {
         _ => {
             let letters = letter.to_string().repeat(count);
             return Err(format!(
-                "has '{letters}', which is no part of a time; other letters stand in quotes"
+                "has '{letters}', which is not a pattern letter; help: put other letters in quotes"
             ));
         }
     })

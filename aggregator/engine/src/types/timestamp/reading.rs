@@ -38,7 +38,7 @@ impl TimeReading {
         let format = format.map(|text| TimePattern::parse(text).map(|it| (text.to_owned(), it)));
         let zone = time_zone.map(|name| {
             let zone = TimeZoneDatabase::bundled().get(name);
-            zone.map_err(|_| format!("'{name}' is no time zone"))
+            zone.map_err(|_| format!("'{name}' is not a time zone"))
         });
         Ok(TimeReading {
             unit,

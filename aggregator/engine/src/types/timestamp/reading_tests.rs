@@ -141,7 +141,7 @@ fn a_format_is_a_pattern_of_java_or_strftime() {
         ("%s", "unit: s"),
         ("%F %q", "%q"),
         ("yyyy-MM-dd 'at", "not closed"),
-        ("iso", "no part of a time"),
+        ("iso", "not a pattern letter"),
     ] {
         let found = TimeReading::new(None, Some(format), None);
         assert!(found.is_err_and(|it| it.contains(reason)), "{format}");

@@ -67,7 +67,7 @@ fn bind_by<'t>(
         if matched.len() > INPUTS_MAX {
             return Err(format!(
                 "the pattern '{pattern}' matches {} topics, and a job reads at most {INPUTS_MAX}; \
-                 narrow it",
+                 help: narrow it",
                 matched.len()
             ));
         }
@@ -167,8 +167,8 @@ fn rebind_by(
         Some(table) => {
             let plan = compile(&with_tables).map_err(|mistakes| {
                 format!(
-                    "topic '{table}' is a table, whose records replace each other: {mistakes}; to \
-                     take each of its records as a new row, write changelog: append"
+                    "topic '{table}' is a table, whose records replace each other: {mistakes}; \
+                     help: to take each of its records as a new row, write changelog: append"
                 )
             })?;
             (with_tables, plan)

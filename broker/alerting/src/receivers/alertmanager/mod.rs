@@ -88,7 +88,10 @@ pub(super) fn read<'f>(
 ) -> Integrations {
     let mut seen = BTreeSet::new();
     for (key, _) in file.0.iter().filter(|(key, _)| !seen.insert(&key.text)) {
-        let (line, reason) = (key.line, format!("{} is there twice; merge them", key.text));
+        let (line, reason) = (
+            key.line,
+            format!("{} is defined twice; merge them", key.text),
+        );
         notes.refuse(Mistake { line, reason });
     }
     if file.written("route").is_none() {
@@ -119,7 +122,7 @@ pub(super) fn read<'f>(
         let scope = reader.scope(node, &keys::RECEIVER);
         match scope.own("name").and_then(scalar) {
             Some(name) if all.contains_key(name) => {
-                let reason = format!("receiver {name} is there twice; rename one");
+                let reason = format!("receiver {name} is defined twice; rename one");
                 reader.notes.refuse(Mistake::at(node, reason));
             }
             Some(name) => _ = all.insert(name.to_owned(), reader.receiver(name, scope, receivers)),
@@ -188,7 +191,7 @@ impl<'f> Reader<'f> {
         }
         let ids = found.into_iter().map(|(id, receiver)| {
             if all.by_name.insert(id.clone(), receiver).is_some() {
-                let reason = format!("receiver {id} is there twice; rename one");
+                let reason = format!("receiver {id} is defined twice; rename one");
                 self.notes.refuse(Mistake::at(scope.node, reason));
             }
             id
@@ -283,7 +286,7 @@ impl<'f> Reader<'f> {
             let text = scope.text(name)?.ok_or_else(|| scope.missing(needed))?;
             self.address(name, &text, scope);
             if !text.contains("{{") && text.trim().trim_matches(',').parse::<Mailboxes>().is_err() {
-                let reason = format!("{name}: {text:?} is no address such as name@host");
+                let reason = format!("{name}: {text:?} is not an address such as name@host");
                 self.fault(scope.get(name).unwrap_or(scope.node), &reason);
             }
         }

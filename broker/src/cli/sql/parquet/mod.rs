@@ -66,7 +66,7 @@ impl ParquetFile {
             }
             if self.columns.len() > COLUMNS_MAX {
                 let reason =
-                    format!("the rows have over {COLUMNS_MAX} columns; name some in SELECT");
+                    format!("the rows have over {COLUMNS_MAX} columns; help: name some in SELECT");
                 return Err(CommandError::Refused(reason));
             }
             writeln!(self.rows, "{}", row.json).map_err(CommandError::io(TEMPORARY))?;
@@ -91,8 +91,8 @@ impl ParquetFile {
             let column = observed.column_type(declared);
             if column == ColumnType::Mixed {
                 warnings.push(format!(
-                    "no type holds all values of column '{name}', so it is written as text; CAST \
-                     or TRY_CAST gives it one"
+                    "no type holds all values of column '{name}', so it is written as text; help: \
+                     give it a type with CAST or TRY_CAST"
                 ));
             }
             types.insert(name, column);

@@ -77,7 +77,8 @@ impl Rejection {
     }
 
     pub(super) fn unknown_topic(name: &str) -> Rejection {
-        let reason = format!("there is no topic {name}; create it with streamgauge topic create");
+        let reason =
+            format!("topic '{name}' does not exist; help: run `streamgauge topic create {name}`");
         Rejection {
             code: UNKNOWN_TOPIC,
             ..Rejection::new(StatusCode::NOT_FOUND, reason)

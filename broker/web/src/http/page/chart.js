@@ -345,7 +345,7 @@ export function windowChart(
       ctx.fillStyle = colour('quiet');
       label(
         u,
-        `${data.learning.alert} learns what is usual, ${duration(data.learning.left)} left`,
+        `${data.learning.alert} learns its baseline, ${duration(data.learning.left)} left`,
         bbox.left + 5 * ratio,
         bbox.top + bbox.height - 6 * ratio,
       );
@@ -362,7 +362,7 @@ export function windowChart(
       ctx.fillStyle = colour('quiet');
       label(
         u,
-        `usual for ${data.groups[data.band.group].name}`,
+        `baseline of ${data.groups[data.band.group].name}`,
         bbox.left + 5 * ratio,
         py(u, data.band.upper[0]) + 13 * ratio,
         false,

@@ -1,6 +1,6 @@
 // A modal form for an action. If the broker refuses, the form stays open and shows the reason.
 
-import { h, text } from './dom.js';
+import { h, text, withHelp } from './dom.js';
 
 /**
  * @typedef {object} Form
@@ -23,6 +23,7 @@ import { h, text } from './dom.js';
 export function openForm({ title, content, action, submit, extra, isWide, destroys }) {
   const closing = new AbortController();
   const refusal = h('p', { class: 'refusal', role: 'alert', 'data-warn': true });
+  const refuse = (/** @type {string} */ reason) => refusal.replaceChildren(...withHelp(reason));
   const main = h('button', { class: destroys ? 'main danger' : 'main' }, action);
   const close = () => dialog.close();
   const cancel = h(
@@ -40,11 +41,11 @@ export function openForm({ title, content, action, submit, extra, isWide, destro
     // Not `disabled`, which would take the focus away.
     if (main.ariaDisabled === 'true') return;
     main.ariaDisabled = 'true';
-    text(refusal, '');
+    refuse('');
     try {
       if (await submit()) close();
     } catch (error) {
-      text(refusal, reasonOf(error));
+      refuse(reasonOf(error));
     }
     main.ariaDisabled = null;
   }
@@ -55,7 +56,7 @@ export function openForm({ title, content, action, submit, extra, isWide, destro
   dialog.showModal();
   return {
     label: (label) => text(main, label),
-    refuse: (reason) => text(refusal, reason),
+    refuse,
     closed: closing.signal,
   };
 }

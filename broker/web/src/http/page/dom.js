@@ -26,6 +26,14 @@ export function text(node, value) {
   return node;
 }
 
+/**
+ * A message of the broker, with its remedy on a new line.
+ * @param {string} message
+ * @returns {(string | Node)[]}
+ */
+export const withHelp = (message) =>
+  message.split('; help: ').flatMap((line, at) => (at ? [h('br', {}), `help: ${line}`] : [line]));
+
 /** Makes a node's content anew only when `value` has changed, so that a link in it keeps the focus. */
 export function content(node, value, make) {
   const made = JSON.stringify(value);

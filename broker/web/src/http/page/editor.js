@@ -3,7 +3,7 @@
 // The area lies over a copy of its text. The copy carries the colours and the underlines, sets the
 // height, and tells where the caret is on the screen.
 
-import { flag, h } from './dom.js';
+import { flag, h, withHelp } from './dom.js';
 
 /** @typedef {import('./sql.js').Completion} Completion */
 
@@ -85,7 +85,7 @@ export function codeEditor({ label, onInput, complete, highlight }) {
     return h(
       'li',
       { 'data-error': isError, onclick: () => getSelection()?.isCollapsed && show() },
-      text,
+      withHelp(text),
     );
   }
 
@@ -234,7 +234,7 @@ function boxOf(copy, index) {
  * @returns {Diagnostic} It spans the word at the error's position.
  */
 export function diagnosticOf(source, { line, column, reason, suggestion }) {
-  const text = suggestion ? `${reason}; ${suggestion}` : reason;
+  const text = suggestion ? `${reason}; ${reason.includes('; help: ') ? '' : 'help: '}${suggestion}` : reason;
   if (!line || !column) return { text, spans: [], isError: true };
   const lines = source.split('\n');
   const before = [...(lines[line - 1] ?? '')].slice(0, column - 1).join('');

@@ -1,6 +1,6 @@
 // One part of the page: loading, ready, failed. Each fails by itself and keeps what it showed.
 
-import { h, icon, text } from './dom.js';
+import { content, h, icon, text, withHelp } from './dom.js';
 import { renew } from './live.js';
 
 /** `make(node)` runs once with the first data and returns what to call with all later data. */
@@ -25,7 +25,7 @@ export function part(on, question, make, { rows = 3, className = '' } = {}) {
         problem.reason = reason;
         update ? node.prepend(problem) : node.replaceChildren(problem);
       }
-      return text(problem.reason, `Not available: ${error.message}.`);
+      return content(problem.reason, `Not available: ${error.message}.`, withHelp);
     }
     problem?.remove();
     problem = null;

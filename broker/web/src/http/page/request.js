@@ -1,7 +1,7 @@
 // Requests that the page makes itself, as opposed to those that `live.js` keeps current.
 
 import { reasonOf } from './dialog.js';
-import { h, icon } from './dom.js';
+import { h, icon, withHelp } from './dom.js';
 import { get } from './live.js';
 import { skeleton } from './part.js';
 
@@ -23,7 +23,7 @@ export function fetched(address, show) {
     try {
       node.replaceChildren(...show(await get(address)));
     } catch (error) {
-      const reason = h('p', {}, `Not available: ${reasonOf(error)}.`);
+      const reason = h('p', {}, withHelp(`Not available: ${reasonOf(error)}.`));
       const retry = h('button', { onclick: reload }, 'Try again');
       node.replaceChildren(
         h('div', { class: 'problem', role: 'status' }, icon('pending'), reason, retry),

@@ -67,7 +67,7 @@ impl NewMatcher {
         let name = &self.name;
         // The stored form of a matcher could not be read back.
         if name.is_empty() || name.contains(['=', '!']) || name.trim() != name {
-            return Err(format!("{name:?} is no name of a label"));
+            return Err(format!("{name:?} is not a label name"));
         }
         let operator = match (
             self.is_equal.unwrap_or(true),

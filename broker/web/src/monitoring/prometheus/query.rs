@@ -82,8 +82,8 @@ fn range_request(question: &Question, now_ms: i64) -> Result<Request, Failure> {
     }
     if count > TIMES_MAX {
         return Err(Failure::bad(format!(
-            "the answer would have {count} values for each series, and {TIMES_MAX} are allowed; \
-             take longer steps"
+            "the result would have {count} values for each series, and {TIMES_MAX} are allowed; \
+             increase the step"
         )));
     }
     let times = Times {

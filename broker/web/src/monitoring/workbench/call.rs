@@ -81,7 +81,7 @@ impl Call {
         if count == 0 {
             return Err(Problem {
                 status: StatusCode::FORBIDDEN,
-                reason: "queries are disabled by streamgauge.query.concurrent.max; use `streamgauge sql`".to_owned(),
+                reason: "queries are disabled by streamgauge.query.concurrent.max; help: use `streamgauge sql`".to_owned(),
             });
         }
         let permit = tokio::time::timeout(PERMIT_WAIT_MAX, permits.acquire()).await;
@@ -89,7 +89,7 @@ impl Call {
             status: StatusCode::TOO_MANY_REQUESTS,
             reason: format!(
                 "this broker is running its limit of {count} queries \
-                 (streamgauge.query.concurrent.max); retry later, or use `streamgauge sql`"
+                 (streamgauge.query.concurrent.max); help: retry later, or use `streamgauge sql`"
             ),
         })
     }
@@ -182,7 +182,7 @@ impl From<ClientError> for Failure {
                 message: None,
                 ..
             } if status == StatusCode::FORBIDDEN => {
-                format!("{what}: not authorized; ask for the ACL that this action needs")
+                format!("{what}: not authorized; help: ask for the ACL that this action needs")
             }
             _ => error.to_string(),
         };

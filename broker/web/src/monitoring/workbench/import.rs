@@ -23,8 +23,8 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
     }
     let time_max = call.broker.node.config.query.time_max;
     let turn = tokio::time::timeout(time_max, TURN.lock()).await;
-    let _turn =
-        turn.map_err(|_| Problem::unavailable("other files are being imported; retry later"))?;
+    let _turn = turn
+        .map_err(|_| Problem::unavailable("other files are being imported; help: retry later"))?;
     let mut destination = Destination::look_up(call.client().await?, topic).await?;
     let mut memory = BUDGET.nothing();
     let reserved = memory.try_grow_to(UPLOAD_MEMORY_BYTES);

@@ -43,7 +43,9 @@ pub(super) async fn declaration(call: &Call) -> Result<Answer, Failure> {
         .unwrap_or_default();
     let stops = match Dependents::of(&mut client, topic).await {
         Ok(dependents) => dependents.on_stop(),
-        Err(error) => vec![format!("it is unknown what depends on this job: {error}")],
+        Err(error) => vec![format!(
+            "cannot list the jobs and rules that depend on this job: {error}"
+        )],
     };
     let answer = json!({
         "declaration": declaration,
@@ -92,7 +94,7 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
         let mut planned = jobs::plan(&mut client, declaration, None, true).await?;
         if planned.before.as_ref().is_some_and(|it| it.job().is_none()) {
             let reason =
-                format!("topic '{topic}' exists, and no job writes it; choose another name");
+                format!("topic '{topic}' exists, and no job writes it; help: choose another name");
             let status = StatusCode::CONFLICT;
             return Err(Problem { status, reason }.into());
         }
@@ -202,7 +204,8 @@ pub(super) async fn test_alerts(call: &Call) -> Result<Answer, Failure> {
         .await
         .map_err(|_| {
             Problem::unavailable(
-                "the test took longer than streamgauge.query.time.max.ms; test a shorter period",
+                "the test took longer than streamgauge.query.time.max.ms; help: test a shorter \
+                 period",
             )
         })?;
     Ok(json(&report?)?)

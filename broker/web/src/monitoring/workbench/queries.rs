@@ -158,7 +158,8 @@ impl<'o> Outcome<'o> {
                 if found.len() > COLUMNS_MAX {
                     found.pop();
                     warnings.push(format!(
-                        "only the first {COLUMNS_MAX} columns are shown; name the others in SELECT"
+                        "only the first {COLUMNS_MAX} columns are shown; help: name the others in \
+                         SELECT"
                     ));
                     break;
                 }

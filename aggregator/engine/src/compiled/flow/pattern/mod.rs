@@ -281,7 +281,7 @@ fn why_not(
     if declared.within_ms.is_none() && (has_absence || waits && !declared.is_strict) {
         return Some((
             "pattern.within",
-            "is missing; without it, a partial match would wait for ever".to_owned(),
+            "is missing; without it, a partial match would wait forever".to_owned(),
         ));
     }
     None

@@ -198,7 +198,7 @@ fn a_field_inside_a_text_needs_json_value() {
 
 #[test]
 fn a_text_in_double_quotes_is_a_field() {
-    let quotes = "texts stand in single quotes: write 'paid'";
+    let quotes = "a string needs single quotes: write 'paid'";
     let record = [r#"{"status":"paid"}"#];
     for condition in ["status = \"paid\"", "status IN ('x', \"paid\")"] {
         let body = format!("where: {condition}\naggregate: {{ n: count(*) }}");

@@ -202,7 +202,7 @@ impl Parser {
             },
             Json::Array(branches) => self.union(branches, namespace),
             Json::Object(object) => self.object(object, namespace),
-            other => Err(SchemaError(format!("{other} is no type"))),
+            other => Err(SchemaError(format!("{other} is not a type"))),
         }
     }
 
@@ -311,7 +311,9 @@ fn enumeration(object: &Object, namespace: &str) -> Result<Type, SchemaError> {
         .and_then(Json::as_str)
         .map(str::to_owned);
     if let Some(default) = default.as_ref().filter(|name| !symbols.contains(name)) {
-        return Err(SchemaError(format!("the default {default} is no symbol")));
+        return Err(SchemaError(format!(
+            "the default {default} is not a symbol"
+        )));
     }
     Ok(Type::Enum {
         name: name_of(object, namespace)?,
@@ -382,7 +384,7 @@ fn check_name(name: &str) -> Result<(), SchemaError> {
     {
         return Ok(());
     }
-    Err(SchemaError(format!("{name:?} is no valid name")))
+    Err(SchemaError(format!("{name:?} is not a valid name")))
 }
 
 fn check_distinct<'a>(
@@ -391,7 +393,7 @@ fn check_distinct<'a>(
 ) -> Result<(), SchemaError> {
     let mut seen = HashSet::new();
     match names.find(|name| !seen.insert(*name)) {
-        Some(name) => Err(SchemaError(format!("the {what} {name} comes twice"))),
+        Some(name) => Err(SchemaError(format!("the {what} {name} occurs twice"))),
         None => Ok(()),
     }
 }

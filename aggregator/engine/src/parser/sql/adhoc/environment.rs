@@ -5,6 +5,7 @@ use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax;
 use crate::parser::sql::syntax::{Body, Edits, Expr, Query, Script, SqlText, time_zone_named};
 use crate::query::declaration::Text;
+use crate::types::message::with_help;
 
 /// The circumstances in which an ad hoc query is read.
 #[derive(Clone, Debug, Default)]
@@ -48,8 +49,7 @@ impl Environment {
     /// Sets the zone of a statement that sets none. Fails unless it is an IANA name.
     pub fn in_time_zone(self, name: &str) -> Result<Environment, String> {
         let zone = time_zone_named(&Text::default().with_text(name.to_owned()));
-        let zone =
-            zone.map_err(|it| format!("{}; {}", it.reason, it.suggestion.unwrap_or_default()))?;
+        let zone = zone.map_err(|it| with_help(it.reason, it.suggestion.unwrap_or_default()))?;
         Ok(Environment {
             time_zone: Some(zone),
             ..self

@@ -115,7 +115,7 @@ impl Binder<'_> {
         }) {
             let (alias, name) = (&input.alias, names[0]);
             self.warnings.push(expr.refuse(format!(
-                "'{name}' is read as the table, although its alias hides that name; write \
+                "'{name}' is read as the table, although its alias hides that name; help: write \
                  {alias}.{field}, or {alias}.{name}.{field} for a field called '{name}'"
             )));
         }

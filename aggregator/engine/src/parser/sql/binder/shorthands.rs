@@ -37,7 +37,7 @@ impl Binder<'_> {
                 }
                 Some(_) if select.tail.count().is_none() => Vec::new(),
                 Some(_) => {
-                    let refusal = key.refuse("ORDER BY ALL cannot stand beside * here");
+                    let refusal = key.refuse("ORDER BY ALL cannot be combined with * here");
                     return Err(refusal.suggest("name the columns"));
                 }
             };
@@ -59,7 +59,7 @@ impl Binder<'_> {
 
 fn first_of_each(keys: &[Expr], select: &Select, word: &Word) -> Result<Expr, Refusal> {
     if select.qualify.is_some() {
-        let refusal = word.refuse("DISTINCT ON cannot stand beside QUALIFY");
+        let refusal = word.refuse("DISTINCT ON cannot be combined with QUALIFY");
         return Err(refusal.suggest("write one of them in a subquery"));
     }
     let mut budget = ADDED_NODES_MAX;

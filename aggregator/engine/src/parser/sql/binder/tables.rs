@@ -178,7 +178,7 @@ impl Binder<'_> {
         if self.samples.is_none() && starred.iter().filter(|it| it.is_open()).count() > 1 {
             self.warnings.push(select.word.refuse(
                 "* numbers a field that several topics have only in the rows where all have it; \
-                 name the columns, or declare the tables",
+                 help: name the columns, or declare the tables",
             ));
         }
         if let ([only], None) = (&starred[..], self.samples)
@@ -194,7 +194,8 @@ impl Binder<'_> {
                 .filter(is_of_other);
             self.warnings.extend(others.take(1).map(|it| {
                 it.expr.refuse(format!(
-                    "this column replaces a field '{}' of {}.*, if there is one; name it with AS",
+                    "this column replaces a field '{}' of {}.*, if there is one; help: name it \
+                     with AS",
                     it.name(),
                     only.alias
                 ))

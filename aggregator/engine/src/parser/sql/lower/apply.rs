@@ -198,7 +198,7 @@ impl Lowering<'_> {
             Some((subquery.rows.clone()?, subquery, arguments))
         });
         let (mut rows, subquery, arguments) =
-            found.ok_or_else(|| Refusal::at(written, "a subquery cannot stand here"))?;
+            found.ok_or_else(|| Refusal::at(written, "a subquery is not allowed here"))?;
         let mut operand = Vec::new();
         for argument in &arguments {
             operand.push(self.evaluated(outer, argument)?);

@@ -82,7 +82,7 @@ impl Lowering<'_> {
         match self.without_parentheses(rows).text().text.parse().ok() {
             Some(count @ 0..=STREAM_ROWS_MAX) => Ok(count),
             Some(count @ 0..) if self.is_bounded => Ok(count),
-            _ if self.is_bounded => Err(rows.refuse("expected a whole number from 0 on")),
+            _ if self.is_bounded => Err(rows.refuse("expected a whole number of at least 0")),
             _ => Err(rows.refuse(format!(
                 "expected a number of rows from 0 to {STREAM_ROWS_MAX}"
             ))),

@@ -65,7 +65,7 @@ impl Lowering<'_> {
             .iter()
             .rfind(|it| it.calls(&["ROLLUP", "CUBE", "GROUPING"]))
         {
-            let refusal = sets.refuse(format!("{GAPFILL} cannot stand beside grouping sets"));
+            let refusal = sets.refuse(format!("{GAPFILL} cannot be combined with grouping sets"));
             return Err(refusal.suggest("write a UNION ALL of one SELECT for each set"));
         }
         if !self.is_bounded {

@@ -52,7 +52,7 @@ impl<'l> Grouped<'l> {
         if let Some((_, star)) = select.star() {
             return Err(star
                 .word
-                .refuse("* cannot stand beside aggregates")
+                .refuse("* cannot be combined with aggregates")
                 .suggest("name the columns"));
         }
         let word = select

@@ -369,7 +369,7 @@ fn usage(name: &Word, function: &str) -> Refusal {
         _ => {
             let known = || {
                 format!(
-                    "known are the aggregates, and {}",
+                    "use an aggregate, or one of {}",
                     WINDOW_FUNCTIONS.join(", ")
                 )
             };

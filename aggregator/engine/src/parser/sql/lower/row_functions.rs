@@ -35,7 +35,7 @@ impl Lowering<'_> {
         } else if !is_watermark
             && (select.is_aggregated() || select.has_over() || select.qualify.is_some())
         {
-            let refusal = word.refuse("UNNEST cannot stand beside aggregates or OVER");
+            let refusal = word.refuse("UNNEST cannot be combined with aggregates or OVER");
             return Err(refusal.suggest("write CROSS JOIN UNNEST(…) in FROM, or use a subquery"));
         } else if self.is_flat {
             return Err(Refusal::default());

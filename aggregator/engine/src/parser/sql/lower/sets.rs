@@ -25,7 +25,7 @@ impl Lowering<'_> {
             if let Body::Select(select) = &operand.query.body
                 && let Some(place) = select.tail.first()
             {
-                let refusal = place.refuse("ORDER BY and LIMIT cannot stand within a union");
+                let refusal = place.refuse("ORDER BY and LIMIT are not allowed within a union");
                 return Err(refusal.suggest("write this part of it in parentheses"));
             }
             let relation = self.body(&operand.query, target)?;

@@ -323,7 +323,7 @@ impl Lowering<'_> {
             let (name, expression) = (item.name(), self.scalar(&item.expr));
             if let Some(alias) = item.alias.as_ref().filter(|_| !item.has_plain_name()) {
                 return Err(alias.refuse(format!(
-                    "'{name}' is no column name (letters, digits and _)"
+                    "'{name}' is not a valid column name (letters, digits and _)"
                 )));
             } else if item.has_generated_name() {
                 let refusal = item
@@ -378,7 +378,7 @@ impl Lowering<'_> {
 
 fn other_join(word: &Word) -> Refusal {
     let name = word.text().to_ascii_uppercase();
-    let remedy = "known are INNER, LEFT, RIGHT, FULL, CROSS and ASOF JOIN";
+    let remedy = "use one of INNER, LEFT, RIGHT, FULL, CROSS and ASOF JOIN";
     let refusal = word.refuse(format!("{name} JOIN is not supported"));
     refusal.suggest(format!("{remedy}; an alias of this name needs AS"))
 }

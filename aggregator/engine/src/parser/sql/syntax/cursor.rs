@@ -233,7 +233,7 @@ pub(super) fn unsupported(token: &Token) -> Refusal {
             .suggest("write the join in a subquery, or in a view"),
         "LATERAL" => token.refuse("LATERAL takes only a subquery or UNNEST"),
         "WHERE" | "ORDER" | "FROM" | "GROUP" | "HAVING" | "BY" | "JOIN" | "ON" => token
-            .refuse(format!("{name} stands in the wrong place"))
+            .refuse(format!("{name} is in the wrong place"))
             .suggest("the order is SELECT, FROM, JOIN, WHERE, GROUP BY, HAVING, ORDER BY, LIMIT"),
         _ if token.is_any(&CLAUSES) || token.is_any(&AFTER_TABLE) => {
             token.refuse(format!("{name} is not supported"))
@@ -243,6 +243,6 @@ pub(super) fn unsupported(token: &Token) -> Refusal {
 }
 
 pub(crate) fn misplaced_subquery(place: &Text) -> Refusal {
-    let refusal = Refusal::at(place, "a subquery cannot stand here");
+    let refusal = Refusal::at(place, "a subquery is not allowed here");
     refusal.suggest("write it in parentheses in an expression, or join it in FROM")
 }

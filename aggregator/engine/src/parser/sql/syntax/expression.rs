@@ -98,9 +98,7 @@ impl Parser {
         while let Some(longer) = self.extended(&left, cursor, floor)? {
             left = longer;
             if left.height() > HEIGHT_MAX {
-                return Err(first.refuse(format!(
-                    "has more than {EXPRESSION_TOKENS_MAX} words and signs"
-                )));
+                return Err(first.refuse(format!("has more than {EXPRESSION_TOKENS_MAX} tokens")));
             }
         }
         self.operands -= 1;

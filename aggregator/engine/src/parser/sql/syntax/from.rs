@@ -233,7 +233,7 @@ impl Parser {
                 TableSource::Query(Box::new(self.subquery(topic, open)))
             }
             _ if is_path(topic) => TableSource::Named(text_of_topic(topic), None),
-            other => return Err(other.refuse("is no topic name")),
+            other => return Err(other.refuse("is not a valid topic name")),
         };
         let name = topic.last().and_then(Token::name).map(str::to_owned);
         Ok(Table {

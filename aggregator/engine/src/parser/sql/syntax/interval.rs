@@ -37,11 +37,11 @@ pub(super) fn interval(tokens: &[Token], function: &Token) -> Result<i64, Refusa
         [word, value, from, between, to] if word.is("INTERVAL") && between.is("TO") => {
             (value, from, to)
         }
-        _ => return Err(refuse(format!("'{written}' is no interval"))),
+        _ => return Err(refuse(format!("'{written}' is not an interval"))),
     };
     let TokenKind::SingleQuotedString(value) = &value.kind else {
         return Err(refuse(format!(
-            "the value in '{written}' must stand in single quotes"
+            "the value in '{written}' must be in single quotes"
         )));
     };
     if let Some(unit) = [from, to]
@@ -50,11 +50,14 @@ pub(super) fn interval(tokens: &[Token], function: &Token) -> Result<i64, Refusa
     {
         let name = singular(unit.text());
         let refusal = unit.refuse(format!("intervals in {name} are not supported"));
-        return Err(refusal.suggest("known are SECOND, MINUTE, HOUR, DAY, WEEK and MILLISECOND; for calendar windows, group by \
-             date_trunc('month', t), or write tumbling: 1mo in YAML"));
+        return Err(refusal.suggest(
+            "use one of SECOND, MINUTE, HOUR, DAY, WEEK and MILLISECOND; \
+             for calendar windows, group by date_trunc('month', t), or write tumbling: 1mo in \
+             YAML",
+        ));
     }
     milliseconds(value, from.text(), to.text())
-        .ok_or_else(|| refuse(format!("'{written}' is no interval in milliseconds")))
+        .ok_or_else(|| refuse(format!("'{written}' is not an interval in milliseconds")))
 }
 
 impl Expr {
@@ -120,13 +123,16 @@ mod tests {
         for (text, part) in [
             ("INTERVAL '1' MONTH", "in MONTH are not supported"),
             ("INTERVAL 1 MINUTE", "single quotes"),
-            ("INTERVAL '1'", "is no interval"),
-            ("INTERVAL 'x' DAY", "is no interval"),
-            ("INTERVAL '1:2' SECOND", "is no interval"),
-            ("INTERVAL '1' SECOND TO DAY", "is no interval"),
-            ("INTERVAL '0.0005' SECOND", "is no interval in milliseconds"),
-            ("INTERVAL '99999999999999999' DAY", "is no interval"),
-            ("1", "is no interval"),
+            ("INTERVAL '1'", "is not an interval"),
+            ("INTERVAL 'x' DAY", "is not an interval"),
+            ("INTERVAL '1:2' SECOND", "is not an interval"),
+            ("INTERVAL '1' SECOND TO DAY", "is not an interval"),
+            (
+                "INTERVAL '0.0005' SECOND",
+                "is not an interval in milliseconds",
+            ),
+            ("INTERVAL '99999999999999999' DAY", "is not an interval"),
+            ("1", "is not an interval"),
         ] {
             let found = value(text).unwrap_err();
             assert!(found.contains(part), "{text}: {found}");

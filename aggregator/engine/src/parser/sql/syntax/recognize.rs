@@ -104,7 +104,9 @@ impl Parser {
     fn columns(&mut self, tokens: Option<&[Token]>) -> Result<Vec<Item>, Refusal> {
         let all = tokens.map(|it| self.selected(it, &it[0])).transpose()?;
         let item = |selected| match selected {
-            Selected::All(star) => Err(star.word.refuse("* cannot stand here; name the columns")),
+            Selected::All(star) => Err(star
+                .word
+                .refuse("* is not allowed here; help: name the columns")),
             Selected::One(item) => Ok(item),
         };
         all.into_iter().flatten().map(item).collect()

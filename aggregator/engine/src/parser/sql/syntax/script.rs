@@ -245,7 +245,7 @@ impl Script {
             Some(_) => {
                 return Err(Refusal::at(
                     &name,
-                    format!("'{}' is a view, and no table", name.text),
+                    format!("'{}' is a view, not a table", name.text),
                 ));
             }
             None => TableDefinition {

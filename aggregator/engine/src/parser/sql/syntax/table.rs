@@ -115,7 +115,7 @@ impl TableDefinition {
             }
         } else {
             let refusal = word.refuse(format!("ALTER TABLE … {} is not supported", word.text()));
-            return Err(refusal.suggest("known are ADD, SET and MODIFY WATERMARK"));
+            return Err(refusal.suggest("use one of ADD, SET and MODIFY WATERMARK"));
         }
         table.check()?;
         cursor
@@ -378,7 +378,7 @@ fn metadata(key: &Token, kind: &Token) -> Result<Content, Refusal> {
         other => {
             let refusal = key.refuse(format!("the metadata '{other}' is not supported"));
             return Err(refusal.suggest(
-                "known are timestamp, partition, offset and topic; a header is read by \
+                "use one of timestamp, partition, offset and topic; a header is read by \
                  header('name')",
             ));
         }

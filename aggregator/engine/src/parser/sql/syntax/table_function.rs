@@ -91,7 +91,7 @@ pub(super) fn table_function<'t>(
 ) -> Result<(TableFunction, &'t [Token]), Refusal> {
     let Some(kind) = WindowFunction::called(tokens) else {
         let mut refusal = name.refuse(format!("the table function {} is not known", name.text()));
-        refusal.suggestion = Some("known are TUMBLE, HOP, CUMULATE and SESSION".to_string());
+        refusal.suggestion = Some("use one of TUMBLE, HOP, CUMULATE and SESSION".to_string());
         return Err(refusal);
     };
     let inner = arguments(tokens).unwrap_or_default();

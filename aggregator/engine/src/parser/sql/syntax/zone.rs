@@ -41,7 +41,7 @@ pub(super) fn setting(statement: &[Token]) -> Option<Text> {
 /// The usual spelling of a zone's name. An offset is refused, since dialects disagree on its sign.
 pub(crate) fn time_zone_named(name: &Text) -> Result<String, Refusal> {
     time_zone_name(&name.text).ok_or_else(|| {
-        let refusal = Refusal::at(name, format!("'{}' is no time zone", name.text));
+        let refusal = Refusal::at(name, format!("'{}' is not a time zone", name.text));
         refusal.suggest(similar_time_zone(&name.text))
     })
 }

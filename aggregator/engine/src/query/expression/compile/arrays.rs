@@ -246,7 +246,7 @@ pub(super) fn refuse_braces(array: &Expr) -> Result<(), CompileError> {
     match array.as_text().filter(|text| text.starts_with('{')) {
         Some(_) => Err(CompileError {
             suggestion: Some("write an array as ARRAY[1, 2]".to_owned()),
-            ..refuse(array, format!("{array} is no array"))
+            ..refuse(array, format!("{array} is not an array"))
         }),
         None => Ok(()),
     }

@@ -158,7 +158,7 @@ impl Compiler<'_, '_> {
             _ => "",
         };
         if !needed.is_empty() {
-            let reason = format!("{user} needs {needed}, but '{argument}' is none");
+            let reason = format!("{user} needs {needed}, but '{argument}' is not");
             return Err(refuse(argument, reason));
         }
         self.check(argument, &node, found, parameter.static_type(), user)?;
@@ -251,7 +251,7 @@ fn returned(expr: &Expr, call: Node, invocation: &Invocation) -> Result<Typed, C
         (_, Some(time)) if time.is_date_or_timestamp() => {
             return Err(refuse(
                 expr,
-                "json_value returns no times; put a CAST around the call",
+                "json_value returns no times; help: put a CAST around the call",
             ));
         }
         (_, Some(wanted)) => cast_target(expr, wanted)?,
@@ -273,7 +273,7 @@ pub(crate) fn check_clauses<'c>(
     }
     if call.over.is_some() {
         let reason = "OVER is not supported here, only in SELECT, QUALIFY and ORDER BY, and not \
-                      inside an aggregate or another OVER; compute it in a subquery";
+                      inside an aggregate or another OVER; help: compute it in a subquery";
         return Err(refuse(at, reason));
     }
     if !call.within_group.is_empty() || call.clauses.len() > known_clauses || call.nulls.is_some() {

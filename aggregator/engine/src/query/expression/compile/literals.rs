@@ -102,8 +102,8 @@ pub(super) fn cast_target(
             return Err(refuse(
                 expr,
                 format!(
-                    "cannot cast to {target}; known are BIGINT, SMALLINT, TINYINT, DECIMAL(p, s), \
-                     DOUBLE, VARCHAR(n), CHAR(n), BOOLEAN, TIMESTAMP and DATE"
+                    "cannot cast to {target}; help: use one of BIGINT, SMALLINT, TINYINT, \
+                     DECIMAL(p, s), DOUBLE, VARCHAR(n), CHAR(n), BOOLEAN, TIMESTAMP and DATE"
                 ),
             ));
         }

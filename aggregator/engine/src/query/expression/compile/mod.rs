@@ -346,7 +346,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
             return Err(refuse(
                 expr,
                 format!(
-                    "is nested more than {EXPRESSION_DEPTH_MAX} deep; write long OR chains as IN (…)"
+                    "is nested more than {EXPRESSION_DEPTH_MAX} deep; help: write long OR chains as IN (…)"
                 ),
             ));
         }

@@ -70,7 +70,7 @@ impl Compiler<'_, '_> {
             inner,
         } = &mut self.scope
         else {
-            return Err(refuse(expr, "is no result column"));
+            return Err(refuse(expr, "is not a result column"));
         };
         let known = columns
             .iter()
@@ -124,7 +124,8 @@ impl Compiler<'_, '_> {
                 inner: Some(inner),
             } => (columns, used, inner),
             Scope::Result { inner: None, .. } | Scope::AnyResult => {
-                let reason = format!("'{expr}' is not computed here; name a column of the results");
+                let reason =
+                    format!("'{expr}' is not computed here; help: name a column of the results");
                 return Err(refuse(expr, reason));
             }
         };
@@ -172,7 +173,7 @@ impl Compiler<'_, '_> {
             let reason =
                 format!("the column '{name}' is the metadata '{key}', which is not supported");
             let mut error = refuse(expr, reason);
-            let known = "known are timestamp, partition, offset and topic; a header is read by \
+            let known = "use one of timestamp, partition, offset and topic; a header is read by \
                          header('name')";
             error.suggestion = Some(known.to_owned());
             return Err(error);
@@ -193,7 +194,7 @@ impl Compiler<'_, '_> {
         let expanded = match expanded_nodes > EXPANDED_NODES_MAX {
             true => Err(CompileError::new(format!(
                 "the computed columns of one expression have more than {EXPANDED_NODES_MAX} parts; \
-                 compute them in a view"
+                 help: compute them in a view"
             ))),
             false => (computed.tree.map_err(CompileError::new))
                 .and_then(|tree| self.node(&tree, self.depth)),
@@ -217,7 +218,7 @@ impl Compiler<'_, '_> {
         let Scope::Record(projection) = &mut self.scope else {
             return Err(refuse(
                 expr,
-                "a result has no headers; read them in 'group_by' or in an aggregate",
+                "a result has no headers; help: read them in 'group_by' or in an aggregate",
             ));
         };
         projection.read_headers();

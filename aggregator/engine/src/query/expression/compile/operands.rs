@@ -252,7 +252,8 @@ impl Compiler<'_, '_> {
     /// Compiles `TIMESTAMP '…'` or `DATE '…'`. Results have it as text, so that is its static type.
     pub(super) fn timestamp(&mut self, expr: &Expr) -> Result<Typed, CompileError> {
         let Some((_, time)) = time_literal(expr) else {
-            let reason = format!("{expr} is no time; write TIMESTAMP '2026-03-02 10:01:00'");
+            let reason =
+                format!("{expr} is not a time; help: write TIMESTAMP '2026-03-02 10:01:00'");
             return Err(refuse(expr, reason));
         };
         self.require(Required::Level31);

@@ -21,7 +21,7 @@ pub(super) fn as_java_pattern(function: &str, format: &Expr) -> Result<Expr, Com
     let unknown = |rest: &str| {
         let known = Vec::from_iter(fields.clone().map(|(field, _)| field)).join(" ");
         CompileError {
-            suggestion: Some(format!("known are {known}; date_format has more")),
+            suggestion: Some(format!("use one of {known}; date_format has more")),
             ..refuse(format, format!("{function} has no field for '{rest}'"))
         }
     };

@@ -80,7 +80,8 @@ impl Constant {
             Parameter::Subnet => {
                 return match argument.as_text() {
                     Some(text) if read_subnet(text).is_none() => Err(format!(
-                        "'{text}' is no subnet; write one such as '10.0.0.0/8' or '2001:db8::/32'"
+                        "'{text}' is not a subnet; help: write one such as '10.0.0.0/8' or \
+                         '2001:db8::/32'"
                     )),
                     _ => Ok(None),
                 };
@@ -166,8 +167,8 @@ impl Constant {
 fn read_zone(name: &str) -> Result<TimeZone, String> {
     find_zone(name).ok_or_else(|| {
         format!(
-            "'{name}' is no time zone; write a name such as 'Europe/Paris', or an offset such as \
-             'GMT-08:00'"
+            "'{name}' is not a time zone; help: write a name such as 'Europe/Paris', or an offset \
+             such as 'GMT-08:00'"
         )
     })
 }
@@ -180,8 +181,8 @@ fn read_width(argument: &Expr) -> Result<Interval, String> {
     let width = interval_of(argument).or_else(|| Interval::parse(argument.as_text()?));
     width.filter(is_valid).ok_or_else(|| {
         format!(
-            "{argument} is no width; write a positive interval such as INTERVAL '5' MINUTE, and \
-             do not mix months with other units"
+            "{argument} is not a bucket width; help: write a positive interval such as INTERVAL \
+             '5' MINUTE, and do not mix months with other units"
         )
     })
 }

@@ -34,7 +34,7 @@ const POINTERS: [(&[&str], &str); 9] = [
     ),
     (
         &["tumble_start", "tumble_end", "hop_start", "hop_end"],
-        "it stands outside of aggregates, in a query with that window in GROUP BY",
+        "use it outside of aggregates, in a query with that window in GROUP BY",
     ),
 ];
 

@@ -30,8 +30,9 @@ impl PrintfFormat {
         while let Some((text, after)) = rest.split_once('%') {
             let (piece, after) = next_piece(after).ok_or_else(|| {
                 format!(
-                    "the format cannot be read at '%{after}'; known are %s, %d, %f, %x, %X, %n and \
-                     %%, the flags - + 0 and comma, a width up to 255 and a precision up to 38"
+                    "the format cannot be read at '%{after}'; help: the format supports %s, %d, \
+                     %f, %x, %X, %n and %%, the flags - + 0 and comma, a width up to 255 and a \
+                     precision up to 38"
                 )
             })?;
             pieces.extend([Piece::Text(text.to_owned()), piece]);

@@ -194,7 +194,10 @@ fn written_call(expr: &Expr, call: &FunctionCall) -> Result<Invocation, CompileE
             }
             (_, true) => return Err(refuse(expr, "write json_object('key' VALUE x, …)")),
             (Argument::Star(_), _) => {
-                return Err(refuse(expr, format!("'*' is no argument for '{name}'")));
+                return Err(refuse(
+                    expr,
+                    format!("'*' is not a valid argument for '{name}'"),
+                ));
             }
             (_, false) => return Err(refuse(expr, "named arguments are not supported")),
         }
@@ -419,7 +422,7 @@ fn interval_arithmetic(left: &Expr, operator: &BinaryOperator, right: &Expr) -> 
     };
     let (unit, count) = read_interval(interval, factor.is_some(), with_time_zone(time).is_some())
         .ok_or_else(|| {
-        let mut error = refuse(&interval.value, format!("{interval} is no interval"));
+        let mut error = refuse(&interval.value, format!("{interval} is not an interval"));
         error.suggestion = Some("write an interval such as INTERVAL '1' MINUTE".to_owned());
         error
     })?;

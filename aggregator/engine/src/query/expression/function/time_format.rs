@@ -132,9 +132,9 @@ impl Piece {
             ('S', 3) => TimePart::Millisecond,
             _ => {
                 return Err(format!(
-                    "'{}' is not supported in a format; known are yyyy, yy, MM, MMM, MMMM, dd, \
-                     DDD, EEE, EEEE, HH, hh, a, mm, ss, SSS, Q, YYYY, ww, Z, XXX and z, and other \
-                     letters stand in quotes",
+                    "'{}' is not supported in a format; help: use yyyy, yy, MM, MMM, MMMM, dd, \
+                     DDD, EEE, EEEE, HH, hh, a, mm, ss, SSS, Q, YYYY, ww, Z, XXX and z, and put \
+                     other letters in quotes",
                     letter.to_string().repeat(count)
                 ));
             }

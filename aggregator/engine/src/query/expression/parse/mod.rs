@@ -164,7 +164,7 @@ fn word_count(tokens: &[TokenWithSpan]) -> usize {
 }
 
 pub(crate) fn check_words(words: usize) -> Result<(), CompileError> {
-    let reason = || format!("has more than {EXPRESSION_TOKENS_MAX} words and signs");
+    let reason = || format!("has more than {EXPRESSION_TOKENS_MAX} tokens");
     (words <= EXPRESSION_TOKENS_MAX)
         .then_some(())
         .ok_or_else(|| CompileError::new(reason()))

@@ -6,8 +6,8 @@ use crate::query::declaration::JoinKind;
 use crate::query::logical::{ColumnRef, Firing, Join, JoinBound, Operator, Relation, Role};
 use crate::types::expr::BinaryOperator;
 
-const NO_BOUND: &str = "a join without a bound on time gives its rows no time; bound it by an \
-                        interval, or join the results of windows on window_end";
+const NO_BOUND: &str = "a join without a bound on time gives its rows no time; help: bound it by \
+                        an interval, or join the results of windows on window_end";
 /// The record key of a row changes when it finds or loses its partner.
 const REVISED_OUTER: &str = "the rows of an outer join change their keys when they are revised";
 const FULL: &str = "either side of a full join may lack the key";

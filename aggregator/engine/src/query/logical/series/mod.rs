@@ -107,9 +107,9 @@ struct Rows {
     times: Vec<Lineage>,
 }
 
-const NO_ORDER: &str = "its rows are single records in the order of their arrival; aggregate them \
-                        in a window, or add a window function with PARTITION BY and ORDER BY a \
-                        time";
+const NO_ORDER: &str = "its rows are single records in the order of their arrival; help: aggregate \
+                        them in a window, or add a window function with PARTITION BY and ORDER BY \
+                        a time";
 
 impl Relation {
     /// Call this on the root. An error says why the rows are no time series, and what to add.
@@ -117,7 +117,7 @@ impl Relation {
         let rows = self.rows(context).map_err(str::to_owned)?;
         if context.revises && rows.windows.is_none() {
             return Err(
-                "it revises rows that do not have the time of a window; aggregate the \
+                "it revises rows that do not have the time of a window; help: aggregate the \
                         records in a window first, and then order and join by window_time"
                     .to_owned(),
             );
@@ -150,8 +150,7 @@ impl Relation {
             }));
         match series.values.is_empty() {
             true => Err(
-                "its rows have no column beside their key and time; select the values \
-                         by name"
+                "its rows have no column beside their key and time; help: select the values by name"
                     .to_owned(),
             ),
             false => Ok(series),
@@ -221,7 +220,8 @@ impl Rows {
             Key::Missing(cause) => return Err(format!("{cause}; {declare}")),
             Key::Joined(_) | Key::Shared(_) if context.revises => {
                 return Err(format!(
-                    "it revises its rows, and a series may have several in a window; {declare}"
+                    "it revises its rows, and a series may have several in a window; help: \
+                     {declare}"
                 ));
             }
             Key::Joined(parts) | Key::Shared(parts) | Key::Unique(parts) => {
@@ -229,7 +229,8 @@ impl Rows {
                     let column = selected(part).ok_or_else(|| {
                         let name = &part.name;
                         format!(
-                            "its rows lack their key '{name}'; select it as it is, or {declare}"
+                            "its rows lack their key '{name}'; help: select it as it is, or \
+                             {declare}"
                         )
                     })?;
                     if key.iter().all(|(name, _)| *name != column.0) {
@@ -251,7 +252,7 @@ impl Rows {
         for name in context.key {
             let Some((_, column)) = columns.iter().find(|it| it.0 == *name) else {
                 return Err(format!(
-                    "its rows lack their key '{name}'; select it by that name"
+                    "its rows lack their key '{name}'; help: select it by that name"
                 ));
             };
             // After a full join, a bound is the COALESCE of two.
@@ -267,8 +268,8 @@ impl Rows {
         }
         if context.revises && (window_in_key.is_none() || context.has_raw_key) {
             return Err(
-                "the rows of a window replace those of the window before; select \
-                        window_end, and add it to key"
+                "the rows of a window replace those of the window before; help: select window_end, \
+                        and add it to key"
                     .to_owned(),
             );
         }

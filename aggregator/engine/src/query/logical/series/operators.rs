@@ -12,9 +12,9 @@ use crate::query::logical::{
 use crate::windowing::window::WindowAssigner;
 
 const NO_KEY: &str = "its rows have no key, such as that of GROUP BY or PARTITION BY";
-const NO_WINDOW: &str = "its rows come from a table, and have no time; give the aggregation a \
-                         window, or put the rules and charts on a job that ends with GROUP BY";
-const NOT_PER_WINDOW: &str = "it ranks the rows of all times together; rank the results of a \
+const NO_WINDOW: &str = "its rows come from a table, and have no time; help: give the aggregation \
+                         a window, or put the rules and charts on a job that ends with GROUP BY";
+const NOT_PER_WINDOW: &str = "it ranks the rows of all times together; help: rank the results of a \
                               window, and add window_start and window_end to PARTITION BY";
 
 impl Relation {

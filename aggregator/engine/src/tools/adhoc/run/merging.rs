@@ -11,8 +11,8 @@ use crate::tools::trial::Unreadable;
 /// Final rows go to the caller once they take this much memory.
 const READY_BYTES_MAX: usize = 1 << 20;
 
-const OF_SEVERAL_ROWS: &str = "a scalar subquery has more than one row; select an aggregate such \
-                               as MAX, add ORDER BY with LIMIT 1, or compare by IN";
+const OF_SEVERAL_ROWS: &str = "a scalar subquery has more than one row; help: select an aggregate \
+                               such as MAX, add ORDER BY with LIMIT 1, or compare by IN";
 
 impl Run {
     /// Computes the remaining rows after the last record. Call it again after any other step than

@@ -426,7 +426,7 @@ impl Run {
         warnings.extend(self.statement_warnings.iter().cloned());
         warnings.extend(self.rows.missing_keys().map(|column| {
             Warning::of_declaration(format!(
-                "ORDER BY has no effect for `{column}`, which no row has; add it to SELECT"
+                "ORDER BY has no effect for `{column}`, which no row has; help: add it to SELECT"
             ))
         }));
         warnings.extend(self.cut_reason.clone().map(Warning::of_declaration));

@@ -55,11 +55,11 @@ const isOfLostRecords = (a) => a.aggregate === 'lost_share';
 /** Conditions that are more than one comparison are shown as they are written. */
 function limitOf(a) {
   const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
-  if (a.is_blind) return past ? 'no longer blind' : isOfLostRecords(a) ? 'unreadable or late' : a.expr;
+  if (a.is_blind) return past ? 'evaluated again' : isOfLostRecords(a) ? 'unreadable or late' : a.expr;
   if (a.is_posted) return '';
   if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : '';
   if (a.reason && a.value == null) return a.reason;
-  if (a.topic === LINK_ALERTS && a.labels.cause) return past ? 'gap settled' : 'records missed';
+  if (a.topic === LINK_ALERTS && a.labels.cause) return past ? 'gap resolved' : 'records missed';
   if (a.topic === LINK_ALERTS) return past ? 'running again' : 'records may be missing';
   if (a.limit == null) return past + a.expr;
   const limit = a.anomaly ? against(number, a.limit, a.value_now ?? a.value) : unrounded(number, a.limit);
@@ -190,7 +190,7 @@ function current(node) {
 
 function receivers(node) {
   const rows = h('ul', { class: 'lines' });
-  node.append(h('h2', {}, 'Messages go to'), rows);
+  node.append(h('h2', {}, 'Receivers'), rows);
   return (data) => {
     node.hidden = !data.receivers.length;
     keyed(rows, data.receivers, (r) => r.name, receiver);

@@ -36,7 +36,7 @@ export async function openChartForm(chart, onDone) {
   const groups = h('input', { value: old.groups });
   const largest = h('input', { type: 'number', min: 1, max: 50, value: old.largest });
   const columns = checkboxes('Columns');
-  const by = checkboxes('Groups by; the others are combined');
+  const by = checkboxes('Group by; the others are combined');
   const reduceField = labelled('Value of', reduce);
   const axis = choice(
     [['zero', 'From zero'], ['fitted', 'Fitted to the values'], ['stacked', 'Stacked, from zero']],
@@ -119,7 +119,7 @@ export async function openChartForm(chart, onDone) {
       columns.node,
       by.node,
       row(labelled('Unit', unit), labelled('Compare with earlier', compare), reduceField, axisField),
-      row(labelled('Only groups with', groups), labelled('Most groups', largest), labelled('Size', size)),
+      row(labelled('Only groups with', groups), labelled('Maximum groups', largest), labelled('Size', size)),
       suggestions('units', UNITS),
       suggestions('shifts', ['1h', '1d', '1w']),
     ],

@@ -1,7 +1,7 @@
 // The fields of a topic, from a sample of its newest records.
 
 import { reasonOf, select } from '../dialog.js';
-import { h } from '../dom.js';
+import { h, withHelp } from '../dom.js';
 import { number, percent, plural } from '../format.js';
 import { api, get } from '../live.js';
 import { command, quoted } from '../part.js';
@@ -142,7 +142,7 @@ export function catalog({ onPick, onField, onDetected }) {
 }
 
 const problem = (/** @type {unknown} */ error) =>
-  h('p', { class: 'problem' }, `Not available: ${reasonOf(error)}.`);
+  h('p', { class: 'problem' }, withHelp(`Not available: ${reasonOf(error)}.`));
 
 /**
  * @param {Sample} sample

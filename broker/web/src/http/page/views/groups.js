@@ -11,13 +11,13 @@ import { resetOffsets } from './offsets.js';
 
 const BEHIND_MS_MAX = 30_000;
 const OFFSET_COLUMN = 3;
-const COLUMNS = [['Partition'], ['Lag', 'n'], ['In time', 'n'], ['Committed', 'n'], ['End', 'n'], ['Read by']];
+const COLUMNS = [['Partition'], ['Lag', 'n'], ['Time lag', 'n'], ['Committed', 'n'], ['End', 'n'], ['Member']];
 
 export function groups(main, context) {
   listAndDetail(main, context, {
     view: 'groups',
     title: 'Groups',
-    emptyText: 'Nobody reads yet. A group appears with its first member.',
+    emptyText: 'No groups yet. A group appears with its first member.',
     figure: (g) => (g.unknown_lags ? 'lag unknown' : late(g.behind_ms)),
     warn: (g) => g.unknown_lags > 0 || g.behind_ms > BEHIND_MS_MAX,
     detail: (content, name) =>
@@ -82,7 +82,7 @@ function explain({ type, members, lag, unknown_lags: unknown, behind_ms: behind,
     ];
   if (!members)
     return [
-      h('b', {}, `Nobody reads for this ${isShare ? 'share ' : ''}group.`),
+      h('b', {}, `This ${isShare ? 'share ' : ''}group has no members.`),
       lag ? ` ${plural(lag, 'record')} of ${topics.join(', ')} wait, the oldest for ${duration(behind)}.` : '',
     ];
   if (lag == null) return [h('b', {}, `${who}.`), isShare ? ' Nothing is assigned yet.' : ' Nothing is committed yet.'];
@@ -90,5 +90,5 @@ function explain({ type, members, lag, unknown_lags: unknown, behind_ms: behind,
   const rest = ` ${who}, ${plural(lag, 'record')} to read, ${duration(behind)} behind.`;
   if (trend > 1) return [h('b', {}, `It falls behind by ${plural(Math.ceil(trend), 'record')} a second.`), rest];
   if (trend < -0.5) return [h('b', {}, `It catches up, in about ${duration((lag / -trend) * 1000)}.`), rest];
-  return [h('b', {}, 'It keeps its distance.'), rest];
+  return [h('b', {}, 'Its lag is steady.'), rest];
 }

@@ -1,7 +1,7 @@
 // Imports a file into a topic. A dry run shows the decisions before anything is written.
 
 import { labelled, openForm, reasonOf } from '../dialog.js';
-import { h } from '../dom.js';
+import { h, withHelp } from '../dom.js';
 import { plural } from '../format.js';
 import { api, post, send } from '../live.js';
 import { command, quoted } from '../part.js';
@@ -136,7 +136,7 @@ function words(typed) {
  * @returns {HTMLElement[]}
  */
 const warnings = (report) =>
-  report.warnings.map((warning) => h('p', { 'data-warn': true }, `Warning: ${warning}`));
+  report.warnings.map((warning) => h('p', { 'data-warn': true }, withHelp(`Warning: ${warning}`)));
 
 /**
  * @param {Report} report

@@ -1,7 +1,7 @@
 // The result of a query: its summary, then its rows or a chart. A partial result must look partial.
 
 import { csvButton } from '../csv.js';
-import { flag, h, icon, text } from '../dom.js';
+import { flag, h, icon, text, withHelp } from '../dom.js';
 import { Numeral, parseExactly, textOf } from '../exact.js';
 import { number, period, plural } from '../format.js';
 import { resultChart } from './plot.js';
@@ -89,7 +89,7 @@ export function outcome() {
       limit ? 'cut' : 'done',
       h('p', { class: 'lead' }, title, outdated),
       h('p', { class: unreadable ? 'trouble' : 'quiet' }, `${scope}. ${details}`),
-      ...result.warnings.map((warning) => h('p', { class: 'trouble' }, warning)),
+      ...result.warnings.map((warning) => h('p', { class: 'trouble' }, withHelp(warning))),
     );
     if (!result.rows.length) return;
     chart = resultChart(result);
@@ -107,7 +107,7 @@ export function outcome() {
     wait: (read) =>
       enter('running', h('p', { class: 'lead' }, 'Running…'), h('p', { class: 'quiet' }, read)),
     fail: (title, reason) =>
-      enter('failed', h('p', { class: 'lead' }, h('b', {}, title)), h('p', {}, reason)),
+      enter('failed', h('p', { class: 'lead' }, h('b', {}, title)), h('p', {}, withHelp(reason))),
     outdate(isOutdated) {
       outdated.hidden = !isOutdated;
       flag(node, 'data-outdated', isOutdated);

@@ -76,7 +76,7 @@ function alertsNow(node, on) {
     const more = loud.length > 2 ? `${loud.length - 2} more. ` : '';
     const watching = `${plural(rules, 'rule is', 'rules are')} watching.`;
     const quiet = !rules && !loud.length
-      ? 'No rule watches anything yet.'
+      ? 'No alert rules yet.'
       : unnamed.length && (loud.length || !marked.length)
       ? `${unnamed[0].rule} is not evaluated: ${unnamed[0].reason}`
       : loud.length

@@ -1,7 +1,7 @@
 // Adds a threshold alert to a job, and backtests it while the user types.
 
 import { labelled, reasonOf, select } from '../dialog.js';
-import { h } from '../dom.js';
+import { h, withHelp } from '../dom.js';
 import { against, day, duration, moment, number, numbersIn, plural, yaml } from '../format.js';
 import { api, post } from '../live.js';
 import { debounced, repeat } from '../request.js';
@@ -49,7 +49,7 @@ export function addAlert(job, { columns, alerts }, onApplied) {
   ];
   const past = h('div', { class: 'notes backtest', role: 'status' });
   const backtest = debounced(test, (error) =>
-    past.replaceChildren(h('p', { 'data-warn': true }, `No backtest: ${reasonOf(error)}`)),
+    past.replaceChildren(h('p', { 'data-warn': true }, withHelp(`No backtest: ${reasonOf(error)}`))),
   );
   const dialog = openApplication({
     title: `Add an alert on ${job}`,
@@ -158,7 +158,7 @@ function describe({ from, results, rules, warnings }, thresholds) {
       h('b', {}, verdict),
       h('small', {}, ` Tested on ${plural(results, 'result')} ${since}.`),
     ),
-    ...warnings.map(({ text }) => h('p', { 'data-warn': true }, text)),
+    ...warnings.map(({ text }) => h('p', { 'data-warn': true }, withHelp(text))),
     h('table', { hidden: !rows.length }, h('tbody', {}, rows)),
     h('p', { class: 'quiet', hidden: !earlier }, `And ${number(earlier)} earlier.`),
   ];

@@ -1,7 +1,7 @@
 // The dialog for a new silence: its matchers, its time, and the alerts that it matches now.
 
 import { labelled, openForm, reasonOf, select } from '../dialog.js';
-import { h, icon } from '../dom.js';
+import { h, icon, withHelp } from '../dom.js';
 import { number, plural } from '../format.js';
 import { api, post, send } from '../live.js';
 import { debounced, repeat } from '../request.js';
@@ -38,7 +38,7 @@ export function openSilence(labels = { alert: '' }) {
   const body = () => ({ matchers: matchersOf(matchers.read()), ...times.read() });
   const preview = debounced(test, (error) => {
     matched.ariaBusy = null;
-    matched.replaceChildren(h('p', { 'data-warn': true }, reasonOf(error)));
+    matched.replaceChildren(h('p', { 'data-warn': true }, withHelp(reasonOf(error))));
   });
   const form = openForm({
     title: labels.alert ? `Silence ${labels.alert}` : 'New silence',

@@ -88,7 +88,7 @@ export function consumerTable(topic, { on }) {
       : `${who} offsets in this topic.`;
     return { answer, rows: items.map(row), total };
   };
-  const heads = ['Group', 'Type', 'Members', 'Lag', 'In time'];
+  const heads = ['Group', 'Type', 'Members', 'Lag', 'Time lag'];
   const request = (/** @type {number} */ limit) => api(['groups'], { topic, limit });
   const table = listing(on, 'Consumers', heads, request, read);
   return h('div', {}, table, command('streamgauge group list'));

@@ -116,7 +116,7 @@ function head(node, chart, rows, context) {
       partitions: t.partitions,
       replicas: t.replicas,
       size: bytes(t.bytes),
-      kept: kept(t),
+      retention: kept(t),
       ...(t.backup && savedTimes(t.backup)),
     };
     figures.replaceChildren(
@@ -147,8 +147,8 @@ function savedTimes({ is_enabled, saved_ms, cluster_saved_ms }) {
 }
 
 function kept({ retention_ms, is_compacted }) {
-  if (is_compacted) return retention_ms < 0 ? 'newest of each key' : `newest of each key, ${duration(retention_ms)}`;
-  return retention_ms < 0 ? 'for ever' : duration(retention_ms);
+  if (is_compacted) return retention_ms < 0 ? 'compacted' : `compacted, ${duration(retention_ms)}`;
+  return retention_ms < 0 ? 'unlimited' : duration(retention_ms);
 }
 
 /** Holds still while the reader has scrolled down or selected something; says what came meanwhile. */
@@ -183,7 +183,7 @@ function explain({ records, searched, searched_since_ms: since }, filter) {
   if (!filter) {
     const span = records.length ? records[0].time_ms - records.at(-1).time_ms : Infinity;
     if (!records.length) return 'There are no records here.';
-    return span < 1000 ? 'They come faster than one can read: these are the newest of each second.' : '';
+    return span < 1000 ? 'Records arrive too fast to list: these are the newest of each second.' : '';
   }
   const among = `among the newest ${plural(searched, 'record')}`;
   const going = since ? `, back to ${moment(since)}; still searching` : '';

@@ -1,6 +1,6 @@
 // The records behind one window: what a value in a chart is made of.
 
-import { h } from '../dom.js';
+import { h, withHelp } from '../dom.js';
 import { period, plural } from '../format.js';
 import { api, get } from '../live.js';
 import { command, nothing, quoted } from '../part.js';
@@ -55,7 +55,7 @@ export async function openWindow(topic, group, bounds, step, write) {
   made.after(command(inTerminal(topic, group, start, end)));
   found
     .then((answer) => made.replaceChildren(...records(answer)))
-    .catch((error) => made.replaceChildren(nothing(`The records cannot be listed here: ${error.message}.`)))
+    .catch((error) => made.replaceChildren(nothing(withHelp(`The records cannot be listed here: ${error.message}.`))))
     .finally(() => made.removeAttribute('aria-busy'));
 }
 
@@ -95,5 +95,5 @@ function records({ count, is_complete, records }) {
     is_complete ? '' : ', or more',
     count > records.length ? `, here the first ${records.length}` : '',
   ];
-  return [h('h3', {}, `Made of ${plural(count, 'record')}`, h('small', {}, parts.join(''))), recordTable(records)];
+  return [h('h3', {}, `Computed from ${plural(count, 'record')}`, h('small', {}, parts.join(''))), recordTable(records)];
 }
