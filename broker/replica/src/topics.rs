@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use arc_swap::ArcSwap;
 use streamgauge_config::CompressionType;
 use streamgauge_config::topic::TopicConfig;
-use streamgauge_process::meters::{Served, Traffic};
+use streamgauge_process::meters::{Counter, Served, Traffic};
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
@@ -154,6 +154,14 @@ pub struct TopicHandle {
 }
 
 impl Slot {
+    fn is_damaged(&self) -> bool {
+        match self {
+            Self::Here(partition) => partition.view().is_damaged(),
+            Self::Damaged => true,
+            Self::Elsewhere | Self::Offline => false,
+        }
+    }
+
     /// Whether a replica belongs here but takes no part in its group. A sole replica that still
     /// serves reads does not count, whatever else has failed.
     fn is_closed(&self) -> bool {
@@ -244,11 +252,7 @@ impl TopicHandle {
         let partitions = self.partitions.load();
         let damaged = (0..).zip(partitions.iter());
         damaged
-            .filter(|(_, slot)| match slot {
-                Slot::Here(partition) => partition.view().is_damaged(),
-                Slot::Damaged => true,
-                Slot::Elsewhere | Slot::Offline => false,
-            })
+            .filter(|(_, slot)| slot.is_damaged())
             .map(|(index, _)| index)
             .collect()
     }
@@ -347,6 +351,12 @@ pub struct TopicRegistry {
     /// Is told of replicas that come and go.
     changes: Arc<Changes>,
     remote_status: Arc<RemoteStatus>,
+    repairs: Counter,
+}
+
+/// How many damaged replicas this broker has removed, to get them anew from the others.
+pub fn repairs(topics: &TopicRegistry) -> u64 {
+    topics.repairs.get()
 }
 
 impl TopicRegistry {
@@ -355,6 +365,7 @@ impl TopicRegistry {
             maps: RwLock::default(),
             changes,
             remote_status: Arc::default(),
+            repairs: Counter::default(),
         }
     }
 
@@ -396,6 +407,9 @@ impl TopicRegistry {
 
     /// Notes that a replica of the partition has been opened, has failed or was removed.
     pub fn set_slot(&self, topic: &TopicHandle, index: i32, slot: Slot) {
+        if matches!(slot, Slot::Elsewhere) && topic.slot(index).is_some_and(|it| it.is_damaged()) {
+            self.repairs.add(1);
+        }
         topic.set_slot(index, slot);
         self.changes.note(topic.keys(index..index + 1));
     }

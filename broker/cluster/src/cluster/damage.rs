@@ -1,9 +1,10 @@
-//! Has replicas replaced whose files are damaged here.
+//! Asks the controller to replace corrupt local replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_process::logging;
+use uuid::Uuid;
 
 use super::node::Node;
 use crate::controller::command::Command;
@@ -21,6 +22,11 @@ pub async fn report(node: Arc<Node>) {
         for topic in node.topics.all() {
             for partition in topic.damaged() {
                 is_damaged = true;
+                let replica = topic.partition(partition);
+                let votes = replica.is_some_and(|replica| !replica.view().has_failed());
+                if votes && !is_dispensable(&node, topic.topic_id, partition) {
+                    continue;
+                }
                 let command = Command::ReplicaDamaged {
                     topic_id: topic.topic_id,
                     partition,
@@ -44,4 +50,19 @@ pub async fn report(node: Arc<Node>) {
             () = next_look => {}
         }
     }
+}
+
+/// Whether the partition does not move, and all its other replicas are in sync. Until then, the
+/// replica here counts for `min.insync.replicas`, and is the second copy of all records but a few.
+fn is_dispensable(node: &Node, topic_id: Uuid, partition: i32) -> bool {
+    let Some(led) = node.leadership(topic_id, partition) else {
+        return false;
+    };
+    node.controller.read(|image| {
+        image.topic_by_id(topic_id).is_some_and(|topic| {
+            let (_, replicas) = topic.target(partition);
+            let mut others = replicas.iter().filter(|id| **id != node.id());
+            topic.reassignment(partition).is_none() && others.all(|id| led.in_sync.contains(id))
+        })
+    })
 }

@@ -147,7 +147,7 @@ impl Trio {
     }
 
     /// Lets time pass until the group rests.
-    fn rest(&mut self) {
+    pub(super) fn rest(&mut self) {
         for _ in 0..40 {
             self.run(100);
             if self.awake() == 0 {
@@ -158,7 +158,7 @@ impl Trio {
     }
 
     /// Tells that broker which members the group is to have.
-    fn assign(&mut self, node: i32, epoch: u64, brokers: &[i32]) {
+    pub(super) fn assign(&mut self, node: i32, epoch: u64, brokers: &[i32]) {
         let now_ms = self.now_ms;
         let node = &mut self.nodes[usize::try_from(node).unwrap()];
         let (partition, target) = (node.id, target(epoch, brokers));
@@ -167,7 +167,7 @@ impl Trio {
     }
 
     /// Tells that broker that an assignment left its replica out, and then that it is wanted again.
-    fn replace(&mut self, node: i32, out_since: u64, epoch: u64, brokers: &[i32]) {
+    pub(super) fn replace(&mut self, node: i32, out_since: u64, epoch: u64, brokers: &[i32]) {
         let now_ms = self.now_ms;
         let directory = self.directory.path().join(node.to_string());
         let node = &mut self.nodes[usize::try_from(node).unwrap()];

@@ -198,6 +198,7 @@ families! {
         SHARD_TURN_SECONDS: Histogram "streamgauge_shard_turn_seconds" ["shard"] "The duration of one event loop iteration of a shard, excluding disk syncs.";
         SHARD_QUEUE: Gauge "streamgauge_shard_queue_length" ["shard"] "The number of events queued for a shard.";
         SYNC_SECONDS: Histogram "streamgauge_sync_seconds" ["shard"] "The duration of disk syncs. Writes wait for a sync before they are acknowledged.";
+        REPLICA_REPAIRS: Counter "streamgauge_replica_repairs" [] "Replicas that this broker has dropped to copy them again, because they were corrupt or lost with a former disk.";
         COMPACTIONS: Counter "streamgauge_compactions" [] "Log compactions on this broker.";
         COMPACTED_BYTES: Counter "streamgauge_compaction_read_bytes" [] "Bytes in the segments that were compacted.";
         COMPACTED_LEFT_BYTES: Counter "streamgauge_compaction_kept_bytes" [] "Bytes retained from the segments that were compacted.";

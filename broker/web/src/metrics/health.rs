@@ -7,6 +7,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::image::Topic;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
+use streamgauge_replica::topics;
 
 use super::families as f;
 use super::process::{self, Disk, Process};
@@ -150,6 +151,8 @@ pub fn write(text: &mut Text<'_>, broker: &Broker) {
     for ((api, status), count) in broker.meters.ingest_requests() {
         text.value(&[api.into(), i32::from(status).into()], count);
     }
+    text.family(&f::REPLICA_REPAIRS);
+    text.value(&[], topics::repairs(&broker.node.topics));
     let cleaner = &broker.cleaner.meters;
     for (family, counter) in [
         (&f::COMPACTIONS, &cleaner.runs),

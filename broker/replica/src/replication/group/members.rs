@@ -92,6 +92,13 @@ impl RaftGroup {
         self.raw.raft.become_follower(term, INVALID_ID);
     }
 
+    /// Stops leading without a successor, so that the voters hold an election.
+    pub(crate) fn step_down(&mut self) {
+        let term = self.raw.raft.term;
+        self.raw.raft.become_follower(term, INVALID_ID);
+        self.draw_election_timeout();
+    }
+
     /// Whether that member, voter or learner, is heard from and keeps up with the log. A witness
     /// has nothing to catch up on.
     pub(super) fn keeps_up(&self, raft_id: u64) -> bool {

@@ -4,7 +4,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry as RaftEntry, EntryType, Message, Snapshot};
 use streamgauge_process::logging;
 use streamgauge_storage::log::remote::RemoteLog;
-use streamgauge_storage::{RaftIndex, Term};
+use streamgauge_storage::{RaftIndex, StorageError, Term};
 
 use super::super::log_storage::{
     InternalKind, NotABatch, first_offset, internal_kind, to_log_entries,
@@ -106,10 +106,17 @@ impl RaftGroup {
         Ok(progress)
     }
 
-    /// Fails if the log could not be read for a follower: such a leader cannot bring the others up
-    /// to date. A sole voter goes on, since nobody else could lead.
+    /// The corruption that a read for a follower has found since this was last asked.
+    pub(crate) fn take_damage(&self) -> Option<StorageError> {
+        let mut unread = self.raw.store().unread.borrow_mut();
+        unread.take_if(|error| matches!(error, StorageError::Corrupt(_)))
+    }
+
+    /// Fails if a read for a follower has met an error that may pass, so that another replica leads
+    /// meanwhile. A sole voter goes on, since nobody else could lead.
     fn check_readable(&self) -> Result<(), GroupError> {
-        let Some(error) = self.raw.store().unread.take() else {
+        let mut unread = self.raw.store().unread.borrow_mut();
+        let Some(error) = unread.take_if(|error| !matches!(error, StorageError::Corrupt(_))) else {
             return Ok(());
         };
         if self.membership().is_sole_voter(self.raw.raft.id) {

@@ -11,7 +11,6 @@ use streamgauge_storage::log::compaction::{
 };
 
 use super::{Life, Partition};
-use crate::replication::group::GroupError;
 
 impl Partition {
     pub fn begin_compaction(
@@ -43,16 +42,6 @@ impl Partition {
             self.fail(&error.to_string());
         }
         swapped
-    }
-
-    /// The replica must be replaced, unless it is the only one: it could come to lead, and pass the
-    /// damage on.
-    pub fn take_damage(&mut self, damage: StorageError) {
-        if let Life::Running(group) = &self.life
-            && !group.membership().is_sole_voter(self.raft_id)
-        {
-            self.fail_damaged(&GroupError::Unreadable(damage));
-        }
     }
 
     pub fn note_compaction(&mut self, up_to: i64) {

@@ -1,7 +1,6 @@
 //! How a replica comes to lead, and what becomes of it when the disk refuses writes.
 
 use streamgauge_process::logging;
-use streamgauge_storage::StorageError;
 use streamgauge_storage::hard_state::SavedState;
 use streamgauge_storage::log::Log;
 
@@ -156,8 +155,8 @@ impl Partition {
         }
     }
 
-    /// Whether the group has been suspended or has failed since this was last asked. Members that
-    /// rest with this replica must be told that it no longer takes part.
+    /// Whether the replica was suspended, has failed or was found damaged since this was last
+    /// asked. Members that rest with this replica must not rely on it any longer.
     pub fn take_ended(&mut self) -> bool {
         std::mem::take(&mut self.has_ended)
     }
@@ -197,27 +196,6 @@ impl Partition {
         match leader == broker_id(self.raft_id) {
             true => -1,
             false => leader,
-        }
-    }
-
-    /// Marks the replica as damaged: it has lost what it acknowledged and must be replaced.
-    pub fn fail_damaged(&mut self, error: &GroupError) {
-        self.fail(&error.to_string());
-        self.view.publish_damaged();
-    }
-
-    /// Has the replica replaced if a reader has found a lost sector in it, and if the others can go
-    /// on without it. Otherwise all other records stay in service, and the reader that tries again
-    /// brings the question up again.
-    pub fn heed_readers(&mut self) {
-        let Life::Running(group) = &self.life else {
-            return;
-        };
-        let Some(damage) = group.log().take_damage() else {
-            return;
-        };
-        if group.is_dispensable() {
-            self.fail_damaged(&GroupError::Unreadable(StorageError::Corrupt(damage)));
         }
     }
 

@@ -3,6 +3,7 @@
 mod append;
 mod append_times;
 mod compaction;
+mod damage;
 mod life;
 mod refusals;
 mod space;
@@ -23,6 +24,7 @@ use streamgauge_storage::producer_state::{ProducerState, Verifications};
 use tokio::sync::oneshot;
 
 use self::append_times::AppendTimes;
+use self::damage::Damage;
 use self::refusals::Refusals;
 use self::space::DiskUse;
 pub(super) use self::space::tell_level;
@@ -130,8 +132,9 @@ pub struct Partition {
     snapshot_offset: i64,
     /// The first segment as of the last [`Self::take_deleted_segments`] that returned true.
     deleted_base_offset: i64,
-    /// The replica has left its group without a word; see [`Self::take_ended`].
+    /// The members that rest with this replica must wake; see [`Self::take_ended`].
     has_ended: bool,
+    damage: Option<Box<Damage>>,
     quotas: Arc<ReplicationQuotas>,
     message_bytes_max: u64,
 }
@@ -188,6 +191,7 @@ impl Partition {
             snapshot_offset,
             deleted_base_offset: -1,
             has_ended: false,
+            damage: None,
             quotas: Arc::default(),
             message_bytes_max: MESSAGE_BYTES_MAX,
         };
@@ -311,9 +315,10 @@ impl Partition {
         }
     }
 
-    /// Whether nothing here waits for an answer or for a sync.
+    /// Whether nothing here waits for an answer, a sync or a repair.
     fn may_rest(&self) -> bool {
         self.pending.is_empty()
+            && self.damage.is_none()
             && self.unwritten.is_empty()
             && self.pending_deletes.is_empty()
             && !self.append_times.has_pending()
@@ -345,6 +350,7 @@ impl Partition {
     pub fn tick(&mut self, own: Mark, now_ms: i64) {
         self.refuse_overdue(now_ms);
         self.heed_space();
+        self.heed_damage();
         let may_rest = self.may_rest();
         let Life::Running(group) = &mut self.life else {
             return;
