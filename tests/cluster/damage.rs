@@ -9,8 +9,8 @@ use streamgauge_storage::disk::real::RealDisk;
 use streamgauge_storage::log::Log;
 use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::cluster::{Cluster, NODES};
-use streamgauge_tests::process::{poll, run_with_input};
-use streamgauge_tests::replica;
+use streamgauge_tests::process::{poll, run, run_with_input};
+use streamgauge_tests::{http, replica};
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 const TOPIC: &str = "damaged";
@@ -84,6 +84,51 @@ fn damage_one_of(replicas: u8) {
     }
     let expected: Vec<String> = (0..1_500).map(|n| format!("value-{n}")).collect();
     for id in holders.into_iter().map(|id| id.0) {
+        let held = replica::records(&cluster.data_dir(id).join(&directory));
+        let held: Vec<String> = held.into_iter().map(|record| record.value).collect();
+        assert!(held == expected, "broker {id} holds {} records", held.len());
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_the_leader_and_an_empty_disk_are_both_mended_from_the_third_replica() {
+    let http = "http.listeners=127.0.0.1:0";
+    let mut cluster = Cluster::start_prepared("cluster-two-faults", &[http], |_, _| ());
+    cluster.create_topic(TOPIC, 1);
+    produce(&cluster, 0);
+    cluster.wait_until_caught_up(TOPIC, TIME_MAX);
+    let victim = cluster.leader(TOPIC, 0);
+    let directory = format!("{TOPIC}-0");
+    let path = cluster.data_dir(victim).join(&directory);
+    let path = path.join(format!("{:020}.log", 0));
+    let stored = std::fs::read(&path).expect("a segment");
+    let at = stored.windows(9).position(|it| it == b"value-100");
+    let file = File::options().write(true).open(path).expect("a segment");
+    file.write_all_at(b"value-900", at.expect("a record") as u64)
+        .expect("written");
+    let mut sql = streamgauge();
+    sql.args(["sql", &format!("SELECT count(*) FROM {TOPIC}")]);
+    sql.args(["-b", &cluster.bootstrap()]);
+    let said = run(sql, TIME_MAX).stderr;
+    assert!(said.contains("damaged-0: the batch at offset"), "{said}");
+
+    let emptied = victim % 3 + 1;
+    cluster.kill(emptied);
+    std::fs::remove_dir_all(cluster.data_dir(emptied)).expect("removed");
+    cluster.launch(emptied);
+    let repaired = poll(3 * TIME_MAX, || {
+        let metrics = http::get(cluster.http_address(victim), "/metrics", &[]).body;
+        let line = "\nstreamgauge_replica_repairs_total 1\n";
+        metrics.contains(line).then_some(())
+    });
+    assert!(repaired.is_some(), "{}", cluster.log_tail(victim));
+    cluster.wait_until_moved(TIME_MAX);
+    produce(&cluster, 500);
+    cluster.wait_until_in_sync(TOPIC, TIME_MAX);
+    cluster.wait_until_caught_up(TOPIC, TIME_MAX);
+    let expected: Vec<String> = (0..1_000).map(|n| format!("value-{n}")).collect();
+    for id in NODES {
+        cluster.stop(id);
         let held = replica::records(&cluster.data_dir(id).join(&directory));
         let held: Vec<String> = held.into_iter().map(|record| record.value).collect();
         assert!(held == expected, "broker {id} holds {} records", held.len());

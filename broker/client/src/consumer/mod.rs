@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_process::logging;
+use streamgauge_protocol::batch::header::parse_verified;
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchIter, HeaderView};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::memory::BUDGET;
@@ -227,8 +228,13 @@ impl Consumer {
             tokio::time::sleep(wait).await;
             return Ok(Vec::new());
         }
-        let (records, error) = self.fetch(wait).await?;
-        match error {
+        let mut records = Vec::new();
+        let outcome = self.fetch(wait, &mut records).await.inspect_err(|_| {
+            // The next poll reads again what this one cannot return.
+            let starts = records.iter().map(|it| (it.partition.clone(), it.offset));
+            self.positions.extend(starts);
+        });
+        match outcome? {
             None => self.retry = None,
             Some(error) => {
                 let within = self.client.options.operation_timeout;
@@ -242,12 +248,12 @@ impl Consumer {
         Ok(records)
     }
 
-    /// Sends one fetch to each leader. Returns the records, and an error that may be gone at the
-    /// next fetch.
+    /// Sends one fetch to each leader. Returns an error that may be gone at the next fetch.
     async fn fetch(
         &mut self,
         wait: Duration,
-    ) -> Result<(Vec<Fetched>, Option<ClientError>), ClientError> {
+        records: &mut Vec<Fetched>,
+    ) -> Result<Option<ClientError>, ClientError> {
         let mut failed = None;
         let mut topics: BTreeMap<i32, Vec<FetchTopic>> = BTreeMap::new();
         let positions: Vec<_> = self.positions.clone().into_iter().collect();
@@ -292,11 +298,10 @@ impl Consumer {
             .client
             .call_each(requests.collect(), FETCH_VERSION_MAX, time_max)
             .await;
-        let mut records = Vec::new();
         for (leader, answer) in answers {
             match answer {
                 Ok(response) => {
-                    if let Some(error) = self.take(response, &mut records).await? {
+                    if let Some(error) = self.take(response, records).await? {
                         failed = Some(error);
                     }
                 }
@@ -312,7 +317,7 @@ impl Consumer {
                 Err(error) => return Err(error),
             }
         }
-        Ok((records, failed))
+        Ok(failed)
     }
 
     async fn take(
@@ -359,10 +364,19 @@ impl Consumer {
         let (offset, mut batches) = (*position, Vec::new());
         let mut aborted = Aborted::new(data.aborted_transactions.unwrap_or_default());
         for batch in BatchIter::new(data.records.unwrap_or_default()) {
-            let (header, bytes) = match batch {
+            let verified = batch.and_then(|(_, bytes)| Ok((parse_verified(&bytes)?, bytes)));
+            let (header, bytes) = match verified {
                 Ok(batch) => batch,
                 // Brokers cut an answer at its byte limit.
                 Err(BatchError::Truncated { .. }) => break,
+                // The next fetch begins with this batch, and fails.
+                Err(_) if *position > offset => break,
+                Err(error @ BatchError::Crc { .. }) => {
+                    return Err(ClientError::Invalid {
+                        what: partition.to_string(),
+                        reason: format!("the batch at offset {offset} is corrupt: {error}"),
+                    });
+                }
                 Err(error) => return Err(ClientError::of_batch(&partition, error)),
             };
             let is_aborted = aborted.has(&header);

@@ -315,9 +315,10 @@ fn aborted_by(header: &BatchHeader, aborted: &mut BTreeSet<(i64, i64)>) -> Optio
 
 /// Checks all that the log relies on. Compaction leaves fewer records than offsets.
 fn check(batch: &Bytes) -> Result<BatchHeader, CursorError> {
-    let header = parse_verified(batch)?;
-    header.compression()?;
-    let problem = if batch.len() > BATCH_BYTES_MAX {
+    let header = BatchHeader::parse(batch)?;
+    let problem = if parse_verified(batch).is_err() {
+        "is corrupt: its checksum is wrong"
+    } else if batch.len() > BATCH_BYTES_MAX {
         "is larger than the limit of 30 MiB"
     } else if header.base_offset > OFFSET_MAX {
         "is above the limit of 2^44"
@@ -328,6 +329,7 @@ fn check(batch: &Bytes) -> Result<BatchHeader, CursorError> {
     {
         "has an invalid header"
     } else {
+        header.compression()?;
         return Ok(header);
     };
     Err(CursorError::Invalid(format!(

@@ -396,6 +396,15 @@ fn copying_ends_before_an_invalid_batch() {
 }
 
 #[test]
+fn a_wrong_checksum_is_reported_with_its_offset() {
+    let mut corrupt = batch(BatchBuilder::new(), 7..8, b"v").to_vec();
+    corrupt[65] ^= 1;
+    let error = Cursor::new(0..0).take(&response(corrupt)).unwrap_err();
+    let expected = "the batch at offset 7 is corrupt";
+    assert!(error.to_string().starts_with(expected), "{error}");
+}
+
+#[test]
 fn a_source_that_grows_again_between_two_fetches_is_still_compared() {
     let mirror = Mirror::of([plain(0..5, b"old")]);
     let mut cursor = mirror.cursor();
