@@ -1,16 +1,19 @@
 //! The brokers of a cluster as one: which broker leads which partition, a connection to each, and
 //! retries.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use streamgauge_protocol::codec::{Request, StrBytes};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
 use streamgauge_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
+use tokio::time::{sleep, timeout};
 
 use super::TopicPartition;
 use super::connection::Connection;
@@ -22,6 +25,8 @@ use super::transport::Transport;
 /// Up to this version topics are asked for by name; later ones can also ask by id.
 const METADATA_VERSION_MAX: i16 = 12;
 pub(super) const ANY_VERSION: i16 = i16::MAX;
+/// After waiting this long for a connection, the client also looks for another broker.
+const CONNECTION_PATIENCE: Duration = Duration::from_secs(1);
 
 /// How a client reaches its cluster.
 #[derive(Clone, Debug)]
@@ -247,6 +252,12 @@ impl Client {
         if !self.brokers.contains_key(&self.controller) {
             self.refresh(Some(&[])).await?;
         }
+        let asked = self.controller;
+        match self.call_broker(asked, request, version_max).await {
+            // The request was not sent.
+            Err(ClientError::Unreachable { .. }) if self.controller != asked => {}
+            outcome => return outcome,
+        }
         self.call_broker(self.controller, request, version_max)
             .await
     }
@@ -333,19 +344,38 @@ impl Client {
         if !self.brokers.contains_key(&broker) {
             self.refresh(Some(&[])).await?;
         }
-        let Some(address) = self.brokers.get(&broker) else {
+        let Some(address) = self.brokers.get(&broker).cloned() else {
             return Err(ClientError::Refused {
                 what: format!("broker {broker}"),
                 code: ErrorCode::BrokerNotAvailable,
                 message: None,
             });
         };
-        match self.transport.clone() {
-            Some(transport) => Ok(Connection::through(transport, Some(broker), &self.options)),
-            None => Connection::open(address, &self.options).await,
+        if let Some(transport) = self.transport.clone() {
+            return Ok(Connection::through(transport, Some(broker), &self.options));
+        }
+        let options = self.options.clone();
+        // The boxes keep two handshakes out of the future of every request.
+        tokio::select! {
+            opened = Box::pin(Connection::open(&address, &options)) => opened,
+            () = Box::pin(self.until_gone(broker, &address)) => Err(ClientError::Unreachable {
+                servers: address.clone(),
+                reason: format!("the cluster no longer has broker {broker} there"),
+            }),
         }
     }
 
+    /// Returns once the metadata no longer has the broker at that address.
+    async fn until_gone(&mut self, broker: i32, address: &str) {
+        while self.brokers.get(&broker).is_some_and(|it| it == address) {
+            sleep(CONNECTION_PATIENCE).await;
+            // An older connection may lead to the very broker that is silent.
+            self.bootstrap = None;
+            drop(self.metadata(Some(&[])).await);
+        }
+    }
+
+    /// Connects to the first address that answers. An attempt goes on when the next one begins.
     async fn open_any(&self) -> Result<Connection, ClientError> {
         if let Some(transport) = self.transport.clone() {
             return Ok(Connection::through(transport, None, &self.options));
@@ -357,8 +387,20 @@ impl Client {
         let mut reasons = Vec::new();
         let bootstrap = self.options.bootstrap_servers.split(',').map(str::trim);
         let known = self.brokers.values().map(String::as_str);
-        for address in bootstrap.filter(|address| !address.is_empty()).chain(known) {
-            match Connection::open(address, &self.options).await {
+        let mut tried = HashSet::from([""]);
+        let addresses = Vec::from_iter(bootstrap.chain(known).filter(|it| tried.insert(*it)));
+        let mut addresses = addresses.into_iter();
+        let mut attempts = FuturesUnordered::new();
+        loop {
+            if let Some(address) = addresses.next() {
+                attempts.push(Connection::open(address, &self.options));
+            }
+            let opened = match timeout(CONNECTION_PATIENCE, attempts.next()).await {
+                Ok(Some(opened)) => opened,
+                Ok(None) => break,
+                Err(_) => continue,
+            };
+            match opened {
                 Ok(connection) => return Ok(connection),
                 // Other brokers would refuse the login, too.
                 Err(error @ (ClientError::Refused { .. } | ClientError::Invalid { .. })) => {

@@ -1,6 +1,8 @@
 //! Tests the client against a broker in the same process, over a socket.
 
 use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,9 +17,13 @@ use crate::server::{self, RunningBroker};
 
 const POLL_WAIT: Duration = Duration::from_millis(100);
 const POLLS_MAX: usize = 300;
+const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) async fn broker(directory: &Path, port: u16) -> RunningBroker {
-    let mut loader = ConfigLoader::new();
+    broker_with(ConfigLoader::new(), directory, port).await
+}
+
+async fn broker_with(mut loader: ConfigLoader, directory: &Path, port: u16) -> RunningBroker {
     loader.program("log.dirs", directory.to_str().unwrap());
     loader.program("listeners", &format!("PLAINTEXT://127.0.0.1:{port}"));
     loader.program("group.initial.rebalance.delay.ms", "0");
@@ -256,4 +262,88 @@ async fn refusals_carry_the_brokers_code() {
     let error = client.describe_topic("t").await.unwrap_err();
     assert_eq!(code(error), ErrorCode::UnknownTopicOrPartition);
     broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flipped_bit_is_an_error_that_names_its_place_and_skips_no_record() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = broker(directory.path(), 0).await;
+    let mut admin = client(&broker).await;
+    create(&mut admin, "t", 2).await;
+    let mut producer = Producer::new(client(&broker).await, ProducerOptions::default());
+    for (partition, text) in [(0, "other"), (1, "before"), (1, "amount 100")] {
+        let record = ProducerRecord {
+            partition: Some(partition),
+            ..value("t", text)
+        };
+        producer.send(&record).await.unwrap();
+        producer.flush().await.unwrap();
+    }
+    let path = directory.path().join("t-1/00000000000000000000.log");
+    let stored = std::fs::read(&path).unwrap();
+    let at = stored.windows(4).position(|it| it == b" 100").unwrap() as u64;
+    let segment = std::fs::File::options().write(true).open(path).unwrap();
+    segment.write_all_at(b" 900", at).unwrap();
+
+    let mut consumer = Consumer::new(admin, ConsumerOptions::default());
+    let start = StartOffset::Earliest;
+    consumer.assign_topic("t", start).await.unwrap();
+    let mut read = Vec::new();
+    let mut errors = 0;
+    for _ in 0..POLLS_MAX {
+        match consumer.poll(POLL_WAIT).await {
+            Ok(records) => read.extend(records.iter().map(text)),
+            Err(error) => {
+                let error = error.to_string();
+                assert!(error.starts_with("t-1: the batch at offset 1 is corrupt"));
+                errors += 1;
+                segment.write_all_at(b" 100", at).unwrap();
+            }
+        }
+        if read.len() == 3 {
+            break;
+        }
+    }
+    read.sort();
+    assert_eq!(read, ["amount 100", "before", "other"]);
+    assert_eq!(errors, 1);
+    broker.stop().await;
+}
+
+/// An address that answers nothing, and options that would wait for it for an hour.
+fn silent_address() -> (TcpListener, String, ClientOptions) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut options = ClientOptions::new(&address);
+    options.request_timeout = Duration::from_secs(3_600);
+    (listener, address, options)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_bootstrap_server_does_not_hold_up_the_next() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = broker(directory.path(), 0).await;
+    let (_listener, silent, mut options) = silent_address();
+    options.bootstrap_servers = format!("{silent},{}", broker.address);
+    let connecting = tokio::time::timeout(PATIENCE, Client::connect(options));
+    connecting.await.expect("it still waits").unwrap();
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_controller_is_awaited_only_while_the_metadata_names_it() {
+    let (_listener, silent, mut options) = silent_address();
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut loader = ConfigLoader::new();
+    loader.program("node.id", "7");
+    loader.program("advertised.listeners", &format!("PLAINTEXT://{silent}"));
+    let vanishing = broker_with(loader, old.path(), 0).await;
+    let address = vanishing.address;
+    options.bootstrap_servers = address.to_string();
+    let mut admin = Client::connect(options).await.unwrap();
+    vanishing.stop().await;
+    let successor = broker(new.path(), address.port()).await;
+    let creating = tokio::time::timeout(PATIENCE, create(&mut admin, "t", 1));
+    creating.await.expect("it still waits");
+    successor.stop().await;
 }
