@@ -76,6 +76,26 @@ impl World {
         self.start(node);
     }
 
+    /// Makes this node the one that may lose data.
+    pub fn distrust(&mut self, node: usize) {
+        self.damaged_node = node;
+    }
+
+    /// Flips a bit in each replica of a topic on the node that may lose data, while it runs.
+    pub fn flip_bits(&mut self) {
+        let node = &self.nodes[self.damaged_node];
+        let mut topics = node.broker().expect("it runs").node.topics.all();
+        topics.sort_by_key(|topic| topic.topic_id);
+        let mut flipped = 0;
+        for topic in topics {
+            for index in 0..topic.partition_count() {
+                let directory = format!("{}-{index}", topic.name);
+                flipped += u64::from(node.flip_bit(&directory, self.random.number()));
+            }
+        }
+        assert!(flipped > 0, "no log is synced");
+    }
+
     /// Ends all faults, and waits until all brokers serve.
     pub fn settle(&mut self) {
         self.end_faults();

@@ -22,7 +22,7 @@ impl World {
 
     /// Reads the logs of the node whose disk may be damaged. Damage in a log that was closed
     /// cleanly is noticed only by a read that verifies checksums, and the replica is replaced then.
-    pub(super) fn finds_damage(&self) -> bool {
+    pub fn finds_damage(&self) -> bool {
         let replicas = self.nodes[self.damaged_node].broker();
         let replicas = replicas.map_or_else(Vec::new, |broker| partitions(&broker));
         replicas.iter().any(|partition| {
@@ -78,7 +78,7 @@ impl World {
     }
 
     /// A partition that has no leader.
-    pub(super) fn unled(&self) -> Option<String> {
+    pub fn unled(&self) -> Option<String> {
         let broker = self.brokers().next()?;
         let topics: Vec<Arc<Topic>> = broker
             .node
