@@ -53,10 +53,10 @@ pub fn a_log_that_is_cut_inside_an_aborted_transaction_stops_its_mirror(kafka: &
     local.await_mirror(topic, "running", 17);
 
     local.broker.kill();
-    broker.kill();
-    let segment = fs::File::options().write(true).open(broker.segment(topic));
-    segment.unwrap().set_len(kept_bytes).unwrap();
-    broker.launch();
+    kafka.restart(broker, || {
+        let segment = fs::File::options().write(true).open(broker.segment(topic));
+        segment.unwrap().set_len(kept_bytes).unwrap();
+    });
     until(|| source.end_offset(topic, 0), |end| *end == 6);
     source.write(topic, &numbered(0, 100..120));
     local.broker.restart();

@@ -79,8 +79,7 @@ pub fn mirrors_and_exports_survive_kills(kafka: &Kafka) {
 fn inject_faults(kafka: &Kafka, cluster: &mut Cluster) {
     let source = &kafka.source;
     await_progress(source);
-    kafka.brokers[1].kill();
-    kafka.brokers[1].launch();
+    kafka.restart(&kafka.brokers[1], || ());
     await_leaders(source, [1, 1, 1], || ());
     await_progress(source);
     for id in NODES {
@@ -95,9 +94,8 @@ fn inject_faults(kafka: &Kafka, cluster: &mut Cluster) {
         drop(source.try_call("elect_leaders", json!({})))
     });
     await_progress(source);
-    // Broker 1 has the controller, and the coordinators that the first kill missed.
-    kafka.brokers[0].kill();
-    kafka.brokers[0].launch();
+    // Broker 1 has the coordinators that the first kill missed.
+    kafka.restart(&kafka.brokers[0], || ());
     await_leaders(source, [2, 2, 2], || ());
     await_progress(source);
 }

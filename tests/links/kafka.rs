@@ -1,7 +1,7 @@
-//! The source: two brokers of Apache Kafka, of which broker 1 is also the controller.
+//! The source: two brokers of Apache Kafka, and a controller of its own.
 //!
-//! Each has a plain listener, one with TLS, SCRAM and ACLs, one with OAUTHBEARER, and one behind a
-//! proxy that can be cut.
+//! Each broker has a plain listener, one with TLS, SCRAM and ACLs, one with OAUTHBEARER, and one
+//! behind a proxy that can be cut.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,8 @@ use streamgauge_tests::process::{run, spawn_logged};
 use crate::driver::{Client, Driver};
 use crate::local::Local;
 use crate::wait::{TIME_MAX, retry, until, until_equal};
+
+const CONTROLLER_ID: i32 = 3;
 
 const PROPERTIES: &str = "\
 controller.listener.names=CONTROLLER
@@ -63,6 +65,7 @@ pub struct Kafka {
     pub source: Client,
     pub driver: Driver,
     pub brokers: [KafkaBroker; 2],
+    controller: Server,
     directory: PathBuf,
 }
 
@@ -88,22 +91,42 @@ impl Kafka {
             "/links/Extensions.java"
         ));
         run(javac, TIME_MAX).expect_success("javac");
-        let controller = free_port();
-        let brokers = thread::scope(|scope| {
+        let port = free_port();
+        let (controller, brokers) = thread::scope(|scope| {
             let directory = &directory;
-            [1, 2]
-                .map(|id| scope.spawn(move || KafkaBroker::start(directory, id, controller)))
-                .map(|thread| thread.join().expect("Kafka starts"))
+            let brokers =
+                [1, 2].map(|id| scope.spawn(move || KafkaBroker::start(directory, id, port)));
+            let role = format!("process.roles=controller\nlisteners=CONTROLLER://127.0.0.1:{port}");
+            let controller = Server::start(directory, CONTROLLER_ID, port, &role);
+            let brokers = brokers.map(|thread| thread.join().expect("Kafka starts"));
+            (controller, brokers)
         });
         let kafka = Kafka {
             source: driver.client(&format!("{},{}", brokers[0].plain, brokers[1].plain)),
             driver,
             brokers,
+            controller,
             directory,
         };
-        let count = || retry(|| kafka.source.try_call("count_brokers", json!({})));
-        until(count, |count| count == 2);
+        kafka.await_brokers(2);
         Some(kafka)
+    }
+
+    /// Kills a broker, runs `meanwhile` once the controller has fenced it, and starts it again.
+    /// A broker that returns earlier can act as a transaction coordinator beside its successor, and
+    /// commit a transaction in one partition that the successor aborts in another.
+    pub fn restart(&self, broker: &KafkaBroker, meanwhile: impl FnOnce()) {
+        broker.server.kill();
+        self.await_brokers(1);
+        meanwhile();
+        broker.server.launch();
+        self.await_brokers(2);
+    }
+
+    /// Fenced brokers do not count.
+    fn await_brokers(&self, expected: i32) {
+        let count = || retry(|| self.source.try_call("count_brokers", json!({})));
+        until(count, |count| count == expected);
     }
 
     pub fn ca_file(&self) -> PathBuf {
@@ -130,7 +153,8 @@ impl Kafka {
 
 impl Drop for Kafka {
     fn drop(&mut self) {
-        self.brokers.iter().for_each(KafkaBroker::kill);
+        self.brokers.iter().for_each(|broker| broker.server.kill());
+        self.controller.kill();
         if thread::panicking() {
             eprintln!("Kafka's logs are in {}", self.directory.display());
         } else {
@@ -144,51 +168,61 @@ pub struct KafkaBroker {
     pub secure: String,
     pub oauth: String,
     pub proxy: Link,
-    directory: PathBuf,
-    child: Mutex<Option<Child>>,
+    server: Server,
 }
 
 impl KafkaBroker {
     fn start(parent: &Path, id: i32, controller: u16) -> KafkaBroker {
-        let directory = parent.join(format!("broker-{id}"));
-        fs::create_dir(&directory).unwrap();
         let [plain, secure, oauth] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
         let (proxy, proxied) = (free_port(), free_port());
         let direct = format!("PLAIN://{plain},SECURE://{secure},OAUTH://{oauth}");
-        let mut listeners = format!("{direct},PROXY://127.0.0.1:{proxied}");
-        let mut roles = "broker";
-        if id == 1 {
-            listeners += &format!(",CONTROLLER://127.0.0.1:{controller}");
-            roles = "broker,controller";
-        }
-        let path = directory.display();
-        let properties = format!(
-            "{PROPERTIES}node.id={id}\nprocess.roles={roles}\nlisteners={listeners}\n\
+        let role = format!(
+            "process.roles=broker\nlisteners={direct},PROXY://127.0.0.1:{proxied}\n\
              advertised.listeners={direct},PROXY://127.0.0.1:{proxy}\n\
-             controller.quorum.voters=1@127.0.0.1:{controller}\n\
-             log.dirs={path}/data\nssl.keystore.location={path}.pem\n"
+             ssl.keystore.location={}/broker-{id}.pem",
+            parent.display()
         );
-        let java = java().expect("Java is installed");
-        format_kafka(java, &directory, &properties, TIME_MAX);
-        let broker = KafkaBroker {
+        KafkaBroker {
             plain,
             secure,
             oauth,
             proxy: Link::open(proxy, proxied),
-            directory,
-            child: Mutex::default(),
-        };
-        broker.launch();
-        broker
+            server: Server::start(parent, id, controller, &role),
+        }
     }
 
     /// The first log file of a topic's first partition.
     pub fn segment(&self, topic: &str) -> PathBuf {
-        self.directory.join(format!("data/{topic}-0/{:020}.log", 0))
+        let directory = &self.server.directory;
+        directory.join(format!("data/{topic}-0/{:020}.log", 0))
+    }
+}
+
+/// The process of a broker or of the controller.
+struct Server {
+    directory: PathBuf,
+    child: Mutex<Option<Child>>,
+}
+
+impl Server {
+    fn start(parent: &Path, id: i32, controller: u16, role: &str) -> Server {
+        let directory = parent.join(format!("node-{id}"));
+        fs::create_dir(&directory).unwrap();
+        let properties = format!(
+            "{PROPERTIES}{role}\nnode.id={id}\nlog.dirs={}/data\n\
+             controller.quorum.voters={CONTROLLER_ID}@127.0.0.1:{controller}\n",
+            directory.display()
+        );
+        let java = java().expect("Java is installed");
+        format_kafka(java, &directory, &properties, TIME_MAX);
+        let child = Mutex::default();
+        let server = Server { directory, child };
+        server.launch();
+        server
     }
 
     /// Starts the process without waiting for it.
-    pub fn launch(&self) {
+    fn launch(&self) {
         let mut command = java().expect("Java is installed");
         let jars = kafka_jars().expect("Kafka is installed").join("*");
         let class_path = std::env::join_paths([jars, self.directory.with_file_name("classes")]);
@@ -197,12 +231,12 @@ impl KafkaBroker {
             .arg(class_path.expect("the paths have no colon"));
         command.arg("kafka.Kafka");
         command.arg(self.directory.join("server.properties"));
-        let child = spawn_logged(command, &self.directory.join("broker.log"));
+        let child = spawn_logged(command, &self.directory.join("server.log"));
         *self.child.lock().unwrap() = Some(child);
     }
 
     /// Kills the process as `kill -9` does.
-    pub fn kill(&self) {
+    fn kill(&self) {
         if let Some(mut child) = self.child.lock().unwrap().take() {
             let _ = child.kill();
             let _ = child.wait();
