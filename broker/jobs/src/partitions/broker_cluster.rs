@@ -221,7 +221,12 @@ struct BrokerPartition {
 impl PartitionPlace for BrokerPartition {
     fn replica(&self) -> Option<Arc<dyn JobLog>> {
         let topic = self.node.topics.by_id(self.key.topic_id)?;
-        Some(Arc::new(topic.partition(self.key.index)?))
+        let replica = topic.partition(self.key.index)?;
+        // The leader has a sound copy of what a corrupt follower cannot read.
+        if replica.view().is_damaged() && !replica.view().is_serving() {
+            return None;
+        }
+        Some(Arc::new(replica))
     }
 
     fn leader(&self) -> Option<i32> {

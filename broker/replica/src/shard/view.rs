@@ -151,12 +151,12 @@ impl PartitionView {
         self.appended.bytes.add_alone(bytes);
     }
 
-    /// Whether the replica was found to have lost what it acknowledged.
+    /// Whether the replica was found to be corrupt, or to have lost what it acknowledged.
     pub fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Acquire)
     }
 
-    /// Marks the replica as damaged; it takes no further part in its group.
+    /// Marks the replica as damaged. It still votes, unless it [has failed](Self::has_failed).
     pub fn publish_damaged(&self) {
         self.damaged.store(true, Ordering::Release);
         self.changes.note([self.key]);

@@ -1,6 +1,7 @@
 //! A scenario of its own: shops send steadily to jobs with alert rules, while the cluster meets one
 //! fault. [`model`] checks the pages, and in the end each job has counted every record.
 
+mod damage;
 mod faults;
 mod model;
 mod pipeline;
@@ -28,6 +29,8 @@ const FAULTS: &[Fault] = &[
     faults::catch_up_slowly,
     faults::lose_a_machine,
     faults::lose_a_partition,
+    damage::replace_a_disk_beside_unread_damage,
+    damage::find_damage_while_a_broker_is_down,
 ];
 
 const NODES: usize = 3;
