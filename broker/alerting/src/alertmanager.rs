@@ -195,7 +195,7 @@ async fn call<T: Send + 'static>(
 }
 
 /// The result counts only once the command has its reply.
-fn command<T: Send + 'static>(
+pub(crate) fn command<T: Send + 'static>(
     decide: impl FnOnce(&mut State, i64) -> (Step, T) + Send + 'static,
 ) -> (Command, oneshot::Receiver<T>) {
     let (sender, receiver) = oneshot::channel();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_coordinators::coordinator::machine::{Decision, DecisionOf, Entry, Machine, Token};
 use streamgauge_coordinators::coordinator::runtime::Envelope;
+use streamgauge_process::clock;
 use tokio::sync::mpsc;
 
 use super::alert::Change;
@@ -68,6 +69,7 @@ impl Machine for Dispatcher {
     }
 
     fn handle(&mut self, command: Command, token: Token, now_ms: i64) -> DecisionOf<Self> {
+        self.0.state.keeps_silences = !clock::may_expire();
         let decision = match command {
             Command::Request(request) => self.0.handle(*request, token, now_ms),
             Command::Call(call) => Decision {
@@ -79,6 +81,7 @@ impl Machine for Dispatcher {
     }
 
     fn tick(&mut self, now_ms: i64) -> DecisionOf<Self> {
+        self.0.state.keeps_silences = !clock::may_expire();
         let decision = self.0.tick(now_ms);
         self.completed(decision)
     }

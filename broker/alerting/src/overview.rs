@@ -122,7 +122,7 @@ impl State {
                 .map(|(id, silence)| (*id, silence.clone()))
                 .collect(),
             receivers: self.receivers(now_ms),
-            left_out: self.left_out + self.posted_left_out(now_ms) as u64,
+            left_out: self.admission.left_out(now_ms).count as u64,
         }
     }
 

@@ -67,13 +67,15 @@ impl Alert {
         if status.state == State::Starting {
             return None;
         }
-        let since_ms = *self.failing_since_ms.get_or_insert(now_ms);
+        // A later time is from before the clock was set back.
+        let since_ms = self.failing_since_ms.map_or(now_ms, |it| it.min(now_ms));
+        self.failing_since_ms = Some(since_ms);
         let delay = config.and_then(|it| it.alert_after).unwrap_or(ALERT_AFTER);
         let before = self.firing.as_ref();
         let notify = self.notify.as_ref().or(before.map(|it| &it.notify));
         let is_due = match before {
             Some(it) => {
-                now_ms - it.window_end.milliseconds() >= REPEAT_AFTER_MS
+                (now_ms - it.window_end.milliseconds()).abs() >= REPEAT_AFTER_MS
                     || notify != Some(&it.notify)
             }
             None => u128::try_from(now_ms - since_ms).is_ok_and(|ms| ms >= delay.as_millis()),

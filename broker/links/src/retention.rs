@@ -100,7 +100,8 @@ async fn expire(
     let bytes = view.reader().size_of_both_tiers();
     if deferred(mirrored, "retention.bytes").is_none_or(|max| bytes <= max) {
         let age_ms = deferred(mirrored, "retention.ms").and_then(|it| i64::try_from(it).ok());
-        let oldest_ms = age_ms.map(|age_ms| clock::now_ms().saturating_sub(age_ms));
+        let expiry_ms = clock::expiry_ms(clock::now_ms());
+        let oldest_ms = age_ms.map(|age_ms| expiry_ms.saturating_sub(age_ms));
         let Some(oldest_ms) = oldest_ms.filter(|it| *it > 0) else {
             return Ok(());
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_config::TopicConfig;
-use streamgauge_process::{blocking, logging};
+use streamgauge_process::{blocking, clock, logging};
 use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
 use tokio::sync::{Semaphore, watch};
@@ -214,7 +214,7 @@ impl<R: Replica + Sync> Archiver<R> {
             remote: &remote,
             local_bytes: log.bytes_from(remote.end_offset),
             local_max_timestamp,
-            now_ms,
+            now_ms: clock::expiry_ms(now_ms),
         };
         let folder = Folder::of(self.replica.key(), &remote);
         let retained = retention.apply(folder, &self.shared.reader).await?;
@@ -342,7 +342,7 @@ impl<R: Replica + Sync> Archiver<R> {
             bytes: object.batch_bytes as u64,
             index_bytes: object.index_bytes as u32,
             max_timestamp: object.max_timestamp,
-            uploaded_ms: now_ms,
+            uploaded_ms: clock::write_ms(now_ms),
         };
         remote.tail = is_tail.then_some(extent);
         let mut pages = Vec::new();

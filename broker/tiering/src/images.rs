@@ -125,9 +125,11 @@ async fn maintain(
     let mut listed = store.list(FOLDER).await?;
     let newest = (epoch, newest_of(&listed, epoch).map(|it| it.0));
     listed.retain(|name| parse(name).is_some_and(|it| it < newest));
-    let due = published
-        .replaced
-        .due(listed.into_iter(), delete_delay_ms(node), clock::now_ms());
+    let due = published.replaced.due(
+        listed.into_iter(),
+        delete_delay_ms(node),
+        clock::steady_ms(),
+    );
     fence.delete(due).await
 }
 

@@ -245,7 +245,9 @@ async fn archive(mut archiver: Archiver<Led>, settings: Settings, mut tick: watc
         needs_archiver(&led.node, &led.topic, &led.partition, settings)
             && led.partition.view().leader_epoch() == leader_epoch
     };
-    while is_needed(&archiver.replica) {
+    // After a jump of the clock, the next archiver begins its delays anew.
+    let jumps = clock::jumps();
+    while is_needed(&archiver.replica) && clock::jumps() == jumps {
         let step = archiver.step(clock::now_ms()).await;
         match &step.failure {
             Some(reason) => status.fail(&subject, reason, None),

@@ -10,6 +10,8 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::time::Duration;
 
+use streamgauge_process::clock::{self, Clock};
+
 /// Wall time at the start of the simulation.
 pub const WALL_START_MS: i64 = 1_700_000_000_000;
 
@@ -19,6 +21,8 @@ struct Host {
     wall_ms: i64,
     monotonic_ms: i64,
     random: u64,
+    /// That of the clients and of the world itself.
+    clock: &'static Clock,
 }
 
 thread_local! {
@@ -32,12 +36,19 @@ pub fn begin(seed: u64) {
         wall_ms: 0,
         monotonic_ms: 0,
         random: seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1,
+        clock: new_clock(),
     }));
+}
+
+/// The state of one process's clock.
+pub fn new_clock() -> &'static Clock {
+    Box::leak(Box::new(Clock::new()))
 }
 
 /// Sets the clocks, in milliseconds: the wall clock since 1970, and the monotonic clock.
 pub fn set_clocks(wall_ms: i64, monotonic_ms: i64) {
     if let Some(host) = HOST.get() {
+        clock::enter(host.clock);
         HOST.set(Some(Host {
             wall_ms,
             monotonic_ms,

@@ -23,6 +23,7 @@ use streamgauge::services::Broker;
 use streamgauge::shard::core::{Shard, ShardSettings};
 use streamgauge::shard::event::{Effect, Event};
 use streamgauge::shard::handle::ShardHandle;
+use streamgauge_process::clock::{self, Clock};
 use streamgauge_server::server::core::start_with_store;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
@@ -103,6 +104,7 @@ pub struct Node {
     pub has_share_groups: bool,
     pub receivers: Receivers,
     network: Network,
+    clock: &'static Clock,
     life: Option<Life>,
 }
 
@@ -121,6 +123,7 @@ impl Node {
             has_share_groups: false,
             receivers: Receivers::default(),
             network,
+            clock: host::new_clock(),
             life: None,
         }
     }
@@ -150,11 +153,12 @@ impl Node {
         look(&life.start.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sets the clocks of this thread to this broker's.
+    /// Sets the clocks of this thread to this broker's, and returns the broker's time.
     fn enter(&self, now_ms: u64) -> i64 {
         let wall_ms = host::WALL_START_MS + to_i64(now_ms) + self.skew_ms;
         host::set_clocks(wall_ms, to_i64(now_ms));
-        wall_ms
+        clock::enter(self.clock);
+        clock::now_ms()
     }
 
     /// The last file of a partition's log with synced data, and the length of that data.
@@ -206,6 +210,7 @@ impl Node {
 
     /// Starts the process. It serves as soon as the rest of the cluster allows it.
     pub fn start(&mut self, now_ms: u64, seed: u64) -> Result<(), StorageError> {
+        self.clock = host::new_clock();
         let wall_ms = self.enter(now_ms);
         let config = Arc::new(self.config());
         let directory = PathBuf::from(DIRECTORY);
@@ -484,6 +489,7 @@ impl Node {
     /// Passes news of the transport to the broker.
     pub fn tell(&self, news: impl FnOnce(&dyn Inbox)) {
         if let Some(inbox) = self.start_of(|start| start.inbox.clone()) {
+            self.enter((host::world_ms() - host::WALL_START_MS).unsigned_abs());
             news(&*inbox);
         }
     }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use streamgauge_engine::message::grouped;
 use streamgauge_jobs::status::{JobState, JobSummary};
+use streamgauge_process::clock::ClockError;
 use streamgauge_replica::topics::ALERT_STATE_TOPIC;
 
 use super::{Key, Kind, Machine};
@@ -30,6 +32,9 @@ pub struct Observation {
     pub is_notifier_down: bool,
     /// The receivers whose latest delivery has failed; `None` unless the observer is the notifier.
     pub failing_receivers: Option<Vec<FailingReceiver>>,
+    /// `None` unless the observer is the notifier.
+    pub left_out: Option<LeftOut>,
+    pub clock_errors: BTreeMap<i32, ClockError>,
 }
 
 #[derive(Debug)]
@@ -38,6 +43,18 @@ pub struct FailingReceiver {
     pub error: String,
     /// False if nothing is left to send, so that no attempt shows whether the failure lasts.
     pub is_retried: bool,
+}
+
+/// The alerts that go on without room.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct LeftOut {
+    pub count: usize,
+    /// Whether there may be more than were counted.
+    pub is_partial: bool,
+    /// The name that most of them have, and how many.
+    pub most: (String, usize),
+    /// Whether new alerts depend on the reserve.
+    pub is_crowded: bool,
 }
 
 #[derive(Debug)]
@@ -121,6 +138,7 @@ impl Findings {
             Some(failing) => failing.iter().for_each(|it| findings.check_receiver(it)),
             None => findings.undecided.extend([(Kind::ReceiverFailing, None)]),
         }
+        findings.check_admission(seen.left_out.as_ref());
         if seen.is_notifier_down {
             let summary = format!(
                 "The alerts of rules and links are neither sent nor listed: {ALERT_STATE_TOPIC} \
@@ -159,6 +177,9 @@ impl Findings {
                 ),
             };
             self.add(Key::new(Kind::BrokerDown, id), self.delay_ms, &summary);
+            self.leave_undecided(Kind::ClockSkewed, id);
+        } else if let Some(error) = seen.clock_errors.get(&id) {
+            self.check_clock(id, *error);
         }
         let Broker::Up(Some(machine)) = broker else {
             self.leave_undecided(Kind::DiskNearlyFull, id);
@@ -183,6 +204,42 @@ impl Findings {
             );
             let key = Key::new(Kind::RemoteStoreFailing, id);
             self.add(key, self.delay_ms, &summary);
+        }
+    }
+
+    /// The alert waits a little, since clocks that are set together are not set at the same moment.
+    fn check_clock(&mut self, id: i32, error: ClockError) {
+        let size = rough_duration(error.ahead_ms.unsigned_abs());
+        let side = if error.ahead_ms > 0 {
+            "ahead of"
+        } else {
+            "behind"
+        };
+        let effect = match error.has_majority {
+            true => "most brokers, so it deletes nothing by age",
+            false => "another broker, and no broker deletes by age while no majority agrees",
+        };
+        let summary = format!(
+            "The clock of broker {id} is {size} {side} {effect}. Check its time synchronization"
+        );
+        self.add(Key::new(Kind::ClockSkewed, id), self.delay_ms / 6, &summary);
+    }
+
+    fn check_admission(&mut self, left_out: Option<&LeftOut>) {
+        // A new leader does not know which alerts its predecessor has left out.
+        let Some(left_out) = left_out.filter(|it| it.count > 0 || !it.is_crowded) else {
+            return self.leave_undecided(Kind::AlertsLeftOut, ALERT_STATE_TOPIC);
+        };
+        if left_out.count > 0 {
+            let least = if left_out.is_partial { "at least " } else { "" };
+            let (name, named) = &left_out.most;
+            let [count, named] = [left_out.count, *named].map(|it| grouped(it as u64));
+            let summary = format!(
+                "There are too many alerts, so nobody is notified of {least}{count}, {named} of \
+                 them named {name}. Alert on fewer groups"
+            );
+            let key = Key::new(Kind::AlertsLeftOut, ALERT_STATE_TOPIC);
+            self.add(key, 0, &summary);
         }
     }
 
@@ -322,4 +379,18 @@ impl Findings {
             _ => {}
         }
     }
+}
+
+/// Rounded to a unit of which there are at least two.
+fn rough_duration(time_ms: u64) -> String {
+    let units = [
+        (DAY_MS.unsigned_abs(), "days"),
+        (3_600_000, "hours"),
+        (60_000, "minutes"),
+    ];
+    let fitting = units
+        .into_iter()
+        .find(|(unit_ms, _)| time_ms >= 2 * unit_ms - unit_ms / 60);
+    let (unit_ms, name) = fitting.unwrap_or((1_000, "seconds"));
+    format!("{} {name}", grouped((time_ms + unit_ms / 2) / unit_ms))
 }

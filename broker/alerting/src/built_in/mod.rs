@@ -43,11 +43,13 @@ pub(crate) enum Kind {
     DeadLettersFailing,
     ReceiverFailing,
     BackupBehind,
+    ClockSkewed,
+    AlertsLeftOut,
 }
 
 /// Each kind with its name, its severity, and the label that names its subject.
 #[rustfmt::skip]
-const KINDS: [(Kind, &str, &str, &str); 12] = [
+const KINDS: [(Kind, &str, &str, &str); 14] = [
     (Kind::BrokerDown, "BrokerDown", "critical", "broker"),
     (Kind::PartitionsOffline, "PartitionsOffline", "critical", "broker"),
     (Kind::PartitionsUnderReplicated, "PartitionsUnderReplicated", "warning", "broker"),
@@ -60,6 +62,8 @@ const KINDS: [(Kind, &str, &str, &str); 12] = [
     (Kind::DeadLettersFailing, "DeadLettersFailing", "critical", "broker"),
     (Kind::ReceiverFailing, "ReceiverFailing", "critical", "receiver"),
     (Kind::BackupBehind, "BackupBehind", "critical", "store"),
+    (Kind::ClockSkewed, "ClockSkewed", "critical", "broker"),
+    (Kind::AlertsLeftOut, "AlertsLeftOut", "critical", "topic"),
 ];
 
 impl Kind {

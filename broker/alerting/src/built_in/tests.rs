@@ -3,8 +3,9 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use streamgauge_jobs::limits::LimitUse;
 use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_process::clock::ClockError;
 
-use super::findings::{Broker, FailingReceiver, Findings, Observation, Workload};
+use super::findings::{Broker, FailingReceiver, Findings, LeftOut, Observation, Workload};
 use super::timers::Timers;
 use super::*;
 
@@ -70,6 +71,8 @@ fn healthy() -> Observation {
         workload: Some(Workload::default()),
         is_notifier_down: false,
         failing_receivers: Some(Vec::new()),
+        left_out: Some(LeftOut::default()),
+        clock_errors: BTreeMap::new(),
     }
 }
 
@@ -305,4 +308,59 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn a_wrong_clock_fires_within_half_a_minute_with_its_error() {
+    for (ahead_ms, size) in [
+        (61_000, "61 seconds ahead of"),
+        (299_990, "5 minutes ahead of"),
+        (-7_199_990, "2 hours behind"),
+        (365 * DAY_MS, "365 days ahead of"),
+    ] {
+        let (mut run, mut seen) = (Run::default(), healthy());
+        let has_majority = true;
+        seen.clock_errors.insert(
+            2,
+            ClockError {
+                ahead_ms,
+                has_majority,
+            },
+        );
+        assert_eq!(run.see(&seen, 20), ["+ClockSkewed 2"]);
+        let summary = run.firing[0].summary();
+        assert!(
+            summary.starts_with(&format!("The clock of broker 2 is {size} most")),
+            "{summary}"
+        );
+        assert_eq!(run.see(&with_broker(2, Broker::Down), 50), NOTHING);
+        assert_eq!(run.see(&healthy(), 40), ["-ClockSkewed 2"]);
+    }
+}
+
+#[test]
+fn alerts_that_are_left_out_fire_until_there_is_room() {
+    let seeing = |count, named| Observation {
+        left_out: Some(LeftOut {
+            count,
+            most: ("Scan".to_owned(), named),
+            is_crowded: true,
+            is_partial: false,
+        }),
+        ..healthy()
+    };
+    let mut run = Run::default();
+    assert_eq!(run.see(&seeing(0, 0), 60), NOTHING);
+    assert_eq!(
+        run.see(&seeing(1_002, 1_000), 5),
+        ["+AlertsLeftOut __alert_state"]
+    );
+    assert!(
+        run.firing[0]
+            .summary()
+            .contains("of 1,002, 1,000 of them named Scan.")
+    );
+    // As a new leader sees it.
+    assert_eq!(run.see(&seeing(0, 0), 600), NOTHING);
+    assert_eq!(run.see(&healthy(), 40), ["-AlertsLeftOut __alert_state"]);
 }

@@ -33,12 +33,14 @@ use streamgauge_transport::tls::Acceptor;
 use tokio::time::{sleep, timeout};
 
 use crate::alert::Change;
-use crate::built_in::findings::{Broker, FailingReceiver, Findings, Observation};
+use crate::built_in::findings::{Broker, FailingReceiver, Findings, LeftOut, Observation};
 use crate::built_in::timers::Timers;
 use crate::built_in::{self, Kind, Machine};
+use crate::dispatcher;
 use crate::machine::{Reply, Request};
 use crate::records::Record;
-use crate::{Notifier, PARTITION};
+use crate::state::{State, Step};
+use crate::{Notifier, PARTITION, alertmanager};
 
 const ROUNDS_PER_DELAY: i64 = 12;
 const ROUND_MS_MAX: i64 = 5_000;
@@ -129,7 +131,7 @@ impl Notifier {
     }
 
     /// Asks the notifier itself, and never the standby.
-    async fn commit(&self, request: Request) -> Option<Reply> {
+    async fn commit(&self, request: impl Into<dispatcher::Command>) -> Option<Reply> {
         let asking = self.coordinators.ask(PARTITION, request.into());
         timeout(COMMIT_TIME_MAX, asking).await.ok()?.ok()
     }
@@ -207,7 +209,8 @@ impl Monitor<'_> {
             return None;
         }
         let failing = self.failing_receivers().await?;
-        let findings = self.findings(brokers, Some(failing), false).await;
+        let of_notifier = Some((failing, self.left_out().await?));
+        let findings = self.findings(brokers, of_notifier, false).await;
         let records = built_in_records(self.notifier.commit(Request::BuiltIn).await?);
         let firing = firing(&records);
         let timers = self.as_leader.as_mut()?;
@@ -310,10 +313,20 @@ impl Monitor<'_> {
         Some(failing.collect())
     }
 
+    /// `None` if the notifier does not answer.
+    async fn left_out(&self) -> Option<LeftOut> {
+        let (command, left_out) = alertmanager::command(|state: &mut State, now_ms| {
+            state.admission.keep_left_out(now_ms, |_| true);
+            (Step::default(), state.admission.left_out(now_ms))
+        });
+        self.notifier.commit(command).await?;
+        left_out.await.ok()
+    }
+
     async fn findings(
         &self,
         brokers: &BTreeMap<i32, Peer>,
-        failing_receivers: Option<Vec<FailingReceiver>>,
+        of_notifier: Option<(Vec<FailingReceiver>, LeftOut)>,
         is_notifier_down: bool,
     ) -> Findings {
         let brokers = brokers.iter().map(|(id, peer)| match peer {
@@ -321,12 +334,15 @@ impl Monitor<'_> {
             Peer::Older => (*id, Broker::Up(None)),
             Peer::Up(health) => (*id, Broker::Up(health.machine.clone())),
         });
+        let (failing_receivers, left_out) = of_notifier.unzip();
         let seen = Observation {
             observer: self.node.id(),
             brokers: brokers.collect(),
             workload: observe::workload(self.node, self.jobs).await,
             is_notifier_down,
             failing_receivers,
+            left_out,
+            clock_errors: clock::current().comparison(self.node.id()).errors,
         };
         Findings::of(&seen, self.delay_ms, clock::now_ms())
     }

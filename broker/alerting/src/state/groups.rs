@@ -113,7 +113,22 @@ impl State {
         }
     }
 
+    /// A time in the future is from a fast clock, this broker's or an earlier leader's. The group's
+    /// intervals would otherwise begin only then.
+    fn clamp_times(&mut self, key: &GroupKey, now_ms: i64) {
+        let Some(Group { members, told, .. }) = self.groups.get_mut(key) else {
+            return;
+        };
+        (told.at, told.tried_at) = (told.at.min(now_ms), told.tried_at.min(now_ms));
+        for id in members.iter() {
+            if let Some(alert) = self.alerts.get_mut(id) {
+                alert.changed_at = alert.changed_at.min(now_ms);
+            }
+        }
+    }
+
     fn look_at(&mut self, key: GroupKey, now_ms: i64, step: &mut Step) {
+        self.clamp_times(&key, now_ms);
         let (Some(group), Some(mut policy)) = (self.groups.get(&key), self.policy_of(&key)) else {
             // The receiver may come back.
             if let Some(group) = self.groups.get_mut(&key) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use streamgauge_process::logging;
 use uuid::Uuid;
 
-use super::{ALERTS_MAX, DETAILED_BYTES_MAX, State, Step};
+use super::{DETAILED_BYTES_MAX, State, Step};
 use crate::alert::{AlertId, Change, State as AlertState};
 use crate::built_in;
 use crate::footprint;
@@ -14,6 +14,9 @@ use crate::incident;
 use crate::policy::{Manner, RESOLVED_KEPT_MS};
 use crate::posted;
 use crate::records::{Alert, GroupKey, Place, Record};
+
+/// A rule repeats its alerts each hour, at the end of a window.
+const REPEATED_WITHIN_MS: i64 = 2 * 3_600_000;
 
 /// The last change of each alert in one read, and the end of its longest recent incident.
 pub(super) type Latest = BTreeMap<AlertId, (Change, Option<Change>)>;
@@ -30,27 +33,23 @@ impl State {
         let latest = self.latest(topic, changes, now_ms);
         let mut unsuppressed = self.unsuppressed_groups(&latest, now_ms);
         for (id, (mut change, ended)) in latest {
+            if change.state.is_over() {
+                self.admission.end(id);
+            }
             let before = self.alerts.get(&id);
             if before.is_none() && change.state.is_over() && ended.is_none() {
                 continue;
             }
-            let is_full =
-                self.alerts.len() >= ALERTS_MAX || self.alert_bytes >= 2 * DETAILED_BYTES_MAX;
-            if before.is_none() && is_full && topic_id != built_in::TOPIC_ID {
-                if self.left_out == 0 {
-                    logging::error!(
-                        topic,
-                        max = ALERTS_MAX,
-                        bytes = self.alert_bytes,
-                        "there are too many alerts; no more are told"
-                    );
-                }
-                self.left_out += 1;
+            if before.is_none()
+                && topic_id != built_in::TOPIC_ID
+                && !self.admission.admits(topic_id, &change.alert)
+            {
+                let counted_ms = match change.state.is_over() {
+                    true => RESOLVED_KEPT_MS,
+                    false => REPEATED_WITHIN_MS,
+                };
+                (self.admission).leave_out(id, topic_id, &change, now_ms + counted_ms);
                 continue;
-            }
-            if !is_full {
-                // Alerts that were left out are written again within the hour.
-                self.left_out = 0;
             }
             let is_firing = change.state.is_firing();
             let changed_at = match before {
@@ -145,8 +144,8 @@ impl State {
         }
     }
 
-    fn shorten_if_crowded(&mut self, change: &mut Change) {
-        let is_crowded = self.alert_bytes + footprint::bytes(change) > DETAILED_BYTES_MAX;
+    pub(super) fn shorten_if_crowded(&mut self, change: &mut Change) {
+        let is_crowded = self.admission.bytes() + footprint::bytes(change) > DETAILED_BYTES_MAX;
         if is_crowded {
             footprint::shorten(change);
         }
@@ -199,6 +198,8 @@ impl State {
     }
 
     pub(super) fn keep_topics(&mut self, topics: &BTreeSet<Uuid>, now_ms: i64, step: &mut Step) {
+        let is_there = |id: &Uuid| *id == posted::TOPIC_ID || topics.contains(id);
+        self.admission.keep_left_out(now_ms, is_there);
         let places = self.positions.keys().copied();
         let gone: Vec<Place> = places
             .filter(|place| !topics.contains(&place.topic))

@@ -9,6 +9,7 @@
 //! moment, and again for each attempt. Each receiver takes only some at a time, and does not hold
 //! up others.
 
+mod admission;
 mod groups;
 mod intake;
 mod postings;
@@ -25,21 +26,17 @@ use uuid::Uuid;
 
 use super::alert::{AlertId, Change};
 use super::due::{NEVER, Told};
-use super::footprint;
 use super::health::{Feedback, ReceiverState};
 use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy};
 use super::records::{Alert, GroupKey, Place, Record};
 use super::routing::Routing;
 use super::silence::Silence;
+pub use admission::ALERTS_MAX;
+use admission::{Admission, DETAILED_BYTES_MAX};
 use postings::Postings;
 use routes::Inhibitions;
 
-/// The most alerts that are kept at a time. An alert takes about 2 KiB.
-pub const ALERTS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
-/// Once the alerts take this much memory, further changes are kept without their details. At twice
-/// as much, there is no room for more alerts.
-const DETAILED_BYTES_MAX: usize = if cfg!(test) { 128 << 10 } else { 48 << 20 };
 /// After a change of leader, nothing is sent until the alert topics have been read to their end:
 /// some alerts may be over. If a topic cannot be read, the others do not wait longer than this.
 const CATCH_UP_MS_MAX: i64 = 30_000;
@@ -148,8 +145,7 @@ pub struct State {
     pub(super) routing: Arc<Routing>,
     inhibitions: Inhibitions,
     pub(super) alerts: BTreeMap<AlertId, Alert>,
-    /// The memory that `alerts` take.
-    alert_bytes: usize,
+    pub(super) admission: Admission,
     /// Whether the log has said that alerts lose their details.
     has_shortened: bool,
     legacy_ids: LegacyIds,
@@ -181,8 +177,8 @@ pub struct State {
     next_due: i64,
     /// Receivers that are not configured, and have been reported in the log.
     reported: BTreeSet<String>,
-    /// Alerts that found no room.
-    pub(super) left_out: u64,
+    /// Set while the broker's clock is in doubt.
+    pub(super) keeps_silences: bool,
 }
 
 impl State {
@@ -198,7 +194,7 @@ impl State {
             awaited_by: BTreeMap::new(),
             strays: BTreeSet::new(),
             alerts: BTreeMap::new(),
-            alert_bytes: 0,
+            admission: Admission::default(),
             has_shortened: false,
             legacy_ids: LegacyIds::default(),
             postings: Postings::default(),
@@ -216,7 +212,7 @@ impl State {
             held_until: i64::MIN,
             next_due: NEVER,
             reported: BTreeSet::new(),
-            left_out: 0,
+            keeps_silences: false,
         }
     }
 
@@ -251,7 +247,7 @@ impl State {
                 let awaiting = Vec::from_iter(self.awaiting(id).cloned());
                 self.changed.extend(awaiting);
                 if let Some(before) = self.alerts.remove(&id) {
-                    self.alert_bytes -= footprint::bytes(&before.change);
+                    self.admission.remove(&before);
                     for key in self.groups_of(&before.change) {
                         let group = self.groups.entry(key.clone()).or_default();
                         group.members.remove(&id);
@@ -264,7 +260,7 @@ impl State {
                         group.members.insert(id);
                         self.changed.insert(key);
                     }
-                    self.alert_bytes += footprint::bytes(&alert.change);
+                    self.admission.add(id, &alert);
                     self.legacy_ids.insert(id, &alert);
                     self.alerts.insert(id, alert);
                     self.strays.insert(id);
@@ -351,6 +347,9 @@ impl State {
     /// Makes a change, and then does what is due.
     fn step_with(&mut self, now_ms: i64, change: impl FnOnce(&mut State, &mut Step)) -> Step {
         let mut step = Step::default();
+        if now_ms < self.silences_begun_to {
+            self.set_back(self.silences_begun_to - now_ms);
+        }
         // Records of the log or of a standby may have been applied since the last step.
         self.update_inhibitions(now_ms);
         self.begin_silences(now_ms);
@@ -374,6 +373,19 @@ impl State {
             .max(self.held_until)
             .min(self.postings.next_check.unwrap_or(NEVER));
         step
+    }
+
+    /// Moves the deadlines along with a clock that was set back.
+    fn set_back(&mut self, by_ms: i64) {
+        let receivers = self.receiver_states.values_mut();
+        let pauses = receivers.filter_map(|it| it.paused_until.as_mut());
+        for at_ms in pauses
+            .chain(&mut self.postings.next_check)
+            .chain([&mut self.held_until])
+        {
+            *at_ms = at_ms.saturating_sub(by_ms);
+        }
+        self.changed.extend(self.groups.keys().cloned());
     }
 
     /// Everything as records, to begin the log anew.

@@ -12,13 +12,11 @@ use streamgauge_process::logging;
 
 use super::{ALERTS_MAX, DETAILED_BYTES_MAX, State, Step};
 use crate::alert::{AlertId, Change};
-use crate::footprint;
 use crate::posted::{GeneratorUrls, Posted, Posting, Receipt, TOPIC, TOPIC_ID};
 use crate::records::{Record, Stored};
 
-/// Posted alerts leave room for those of rules.
-pub(super) const POSTED_MAX: usize = ALERTS_MAX / 2;
-const POSTED_BYTES_MAX: usize = DETAILED_BYTES_MAX / 3 * 2;
+/// Once the generator URLs take this much memory, new alerts are kept without theirs.
+const URLS_BYTES_MAX: usize = DETAILED_BYTES_MAX / 3;
 /// The grace period is half of an alert's lifetime, within these bounds. Prometheus posts a
 /// lifetime of four times the interval of its resends.
 pub(super) const GRACE_MS_MIN: i64 = 5 * 60_000;
@@ -35,10 +33,8 @@ pub(super) struct Postings {
     pub leases: BTreeMap<AlertId, Lease>,
     /// No alert ends earlier. `None` if none fires.
     pub next_check: Option<i64>,
-    /// The ends of the latest resolutions, at most [`POSTED_MAX`].
+    /// The ends of the latest resolutions, at most [`ALERTS_MAX`].
     resolutions: BTreeSet<(i64, AlertId)>,
-    /// The number of alerts that the last request with too many has lost, and its time.
-    left_out: (usize, i64),
 }
 
 #[derive(Debug)]
@@ -46,15 +42,12 @@ pub(super) struct Lease {
     posting: Arc<Posting>,
     /// The posted end, or that of a grace period.
     ends_at: i64,
-    /// The memory of the alert and its posting.
-    bytes: usize,
 }
 
 impl Lease {
-    fn new(posting: Posting, change: &Change) -> Lease {
+    fn new(posting: Posting) -> Lease {
         Lease {
             ends_at: posting.ends_at,
-            bytes: footprint::bytes(change) + posting.generator_url.len(),
             posting: Arc::new(posting),
         }
     }
@@ -70,7 +63,8 @@ impl State {
     ) -> (Step, Receipt) {
         let mut receipt = Receipt::default();
         let step = self.step_with(now_ms, |state, step| {
-            let mut bytes: usize = state.postings.leases.values().map(|it| it.bytes).sum();
+            let leases = state.postings.leases.values();
+            let mut bytes: usize = leases.map(|it| it.posting.generator_url.len()).sum();
             for (index, posted) in alerts.iter().enumerate() {
                 match (posted.firing(now_ms), posted.posting(timeout_ms, now_ms)) {
                     (Err(mistake), _) => receipt.invalid.push((index, mistake)),
@@ -92,20 +86,10 @@ impl State {
                 }
             }
         });
-        if receipt.left_out > 0 {
-            if self.posted_left_out(now_ms) == 0 {
-                logging::error!(
-                    max = POSTED_MAX,
-                    bytes_max = POSTED_BYTES_MAX,
-                    "too many alerts are posted, so new ones are refused; alert on fewer series"
-                );
-            }
-            self.postings.left_out = (receipt.left_out, now_ms);
-        }
         (step, receipt)
     }
 
-    /// Returns false if there is no room. `bytes` is the memory of all posted alerts.
+    /// Returns false if there is no room. `bytes` is the memory of all generator URLs.
     fn renew(
         &mut self,
         mut change: Change,
@@ -114,45 +98,42 @@ impl State {
         step: &mut Step,
     ) -> bool {
         let (id, now_ms) = (AlertId::new(TOPIC, &change), posting.updated_at);
-        let (before, firing) = (self.postings.leases.get(&id), self.firing(id));
-        let bytes_of_others = *bytes - before.map_or(0, |it| it.bytes);
-        let fits = bytes_of_others + footprint::bytes(&change) + posting.generator_url.len()
-            <= POSTED_BYTES_MAX;
+        if !self.alerts.contains_key(&id) && !self.admission.admits(TOPIC_ID, &change.alert) {
+            (self.admission).leave_out(id, TOPIC_ID, &change, posting.ends_at);
+            return false;
+        }
+        self.shorten_if_crowded(&mut change);
+        let before = self.postings.leases.get(&id).map(|it| &it.posting);
+        let url = before.map_or("", |it| &it.generator_url);
+        *bytes -= url.len();
+        if *bytes + posting.generator_url.len() > URLS_BYTES_MAX {
+            url.clone_into(&mut posting.generator_url);
+        }
+        *bytes += posting.generator_url.len();
         let mut is_logged = false;
-        if let (Some(before), Some(firing)) = (before.map(|it| &it.posting), firing) {
+        if let (Some(before), Some(firing)) = (before, self.firing(id)) {
             // Redundant senders differ in the start and the URL, and neither is worth a record.
-            let annotations = std::mem::replace(&mut change, firing.clone()).annotations;
-            if fits {
-                change.annotations = annotations;
-            } else {
-                posting.generator_url.clone_from(&before.generator_url);
-            }
+            change.annotations = std::mem::replace(&mut change, firing.clone()).annotations;
             let is_within_grace = before.ends_at.max(posting.ends_at) <= now_ms + GRACE_MS_MIN;
             is_logged = (is_within_grace || before.ends_at == posting.ends_at) && change == *firing;
-        } else if !fits || before.is_none() && self.postings.leases.len() >= POSTED_MAX {
-            return false;
         }
         if self.is_unconfirmed(id, now_ms) {
             let groups = self.groups_of(&change);
             self.changed.extend(groups);
         }
-        let lease = Lease::new(posting, &change);
         if !is_logged {
             self.take(TOPIC, TOPIC_ID, vec![change], now_ms, step);
         }
-        let is_taken = self.alerts.contains_key(&id);
-        if is_taken {
-            *bytes = bytes_of_others + lease.bytes;
-            self.check_by(lease.ends_at, now_ms);
-            self.postings.leases.insert(id, lease);
-        }
-        is_taken
+        self.check_by(posting.ends_at, now_ms);
+        self.postings.leases.insert(id, Lease::new(posting));
+        true
     }
 
     fn end_posted(&mut self, change: Change, posting: &Posting, now_ms: i64, step: &mut Step) {
         let (id, known) = (AlertId::new(TOPIC, &change), &mut self.postings.resolutions);
+        self.admission.end(id);
         let is_repeated = !known.insert((posting.ends_at, id));
-        while known.len() > POSTED_MAX
+        while known.len() > ALERTS_MAX
             || known
                 .first()
                 .is_some_and(|it| it.0 < now_ms - RESOLUTIONS_KEPT_MS)
@@ -241,16 +222,6 @@ impl State {
         Some(&*self.alerts.get(&id)?.change).filter(|change| change.state.is_firing())
     }
 
-    /// The number of posted alerts that have found no room of late.
-    pub(crate) fn posted_left_out(&self, now_ms: i64) -> usize {
-        let (count, at_ms) = self.postings.left_out;
-        if now_ms < at_ms + GRACE_MS_MIN {
-            count
-        } else {
-            0
-        }
-    }
-
     /// The posting of an alert, and when the alert resolves unless it is posted again.
     pub(crate) fn posting(&self, id: AlertId) -> Option<(Arc<Posting>, i64)> {
         let lease = self.postings.leases.get(&id)?;
@@ -284,10 +255,8 @@ impl State {
     }
 
     pub(crate) fn replay(&mut self, Stored { record, posting }: Stored) {
-        if let (Record::Alert(id, Some(alert)), Some(posting)) = (&record, posting) {
-            self.postings
-                .leases
-                .insert(*id, Lease::new(posting, &alert.change));
+        if let (Record::Alert(id, Some(_)), Some(posting)) = (&record, posting) {
+            self.postings.leases.insert(*id, Lease::new(posting));
         }
         self.apply(record);
     }

@@ -118,6 +118,9 @@ impl State {
     }
 
     pub(super) fn forget_silences(&mut self, now_ms: i64, step: &mut Step) {
+        if self.keeps_silences {
+            return;
+        }
         let old = self.silences.iter().filter(|it| !is_kept(it.1, now_ms));
         let old: Vec<u64> = old.map(|(id, _)| *id).collect();
         for id in old {

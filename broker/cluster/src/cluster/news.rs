@@ -2,15 +2,17 @@
 //!
 //! Each broker keeps a question open at every other broker, which answers as soon as it has news.
 //! So news travels at once, and idle brokers exchange one question and answer each [`WAIT_MAX`].
+//! An answer also has the broker's clock, and a jump of that clock is news.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use streamgauge_config::BrokerConfig;
+use streamgauge_process::clock;
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::TopicRegistry;
 
@@ -71,6 +73,7 @@ pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
         let mut others = BTreeSet::from_iter(config.voters());
         others.extend(controller.read(|image| image.broker_ids()));
         others.remove(&config.node_id);
+        clock::current().compare_with(&others);
         for other in &others {
             if asked.insert(*other) {
                 answers.push(ask(&cluster, *other));
@@ -90,6 +93,7 @@ pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
                         continue;
                     }
                     if let Some(page) = page {
+                        clock::current().hear(other, page.clock_ms);
                         cluster.write_copies(|copies| copies.take(other, page));
                     }
                     answers.push(ask(&cluster, other));
@@ -106,9 +110,12 @@ async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
     // Numbers and strings cannot fail to serialise.
     let known = serde_json::to_vec(&known).unwrap_or_default();
     let question = ClusterRequest::News(known.into());
+    let asked_at = Instant::now();
     let answer = cluster.ask(broker, &question, ANSWER_TIME_MAX).await;
     let page = answer
         .ok()
+        // If this process was frozen meanwhile, the other broker's clock would look slow.
+        .filter(|_| asked_at.elapsed() <= ANSWER_TIME_MAX)
         .and_then(|page| serde_json::from_slice(&page).ok());
     if page.is_none() {
         // A new connection changes this broker's own table.
@@ -124,8 +131,13 @@ impl Cluster {
         let known: Position = serde_json::from_slice(known).unwrap_or_default();
         let mut table = self.table.subscribe();
         let newer = table.wait_for(|table| table.is_newer_than(known));
-        drop(tokio::time::timeout(WAIT_MAX, newer).await);
-        let page = self.table.borrow().newer_than(known);
+        tokio::select! {
+            biased;
+            _ = tokio::time::timeout(WAIT_MAX, newer) => {}
+            () = clock::current().was_set.notified() => {}
+        }
+        let mut page = self.table.borrow().newer_than(known);
+        page.clock_ms = Some(clock::system_ms());
         serde_json::to_vec(&page).unwrap_or_default().into()
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_config::{BrokerConfig, advice};
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -200,9 +200,36 @@ impl Node {
                 () = self.stopping() => return,
                 () = tokio::time::sleep(interval) => {}
             }
-            for (preferred, partition) in self.led_for_others() {
+            let wrong = clock::current().comparison(self.id()).errors;
+            let mut led = self.led_for_others();
+            led.retain(|(preferred, _)| !wrong.contains_key(preferred));
+            for (preferred, partition) in led {
                 logging::info!(partition = ?partition.view().key(), preferred, "leadership goes back");
                 partition.transfer(Some(preferred));
+            }
+        }
+    }
+
+    /// Hands over the partitions that this broker leads while it goes by a wrong time, by which it
+    /// would check and stamp their records, and run their jobs. Runs until the broker stops.
+    pub async fn lead_only_with_right_clock(self: Arc<Self>) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.stopping() => return,
+                () = tokio::time::sleep(Duration::from_secs(1)) => {}
+            }
+            let clocks = clock::current().comparison(self.id());
+            if !clocks.is_outvoted {
+                continue;
+            }
+            let is_right = |id: &i32| *id != self.id() && !clocks.errors.contains_key(id);
+            for partition in self.topics.all().iter().flat_map(|topic| topic.handles()) {
+                let view = partition.view();
+                let successor = view.in_sync().iter().copied().find(is_right);
+                if successor.is_some() && view.is_serving() {
+                    partition.transfer(successor);
+                }
             }
         }
     }

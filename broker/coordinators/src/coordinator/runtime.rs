@@ -14,6 +14,7 @@
 
 use streamgauge_process::fatal;
 use streamgauge_process::logging;
+use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::batch;
@@ -521,11 +522,20 @@ async fn load<M: Machine>(
                 continue;
             }
         };
+        let now_ms = clock.now_ms();
+        let wall_ahead_ms = match streamgauge_process::clock::may_expire() {
+            true => clock.wall_ahead_ms(),
+            // This clock cannot tell the age of the records, so the newest count as written now.
+            false => {
+                let batches = BatchIter::new(piece.batches.clone()).map_while(Result::ok);
+                let newest_ms = batches.map(|(header, _)| header.max_timestamp).max();
+                newest_ms.map_or(0, |it| it.saturating_sub(now_ms))
+            }
+        };
         let entries = batch::decode::<M::Record>(piece.batches).map_err(|error| {
             logging::error!(%error, offset, "a batch of a {}'s partition is unreadable", M::NAME);
             ErrorCode::CorruptMessage
         })?;
-        let (now_ms, wall_ahead_ms) = (clock.now_ms(), clock.wall_ahead_ms());
         for mut entry in entries {
             if let Entry::Record(record) | Entry::Pending { record, .. } = &mut entry {
                 record.shift_times(-wall_ahead_ms);

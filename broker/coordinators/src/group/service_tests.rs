@@ -1121,6 +1121,30 @@ async fn a_clock_that_is_set_evicts_no_member() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_with_a_wrong_clock_expires_no_offsets() {
+    use streamgauge_process::clock::{self, Clock};
+
+    let (log, year_ms) = (MemoryLog::open(), 365 * 24 * 3_600_000);
+    let lead = |wall: &Arc<WallClock>| {
+        let config = GroupConfig {
+            offsets_topic_partitions: 1,
+            ..GroupConfig::default()
+        };
+        let coordinator = GroupCoordinator::new(config, Arc::new(OneTopic), wall.of_coordinators());
+        coordinator.become_leader(0, log.clone());
+        coordinator
+    };
+    let wall = WallClock::start();
+    assert_eq!(commit(&lead(&wall), 5).await, 0);
+    wall.set_forward(year_ms);
+    clock::enter(Box::leak(Box::new(Clock::new())));
+    clock::current().hear(2, Some(clock::system_ms() - year_ms));
+    let next = lead(&wall);
+    tokio::time::sleep(std::time::Duration::from_secs(3_600)).await;
+    assert_eq!(fetch(&next).await, 5);
+}
+
 impl GroupCoordinator {
     /// OffsetFetch for a client that may see everything.
     async fn offset_fetch(

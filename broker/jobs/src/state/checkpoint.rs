@@ -307,7 +307,9 @@ impl Checkpoints {
             && (self.applied_bytes >= bytes
                 || self.run_bytes / 16 >= bytes
                 || self.need == Need::Now
-                || now_ms >= self.due_at_ms())
+                || now_ms >= self.due_at_ms()
+                // The clock was set back.
+                || self.last_at_ms.saturating_sub(now_ms) > self.policy.interval_ms)
     }
 
     /// True if anything was applied or compacted since the last checkpoint.

@@ -206,6 +206,10 @@ impl Cleaner {
             }
             return false;
         }
+        // The compaction lags and the retention of tombstones are ages.
+        if !clock::may_expire() {
+            return false;
+        }
         let candidate = {
             // Held until the log is claimed, so that two threads do not choose the same one.
             let mut logs = self.logs();

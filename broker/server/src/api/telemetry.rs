@@ -43,7 +43,7 @@ pub async fn subscriptions(
         id => id,
     };
     let telemetry = &context.broker.telemetry;
-    let now_ms = clock::now_ms();
+    let now_ms = clock::steady_ms();
     let response = GetTelemetrySubscriptionsResponse::default();
     match telemetry.ask(instance_id, client(&context), &all(&context), now_ms) {
         Ok(wanted) => response
@@ -91,7 +91,7 @@ async fn take(context: &Context, request: PushTelemetryRequest) -> Result<(), Er
         is_last: request.terminating,
     };
     let telemetry = &context.broker.telemetry;
-    let wanted = telemetry.accept(push, client(context), &all(context), clock::now_ms())?;
+    let wanted = telemetry.accept(push, client(context), &all(context), clock::steady_ms())?;
     let Some(codec) = Compression::from_code(i16::from(request.compression_type)) else {
         telemetry.let_ask(instance_id);
         return Err(ErrorCode::UnsupportedCompressionType);
@@ -117,7 +117,7 @@ async fn take(context: &Context, request: PushTelemetryRequest) -> Result<(), Er
             })?;
         let pushed = otlp::read(&bytes).map_err(|_| ErrorCode::InvalidRecord)?;
         let telemetry = &broker.telemetry;
-        telemetry.keep(instance_id, &wanted, pushed, clock::now_ms());
+        telemetry.keep(instance_id, &wanted, pushed, clock::steady_ms());
         Ok(())
     });
     reading.await.unwrap_or(Err(ErrorCode::UnknownServerError))

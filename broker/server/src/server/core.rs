@@ -116,6 +116,11 @@ pub async fn start_with_store(
         receivers,
         failures,
     } = ground;
+    let others = config
+        .voters()
+        .into_iter()
+        .filter(|id| *id != config.node_id);
+    clock::current().compare_with(&others.collect());
     let external_registry = config.external_registry.as_ref().map(ExternalRegistry::new);
     let external_registry =
         external_registry
@@ -371,6 +376,10 @@ pub async fn start_with_store(
         failures.spawn(
             "the balancer of leaders",
             Arc::clone(&node).balance_leaders(),
+        ),
+        failures.spawn(
+            "the check of the leader's clock",
+            Arc::clone(&node).lead_only_with_right_clock(),
         ),
         failures.spawn(
             "the replication throttle",

@@ -119,7 +119,7 @@ impl Coordinator {
             existing,
             &mut self.replaced,
             delay_ms,
-            clock::now_ms(),
+            clock::steady_ms(),
         )
         .await
         {

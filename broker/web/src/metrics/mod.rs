@@ -121,7 +121,7 @@ fn write(
     remote::write(&mut text, node);
     share::write(&mut text, broker);
     health::write(&mut text, broker);
-    let (reporting, left_out) = broker.telemetry.reporting(now_ms);
+    let (reporting, left_out) = broker.telemetry.reporting(clock::steady_ms());
     clients::write(&mut text, &reporting, left_out);
     if text.end() {
         send(Piece::End);

@@ -1,6 +1,8 @@
 //! The notifier's rules, in a world whose clock the tests move. Its receivers remember what they
 //! were told, and its log is read back at every restart.
 
+mod admission;
+mod clock;
 mod postings;
 mod routing;
 mod silences;
@@ -13,6 +15,7 @@ use streamgauge_coordinators::coordinator::machine::LogRecord;
 use super::*;
 use crate::alert::tests::{change, change_of_null};
 use crate::alert::{State as AlertState, Time};
+use crate::footprint;
 use crate::incident;
 use crate::matcher::Matcher;
 use crate::policy::GroupBy;
@@ -736,7 +739,7 @@ fn there_is_a_bound_on_alerts() {
         world.read(&[(&format!("shop-{number}"), Firing)]);
     }
     assert_eq!(world.state.alerts.len(), ALERTS_MAX);
-    assert_eq!(world.state.left_out, 3);
+    assert_eq!(world.state.overview(0, world.now).left_out, 3);
 }
 
 #[test]
@@ -760,7 +763,7 @@ fn large_alerts_lose_their_details_and_are_still_told() {
     assert!(bytes < 2 * DETAILED_BYTES_MAX, "{bytes}");
     world.step(Event::Topics(BTreeSet::new()));
     world.pass(HOUR);
-    assert_eq!(world.state.alert_bytes, 0);
+    assert_eq!(world.state.admission.bytes(), 0);
 }
 
 #[derive(Debug, Clone)]

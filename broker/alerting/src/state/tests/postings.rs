@@ -3,7 +3,7 @@
 use super::*;
 use crate::posted::{Posted, Receipt};
 use crate::receivers::Receivers;
-use crate::state::postings::{GRACE_MS_MIN, POSTED_MAX};
+use crate::state::postings::GRACE_MS_MIN;
 
 const TIMEOUT: i64 = 5 * MINUTE;
 /// The lifetime that Prometheus posts by default.
@@ -130,18 +130,18 @@ fn after_a_long_outage_only_what_is_posted_again_is_repeated() {
 fn posted_alerts_leave_room_for_those_of_rules_and_the_sender_learns_what_is_lost() {
     for annotation_bytes in [0, 4_000] {
         let mut world = World::with(Policy::default());
-        let mut alerts = Vec::from_iter((0..ALERTS_MAX).map(|number| Posted {
+        let mut alerts = Vec::from_iter((0..2 * ALERTS_MAX).map(|number| Posted {
             annotations: [("a".to_owned(), "x".repeat(annotation_bytes))].into(),
             ..alert(&number.to_string(), None, None)
         }));
         alerts.insert(1, Posted::default());
         let receipt = world.post(&alerts);
         let taken = world.firing_shops().len();
-        assert!(0 < taken && taken <= POSTED_MAX);
-        assert_eq!(taken == POSTED_MAX, annotation_bytes == 0);
+        assert_eq!(taken, ALERTS_MAX);
+        assert!(world.state.admission.bytes() < 2 * DETAILED_BYTES_MAX);
         assert_eq!(
             (receipt.left_out, receipt.unrouted),
-            (ALERTS_MAX - taken, ALERTS_MAX)
+            (ALERTS_MAX, 2 * ALERTS_MAX)
         );
         assert!(matches!(receipt.invalid[..], [(1, _)]));
         world.pass(LIFETIME);

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 
 use super::{PartitionId, RECOVERY_POINT_INTERVAL_MS, Shard, group_key};
 use crate::replication::hibernation::{Mark, Reliance};
@@ -75,14 +75,15 @@ impl Shard {
         if self.has_damage.swap(false, Ordering::AcqRel) {
             self.heed_readers(now_ms);
         }
-        if now_ms >= self.next_recovery_points_ms && self.to_note.is_empty() {
-            self.next_recovery_points_ms = now_ms + RECOVERY_POINT_INTERVAL_MS;
+        let next_ms = &mut self.next_recovery_points_ms;
+        if self.to_note.is_empty() && take_due(next_ms, RECOVERY_POINT_INTERVAL_MS, now_ms) {
             self.to_note = self.touched.take().into();
         }
         self.note_progress(now_ms);
-        if now_ms >= self.next_producer_expiration_ms {
-            self.next_producer_expiration_ms =
-                now_ms + self.settings.producer_expiration_check_interval_ms;
+        let interval_ms = self.settings.producer_expiration_check_interval_ms;
+        if take_due(&mut self.next_producer_expiration_ms, interval_ms, now_ms)
+            && clock::may_expire()
+        {
             let expiration_ms = self.settings.producer_expiration_ms;
             self.for_all(now_ms, move |shard, id| {
                 if let Some(partition) = shard.partition(id) {
@@ -90,8 +91,8 @@ impl Shard {
                 }
             });
         }
-        if now_ms >= self.next_maintenance_ms {
-            self.next_maintenance_ms = now_ms + self.settings.retention_check_interval_ms;
+        let interval_ms = self.settings.retention_check_interval_ms;
+        if take_due(&mut self.next_maintenance_ms, interval_ms, now_ms) {
             self.chores.to_maintain.extend(self.by_key.values());
         }
     }
@@ -273,4 +274,14 @@ impl Shard {
             }
         }
     }
+}
+
+/// Whether a periodic chore is due, which begins its next interval. A deadline that is more than an
+/// interval away is from before the clock was set back.
+fn take_due(next_ms: &mut i64, interval_ms: i64, now_ms: i64) -> bool {
+    let is_due = !(1..=interval_ms).contains(&next_ms.saturating_sub(now_ms));
+    if is_due {
+        *next_ms = now_ms.saturating_add(interval_ms);
+    }
+    is_due
 }

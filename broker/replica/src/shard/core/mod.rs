@@ -431,6 +431,7 @@ impl Shard {
     }
 
     fn drive_partition(&mut self, id: PartitionId, now_ms: i64) {
+        let now_ms = streamgauge_process::clock::write_ms(now_ms);
         while let Some(partition) = self.partition(id) {
             if !partition.has_ready() {
                 return;

@@ -42,7 +42,7 @@ impl Refusals {
         let Some(refusal) = &self.0 else {
             return false;
         };
-        now_ms.saturating_sub(refusal.at_ms) < FOLLOW_MS_MAX
+        now_ms.saturating_sub(refusal.at_ms).saturating_abs() < FOLLOW_MS_MAX
             && tip.is_none_or(|tip| tip.last_data_offset() < refusal.log_end)
             && tip.map_or(batch.base_sequence > 0, |tip| tip.is_before_gap(batch))
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use streamgauge_config::{TimestampType, TopicConfig};
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 use streamgauge_storage::log::Log;
 use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::{RaftIndex, StorageError};
@@ -105,7 +105,11 @@ impl Partition {
         let is_new = base_offset < start
             && base_offset != self.deleted_base_offset
             && log.reader().parts().bytes_before(start) > 0
-            && log.has_expired(now_ms, self.view.high_watermark(), group.committed());
+            && log.has_expired(
+                clock::expiry_ms(now_ms),
+                self.view.high_watermark(),
+                group.committed(),
+            );
         if is_new {
             self.deleted_base_offset = base_offset;
         }
@@ -127,7 +131,7 @@ impl Partition {
         log.has_postponed_roll()
             || (self.config.cleanup_policy.compact && log.is_old(now_ms))
             || self.snapshot_offset.max(0) < limit.min(log.active_base_offset())
-            || log.has_expired(now_ms, limit, group.committed())
+            || log.has_expired(clock::expiry_ms(now_ms), limit, group.committed())
             || log.has_unsaved_write_times(limit)
             || self.urgent_log_start().is_some()
     }
@@ -178,7 +182,8 @@ impl Partition {
                 {
                     logging::warn!(%topic, %error, "a segment could not be ended for compaction");
                 }
-                let expires = log.expired_count(now_ms, limit, committed) > 0;
+                let expiry_ms = clock::expiry_ms(now_ms);
+                let expires = log.expired_count(expiry_ms, limit, committed) > 0;
                 // The producer state must outlast the batches that it comes from, and a restart
                 // should not read the whole log again. (Kafka writes a snapshot at every roll.)
                 if (expires || log.active_base_offset() > self.snapshot_offset)
@@ -193,7 +198,7 @@ impl Partition {
                 if expires && self.config.message_timestamp_type == TimestampType::LogAppendTime {
                     log.keep_time(last_time(log, committed));
                 }
-                log.expire_committed(now_ms, limit, committed)
+                log.expire_committed(expiry_ms, limit, committed)
             }
             // Retention is decided once the group runs again.
             Life::Suspended { .. } | Life::Failed | Life::Moving => return,
