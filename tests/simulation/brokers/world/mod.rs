@@ -202,6 +202,11 @@ impl World {
         });
     }
 
+    /// Sets a node's wall clock forward, or back.
+    pub fn set_clock(&mut self, node: usize, by_ms: i64) {
+        self.nodes[node].skew_ms += by_ms;
+    }
+
     /// Runs a task with a new client.
     pub fn spawn<F>(&mut self, task: impl FnOnce(Client) -> F) -> JoinHandle<()>
     where
