@@ -7,10 +7,9 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use streamgauge_engine::regexp::RegexBudget;
 use streamgauge_protocol::error::ErrorCode;
-use tokio::sync::oneshot;
 
 use super::alert::{ALERT_NAME, AlertId, Change};
-use super::dispatcher::Command;
+use super::dispatcher::command;
 use super::matcher::{Dialect, Matcher, all_match};
 use super::policy::GroupBy;
 use super::posted::{GeneratorUrls, Posted, Posting, Receipt};
@@ -192,18 +191,4 @@ async fn call<T: Send + 'static>(
     let (command, result) = command(decide);
     notifier.ask(command).await?;
     result.await.map_err(|_| ErrorCode::UnknownServerError)
-}
-
-/// The result counts only once the command has its reply.
-pub(crate) fn command<T: Send + 'static>(
-    decide: impl FnOnce(&mut State, i64) -> (Step, T) + Send + 'static,
-) -> (Command, oneshot::Receiver<T>) {
-    let (sender, receiver) = oneshot::channel();
-    let call = move |state: &mut State, now_ms| {
-        let (step, result) = decide(state, now_ms);
-        // The caller may have left.
-        drop(sender.send(result));
-        step
-    };
-    (Command::Call(Box::new(call)), receiver)
 }

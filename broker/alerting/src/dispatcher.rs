@@ -6,7 +6,7 @@ use std::sync::Arc;
 use streamgauge_coordinators::coordinator::machine::{Decision, DecisionOf, Entry, Machine, Token};
 use streamgauge_coordinators::coordinator::runtime::Envelope;
 use streamgauge_process::clock;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::alert::Change;
 use super::machine::{NotifierMachine, Reply, Request, decided};
@@ -114,4 +114,18 @@ impl Dispatcher {
             append: decision.append,
         }
     }
+}
+
+/// The result counts only once the command has its reply.
+pub fn command<T: Send + 'static>(
+    decide: impl FnOnce(&mut State, i64) -> (Step, T) + Send + 'static,
+) -> (Command, oneshot::Receiver<T>) {
+    let (sender, receiver) = oneshot::channel();
+    let call = move |state: &mut State, now_ms| {
+        let (step, result) = decide(state, now_ms);
+        // The caller may have left.
+        drop(sender.send(result));
+        step
+    };
+    (Command::Call(Box::new(call)), receiver)
 }

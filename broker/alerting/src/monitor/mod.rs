@@ -40,7 +40,7 @@ use crate::dispatcher;
 use crate::machine::{Reply, Request};
 use crate::records::Record;
 use crate::state::{State, Step};
-use crate::{Notifier, PARTITION, alertmanager};
+use crate::{Notifier, PARTITION};
 
 const ROUNDS_PER_DELAY: i64 = 12;
 const ROUND_MS_MAX: i64 = 5_000;
@@ -315,7 +315,7 @@ impl Monitor<'_> {
 
     /// `None` if the notifier does not answer.
     async fn left_out(&self) -> Option<LeftOut> {
-        let (command, left_out) = alertmanager::command(|state: &mut State, now_ms| {
+        let (command, left_out) = dispatcher::command(|state: &mut State, now_ms| {
             state.admission.keep_left_out(now_ms, |_| true);
             (Step::default(), state.admission.left_out(now_ms))
         });
