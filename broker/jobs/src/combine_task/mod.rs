@@ -30,7 +30,7 @@ use streamgauge_engine::flow::split_source;
 use streamgauge_engine::job::{Emission, Job as _};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Gate, Scope};
-use streamgauge_process::logging;
+use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
 use tokio::sync::{Notify, watch};
@@ -132,6 +132,8 @@ struct Running<'a> {
     /// The number of batches that were sent to the internal partitions.
     appended: i64,
     started_at: Instant,
+    /// [`clock::jumps`] at the start. The combiner's timeouts hold only until the next one.
+    jumps: u64,
     flushed_at_ms: i64,
     published_at_ms: i64,
     /// How many of the combiner's bad records the job's status has, by reason.
@@ -291,7 +293,7 @@ impl<'a> Running<'a> {
         if task.spec.gate != Gate::Open {
             combiner.report_only_by_watermark();
         }
-        let now_ms = (task.clock)();
+        let (jumps, now_ms) = (clock::jumps(), (task.clock)());
         if task.job.cluster.supports(Feature::LossMarks) {
             combiner.track_losses(now_ms);
         }
@@ -346,6 +348,7 @@ impl<'a> Running<'a> {
             in_flight_bytes: 0,
             appended: 0,
             started_at: Instant::now(),
+            jumps,
             flushed_at_ms: i64::MIN,
             published_at_ms: i64::MIN,
             bad_published: BTreeMap::new(),
@@ -387,6 +390,9 @@ impl<'a> Running<'a> {
             let held_back = self.is_held_back();
             let progressed = !held_back && self.read_next().await?;
             let now_ms = (self.task.clock)();
+            if clock::jumps() != self.jumps {
+                return Ok(End::StartAnew("the clock has jumped".to_owned()));
+            }
             self.advance_time(now_ms)?;
             self.close_at_the_end().map_err(combine_error)?;
             if !held_back && now_ms >= self.flush_at_ms(progressed) {

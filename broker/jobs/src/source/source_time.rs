@@ -355,7 +355,7 @@ impl SourceTimes {
             if state.is_asked || state.promise.is_some() {
                 continue;
             }
-            if now_ms < state.ask_at_ms {
+            if (now_ms + 1..=now_ms + RETRY_MS_MAX).contains(&state.ask_at_ms) {
                 call_again(state.ask_at_ms);
                 continue;
             }

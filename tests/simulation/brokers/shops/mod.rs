@@ -1,6 +1,7 @@
 //! A scenario of its own: shops send steadily to jobs with alert rules, while the cluster meets one
 //! fault. [`model`] checks the pages, and in the end each job has counted every record.
 
+mod clocks;
 mod damage;
 mod faults;
 mod model;
@@ -31,6 +32,12 @@ const FAULTS: &[Fault] = &[
     faults::lose_a_partition,
     damage::replace_a_disk_beside_unread_damage,
     damage::find_damage_while_a_broker_is_down,
+    clocks::jump_five_minutes_ahead,
+    clocks::jump_two_hours_back,
+    clocks::jump_a_year_ahead,
+    clocks::jump_together,
+    clocks::start_a_year_ahead,
+    clocks::start_a_year_back,
 ];
 
 const NODES: usize = 3;

@@ -120,7 +120,7 @@ impl Partition {
         let Life::Suspended { parts, retry_at_ms } = &mut self.life else {
             return None;
         };
-        if now_ms < *retry_at_ms {
+        if (1..=RETRY_AFTER_MS).contains(&(*retry_at_ms - now_ms)) {
             return None;
         }
         if let Some(ticket) = parts.log.sync_ticket()

@@ -62,7 +62,7 @@ impl Partition {
                 Flush::Relaxed { .. } if group.changes_remote_log() => false,
                 Flush::Relaxed { messages, ms } => {
                     self.unsynced_messages < messages.unsigned_abs()
-                        && now_ms.saturating_sub(self.last_flush_ms) < ms
+                        && now_ms.abs_diff(self.last_flush_ms) < ms.unsigned_abs()
                 }
             };
             // The flush policy never relaxes terms, votes and membership.
@@ -175,7 +175,7 @@ impl Partition {
         let Flush::Relaxed { ms, .. } = self.config.flush else {
             return None;
         };
-        let is_due = now_ms.saturating_sub(self.last_flush_ms) >= ms
+        let is_due = now_ms.abs_diff(self.last_flush_ms) >= ms.unsigned_abs()
             || self.log()?.unsynced_bytes() >= UNSYNCED_BYTES_MAX;
         if self.unsynced_messages == 0 || !is_due {
             return None;
