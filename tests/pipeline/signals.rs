@@ -87,6 +87,64 @@ fn a_corrected_job_without_results_counts_the_stored_records() {
 }
 
 #[test]
+fn a_verdict_has_one_remedy_that_runs_as_printed() {
+    let Some(user) = User::of_new_broker("signals-remedy") else {
+        return;
+    };
+    let follow = |verdict: &str, released: &str| {
+        let describe = ["job", "describe", "sums"];
+        let said = user.until(&describe, "", |said| {
+            said.starts_with(verdict) && said.contains(released) && said.contains("\nhelp: ")
+        });
+        let help = said.lines().find_map(|it| it.strip_prefix("help: "));
+        let help = help.expect(&said);
+        user.until_said(&["job", "list"], &format!("help: sums: {help}\n"));
+        let mut command = streamgauge();
+        command.args(help.split('`').nth(1).expect(help).split(' ').skip(1));
+        // Without its options, the command would go to the default address.
+        assert!(help.contains(&user.broker.bootstrap()), "{help}");
+        run_with_input(command, b"", TIME_MAX).expect_success(help);
+    };
+    let bounded = job("sums", COUNT).replace("field: t", "field: t, max_out_of_orderness: 1s");
+    user.run(&APPLY, &bounded);
+    follow(
+        "waiting: source topic 'sums-in' does not exist\n",
+        "; if the name is right, create it: streamgauge topic create sums-in\n",
+    );
+    user.run(&["job", "pause", "sums"], "");
+    follow(
+        "paused\n",
+        "\nreason: it is paused; to resume it: streamgauge job resume sums\n",
+    );
+    let records = [6, 1].map(|minute| record(minute, "\"k\":1")).concat();
+    user.run(&["produce", "sums-in", "--partition", "0"], &records);
+    user.until_said(&["job", "describe", "sums"], "processed: ");
+    user.run(&["produce", "sums-in", "--partition", "0"], &records);
+    follow(
+        "degraded: ",
+        ": streamgauge job reset sums --from earliest\n",
+    );
+}
+
+#[test]
+fn a_rule_whose_receiver_does_not_exist_degrades_its_job() {
+    let Some(user) = User::of_new_broker("signals-receiver") else {
+        return;
+    };
+    user.create("sums-in", "");
+    user.run(&APPLY, &job("sums", COUNT));
+    let rules = "rules: [{ alert: A, expr: n > 1, notify: [ops] }]";
+    user.run(
+        &APPLY,
+        &format!("topic: a\nfrom: {{ topic: sums }}\n{rules}"),
+    );
+    let verdict = "degraded: receiver 'ops' does not exist";
+    let said = user.until_said(&["job", "list"], verdict);
+    assert!(said.contains("help: a: save `receivers: { ops: "), "{said}");
+    user.until(&["job", "describe", "a"], "", |it| it.starts_with(verdict));
+}
+
+#[test]
 fn an_unknown_name_gets_the_similar_one() {
     let Some(user) = User::of_new_broker("signals-names") else {
         return;
@@ -303,4 +361,13 @@ fn the_text_of_an_error_does_not_choose_its_status() {
         "{}",
         answer.body
     );
+    user.create("points", "");
+    let (status, answer) = http::send(
+        user.broker.http_address(),
+        "POST",
+        "/topics/points?key=streamgauge.working.memory.max.bytes",
+        &json,
+        b"{}",
+    );
+    assert_eq!(status, 400, "{}", answer.body);
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate};
+use streamgauge_protocol::batch::validate::{ValidationError, ValidationRules, validate_waiting};
 use streamgauge_protocol::batch::{BatchBuilder, BatchError, Header, TimestampType};
 use streamgauge_protocol::compression::{Compression, CompressionError};
-use streamgauge_protocol::memory::Shortage;
+use streamgauge_protocol::memory::{Shortage, Wait};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use crate::Error;
@@ -163,7 +163,9 @@ impl<'a> Batcher<'a> {
         let growth = bytes + self.header_bytes + RECORD_OVERHEAD_BYTES;
         if batch.records_count() > 0 && before + growth > batch_bytes {
             let full = std::mem::take(batch);
-            self.closed.add(partition, full, self.destination)?;
+            self.closed
+                .add(partition, full, self.destination)?
+                .map_err(rejected)?;
             batch.reserve(before.min(batch_bytes));
         }
         if batch.records_count() == 0 {
@@ -187,11 +189,8 @@ impl<'a> Batcher<'a> {
             && size > rules.batch_bytes_max / 2
             && let Some(alone) = self.open.remove(&partition)
         {
-            let added = self.closed.add(partition, alone, self.destination);
-            added.map_err(|error| match Shortage::is_in(&error.to_string()) {
-                true => error,
-                false => too_large(rules.batch_bytes_max),
-            })?;
+            let added = self.closed.add(partition, alone, self.destination)?;
+            added.map_err(|_| too_large(rules.batch_bytes_max))?;
         }
         self.bytes += size - before;
         if self.keeps_order {
@@ -218,51 +217,68 @@ impl<'a> Batcher<'a> {
 
     pub fn finish(mut self) -> Result<Batches, Error> {
         for (partition, batch) in self.open {
-            let added = self.closed.add(partition, batch, self.destination);
-            added.map_err(|error| error.at("the body"))?;
+            let added = self.closed.add(partition, batch, self.destination)?;
+            added.map_err(|error| rejected(error).at("the body"))?;
         }
         Ok(self.closed)
     }
 }
 
 impl Batches {
-    fn add(&mut self, partition: i32, batch: BatchBuilder, to: &Destination) -> Result<(), Error> {
-        let records = batch.records_count() as i32;
-        let exhausted = Shortage::Exhausted {
-            bytes: batch.size_in_bytes(),
-        };
-        let bytes = build(batch, to).map_err(|error| match error {
+    /// The outer error is a lack of memory.
+    fn add(
+        &mut self,
+        partition: i32,
+        batch: BatchBuilder,
+        to: &Destination,
+    ) -> Result<Checked<()>, Error> {
+        let (records, bytes) = (batch.records_count() as i32, batch.size_in_bytes());
+        let bytes = match build(batch, to).map_err(Error::of_shortage)? {
+            Ok(bytes) => bytes,
             // A codec takes any bytes, and fails only for memory.
-            ValidationError::Corrupt(BatchError::Compression(CompressionError::Compress {
-                ..
-            })) => Error::Invalid(format!("cannot be compressed: {exhausted}")),
-            _ => Error::Invalid(format!("ends a batch that the topic rejects: {error}")),
-        })?;
+            Err(ValidationError::Corrupt(BatchError::Compression(
+                CompressionError::Compress { .. },
+            ))) => return Err(Error::of_shortage(Shortage::Exhausted { bytes })),
+            Err(error) => return Ok(Err(error)),
+        };
         self.bytes += bytes.len();
         let batches = self.by_partition.entry(partition).or_default();
         batches.push(Batch { bytes, records });
-        Ok(())
+        Ok(Ok(()))
     }
 }
 
+type Checked<T> = Result<T, ValidationError>;
+
+fn rejected(error: impl std::fmt::Display) -> Error {
+    Error::Invalid(format!("ends a batch that the topic rejects: {error}"))
+}
+
 /// Applies the topic's compression and timestamp type, as Produce does. The other checks of
-/// [`validate`] were made for each record, so most batches are spared its second pass.
-fn build(batch: BatchBuilder, to: &Destination) -> Result<Bytes, ValidationError> {
+/// [`validate_waiting`] were made for each record, so most batches are spared its second pass.
+fn build(batch: BatchBuilder, to: &Destination) -> Result<Checked<Bytes>, Shortage> {
     let rules = &to.rules;
-    // `validate` reserves working memory to compress a large record.
+    // Validation reserves working memory to compress a large record.
     let needs_memory = rules.compression.is_some() && batch.size_in_bytes() > BATCH_BYTES;
     if needs_memory || rules.timestamp_type == TimestampType::LogAppendTime {
-        let plain = batch.build().map_err(ValidationError::Corrupt)?;
-        return Ok(validate(plain, rules, to.now_ms)?.batch);
+        return Ok(match batch.build() {
+            Ok(plain) => {
+                validate_waiting(&plain, rules, to.now_ms, Wait::Never)?.map(|it| it.batch)
+            }
+            Err(error) => Err(ValidationError::Corrupt(error)),
+        });
     }
     let batch = batch.compression(rules.compression.unwrap_or(Compression::None));
     let built = batch.compression_level(rules.compression_level).build();
-    let built = built.map_err(ValidationError::Corrupt)?;
-    let (bytes, limit) = (built.len(), rules.batch_bytes_max);
-    match bytes > limit {
-        true => Err(ValidationError::TooLarge { bytes, limit }),
-        false => Ok(built),
-    }
+    let limit = rules.batch_bytes_max;
+    Ok(match built {
+        Ok(built) if built.len() <= limit => Ok(built),
+        Ok(built) => Err(ValidationError::TooLarge {
+            bytes: built.len(),
+            limit,
+        }),
+        Err(error) => Err(ValidationError::Corrupt(error)),
+    })
 }
 
 fn too_large(limit: usize) -> Error {

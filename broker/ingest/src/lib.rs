@@ -35,7 +35,7 @@ use streamgauge_protocol::memory::Shortage;
 use batches::{Batcher, Record};
 
 pub use batches::{Batch, Batches, Destination};
-pub use error::Error;
+pub use error::{Error, lacks_memory};
 pub use rest_proxy::Embedded;
 
 /// The batches of a request may be this many times as large as the limit of its decompressed body.
@@ -216,9 +216,7 @@ fn decompressed(
                     .iter()
                     .any(|it| error.to_string().contains(it)) =>
             {
-                Err(Error::Invalid(
-                    Shortage::Exhausted { bytes: bytes_max }.to_string(),
-                ))
+                Err(Error::of_shortage(Shortage::Exhausted { bytes: bytes_max }))
             }
             Err(error) => Err(Error::Invalid(format!("the body's {error}"))),
         },

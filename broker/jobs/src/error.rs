@@ -1,12 +1,13 @@
 //! Why a job stops.
 
+use std::any::Any;
 use std::fmt::Display;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use streamgauge_engine::levels::LevelError;
 use thiserror::Error;
 
-use crate::partitions::log::LogError;
+use crate::partitions::log::{LogError, Outage};
 
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum JobError {
@@ -22,11 +23,36 @@ pub enum JobError {
     /// The internal topic holds the state of an earlier derived topic of this name.
     #[error("the internal topic belongs to an earlier topic of this name")]
     Stale,
+    /// A disk or the remote store keeps the job waiting, which is no failure of its own. Other
+    /// brokers get this as `Retry`, which all releases know; see [`JobError::received`].
+    #[error("{0}")]
+    #[serde(rename = "Retry", skip_deserializing, serialize_with = "only_reason")]
+    Storage(String, Outage),
+}
+
+// The signature is serde's.
+#[allow(clippy::trivially_copy_pass_by_ref)]
+fn only_reason<S: Serializer>(reason: &str, _: &Outage, out: S) -> Result<S::Ok, S::Error> {
+    out.serialize_str(reason)
 }
 
 impl JobError {
-    pub fn retry(what: &str, error: impl Display) -> JobError {
-        JobError::Retry(format!("{what}: {error}"))
+    /// Keeps the cause of a [`LogError`].
+    pub fn retry(what: &str, error: impl Display + 'static) -> JobError {
+        let outage = (&error as &dyn Any).downcast_ref().and_then(Outage::of);
+        JobError::of_outage(format!("{what}: {error}"), outage)
+    }
+
+    /// The error for a reason from the controller or another broker, which send only text.
+    pub fn received(reason: String) -> JobError {
+        LogError::Failed(reason).into()
+    }
+
+    fn of_outage(reason: String, outage: Option<Outage>) -> JobError {
+        match outage {
+            Some(Outage::WorkingMemory) | None => JobError::Retry(reason),
+            Some(outage) => JobError::Storage(reason, outage),
+        }
     }
 
     /// Another version of the program wrote the state of a topic's job.
@@ -36,8 +62,8 @@ impl JobError {
                 JobError::Waits(format!("{error}; upgrade this broker, and the job resumes"))
             }
             LevelError::Older { .. } => JobError::Permanent(format!(
-                "{error}; to start over, use job reset --from earliest; below metadata.version 30, \
-                 delete topic '{topic}' and create it again"
+                "{error}; to start over: `streamgauge job reset {topic} --from earliest`; below \
+                 metadata.version 30, delete topic '{topic}' and create it again"
             )),
         }
     }
@@ -51,6 +77,29 @@ impl JobError {
 
 impl From<LogError> for JobError {
     fn from(error: LogError) -> JobError {
-        JobError::Retry(error.to_string())
+        JobError::of_outage(error.to_string(), Outage::of(&error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REFUSAL: &str = "broker 2 is low on disk space";
+
+    #[test]
+    fn only_the_error_of_a_log_makes_a_job_wait_for_storage() {
+        let of_log = JobError::retry("x", LogError::Failed(REFUSAL.to_owned()));
+        assert!(matches!(of_log, JobError::Storage(_, Outage::DiskSpace)));
+        assert!(matches!(JobError::retry("x", REFUSAL), JobError::Retry(_)));
+    }
+
+    #[test]
+    fn an_outage_travels_in_the_form_of_earlier_releases() {
+        let error = JobError::received(REFUSAL.to_owned());
+        let sent = serde_json::to_string(&error).unwrap();
+        assert_eq!(sent, format!(r#"{{"Retry":"{REFUSAL}"}}"#));
+        let retry = JobError::Retry(REFUSAL.to_owned());
+        assert_eq!(serde_json::from_str::<JobError>(&sent).unwrap(), retry);
     }
 }

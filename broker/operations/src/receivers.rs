@@ -104,7 +104,8 @@ fn why_nobody(route: &Value) -> Option<&str> {
         .or(is_discarded.then_some(reason))
 }
 
-fn notified<'d>(job: &'d Declaration, rule: &'d Rule) -> &'d [String] {
+/// The receivers that a rule names, itself or through its job.
+pub fn notified<'d>(job: &'d Declaration, rule: &'d Rule) -> &'d [String] {
     rule.notify.as_ref().unwrap_or(&job.notify)
 }
 

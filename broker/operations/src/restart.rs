@@ -53,7 +53,7 @@ pub(crate) async fn may_restart(
     let target = format!("/api/jobs/{}", ask::encoded(&job.topic));
     let status: JobStatus =
         ask::parse(&ask::call_with(client, "GET", &target, None).await.ok()?).ok()?;
-    // Its owner may have skipped records with `--from`, or have yet to accept a gap.
+    // The job's owner may have skipped records with `--from`, or have yet to accept a gap.
     let mut accounts = status
         .other_versions
         .iter()

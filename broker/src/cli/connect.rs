@@ -152,7 +152,7 @@ pub(super) fn client_error_text(error: &ClientError) -> String {
     }
 }
 
-/// What the user has named, where Kafka's API sees a topic.
+/// The kind of resource that a command names. To Kafka's API, a job is a topic too.
 #[derive(Clone, Copy)]
 pub(super) enum Named {
     Topic,

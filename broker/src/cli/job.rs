@@ -91,13 +91,14 @@ async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
     let jobs = jobs.to_string();
     let (verdicts, jobs): (Vec<Assessed>, Vec<JobSummary>) =
         (parse(jobs.as_bytes())?, parse(jobs.as_bytes())?);
-    let verdicts = verdicts
-        .into_iter()
-        .zip(&jobs)
-        .map(|(it, job)| it.verdict(job));
-    print(&table(&list_rows(&jobs, verdicts)))?;
-    // A verdict has only the first line of a reason.
-    for job in jobs {
+    let verdicts = verdicts.into_iter().zip(&jobs);
+    let verdicts = Vec::from_iter(verdicts.map(|(it, job)| it.verdict(job)));
+    print(&table(&list_rows(&jobs, &verdicts)))?;
+    for (job, verdict) in jobs.into_iter().zip(verdicts) {
+        if let Some(help) = verdict.help {
+            eprintln!("help: {}: {}", job.topic, runnable(&help));
+        }
+        // A verdict has only the first line of a reason.
         if let Some(reason) = job.reason.filter(|it| it.contains('\n')) {
             eprintln!("{}: {}", job.topic, indented(&reason));
         }
@@ -136,7 +137,7 @@ async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
     }
 }
 
-fn list_rows(jobs: &[JobSummary], verdicts: impl Iterator<Item = Verdict>) -> Vec<Vec<String>> {
+fn list_rows(jobs: &[JobSummary], verdicts: &[Verdict]) -> Vec<Vec<String>> {
     let mut rows = vec![row([
         "TOPIC",
         "STATE",
@@ -193,6 +194,9 @@ fn description(job: &JobStatus, verdict: &Verdict) -> String {
     }
     for advice in &job.advice {
         let _ = writeln!(text, "  {}", runnable(advice));
+    }
+    if let Some(help) = &verdict.help {
+        let _ = writeln!(text, "help: {}", runnable(help));
     }
     format!("{text}\n{}", details(job))
 }
@@ -378,7 +382,7 @@ fn kept(count: u64, topic: &Option<String>) -> String {
     }
 }
 
-/// The latest example of each reason. Reasons are counted only since the job's last start.
+/// The latest example of each reason. Earlier releases have stored no reasons.
 fn unreadable_text(job: &JobStatus, total: u64) -> String {
     let mut text = format!(
         "unreadable records: {}\n",
@@ -411,13 +415,7 @@ fn unreadable_text(job: &JobStatus, total: u64) -> String {
         }
     }
     if let earlier @ 1.. = total.saturating_sub(job.unreadable.values().map(|it| it.count).sum()) {
-        let _ = writeln!(text, "  before the job's last start ({earlier})");
-        if job.unreadable.is_empty() {
-            let _ = writeln!(
-                text,
-                "    what to do: `job test` on its declaration shows recent causes"
-            );
-        }
+        let _ = writeln!(text, "  without a stored reason ({earlier})");
     }
     text
 }
@@ -583,7 +581,7 @@ mod tests {
             text.contains("state: waiting\nreason: one\n  two\nsource: -\n"),
             "{text}"
         );
-        let rows = table(&list_rows(&[job.summary()], [verdict].into_iter()));
+        let rows = table(&list_rows(&[job.summary()], &[verdict]));
         assert!(
             rows.ends_with(
                 "\nsums   waiting  -       -    -                0        0           0     waiting: one\n"

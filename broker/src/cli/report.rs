@@ -47,18 +47,9 @@ pub(super) fn rendered(message: &Message) -> String {
         text.push_str(&format!("  {}\n  {indent}^\n", part(column + CONTEXT_MAX)));
     }
     if let Some(help) = &message.help {
-        let options = CONNECTION_OPTIONS.get().filter(|_| ends_in_command(help));
-        let options = printable(options.map_or("", String::as_str));
-        text.push_str(&format!("help: {}{options}\n", runnable(help)));
+        text.push_str(&format!("help: {}\n", runnable(help)));
     }
     text
-}
-
-/// True for a broker's remedy such as `to resume it: streamgauge job resume orders`.
-fn ends_in_command(help: &str) -> bool {
-    help.rsplit_once(": streamgauge ").is_some_and(|(_, rest)| {
-        connects(rest) && !["; ", ", ", ". ", "`"].iter().any(|it| rest.contains(it))
-    })
 }
 
 fn connects(command: &str) -> bool {
@@ -93,21 +84,4 @@ pub(super) fn duration_help(setting: &str, value: &str) -> Option<String> {
     let (_, unit_ms) = units.into_iter().find(|(end, _)| setting.ends_with(end))?;
     let count = humantime::parse_duration(value).ok()?.as_millis() / unit_ms;
     (count > 0).then(|| format!("write {setting}={count}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::ends_in_command;
-
-    #[test]
-    fn connection_options_follow_only_a_final_command_that_connects() {
-        for (help, expected) in [
-            ("check `from`, or: streamgauge job resume a.b", true),
-            ("create it: streamgauge topic create a; or wait", false),
-            ("start one: streamgauge serve", false),
-            ("run `streamgauge job list`", false),
-        ] {
-            assert_eq!(ends_in_command(help), expected, "{help}");
-        }
-    }
 }

@@ -6,7 +6,6 @@
 
 use serde::Serialize;
 use streamgauge_jobs::status::JobSummary;
-use streamgauge_jobs::status::verdict::Verdict;
 use streamgauge_node::services::Broker;
 
 /// A job is flagged if its delay exceeds what its declaration accounts for by this much.
@@ -61,10 +60,6 @@ impl Freshness {
                 .fold(timing.wait_ms, i64::saturating_add);
         }
         Freshness::with(timing, job)
-    }
-
-    pub fn verdict(self, job: &JobSummary) -> Verdict {
-        Verdict::of(job, self.behind_ms, self.is_behind)
     }
 
     fn with(timing: Timing, job: &JobSummary) -> Freshness {

@@ -79,7 +79,7 @@ faults! {
     TextWithNumber => "cannot compare a string with a number",
     NotABoolean => "needs a boolean",
     NotAString => "needs a string",
-    NotATime => "needs a time: ",
+    NotATime => "needs a time: ISO-8601 text",
     ThroughArray => "the path leads through an array",
     ThroughObject => "the path leads through an object",
     IsArray => "is an array, not a single value",
@@ -87,18 +87,60 @@ faults! {
     OrderNotByTime => "takes only a time here",
 }
 
-impl Fault {
-    /// A reason begins with the names of what has failed, so the cause that ends last is its own.
-    pub fn of(reason: &str) -> Option<Fault> {
-        // This one is followed by the reason why its column is no time.
-        if reason.contains(Fault::OrderNotByTime.text()) {
-            return Some(Fault::OrderNotByTime);
+/// A reason, parsed once. Its text has the form `part: name: cause`, with any number of names.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reason<'r> {
+    /// The clause or the aggregate that has failed.
+    pub part: Option<&'r str>,
+    pub fault: Option<Fault>,
+    /// The text without the advice with which some causes end.
+    pub without_advice: &'r str,
+}
+
+impl<'r> Reason<'r> {
+    pub fn parse(text: &'r str) -> Reason<'r> {
+        use Fault::{DateOrder, NoYear, TimeUnit, TimeZone};
+        let fault = fault_in(text);
+        let has_advice = matches!(fault, Some(DateOrder | NoYear | TimeUnit | TimeZone));
+        let cause = text.rsplit_once("; ").filter(|_| has_advice);
+        Reason {
+            part: text.split_once(": ").map(|(part, _)| part),
+            fault,
+            without_advice: cause.map_or(text, |(cause, _)| cause),
         }
-        let end = |fault: &Fault| Some((reason.rfind(fault.text())? + fault.text().len(), *fault));
-        let last = Fault::ALL
-            .iter()
-            .filter_map(end)
-            .max_by_key(|(end, _)| *end);
-        last.map(|(_, fault)| fault)
     }
+
+    pub fn is_of_event_time(self) -> bool {
+        self.part == Some("time") || self.fault == Some(Fault::TimeRange)
+    }
+}
+
+/// The user's own text chooses no cause: a colon or a closing quote follows each name in a reason.
+fn fault_in(text: &str) -> Option<Fault> {
+    // The reason why the column is no time follows in parentheses.
+    let order = format!("{} (", Fault::OrderNotByTime.text());
+    if text.starts_with("ORDER BY ") && text.contains(&order) && text.ends_with(')') {
+        return Some(Fault::OrderNotByTime);
+    }
+    let rest_after = |fault: Fault| {
+        let (_, rest) = text.rsplit_once(fault.text())?;
+        let rest = match fault {
+            // The name of a column follows these two.
+            Fault::CsvCell | Fault::RegexGroup => rest.rsplit('\'').next()?,
+            // `DecodeError` prints the parser's complaint and its position.
+            Fault::NotJson
+                if rest
+                    .trim_end_matches(char::is_numeric)
+                    .ends_with(" at byte ") =>
+            {
+                ""
+            }
+            _ => rest,
+        };
+        (!rest.contains([':', '\''])).then_some(rest.len())
+    };
+    let found = Fault::ALL
+        .iter()
+        .filter_map(|it| Some((rest_after(*it)?, *it)));
+    found.min_by_key(|(rest, _)| *rest).map(|(_, fault)| fault)
 }

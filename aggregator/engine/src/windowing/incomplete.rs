@@ -87,7 +87,7 @@ impl LostRange {
 pub enum Overlap {
     /// Both may stand for the same records, so the worse size holds.
     Worst,
-    /// They stand for different records.
+    /// The two ranges count different records, so their sizes add up.
     Sum,
     /// The new one is a later count of the same records.
     Replace,
@@ -242,11 +242,12 @@ impl Incomplete {
                 return None;
             }
             let size = ranges().fold(first.size, |size, it| Overlap::Worst.size(size, it.size));
-            let (from, to) = (timestamp_text(first.from), timestamp_text(last.to));
-            Some(format!(
-                "some from {from} to {to} {}",
-                first.cause.text(size)
-            ))
+            let (to, loss) = (timestamp_text(last.to), first.cause.text(size));
+            // A range whose start is unknown begins at 0.
+            Some(match first.from {
+                ..=0 => format!("some before {to} {loss}"),
+                from => format!("some from {} to {to} {loss}", timestamp_text(from)),
+            })
         }));
         let (parts, is_minor) = (parts.join(", and "), self.0.iter().all(LostRange::is_minor));
         (!parts.is_empty()).then(|| match is_minor {
@@ -285,6 +286,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_range_without_a_known_start_names_only_its_end() {
+        let mut marks = Incomplete::default();
+        marks.add(Loss::Reset, 0, 1_767_268_800_000);
+        let warning = marks.warning("t").unwrap();
+        assert!(warning.contains(": some before 2026-01-01T12:00:00.000Z may "));
+    }
 
     proptest! {
         #![proptest_config(test_scale::cases(256))]

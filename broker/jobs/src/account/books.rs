@@ -12,7 +12,7 @@ use streamgauge_engine::incomplete::{Incomplete, Overlap, Sizes};
 use uuid::Uuid;
 
 use super::ledger::{Entry, Ledger, distance};
-use super::{Account, LateShare, Losses, RecentCounts};
+use super::{Account, LateShare, Losses, Reasons, RecentCounts, count_reason};
 
 /// The most partitions that a warning names.
 const NAMED_MAX: usize = 3;
@@ -111,6 +111,25 @@ impl Books {
     /// See [`streamgauge_engine::merge::Dropped`].
     pub fn dropped(&self) -> u64 {
         self.losses.values().map(|it| it.dropped).sum()
+    }
+
+    /// The unreadable records of this version. A merge task can be ahead of the account, so the
+    /// counts are cut to its `total`. Dropped results are in no account.
+    pub(crate) fn reasons(&self, mut total: u64) -> Reasons {
+        let mut all = Vec::from_iter(self.losses.values().flat_map(|it| &it.reasons));
+        all.sort_by_key(|(_, it)| it.latest.timestamp_ms);
+        let mut reasons = Reasons::new();
+        for (reason, records) in all {
+            let mut count = records.count;
+            if records.latest.offset >= 0 {
+                count = count.min(total);
+                total -= count;
+            }
+            if count > 0 {
+                count_reason(&mut reasons, reason, count, records.latest.clone());
+            }
+        }
+        reasons
     }
 
     /// The counts of the hour up to the job's last record.

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::SourceCover;
 use streamgauge_engine::combine::broadcast::TableSummary;
-use streamgauge_engine::combine::tally::{Tallies, Tally};
+use streamgauge_engine::combine::tally::{Tallies, Tally, reasons_in};
+use streamgauge_engine::combine::{BadRecord, SourceCover};
 use streamgauge_engine::incomplete::{Incomplete, Loss};
 use streamgauge_engine::job::Job;
 use streamgauge_engine::loss_meter::unreadable_rows;
@@ -15,7 +15,7 @@ use streamgauge_engine::merge::{Dropped, Outputs};
 use streamgauge_engine::partial::SourceRecord;
 use streamgauge_engine::plan::Plan;
 
-use super::{Losses, RecentCounts};
+use super::{Losses, RecentCounts, count_reason};
 
 /// Without a bound, one missed record would mark all future windows of a job without `max_ahead`.
 const MARKED_AHEAD_MS_MAX: i64 = 3_600_000;
@@ -139,9 +139,12 @@ impl Bookkeeper {
         let Some(batch) = self.batch.as_mut().filter(|it| it.tallies.is_some()) else {
             return;
         };
+        // Returns false if an earlier row has decided for the record.
         let mut note = |record: &SourceRecord, trouble| {
             let place = (record.source_partition, record.offset);
+            let is_first = !batch.troubles.contains_key(&place);
             batch.troubles.entry(place).or_insert(trouble);
+            is_first
         };
         for late in &outputs.late {
             note(&late.record, Trouble::Late);
@@ -154,10 +157,13 @@ impl Bookkeeper {
             }
         }
         for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
-            note(&dead.letter.record, Trouble::Failed);
-            batch
-                .lost
-                .add_instant(Loss::Unreadable, dead.letter.record.timestamp);
+            let (reason, record) = (&dead.letter.reason, &dead.letter.record);
+            // The result of a window has no source record.
+            if note(record, Trouble::Failed) || record.offset < 0 {
+                let latest = (&BadRecord::from(record)).into();
+                count_reason(&mut self.losses.reasons, reason, 1, latest);
+            }
+            batch.lost.add_instant(Loss::Unreadable, record.timestamp);
         }
     }
 
@@ -183,6 +189,10 @@ impl Bookkeeper {
         else {
             return;
         };
+        for (reason, bad) in reasons_in(tallies) {
+            let latest = (&bad.latest).into();
+            count_reason(&mut self.losses.reasons, reason, bad.count, latest);
+        }
         lost.add_all(&dropped.times);
         for (source, tally) in tallies
             .by_source

@@ -1,4 +1,4 @@
-//! The account of a merge task's losses: the windows that lack records, and the recent counts.
+//! The account of a merge task's losses: the windows that lack records, why, and recent counts.
 //!
 //! Like the ledger, it follows from the internal log alone and is part of each checkpoint.
 
@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::incomplete::Incomplete;
 use streamgauge_engine::loss_meter::LossMeter;
+
+use super::reasons::Reasons;
 
 /// Records are recent for this long, and for the rest of their interval.
 const RECENT_MS: i64 = 3_600_000;
@@ -19,6 +21,8 @@ pub struct Losses {
     pub(super) windows: Incomplete,
     /// See [`streamgauge_engine::merge::Dropped`].
     pub(super) dropped: u64,
+    /// The first task has the records that combine could not read. Each adds its own failures.
+    pub(super) reasons: Reasons,
     /// By the end of an interval of the broker's clock.
     recent: Vec<(i64, RecentCounts)>,
     /// Computes `windows`. `None` in reports, and in the checkpoints of earlier releases.
@@ -41,7 +45,7 @@ pub struct LateShare {
 pub(crate) struct RecentCounts {
     /// The records that combine has sent to merge.
     pub records: u64,
-    /// Those of them that merge has found late, or could not evaluate.
+    /// The sent records that merge has found late, or could not evaluate.
     pub late: u64,
     pub failed: u64,
     /// The records that combine has not sent.
@@ -82,6 +86,7 @@ impl Losses {
         Losses {
             windows: self.windows.clone(),
             dropped: self.dropped,
+            reasons: self.reasons.clone(),
             recent: self.recent.clone(),
             meter: None,
         }

@@ -6,6 +6,7 @@
 mod books;
 mod ledger;
 mod losses;
+mod reasons;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,8 @@ pub(crate) use books::{Books, Sent, missed_warning};
 pub(crate) use ledger::{Bookkeeper, Ledger};
 pub use losses::LateShare;
 pub(crate) use losses::{Losses, RecentCounts};
+pub(crate) use reasons::{Reasons, count_reason};
+pub use reasons::{RecordExample, UnreadableRecords};
 
 /// What became of the offsets of a source partition, or of all of them. The other fields add up to
 /// `end_offset`.

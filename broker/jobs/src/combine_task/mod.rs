@@ -39,7 +39,7 @@ use tokio::time::Instant;
 use crate::config::Clock;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeState, states};
-use crate::partitions::log::{JobLog, LogError};
+use crate::partitions::log::{JobLog, LogError, Outage};
 use crate::remote::delegation::Delegation;
 use crate::safeguards::crashes::Activity;
 use crate::source::losses::Losses;
@@ -187,10 +187,6 @@ impl CombineTask {
                     // The supervisor restarts the job with them.
                     drop(stop.wait_for(|stop| *stop).await);
                     return Ok(());
-                }
-                // The whole job waits for disk space, and says so.
-                End::StartAnew(reason) if streamgauge_replica::space::is_refusal(&reason) => {
-                    return Err(JobError::Retry(reason));
                 }
                 End::StartAnew(reason) => {
                     logging::info!(topic = %self.plan.topic, reason, "combining starts anew");
@@ -437,6 +433,10 @@ impl<'a> Running<'a> {
                 }
                 Some(answer) = self.in_flight.next() => match answer {
                     Ok(bytes) => self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes),
+                    // The whole job waits for disk space, and says so.
+                    Err(error) if Outage::of(&error) == Some(Outage::DiskSpace) => {
+                        return Err(JobError::retry("partials cannot be appended", error));
+                    }
                     Err(error) => return Ok(End::StartAnew(format!("partials cannot be appended: {error}"))),
                 },
                 Some(answer) = self.task.times.next_answer() => {

@@ -147,6 +147,6 @@ pub(super) async fn visit_records(
     Ok(())
 }
 
-fn unreadable(error: impl std::fmt::Display) -> JobError {
+fn unreadable(error: impl std::fmt::Display + 'static) -> JobError {
     JobError::retry("the rows of the earlier version cannot be read", error)
 }

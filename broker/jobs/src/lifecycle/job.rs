@@ -12,8 +12,6 @@ use streamgauge_engine::in_place::is_changed;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Duty, Gate};
 use streamgauge_process::logging;
-use streamgauge_replica::shard::tiers::RemoteError;
-use streamgauge_replica::space::is_refusal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -27,7 +25,7 @@ use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeSetup, written_sta
 use crate::merge::opening::{JobLogs, Opening, later_stages};
 use crate::merge::throttle::throttle;
 use crate::partitions::cluster::{JobCluster, TopicInfo};
-use crate::partitions::log::JobLog;
+use crate::partitions::log::{JobLog, Outage};
 use crate::remote::merge_place::MergePlace;
 use crate::source::remote_store;
 use crate::source::schemas::register_results;
@@ -62,36 +60,38 @@ pub async fn run_job(
 ) -> Result<(), JobError> {
     let (topic, cluster) = (spec.name.clone(), Arc::clone(&job.cluster));
     let ended = run(spec, job, Arc::clone(&status), stop.clone());
-    match ended.await {
+    let ended = ended.await;
+    let wait = |shown: &str, reason: &str| {
+        if status.set(JobState::Waiting, Some(shown)) {
+            logging::warn!(topic, reason, "aggregation waits");
+        }
+    };
+    match &ended {
         Err(JobError::Waits(reason)) => {
-            if status.set(JobState::Waiting, Some(&reason)) {
-                logging::warn!(topic, reason, "aggregation waits");
-            }
+            wait(reason, reason);
             drop(stop.wait_for(|stop| *stop).await);
-            Ok(())
+            return Ok(());
         }
         // Each restart would restore the job's state, only to be refused again.
-        Err(JobError::Retry(reason)) if is_refusal(&reason) => {
-            if status.set(JobState::Waiting, Some(&reason)) {
-                logging::warn!(topic, reason, "aggregation waits");
-            }
+        Err(JobError::Storage(reason, Outage::DiskSpace)) => {
+            status.note_outage(Outage::DiskSpace, reason);
+            wait(reason, reason);
             while cluster.is_low_on_space() {
                 let stopped = stop.wait_for(|stop| *stop);
                 if tokio::time::timeout(CHECK_INTERVAL, stopped).await.is_ok() {
                     break;
                 }
             }
-            Err(JobError::Retry(reason))
         }
         // A search for the job's first offsets, or for its last outputs. Combine waits by itself.
-        Err(JobError::Retry(reason)) if RemoteError::is_in(&reason) => {
-            if status.set(JobState::Waiting, Some(&remote_store::reason(None))) {
-                logging::warn!(topic, reason, "aggregation waits");
-            }
-            Err(JobError::Retry(reason))
+        Err(JobError::Storage(reason, outage)) => {
+            let shown = remote_store::reason(None);
+            status.note_outage(*outage, &shown);
+            wait(&shown, reason);
         }
-        ended => ended,
+        _ => {}
     }
+    ended
 }
 
 async fn run(
@@ -161,7 +161,7 @@ async fn start(
         cluster,
         config,
     } = job;
-    let refusal = status.update(|job| job.reason.clone().filter(|reason| is_refusal(reason)));
+    let refusal = status.outage().filter(|it| it.0 == Outage::DiskSpace);
     let opening = Opening { cluster, status };
     // The merge tasks take over when they are created.
     let _restoring = cluster.state_budget().begin_restore();
@@ -237,7 +237,9 @@ async fn start(
     let links = MergeLinks::new(&spec, plan, Arc::clone(status), derived_times);
     let has_combine = spec.duty.reads() && spec.gate != Gate::Shut;
     // Only a write shows whether another broker has space again. Combine ends this wait.
-    links.pauses.set_of_disk(refusal.filter(|_| has_combine));
+    links
+        .pauses
+        .set_of_disk(refusal.filter(|_| has_combine).map(|it| it.1));
     links.pauses.show_running();
 
     let mut tasks = JoinSet::new();

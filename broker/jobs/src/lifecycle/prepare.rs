@@ -213,11 +213,11 @@ pub async fn prepare(
                          streamgauge.metrics.topic.interval.ms is 0"
                     .to_owned(),
                 false if has_started => format!(
-                    "to create it: streamgauge topic create {name}; if the job has read a topic \
-                     of that name before, it then fails; {reset}"
+                    "to create it: `streamgauge topic create {name}`; if the job has read a \
+                     topic of that name before, it then fails; {reset}"
                 ),
                 false => {
-                    format!("if the name is right, create it: streamgauge topic create {name}")
+                    format!("if the name is right, create it: `streamgauge topic create {name}`")
                 }
             };
             NotYet::Waiting(format!("source topic '{name}' does not exist; {remedy}"))

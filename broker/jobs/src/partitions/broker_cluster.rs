@@ -648,7 +648,7 @@ impl JobCluster for BrokerCluster {
             let reason = self.override_of(topic, AGGREGATION_PAUSED_REASON);
             let reason = reason.filter(|reason| !reason.is_empty())?;
             return Some(format!(
-                "{reason}; to resume it: streamgauge job resume {topic}"
+                "{reason}; to resume it: `streamgauge job resume {topic}`"
             ));
         }
         let reason = self.crashes.suspicion(topic, broker)?;

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use streamgauge_protocol::memory::Shortage;
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::TimeBound;
 use streamgauge_replica::shard::mirror::SourceEnd;
 use streamgauge_replica::shard::tiers::RemoteError;
+use streamgauge_replica::space::is_refusal;
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -166,6 +168,26 @@ pub enum LogError {
 impl LogError {
     /// True if the records are in the remote store of a tiered topic, and that is slow or fails.
     pub fn is_of_remote_store(&self) -> bool {
-        matches!(self, LogError::Failed(reason) if RemoteError::is_in(reason))
+        Outage::of(self) == Some(Outage::RemoteStore)
+    }
+}
+
+/// A cause of [`LogError::Failed`] that passes if the caller waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    DiskSpace,
+    RemoteStore,
+    WorkingMemory,
+}
+
+impl Outage {
+    /// [`LogError`] is released and travels between brokers, so it has the cause only as text.
+    pub fn of(error: &LogError) -> Option<Outage> {
+        match error {
+            LogError::Failed(text) if is_refusal(text) => Some(Outage::DiskSpace),
+            LogError::Failed(text) if RemoteError::is_in(text) => Some(Outage::RemoteStore),
+            LogError::Failed(text) if Shortage::is_in(text) => Some(Outage::WorkingMemory),
+            _ => None,
+        }
     }
 }

@@ -199,7 +199,10 @@ impl MergePlace {
                 Some(MergeAnswer::Ended(ended)) => {
                     // An earlier home may still ask for a task of its own.
                     tokio::time::sleep(RETRY_DELAY).await;
-                    return ended.map(|()| true);
+                    return match ended {
+                        Err(JobError::Retry(reason)) => Err(JobError::received(reason)),
+                        ended => ended.map(|()| true),
+                    };
                 }
                 _ => return Ok(false),
             }

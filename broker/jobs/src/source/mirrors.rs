@@ -163,7 +163,7 @@ impl Mirrors {
         let reason = lagging.map(|(link, topic)| {
             format!(
                 "link '{link}' lags or is down, so topic '{topic}' may lack records; see: \
-                 streamgauge link describe {link}"
+                 `streamgauge link describe {link}`"
             )
         });
         self.admit_records(combiner);

@@ -121,7 +121,7 @@ pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
         (None, EventTime::Processing) => "latest",
         (None, _) => "earliest",
     };
-    format!("to start over: streamgauge job reset {name} --from {from}")
+    format!("to start over: `streamgauge job reset {name} --from {from}`")
 }
 
 /// The advice for a job whose tasks each keep all of a large table.

@@ -26,10 +26,10 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use serde::{Deserialize, Serialize};
 use streamgauge_cluster::controller::job_gaps::JobGaps;
 use streamgauge_engine::alert::Usual;
+use streamgauge_engine::combine::CombinerCounters;
 use streamgauge_engine::combine::broadcast::Fallback;
 use streamgauge_engine::combine::partitioner::partition_for_key;
 use streamgauge_engine::combine::tally::Disorder;
-use streamgauge_engine::combine::{BAD_REASONS_MAX, BadRecord, CombinerCounters};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::{
     Conditions, Counts, SampledFields, Sight, Warning, WarningKind, failing_rules, of_records,
@@ -38,11 +38,12 @@ use streamgauge_engine::health::{
 use streamgauge_engine::job::Job;
 use streamgauge_engine::merge::{LateRecord, MergeObserved};
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::remedy::{Evidence, is_missing_time, remedy};
+use streamgauge_engine::remedy::{Evidence, is_missing_time};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
-use crate::account::{Books, Ledger, Losses, missed_warning};
+use crate::account::{Books, Ledger, Losses, count_reason, missed_warning};
 use crate::clock::progress_ms;
+use crate::partitions::log::Outage;
 pub(crate) use crate::status::advice::reset_advice;
 use crate::status::advice::{
     advice, on_fallback, on_lost_records, on_parallelism, on_replicated_tables,
@@ -54,7 +55,7 @@ use crate::status::requests::{Inbox, UsualQuestion};
 use health::Health;
 use streamgauge_process::{clock, logging};
 
-pub use crate::account::{Account, LateShare};
+pub use crate::account::{Account, LateShare, RecordExample, UnreadableRecords};
 pub use blind_spots::BlindRule;
 pub use health::Blindness;
 pub use limits::LimitUse;
@@ -121,7 +122,7 @@ pub struct JobStatus {
     pub accounts: BTreeMap<i32, Account>,
     /// See [`JobSummary::missed_records`].
     pub missed_records: u64,
-    /// The records that could not be read since this broker began to run the job, by reason.
+    /// The unreadable records of [`JobStatus::account`], by reason.
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     /// The latest record that came too late since this broker began to run the job.
     pub latest_late: Option<LateExample>,
@@ -225,28 +226,6 @@ pub struct MergeStatus {
     pub progress: MergeProgress,
 }
 
-/// The records that could not be read for one reason.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct UnreadableRecords {
-    pub count: u64,
-    /// Advice for the operator about these records.
-    pub remedy: String,
-    pub latest: RecordExample,
-}
-
-/// A source record that is in no result.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct RecordExample {
-    pub partition: i32,
-    pub offset: i64,
-    /// The record's Kafka timestamp.
-    pub timestamp_ms: i64,
-    /// The beginning of the value; `None` if there is none.
-    pub value: Option<String>,
-}
-
 /// A record that came after its window had closed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -280,7 +259,7 @@ pub struct JobSummary {
     pub is_quiet: bool,
     /// Results since the job was created.
     pub results: u64,
-    /// Unreadable records since the broker began to run the job.
+    /// The sum of [`JobStatus::unreadable`].
     pub unreadable: u64,
     /// Late records since the job was created.
     pub late: u64,
@@ -408,26 +387,6 @@ impl JobStatus {
     }
 }
 
-impl From<&BadRecord> for RecordExample {
-    fn from(record: &BadRecord) -> RecordExample {
-        let value = record.value_bytes.map(|bytes| {
-            let mut text = String::from_utf8_lossy(&record.value).into_owned();
-            if bytes > record.value.len() {
-                // The cut may have gone through a character.
-                text.truncate(text.trim_end_matches(char::REPLACEMENT_CHARACTER).len());
-                text.push('…');
-            }
-            text
-        });
-        RecordExample {
-            partition: record.source_partition,
-            offset: record.offset,
-            timestamp_ms: record.timestamp,
-            value,
-        }
-    }
-}
-
 /// JSON has null for the watermark before the first record: few programs can read `i64::MIN` there.
 mod watermark {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -463,6 +422,7 @@ pub struct StatusCell {
 
 #[derive(Debug, Default)]
 struct Kept {
+    /// Its `unreadable` has the records seen on this broker, including those that were read twice.
     status: JobStatus,
     /// The records that the log has not mentioned yet.
     unreadable: Reminder,
@@ -477,6 +437,8 @@ struct Kept {
     pending_parallelism: Option<i32>,
     /// The start of the first window that a reset could recompute whole.
     first_whole_ms: Option<i64>,
+    /// The latest reason for which the job has waited for storage, with its cause.
+    outage: Option<(Outage, String)>,
 }
 
 impl Kept {
@@ -500,19 +462,25 @@ impl StatusCell {
             });
             status.accounts = accounts.collect();
             status.account = Account::total(status.accounts.values());
+            let total = status.account.map_or(u64::MAX, |it| it.unreadable);
+            status.unreadable = kept.books.reasons(total);
             let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
             status.show_gaps(&kept.books.gaps(status.version), may_reset);
             let plan = kept.askable.as_ref().map(|askable| &*askable.plan);
             status.disorder = kept.books.disorder();
             if let Some(plan) = plan {
                 status.has_outer_where = plan.result_filter() == "where";
+                let account = status.account.unwrap_or_default();
                 for (reason, records) in &mut status.unreadable {
                     let evidence = Evidence {
                         plan,
                         reason,
                         count: records.count,
-                        read: status.combine.records_in,
-                        filtered: status.combine.filtered,
+                        read: account.processed
+                            + account.filtered
+                            + account.late
+                            + account.unreadable,
+                        filtered: account.filtered,
                         source: records.latest.partition,
                         example: records.latest.value.as_deref().map(str::as_bytes),
                     };
@@ -564,6 +532,13 @@ impl StatusCell {
                 progress.latest.late = 0;
             }
             progress.overdue_ms = plan.map(|_| progress::overdue_ms(&status));
+            progress.unreadable_here = kept.status.unreadable.values().map(|it| it.count).sum();
+            progress.reason.clone_from(&status.reason);
+            let failure = status.last_failure.as_mut().map(|it| &mut it.reason);
+            let texts = status.reason.iter_mut().chain(failure);
+            texts
+                .chain(&mut status.advice)
+                .for_each(verdict::unmark_commands);
             status.progress = Some(progress);
             status
         })
@@ -598,6 +573,17 @@ impl StatusCell {
 
     pub(super) fn set_first_whole_window(&self, start_ms: i64) {
         self.change(|kept| kept.first_whole_ms = Some(start_ms));
+    }
+
+    pub(super) fn note_outage(&self, outage: Outage, reason: &str) {
+        self.change(|kept| kept.outage = Some((outage, reason.to_owned())));
+    }
+
+    /// The last outage, if it is still the job's reason.
+    pub(super) fn outage(&self) -> Option<(Outage, String)> {
+        self.change(|Kept { status, outage, .. }| {
+            (outage.clone()).filter(|(_, reason)| status.reason.as_ref() == Some(reason))
+        })
     }
 
     pub(super) fn set_pending_parallelism(&self, count: Option<i32>) {
@@ -669,18 +655,10 @@ impl StatusCell {
     /// Counts records that could not be read.
     pub(super) fn note_unreadable(&self, reason: &str, count: u64, latest: RecordExample) {
         self.change(|kept| {
-            let known = &mut kept.status.unreadable;
-            let has_room = known.len() < BAD_REASONS_MAX || known.contains_key(reason);
-            let reason = if has_room { reason } else { "other reasons" };
             let place = (latest.partition, latest.offset);
+            let reason = count_reason(&mut kept.status.unreadable, reason, count, latest);
             kept.unreadable.note(reason, count, place);
             kept.health.note_unreadable(reason, count);
-            let records = known.entry(reason.to_owned()).or_default();
-            if records.count == 0 {
-                remedy(reason).clone_into(&mut records.remedy);
-            }
-            records.count += count;
-            records.latest = latest;
         });
     }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use streamgauge_process::logging;
 
 use super::{JobState, StatusCell};
+use crate::partitions::log::Outage;
 
 /// Stands for a partition, after those of the merge tasks.
 const DISK: i32 = i32::MAX - 1;
@@ -57,6 +58,9 @@ impl Pauses {
     /// Notes that combine waits for the remote store, or with `None` that it has read from there.
     pub(crate) fn set_of_store(&self, reason: Option<String>) {
         const STORE: i32 = -2;
+        if let Some(reason) = &reason {
+            self.status.note_outage(Outage::RemoteStore, reason);
+        }
         self.set(STORE, reason);
     }
 

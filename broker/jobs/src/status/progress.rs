@@ -77,6 +77,16 @@ pub struct Progress {
     /// See [`JobStatus::account`]. A summary has it only here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<super::Account>,
+    /// [`JobStatus::reason`] with its commands in backticks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
+    #[serde(skip)]
+    pub(crate) unreadable_here: u64,
+}
+
+/// The unreadable records since this broker began to run the job, for a Prometheus counter.
+pub fn unreadable_here(job: &JobStatus) -> u64 {
+    job.progress.as_ref().map_or(0, |it| it.unreadable_here)
 }
 
 impl Progress {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::health::WarningKind;
+use streamgauge_engine::message::Message;
 use streamgauge_engine::share::Share;
 
 use super::{Account, JobState, JobSummary};
@@ -17,19 +18,37 @@ pub struct Verdict {
     pub health: String,
     /// The problems, the largest first, and then the other facts.
     pub details: Vec<String>,
+    /// One remedy, with its commands in backticks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub help: Option<String>,
 }
 
 const HEALTHY: &str = "healthy";
+const DEGRADED: &str = "degraded";
+const LATE: &str = "late";
+/// The reason of a job that an operator has paused.
+pub(crate) const PAUSED: &str = "it is paused";
+const COMMAND: &str = "`streamgauge ";
 
 impl Verdict {
     /// `is_behind` is true if the job's declaration does not explain its delay.
     pub fn of(job: &JobSummary, behind_ms: Option<i64>, is_behind: bool) -> Verdict {
+        let progress = job.progress.as_ref();
+        let losses = losses(progress.map(|it| it.latest).unwrap_or_default());
+        let reason = progress
+            .and_then(|it| it.reason.as_ref())
+            .or(job.reason.as_ref());
+        let (cause, help) = reason
+            .and_then(|it| it.lines().next())
+            .map(split_help)
+            .unzip();
+        let help = help.flatten().or_else(|| help_with_losses(job, &losses));
         let verdict = |health: &str, details| Verdict {
             health: health.to_owned(),
             details,
+            help,
         };
-        let reason = job.reason.as_deref().and_then(|it| it.lines().next());
-        let mut problems = Vec::from_iter(reason.map(str::to_owned));
+        let mut problems = Vec::from_iter(cause.filter(|it| it != PAUSED));
         // A filter that finds nothing is often what its author hopes for.
         let (of_filters, warnings): (Vec<_>, Vec<_>) = job.warnings.iter().partition(|it| {
             matches!(
@@ -47,8 +66,7 @@ impl Verdict {
             return verdict("failing", problems);
         }
         let mut facts = Vec::new();
-        let latest = job.progress.as_ref().map(|it| it.latest);
-        for (share, cause) in losses(latest.unwrap_or_default()) {
+        for (share, cause) in losses {
             let list = if share.is_minor() {
                 &mut facts
             } else {
@@ -62,12 +80,23 @@ impl Verdict {
             false => facts.insert(0, delay),
         }
         let (health, first) = match of_filters.first() {
-            _ if !problems.is_empty() => ("degraded", problems),
+            _ if !problems.is_empty() => (DEGRADED, problems),
             Some(filter) if job.results == 0 => ("no results", vec![filter.summary.clone()]),
             Some(filter) => ("no new results", vec![filter.summary.clone()]),
             None => (HEALTHY, Vec::new()),
         };
         verdict(health, [first, facts].concat())
+    }
+
+    /// Adds a problem that the job itself cannot know.
+    pub fn add(&mut self, problem: Message) {
+        if self.is_healthy() {
+            DEGRADED.clone_into(&mut self.health);
+            self.details.insert(0, problem.text);
+        } else {
+            self.details.push(problem.text);
+        }
+        self.help = self.help.take().or(problem.help);
     }
 
     pub fn is_healthy(&self) -> bool {
@@ -82,6 +111,41 @@ impl fmt::Display for Verdict {
             false => write!(formatter, "{}: {}", self.health, self.details.join(", ")),
         }
     }
+}
+
+/// The remedy in a reason begins with the clause of its first command.
+fn split_help(reason: &str) -> (String, Option<String>) {
+    let before = reason.split_once(COMMAND);
+    if let Some((cause, _)) = before.and_then(|(it, _)| it.rsplit_once("; ")) {
+        let help = reason.strip_prefix(&format!("{cause}; "));
+        return (cause.to_owned(), help.map(str::to_owned));
+    }
+    let Message { text, help, .. } = Message::error(reason);
+    (text, help)
+}
+
+/// Removes the backticks of commands. Scripts take commands from a job's reason and its advice,
+/// and add their own options.
+pub(super) fn unmark_commands(text: &mut String) {
+    while let Some((before, after)) = text.split_once(COMMAND) {
+        *text = format!("{before}streamgauge {}", after.replacen('`', "", 1));
+    }
+}
+
+fn help_with_losses(job: &JobSummary, losses: &[(Share, &str)]) -> Option<String> {
+    let topic = &job.topic;
+    if job.missed_records > 0 {
+        return Some(format!(
+            "to accept the gap: `streamgauge job accept-gap {topic}`"
+        ));
+    }
+    let is_late = matches!(losses, [(share, LATE), ..] if !share.is_minor());
+    (is_late && job.state == JobState::Running).then(|| {
+        format!(
+            "follow the job's advice on late records, then recompute: \
+             `streamgauge job reset {topic} --from earliest`"
+        )
+    })
 }
 
 /// The largest first.
@@ -100,7 +164,7 @@ fn losses(counts: RecentCounts) -> Vec<(Share, &'static str)> {
     let unreadable = of_all.filter(|it| !it.is_minor()).or(of_kept).or(of_all);
     let shares = [
         (unreadable, "unreadable"),
-        (Share::new(late, records), "late"),
+        (Share::new(late, records), LATE),
     ];
     let mut losses = Vec::from_iter(
         shares

@@ -200,7 +200,9 @@ impl History {
         tokio::time::sleep(Duration::from_secs(5)).await;
         lives.wait_until("the job stays settled", so).await;
         self.is_steady = true;
-        lives.running().unwrap()
+        let job = lives.running().unwrap();
+        self.check_reasons(&job);
+        job
     }
 
     /// At any time, the offsets that are not waiting have the fates of their records.
@@ -232,6 +234,13 @@ impl History {
             ];
             assert_eq!(found, all.map(count), "{account:?} of {}", self.job);
         }
+    }
+
+    /// The counts by reason cover the period of the account, and each has an example.
+    fn check_reasons(&self, job: &JobStatus) {
+        let by_reason: u64 = job.unreadable.values().map(|it| it.count).sum();
+        assert_eq!(by_reason, job.account.unwrap().unreadable, "{}", self.job);
+        assert!(job.unreadable.values().all(|it| it.latest.value.is_some()));
     }
 
     /// Compares the late records with the topic that keeps them.

@@ -132,6 +132,27 @@ fn a_job_says_which_partition_holds_it_back_and_shows_the_records_that_it_could_
 }
 
 #[test]
+fn the_reasons_of_unreadable_records_are_counted_once_through_restarts() {
+    let mut world = World::new(1, 1, 2);
+    for restarts in 0..3 {
+        let batch = BatchBuilder::new().record(BASE_MS, None, Some(b"{"));
+        let log = world.cluster.partition("events", 0);
+        log.append_committed(batch.build().unwrap());
+        world.finish();
+        world.live(|statuses, _, _| async move {
+            let has_all = |job: &JobStatus| job.account.is_some_and(|it| it.unreadable > restarts);
+            let job = status_when(&statuses, has_all).await;
+            let reasons = job.unreadable.iter();
+            let reasons = reasons.map(|(reason, it)| (&**reason, it.count, &it.latest.value));
+            assert_eq!(
+                Vec::from_iter(reasons),
+                [("the value is not JSON", restarts + 1, &Some("{".to_owned()))]
+            );
+        });
+    }
+}
+
+#[test]
 fn a_late_record_is_shown_with_the_watermark_that_it_missed() {
     let mut world = World::new(1, 1, 1);
     world.close();

@@ -2,6 +2,7 @@
 
 use streamgauge_engine::health::WarningKind;
 use streamgauge_jobs::limits::usages;
+use streamgauge_jobs::status::progress::unreadable_here;
 use streamgauge_jobs::status::{JobState, JobStatus, MergeStatus};
 
 use super::families::{self as f, Family};
@@ -45,10 +46,7 @@ pub fn write(text: &mut Text<'_>, mut jobs: Vec<JobStatus>, now_ms: i64) {
         (&f::JOB_READ, |job| Some(job.combine.records_in.into())),
         (&f::JOB_FILTERED, |job| Some(job.combine.filtered.into())),
         (&f::JOB_LATE, |job| sum(job, |merge| merge.late)),
-        (&f::JOB_UNREADABLE, |job| {
-            let counts = job.unreadable.values().map(|records| records.count);
-            Some(counts.sum::<u64>().into())
-        }),
+        (&f::JOB_UNREADABLE, |job| Some(unreadable_here(job).into())),
         (&f::JOB_BLIND, |job| Some(job.blindness.is_some().into())),
         (&f::JOB_LEFT_OUT, |job| {
             sum(job, |merge| merge.observed.left_out_by_having)

@@ -12,13 +12,14 @@ use streamgauge_engine::binding::pattern_warnings;
 use streamgauge_engine::check::{SourceTopic, source_warnings};
 use streamgauge_engine::expression::Expression;
 use streamgauge_engine::health::Warning;
-use streamgauge_engine::message::not_found_or;
+use streamgauge_engine::message::{Message, not_found_or};
 use streamgauge_engine::plan::{EventTime, Plan};
 use streamgauge_jobs::overview;
 use streamgauge_jobs::status::verdict::Verdict;
 use streamgauge_jobs::status::{JobState, JobStatus, JobSummary};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_operations::receivers::{notified, unknown_receiver};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::{Operation, Resource, Rights};
 
@@ -56,7 +57,7 @@ pub(super) async fn list(
     let mut jobs = Vec::from_iter(jobs.into_iter().map(|summary| {
         let freshness = Freshness::of(broker, &summary);
         ListedJob {
-            verdict: freshness.verdict(&summary),
+            verdict: verdict(broker, &summary, freshness),
             freshness,
             summary,
         }
@@ -65,6 +66,23 @@ pub(super) async fn list(
         jobs.sort_by_key(|job| trouble(&job.summary, &job.verdict));
     }
     json(&wanted.take(jobs, |job| &job.summary.topic))
+}
+
+fn verdict(broker: &Broker, job: &JobSummary, freshness: Freshness) -> Verdict {
+    let mut verdict = Verdict::of(job, freshness.behind_ms, freshness.is_behind);
+    let (declared, receivers) = (broker.declaration(&job.topic), broker.notifier.receivers());
+    let rules = declared
+        .iter()
+        .flat_map(|job| job.rules.iter().map(move |it| notified(job, it)));
+    if let Some(name) = rules.flatten().find(|it| !receivers.has(it)) {
+        // The user may lack the right to see the names of the other receivers.
+        let help = "correct `notify`, or add the receiver to alert.receivers.file";
+        verdict.add(Message::warning(match receivers.by_name.is_empty() {
+            true => unknown_receiver::<&str>(name, &[]),
+            false => not_found_or::<&str>("receiver", name, &[], help),
+        }));
+    }
+    verdict
 }
 
 /// `POST /api/jobs/TOPIC/accept-gap`: ends the warning of the records that a job has missed.
@@ -190,7 +208,7 @@ pub(super) async fn describe(
         .controller
         .read(|image| Some(job_producers::of(image, image.topic(topic)?)));
     json(&DescribedJob {
-        verdict: Freshness::of(broker, &summary).verdict(&summary),
+        verdict: verdict(broker, &summary, Freshness::of(broker, &summary)),
         producer_ids: producer_ids.unwrap_or_default(),
         owner: owner.map(|owner| owner.principal.to_string()),
         late_record: late_record(broker, &status).await,

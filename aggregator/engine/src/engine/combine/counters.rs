@@ -22,6 +22,8 @@ pub struct CombinerCounters {
     pub observed: Observed,
 }
 
+pub type ByReason = BTreeMap<Cow<'static, str>, BadRecords>;
+
 /// The records that could not be read for one reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BadRecords {
@@ -90,17 +92,13 @@ impl CombinerCounters {
         let deleted: u64 = of_changelogs.map(|(_, passage)| passage.left_out).sum();
         self.filtered.saturating_sub(self.observed.skipped) + deleted
     }
+}
 
-    /// Counts a bad record, and returns the example to replace by it.
-    pub(super) fn count_bad(&mut self, reason: Cow<'static, str>) -> &mut BadRecord {
-        let room = self.bad.len() < BAD_REASONS_MAX || self.bad.contains_key(&reason);
-        let reason = if room {
-            reason
-        } else {
-            Cow::Borrowed("other reasons")
-        };
-        let records = self.bad.entry(reason).or_default();
-        records.count += 1;
-        &mut records.latest
-    }
+/// Counts a bad record, and returns the example to replace by it.
+pub(super) fn count_bad<'b>(bad: &'b mut ByReason, reason: Cow<'static, str>) -> &'b mut BadRecord {
+    let room = bad.len() < BAD_REASONS_MAX || bad.contains_key(&reason);
+    let reason = if room { reason } else { "other reasons".into() };
+    let records = bad.entry(reason).or_default();
+    records.count += 1;
+    &mut records.latest
 }

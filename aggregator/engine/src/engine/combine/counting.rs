@@ -209,11 +209,15 @@ impl<J: Job> Combiner<J> {
         }
     }
 
-    pub(super) fn count_unreadable(&mut self) {
+    /// Returns false if an earlier row has decided for the record.
+    pub(super) fn count_unreadable(&mut self) -> bool {
         self.counting.unreadable += 1;
-        if let Some(rows) = &mut self.counting.rows {
-            rows.trouble.get_or_insert(Trouble::Unreadable);
-        }
+        let Some(rows) = &mut self.counting.rows else {
+            return true;
+        };
+        let is_first = rows.trouble.is_none();
+        rows.trouble.get_or_insert(Trouble::Unreadable);
+        is_first
     }
 
     /// Notes a row that goes to an internal partition whole, because it may be late.

@@ -12,6 +12,8 @@
 //!           | for each tally: has the summary of a table u8, the summary
 //!           | for each tally: has a newest time u8, that time signed
 //!           | the times of unreadable records | the counts by pane
+//!           | reasons: count, each: text bytes | records unsigned | the latest: source signed32
+//!             | offset, timestamp signed | value bytes | its whole length + 1, or 0, unsigned
 //! ```
 
 use std::collections::BTreeMap;
@@ -19,7 +21,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::broadcast::TableSummary;
-use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
+use super::counters::{BadRecord, BadRecords, ByReason};
+use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 pub use crate::windowing::disorder::{Disorder, RecordAhead};
 use crate::windowing::incomplete::Incomplete;
 use crate::windowing::pane_counts::PaneCounts;
@@ -36,6 +39,13 @@ pub struct Tallies {
     pub lost: Incomplete,
     /// `None` from an earlier release. Only the first internal partition gets the losses.
     pub(crate) panes: Option<PaneCounts>,
+    /// The unreadable records. Only the first internal partition gets them.
+    pub(crate) reasons: ByReason,
+}
+
+/// A function, since [`Tallies`] is released.
+pub fn reasons_in(tallies: &Tallies) -> &ByReason {
+    &tallies.reasons
 }
 
 /// Counts of the records in some offsets of a source partition.
@@ -208,6 +218,18 @@ impl Tallies {
             self.lost.encode(&mut out);
         }
         self.panes.iter().for_each(|it| it.encode(&mut out));
+        if self.panes.is_some() && !self.reasons.is_empty() {
+            put_unsigned(&mut out, self.reasons.len() as u64);
+            for (reason, BadRecords { count, latest }) in &self.reasons {
+                put_bytes(&mut out, reason.as_bytes());
+                put_unsigned(&mut out, *count);
+                put_signed(&mut out, latest.source_partition.into());
+                put_signed(&mut out, latest.offset);
+                put_signed(&mut out, latest.timestamp);
+                put_bytes(&mut out, &latest.value);
+                put_unsigned(&mut out, latest.value_bytes.map_or(0, |it| it as u64 + 1));
+            }
+        }
         out
     }
 
@@ -252,6 +274,22 @@ impl Tallies {
         }
         if !reader.is_empty() {
             tallies.panes = Some(PaneCounts::decode(&mut reader)?);
+        }
+        let reasons = if reader.is_empty() {
+            0
+        } else {
+            reader.count()?
+        };
+        for _ in 0..reasons {
+            let (reason, count) = (reader.text()?.to_owned(), reader.unsigned()?);
+            let latest = BadRecord {
+                source_partition: reader.signed32()?,
+                offset: reader.signed()?,
+                timestamp: reader.signed()?,
+                value: reader.bytes()?.to_vec(),
+                value_bytes: (reader.unsigned32()? as usize).checked_sub(1),
+            };
+            (tallies.reasons).insert(reason.into(), BadRecords { count, latest });
         }
         Ok(tallies)
     }

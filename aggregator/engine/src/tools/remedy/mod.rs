@@ -8,7 +8,7 @@ use crate::compiled::flow::split_source;
 use crate::compiled::plan::{Form, Plan};
 use crate::engine::health::sole_field_of;
 use crate::types::diagnostic::shortened;
-use crate::types::fault::Fault;
+use crate::types::fault::{Fault, Reason};
 use crate::types::message::{grouped, with_help};
 use crate::types::share::Share;
 pub(crate) use advice::ORDER_BY_TIME;
@@ -54,7 +54,7 @@ impl Evidence<'_> {
 
     /// Empty if the evidence supports no remedy.
     pub fn help(&self) -> String {
-        let Some(fault) = Fault::of(self.reason) else {
+        let Some(fault) = Reason::parse(self.reason).fault else {
             return String::new();
         };
         let (form, kept) = (
@@ -120,7 +120,7 @@ impl Evidence<'_> {
 
     /// The field that has failed, if the part of the query that the reason names reads only one.
     fn field(&self) -> Option<String> {
-        sole_field_of(self.plan, self.reason.split_once(": ")?.0)
+        sole_field_of(self.plan, Reason::parse(self.reason).part?)
     }
 
     /// The value of that field in the example.
@@ -149,30 +149,26 @@ pub fn remedy_for(plan: &Plan, reason: &str) -> String {
 
 /// True if a record is unreadable only for its event time.
 pub fn is_of_event_time(reason: &str) -> bool {
-    reason.starts_with("time: ") || Fault::of(reason) == Some(Fault::TimeRange)
+    Reason::parse(reason).is_of_event_time()
 }
 
 pub fn is_missing_time(reason: &str) -> bool {
-    Fault::of(reason) == Some(Fault::TimeMissing)
+    Reason::parse(reason).fault == Some(Fault::TimeMissing)
 }
 
 /// The reason without its own advice, if that names a field and the remedy does not.
 pub fn cause<'r>(reason: &'r str, remedy: &str) -> &'r str {
-    use Fault::{DateOrder, NoYear, TimeUnit, TimeZone};
-    let has_advice = matches!(
-        Fault::of(reason),
-        Some(DateOrder | NoYear | TimeUnit | TimeZone)
-    );
-    match reason.rsplit_once("; ") {
-        Some((cause, _)) if has_advice && !remedy.contains("time.") => cause,
-        _ => reason,
+    match remedy.contains("time.") {
+        true => reason,
+        false => Reason::parse(reason).without_advice,
     }
 }
 
-/// What an operator can do about records that cannot be read for this reason. Empty if the reason
-/// says all that is known.
+/// The remedy for records that cannot be read for this reason. Empty if there is none.
 pub fn remedy(reason: &str) -> &'static str {
-    Fault::of(reason).map_or("", |fault| advice(fault, Form::Yaml))
+    Reason::parse(reason)
+        .fault
+        .map_or("", |fault| advice(fault, Form::Yaml))
 }
 
 #[cfg(test)]

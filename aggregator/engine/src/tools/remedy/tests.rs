@@ -72,6 +72,30 @@ fn a_record_cannot_pass_for_the_remedy() {
 }
 
 #[test]
+fn a_name_does_not_choose_the_cause() {
+    let help = |name: &str| {
+        let column = format!("from: {{ topic: s, format: {{ csv: [\"{name}\": number] }} }}");
+        let (csv, json) = (&*column, "from: { topic: s }");
+        let number = format!("{{\"{name}\":1}}");
+        let cases = [
+            (csv, "sum(`NAME`)", "x"),
+            (json, "sum(1 / (`NAME` - 1))", &number),
+            (json, "max(cardinality(`NAME`))", &number),
+            (json, "sum(`NAME`)", &number.replace(":1}", ":true}")),
+            (json, "sum(`NAME`)", &number.replace(":1}", ":1e999}")),
+        ];
+        cases.map(|(from, aggregate, value)| {
+            let aggregate = aggregate.replace("NAME", name);
+            let job = format!("{from}\naggregate:\n  a: \"{aggregate}\"");
+            warning(&job, value, 36_000).help
+        })
+    };
+    for fault in Fault::ALL {
+        assert_eq!(help(fault.text()), help("n"), "{fault:?}");
+    }
+}
+
+#[test]
 fn each_failed_expression_has_its_remedy() {
     for (aggregate, value, wanted) in [
         (
@@ -150,7 +174,7 @@ fn each_cause_is_recognized_and_its_advice_fits_each_form() {
     let field = regex::Regex::new(r"\b(from|time|join|limits|pattern)\.[a-z]|_format").unwrap();
     for &fault in Fault::ALL {
         assert_eq!(
-            Fault::of(&format!("division by zero: {}", fault.text())),
+            Reason::parse(&format!("division by zero: {}", fault.text())).fault,
             Some(fault)
         );
         for form in [SqlInYaml, Script, Statement, Query, ScriptQuery] {

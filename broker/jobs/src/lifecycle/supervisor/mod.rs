@@ -13,8 +13,6 @@ use streamgauge_engine::check::CompileFailure;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::Version;
 use streamgauge_process::logging;
-use streamgauge_replica::shard::tiers::RemoteError;
-use streamgauge_replica::space::is_refusal;
 use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
@@ -28,6 +26,7 @@ use crate::error::JobError;
 use crate::partitions::cluster::{DerivedTopic, JobCluster, TopicInfo};
 use crate::remote::guest;
 use crate::spec::{JobContext, JobSpec};
+use crate::status::verdict::PAUSED;
 use crate::status::{JobKey, JobState, StatusCell, StatusRegistry};
 
 const RETRY_MIN: Duration = Duration::from_millis(500);
@@ -365,7 +364,7 @@ impl Supervisor {
             }
             NotYet::Paused => {
                 let reason = self.cluster.pause_reason(name).unwrap_or_else(|| {
-                    format!("it is paused; to resume it: streamgauge job resume {name}")
+                    format!("{PAUSED}; to resume it: `streamgauge job resume {name}`")
                 });
                 // Nobody looks at the sources now, so their lag is not known.
                 status.update(|status| status.sources.clear());
@@ -377,6 +376,9 @@ impl Supervisor {
             NotYet::Waiting(reason) => (status.set(JobState::Waiting, Some(&reason)), reason),
             NotYet::Failed(reason) => (status.set(JobState::Failed, Some(&reason)), reason),
             NotYet::Retry(reason) => {
+                if let JobError::Storage(_, outage) = JobError::received(reason.clone()) {
+                    status.note_outage(outage, &reason);
+                }
                 job.retry_later();
                 (status.fail(JobState::Restarting, &reason, now_ms), reason)
             }
@@ -414,9 +416,9 @@ impl Supervisor {
         let was_asked = *job.stop.borrow();
         let mut state = JobState::Restarting;
         match &error {
-            JobError::Retry(_) if was_asked => return,
+            JobError::Retry(_) | JobError::Storage(..) if was_asked => return,
             // The job has not failed, and its status says what it waits for.
-            JobError::Retry(reason) if is_for_storage(reason) => return job.retry_later(),
+            JobError::Storage(..) => return job.retry_later(),
             JobError::Retry(_) => {
                 job.retry_later();
                 status.update(|status| status.restarts += 1);
@@ -540,9 +542,4 @@ impl SupervisedJob {
         self.retry_at = Some(Instant::now() + self.retry_delay);
         self.retry_delay = (self.retry_delay * 2).min(RETRY_MAX);
     }
-}
-
-/// Whether a job waits for disk space or for the remote store, which is no failure of its own.
-fn is_for_storage(reason: &str) -> bool {
-    is_refusal(reason) || RemoteError::is_in(reason)
 }

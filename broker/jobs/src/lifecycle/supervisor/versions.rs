@@ -13,7 +13,7 @@ use streamgauge_process::logging;
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::time::Instant;
 
-use super::{RETRY_MAX, SWEEP_INTERVAL, SupervisedJob, Supervisor, is_for_storage, versions};
+use super::{RETRY_MAX, SWEEP_INTERVAL, SupervisedJob, Supervisor, versions};
 use crate::lifecycle::migration;
 use crate::lifecycle::prepare::{Compiled, NotYet, present_and_next};
 use crate::lifecycle::replan::replan;
@@ -79,7 +79,7 @@ impl Supervisor {
             }
             (_, Some(table)) => Err(NotYet::Waiting(format!(
                 "source topic '{table}' has become a table, whose records replace each other; to \
-                 read it as one: streamgauge job reset {name} --from earliest"
+                 read it as one: `streamgauge job reset {name} --from earliest`"
             ))),
             _ => Ok(()),
         }
@@ -207,12 +207,10 @@ impl Supervisor {
             return;
         };
         self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
-        let (state, awaits_storage) = self.statuses.cell(key).update(|status| {
-            let awaits_storage = status.reason.as_deref().is_some_and(is_for_storage);
-            (status.state, awaits_storage)
-        });
+        let status = self.statuses.cell(key);
+        let state = status.update(|status| status.state);
         let is_stuck = topic.versions.duty(version.number) == Duty::End
-            && !awaits_storage
+            && status.outage().is_none()
             && !matches!(state, JobState::Running | JobState::Paused);
         job.stuck_since = is_stuck.then(|| job.stuck_since.unwrap_or_else(Instant::now));
         let cannot_run = match &job.compiled.plan {

@@ -41,8 +41,8 @@ impl MergeTask {
             Some((stored, own)) if stored.0 == own.0 && stored.1 != own.1 => {
                 Err(JobError::Waits(format!(
                     "this release plans the query with another state layout than its checkpoint \
-                 has; the state is kept: run the release that wrote it, or: streamgauge job \
-                 reset {} --from earliest",
+                 has; the state is kept: run the release that wrote it, or: `streamgauge job \
+                 reset {} --from earliest`",
                     plan.topic
                 )))
             }

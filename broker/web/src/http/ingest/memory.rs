@@ -20,7 +20,7 @@ use hyper::{HeaderMap, StatusCode};
 use streamgauge_config::ingest::IngestConfig;
 use streamgauge_ingest::otlp::Rejected;
 use streamgauge_ingest::prometheus::Accepted;
-use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec};
+use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec, lacks_memory};
 use streamgauge_protocol::memory::{BUDGET, Shortage, check_allocatable};
 use streamgauge_replica::shard::event::Held;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -274,11 +274,7 @@ impl Memory {
                     }
                     limit = limit_max;
                 }
-                Err(Error::Invalid(reason)) if Shortage::is_in(&reason) => {
-                    return Err(Rejection::unavailable(format!(
-                        "nothing was written: {reason}"
-                    )));
-                }
+                Err(error) if lacks_memory(&error) => return Err(lacking(error)),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -296,7 +292,7 @@ async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePe
 }
 
 /// Senders drop their records after 400 or 413, and retry after 503.
-fn lacking(shortage: Shortage) -> Rejection {
+fn lacking(shortage: impl std::fmt::Display) -> Rejection {
     Rejection::unavailable(format!("nothing was written: {shortage}"))
 }
 

@@ -8,7 +8,7 @@ import { api } from './live.js';
  * @typedef {object} JobSummary
  * @property {string} topic
  * @property {string} state
- * @property {{ health: string, details: string[] }} verdict
+ * @property {{ health: string, details: string[], help?: string }} verdict
  * @property {?number} [behind_ms]
  * @property {boolean} [is_behind] True if the job's declaration does not explain `behind_ms`.
  * @property {?{ text: string }} [blindness] Set while most recent records are unreadable or late.

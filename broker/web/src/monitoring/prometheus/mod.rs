@@ -18,9 +18,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use streamgauge_alerting::topics::alert_topics;
 use streamgauge_engine::plan::read_timestamp;
+use streamgauge_jobs::log::Outage;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
-use streamgauge_protocol::memory::Shortage;
 use streamgauge_results::ResultsError;
 use streamgauge_results::promql::lookup::{Found, Lookup};
 use streamgauge_results::promql::memory::Memory;
@@ -58,7 +58,7 @@ impl Failure {
         let lacks_memory = match (Memory::of(permit).shortage(), &error) {
             (Some(shortage), _) => shortage.is_temporary(),
             (None, PromqlError::Results(ResultsError::Unreadable { error, .. })) => {
-                Shortage::is_in(&error.to_string())
+                Outage::of(error) == Some(Outage::WorkingMemory)
             }
             (None, PromqlError::Results(_)) => false,
             (None, _) => return error.into(),

@@ -21,6 +21,7 @@ use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Combiner;
+use super::counters::count_bad;
 use super::lost_groups::{Lost, sender_of};
 use super::pending::RowIndex;
 use crate::compiled::flow::split_source;
@@ -790,9 +791,14 @@ impl<J: Job> Combiner<J> {
                 internal.has_data = true;
             }
         }
-        self.count_unreadable();
-        let latest = self.counters.count_bad(reason);
-        latest.replace(fold.source_partition, record);
+        if self.count_unreadable()
+            && !self.is_covered(fold, record.offset, 0)
+            && let Some(first) = self.internals.first_mut()
+        {
+            count_bad(&mut first.tallies.reasons, reason.clone())
+                .replace(fold.source_partition, record);
+        }
+        count_bad(&mut self.counters.bad, reason).replace(fold.source_partition, record);
     }
 
     #[cold]

@@ -498,7 +498,7 @@ fn a_partition_that_is_assigned_later_is_waited_for() {
 fn the_reasons_of_bad_records_are_bounded() {
     let mut counters = CombinerCounters::default();
     for reason in 0..1000 {
-        counters.count_bad(Cow::Owned(reason.to_string()));
+        super::counters::count_bad(&mut counters.bad, Cow::Owned(reason.to_string()));
     }
     assert_eq!(counters.bad.len(), BAD_REASONS_MAX + 1);
     assert_eq!(counters.bad["other reasons"].count, 936);

@@ -56,7 +56,10 @@ function detail(name, context) {
     const update = job(node, what, warnings);
     return (data) => {
       follow(data);
-      content(verdict, data.verdict, ({ health, details }) => [h('b', {}, health), ...withCode(details.length ? `: ${details.join(', ')}` : '')]);
+      content(verdict, data.verdict, ({ health, details, help }) => [
+        h('b', {}, health),
+        ...withCode((details.length ? `: ${details.join(', ')}` : '') + (help ? `; help: ${help}` : '')),
+      ]);
       flag(verdict, 'data-warn', isTroubled(data));
       update(data);
     };
@@ -170,7 +173,7 @@ function read(data) {
     leftOut: merges.reduce((sum, merge) => sum + (merge.observed?.left_out_by_having ?? 0), 0),
     onDisk: merges.reduce((sum, merge) => sum + (merge.storage?.disk_bytes ?? 0), 0),
     inMemory: merges.reduce((sum, merge) => sum + (merge.storage?.memory_bytes ?? merge.state_bytes), 0),
-    late: merges.reduce((sum, merge) => sum + merge.late, 0),
+    late: data.account?.late ?? merges.reduce((sum, merge) => sum + merge.late, 0),
   };
 }
 
