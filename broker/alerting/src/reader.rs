@@ -315,7 +315,7 @@ async fn changes(topic: &str, chunk: &mut Chunk, from: i64) -> Vec<(i64, Change)
     let mut note = |offset: i64, reason: &dyn std::fmt::Display| {
         unreadable += 1;
         if unreadable == 1 {
-            logging::warn!(topic, offset, %reason, "a record is no change of an alert, and is skipped");
+            logging::warn!(topic, offset, %reason, "a record is not an alert state change, and is skipped");
         }
     };
     for slice in &chunk.slices {

@@ -362,7 +362,7 @@ fn shares_text(job: &JobStatus) -> Option<String> {
         .combine
         .delegated
         .iter()
-        .map(|(broker, records)| format!("{broker} has folded {records} records"));
+        .map(|(broker, records)| format!("{broker} has pre-aggregated {records} records"));
     let elsewhere = job
         .merges
         .iter()

@@ -368,8 +368,8 @@ impl Findings {
         match u128::from(usage.used) * 100 / u128::from(usage.max.max(1)) {
             percent @ LIMIT_PERCENT.. => {
                 let summary = format!(
-                    "Job {name} is at {percent} % of {}, and waits past it. See: streamgauge job \
-                     describe {name}",
+                    "Job {name} is at {percent} % of {}, and stalls above that limit. See: \
+                     streamgauge job describe {name}",
                     usage.limit
                 );
                 // The state of a window peaks only for a moment, and the peak stops the job.

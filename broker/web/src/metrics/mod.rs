@@ -67,10 +67,10 @@ enum Piece {
 pub async fn scrape(broker: &Arc<Broker>, format: Format) -> Result<Scrape, &'static str> {
     let place = timeout(PATIENCE, Arc::clone(&broker.scrapes).acquire_owned()).await;
     let Ok(Ok(place)) = place else {
-        return Err("others are reading the metrics; ask again");
+        return Err("other clients are reading the metrics; retry");
     };
     let groups = timeout(PATIENCE, group_progress::of_groups_here(broker)).await;
-    let groups = groups.map_err(|_| "the consumer groups did not report in time; ask again")?;
+    let groups = groups.map_err(|_| "the consumer groups did not report in time; retry")?;
     // This fails at once on a broker that does not run the notifier.
     let receivers = timeout(NOTIFIER_PATIENCE, broker.notifier.health()).await;
     let receivers = receivers.ok().and_then(Result::ok).unwrap_or_default();

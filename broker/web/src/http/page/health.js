@@ -1,6 +1,6 @@
 // Jobs that run and yet see nothing: those that are blind, and those with warnings.
 
-import { h } from './dom.js';
+import { h, withHelp } from './dom.js';
 import { api } from './live.js';
 
 /**
@@ -51,7 +51,6 @@ export const isTroubled = (job) => job.verdict.health !== 'healthy';
  * @returns {(string | Node)[]}
  */
 export const withCode = (message) =>
-  message.split('; help: ').flatMap((line, at) => [
-    ...(at ? [h('br', {}), 'help: '] : []),
-    ...line.split('`').map((piece, i) => (i % 2 ? h('code', {}, piece) : piece)),
-  ]);
+  withHelp(message).flatMap((part) =>
+    typeof part === 'string' ? part.split('`').map((piece, i) => (i % 2 ? h('code', {}, piece) : piece)) : [part],
+  );

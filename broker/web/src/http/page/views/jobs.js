@@ -204,23 +204,23 @@ function explain(job) {
   if (job.blindness) return [h('b', {}, 'The job cannot use its input.')];
   if (job.watermark == null) {
     const hasRead = job.combine.records_in > 0;
-    return [h('b', {}, hasRead ? `No record of ${source} has given the job a time yet.` : `No record has come from ${source} yet.`)];
+    return [h('b', {}, hasRead ? `The records of ${source} have not set a watermark yet.` : `No record has come from ${source} yet.`)];
   }
   const window = next && `The window ${period(next[0], next[1])}`;
   const held = partitions.find((p) => holdsBack(p, partitions));
   const unled = partitions.find((p) => !p.has_leader);
   const open = next ? `${window} is still open.` : 'Sessions are still open.';
   const hasNoWindows = job.writes_records || job.is_table;
-  const which = h('b', {}, hasNoWindows ? `The job has come to ${moment(job.watermark)}.` : open);
+  const which = h('b', {}, hasNoWindows ? `The watermark is at ${moment(job.watermark)}.` : open);
   if (unled) return [which, ` Partition ${unled.partition} of ${unled.of} cannot be read: it has no leader.`];
   const blocked = partitions.find((p) => p.awaits_transaction);
   if (blocked)
     return [which, ` A transaction in partition ${blocked.partition} of ${blocked.of} has to end before the job reads on.`];
   if (job.is_table) return ofTable(job);
   if (job.isQuiet) {
-    if (job.writes_records || job.delay) return [which, ' No records come, so the job goes by the clock.'];
-    if (!job.openWindows) return [h('b', {}, job.results ? 'All results are there.' : 'There is no result.'), ` ${source} has been quiet since ${moment(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
-    return [which, ` ${source} is quiet, so the clock closes it.`];
+    if (job.writes_records || job.delay) return [which, ' No records arrive, so the watermark follows the clock.'];
+    if (!job.openWindows) return [h('b', {}, job.results ? 'All results are written.' : 'There is no result.'), ` ${source} has been idle since ${moment(Math.max(...partitions.map((p) => p.newest ?? 0)))}.`];
+    return [which, ` ${source} is idle, so the clock closes it.`];
   }
   if (held)
     return [
@@ -229,7 +229,7 @@ function explain(job) {
       held.lag ? ` with ${plural(held.lag, 'record')} to read.` : ' and has no newer record.',
     ];
   if (job.writes_records) return [which];
-  if (job.delay) return [which, ` Its joins wait ${duration(job.delay)} for partners.`];
+  if (job.delay) return [which, ` Its joins wait ${duration(job.delay)} for matching records.`];
   if (!next) return [which, ` A session closes when its group has been silent for its gap, and ${duration(bound)} more.`];
   const wait = next[1] + bound - now;
   return [
@@ -341,7 +341,7 @@ function reach({ partitions, watermark, ends, now, isQuiet, topics, delay }, wid
 function note(p, now, narrow) {
   if (!p.has_leader) return 'no leader';
   if (p.watermark == null) return p.next_offset ? 'has no watermark' : 'no record yet';
-  if (p.idle) return narrow ? `silent for ${duration(now - p.newest)}` : 'silent, not waited for';
+  if (p.idle) return narrow ? `idle for ${duration(now - p.newest)}` : 'idle, not waited for';
   return p.lag > 100 ? `${number(p.lag)} to read` : delay(now - p.newest, ' behind');
 }
 
@@ -359,7 +359,7 @@ const FATES = [
   ['counted', 'used by the job'],
   ['filtered', 'by its conditions'],
   ['late', 'their window had closed'],
-  ['unreadable', 'not as declared'],
+  ['unreadable', 'they do not fit the declaration'],
 ];
 
 function fate({ account }) {
