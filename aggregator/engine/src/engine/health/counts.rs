@@ -8,7 +8,7 @@ use crate::compiled::plan::{Form, Plan};
 use crate::compiled::tree::Kind;
 use crate::engine::merge::{ChangeFaults, Failures, MergeObserved};
 use crate::query::expression::{GAVE_NULL, TIME_AS_NUMBER};
-use crate::types::fault::{Fault, Reason};
+use crate::types::fault::Fault;
 
 const EXPECTED_NULL: &str = "if that is expected, write coalesce(…, NULL) around the conversion";
 
@@ -53,7 +53,7 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
     let example = failures.example();
     let remedy = match example {
         _ if example.ends_with(GAVE_NULL) => EXPECTED_NULL,
-        _ if Reason::parse(example).fault == Some(Fault::DivisionByZero) => {
+        _ if example.contains(Fault::DivisionByZero.text()) => {
             "if NULL is meant, divide by NULLIF(x, 0)"
         }
         // These reasons have their remedies.
