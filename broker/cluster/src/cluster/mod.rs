@@ -37,6 +37,7 @@ pub mod tiered_topics;
 pub mod topic_changes;
 pub mod vanished;
 pub mod witnesses;
+pub mod wrong_clock;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};

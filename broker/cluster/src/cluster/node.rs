@@ -210,30 +210,6 @@ impl Node {
         }
     }
 
-    /// Hands over the partitions that this broker leads while it goes by a wrong time, by which it
-    /// would check and stamp their records, and run their jobs. Runs until the broker stops.
-    pub async fn lead_only_with_right_clock(self: Arc<Self>) {
-        loop {
-            tokio::select! {
-                biased;
-                () = self.stopping() => return,
-                () = tokio::time::sleep(Duration::from_secs(1)) => {}
-            }
-            let clocks = clock::current().comparison(self.id());
-            if !clocks.is_outvoted {
-                continue;
-            }
-            let is_right = |id: &i32| *id != self.id() && !clocks.errors.contains_key(id);
-            for partition in self.topics.all().iter().flat_map(|topic| topic.handles()) {
-                let view = partition.view();
-                let successor = view.in_sync().iter().copied().find(is_right);
-                if successor.is_some() && view.is_serving() {
-                    partition.transfer(successor);
-                }
-            }
-        }
-    }
-
     /// The partitions that this broker leads although another broker has the preferred replica, and
     /// that replica is in sync.
     fn led_for_others(&self) -> Vec<(i32, PartitionHandle)> {

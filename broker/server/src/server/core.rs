@@ -379,7 +379,7 @@ pub async fn start_with_store(
         ),
         failures.spawn(
             "the check of the leader's clock",
-            Arc::clone(&node).lead_only_with_right_clock(),
+            cluster::wrong_clock::hand_over(Arc::clone(&node)),
         ),
         failures.spawn(
             "the replication throttle",
