@@ -59,8 +59,14 @@ pub(super) fn catch_up_slowly(run: &mut Run, node: usize) {
 /// A machine vanishes without closing its connections. A shop really closes meanwhile.
 pub(super) fn lose_a_machine(run: &mut Run, node: usize) {
     note(format_args!("node {node} vanishes"));
-    run.world.blackhole(node);
     let mut model = run.model.lock();
+    // The half-filled windows of such a shop wait, and its incidents behind them.
+    for (partition, shop) in (0..).zip(SHOPS) {
+        if run.world.leading_node(SOURCE, partition) == Some(node) {
+            model.excuse(shop, world_ms() + CLIENT_WAIT_MS);
+        }
+    }
+    run.world.blackhole(node);
     model.explain(OF_LOST_BROKER);
     model.excuse(BOUNDED, world_ms() + CLIENT_WAIT_MS);
     drop(model);

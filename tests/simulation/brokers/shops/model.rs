@@ -47,7 +47,7 @@ pub struct Model {
     unpaged: Vec<Incident>,
     /// The shops and times of all incidents.
     incidents: Vec<(&'static str, i64)>,
-    /// By job: [`PAGE_MS_MAX`] counts from this time at the earliest.
+    /// By job or shop: [`PAGE_MS_MAX`] counts from this time at the earliest.
     excused_to_ms: BTreeMap<&'static str, i64>,
     explained: BTreeSet<&'static str>,
     /// The names of the alerts that the receiver takes for firing, with their labels.
@@ -74,9 +74,9 @@ impl Model {
         self.explained.extend(alerts);
     }
 
-    /// The fault may hold back the pages of a job until then.
-    pub fn excuse(&mut self, job: &'static str, to_ms: i64) {
-        self.excused_to_ms.insert(job, to_ms);
+    /// The fault may hold back the pages of a job, or those about a shop, until then.
+    pub fn excuse(&mut self, name: &'static str, to_ms: i64) {
+        self.excused_to_ms.insert(name, to_ms);
     }
 
     /// The value of a shop's sale at this time, if it has one.
@@ -168,7 +168,8 @@ impl Model {
             return Err(violation.clone());
         }
         for incident in &self.unpaged {
-            let excused_to_ms = self.excused_to_ms.get(incident.job).copied();
+            let excused_to_ms = [incident.job, incident.shop].map(|it| self.excused_to_ms.get(it));
+            let excused_to_ms = excused_to_ms.into_iter().flatten().max().copied();
             let since_ms = (incident.acknowledged_ms).map(|it| it.max(excused_to_ms.unwrap_or(it)));
             if since_ms.is_some_and(|it| now_ms.saturating_sub(it) > PAGE_MS_MAX) {
                 return Err(format!("no page in time for {incident:?}"));
