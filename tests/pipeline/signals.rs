@@ -145,6 +145,25 @@ fn a_rule_whose_receiver_does_not_exist_degrades_its_job() {
 }
 
 #[test]
+fn the_counts_of_filtered_records_and_results_outlast_a_restart() {
+    let Some(mut user) = User::of_new_broker("signals-filtered") else {
+        return;
+    };
+    let kept = [1, 2, 3].map(|minute| record(minute, "\"k\":1")).concat();
+    user.create("sums-in", &format!("{kept}{{\"k\":2}}\n"));
+    let conditions = format!("{COUNT}\nwhere: k = 1\nhaving: n > 1");
+    user.run(&APPLY, &job("sums", &conditions));
+    let has_counts = |said: &str| {
+        said.contains("blank lines and empty lists: 1\n")
+            && said.contains("results left out by having: 3\n")
+    };
+    user.until(&["job", "describe", "sums"], "", has_counts);
+    user.broker.stop();
+    user.broker.restart();
+    user.until(&["job", "describe", "sums"], "", has_counts);
+}
+
+#[test]
 fn an_unknown_name_gets_the_similar_one() {
     let Some(user) = User::of_new_broker("signals-names") else {
         return;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use streamgauge_config::AGGREGATION_DISK_BYTES_MAX;
 use streamgauge_engine::remedy::cause;
 use streamgauge_jobs::limits::{Usage, usages};
-use streamgauge_jobs::status::verdict::{Verdict, account_of, state_name};
+use streamgauge_jobs::status::verdict::{Verdict, account_of, filtered_of, state_name};
 use streamgauge_jobs::status::{Account, JobStatus, JobSummary, SourceStatus};
 use streamgauge_web::monitoring::Listed;
 
@@ -307,21 +307,20 @@ fn details(job: &JobStatus) -> String {
         }
         line("results", &summary.results.to_string());
         let filtered = job.account.map_or(job.combine.filtered, |it| it.filtered);
+        let others = filtered_of(job);
+        let skipped = others.skipped.min(filtered);
         let left_out = [
-            (
-                "records left out by where",
-                filtered.saturating_sub(job.combine.skipped),
-            ),
+            ("records left out by where", filtered - skipped),
             (
                 "filtered without a time, headers, blank lines and empty lists",
-                job.combine.skipped,
+                skipped,
             ),
             (
                 match job.has_outer_where {
                     true => "results left out by where",
                     false => "results left out by having",
                 },
-                job.counts().left_out_by_having,
+                others.results,
             ),
         ];
         for (name, count) in left_out.into_iter().filter(|(_, count)| *count > 0) {

@@ -12,7 +12,7 @@ use streamgauge_engine::incomplete::{Incomplete, Overlap, Sizes};
 use uuid::Uuid;
 
 use super::ledger::{Entry, Ledger, distance};
-use super::{Account, LateShare, Losses, Reasons, RecentCounts, count_reason};
+use super::{Account, Filtered, LateShare, Losses, Reasons, RecentCounts, count_reason};
 
 /// The most partitions that a warning names.
 const NAMED_MAX: usize = 3;
@@ -111,6 +111,14 @@ impl Books {
     /// See [`streamgauge_engine::merge::Dropped`].
     pub fn dropped(&self) -> u64 {
         self.losses.values().map(|it| it.dropped).sum()
+    }
+
+    pub(crate) fn filtered(&self) -> Filtered {
+        let all = || self.losses.values().map(|it| it.filtered);
+        Filtered {
+            skipped: all().map(|it| it.skipped).sum(),
+            results: all().map(|it| it.results).sum(),
+        }
     }
 
     /// The unreadable records of this version. A merge task can be ahead of the account, so the

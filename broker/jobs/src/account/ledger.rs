@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::combine::broadcast::TableSummary;
-use streamgauge_engine::combine::tally::{Tallies, Tally, reasons_in};
+use streamgauge_engine::combine::tally::{Tallies, Tally, reasons_in, skipped_in};
 use streamgauge_engine::combine::{BadRecord, SourceCover};
 use streamgauge_engine::incomplete::{Incomplete, Loss};
 use streamgauge_engine::job::Job;
@@ -78,6 +78,8 @@ pub struct Bookkeeper {
     ledger: Ledger,
     pub losses: Losses,
     batch: Option<Batch>,
+    /// The merger's count of filtered results, as far as `losses` has it.
+    filtered_results: u64,
     has_changed: bool,
 }
 
@@ -107,6 +109,7 @@ impl Bookkeeper {
         let mut bookkeeper = Bookkeeper {
             ledger,
             batch: None,
+            filtered_results: 0,
             losses: Losses::default(),
             has_changed: true,
         };
@@ -178,6 +181,12 @@ impl Bookkeeper {
         }
     }
 
+    /// Takes the number of results that the merger has filtered since it was restored.
+    pub fn note_filtered_results(&mut self, count: u64) {
+        let before = std::mem::replace(&mut self.filtered_results, count);
+        self.losses.filtered.results += count.saturating_sub(before);
+    }
+
     /// Enters the losses of the batch that was written at `at_ms`. [`Bookkeeper::finish`] is next.
     pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, watermark_ms: i64, at_ms: i64) {
         let Some(Batch {
@@ -189,6 +198,7 @@ impl Bookkeeper {
         else {
             return;
         };
+        self.losses.filtered.skipped += skipped_in(tallies);
         for (reason, bad) in reasons_in(tallies) {
             let latest = (&bad.latest).into();
             count_reason(&mut self.losses.reasons, reason, bad.count, latest);

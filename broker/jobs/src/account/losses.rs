@@ -23,11 +23,22 @@ pub struct Losses {
     pub(super) dropped: u64,
     /// The first task has the records that combine could not read. Each adds its own failures.
     pub(super) reasons: Reasons,
+    pub(super) filtered: Filtered,
     /// By the end of an interval of the broker's clock.
     recent: Vec<(i64, RecentCounts)>,
     /// Computes `windows`. `None` in reports, and in the checkpoints of earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     meter: Option<LossMeter>,
+}
+
+/// What a job has dropped on purpose, apart from the records that fail its `where`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Filtered {
+    /// Headers, blank lines, and filtered records without a time.
+    pub skipped: u64,
+    /// The results that fail `having`, or the WHERE of an outer query.
+    pub results: u64,
 }
 
 /// How many of some records were late.
@@ -87,6 +98,7 @@ impl Losses {
             windows: self.windows.clone(),
             dropped: self.dropped,
             reasons: self.reasons.clone(),
+            filtered: self.filtered,
             recent: self.recent.clone(),
             meter: None,
         }

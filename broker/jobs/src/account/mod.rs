@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use books::{Books, Sent, missed_warning};
 pub(crate) use ledger::{Bookkeeper, Ledger};
-pub use losses::LateShare;
+pub use losses::{Filtered, LateShare};
 pub(crate) use losses::{Losses, RecentCounts};
 pub(crate) use reasons::{Reasons, count_reason};
 pub use reasons::{RecordExample, UnreadableRecords};

@@ -527,6 +527,7 @@ impl StatusCell {
                     .extend(advice::on_dropped(kept.books.dropped(), plan));
             }
             (progress.latest, progress.account) = (kept.books.latest(), status.account);
+            progress.filtered = Some(kept.books.filtered());
             if plan.is_some_and(|it| it.rules.is_some()) {
                 // Rules ignore the revisions of windows that they have evaluated.
                 progress.latest.late = 0;

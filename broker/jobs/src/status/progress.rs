@@ -77,6 +77,9 @@ pub struct Progress {
     /// See [`JobStatus::account`]. A summary has it only here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<super::Account>,
+    /// In the period of the account. `None` from an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) filtered: Option<crate::account::Filtered>,
     /// [`JobStatus::reason`] with its commands in backticks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,

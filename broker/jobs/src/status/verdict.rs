@@ -7,8 +7,8 @@ use streamgauge_engine::health::WarningKind;
 use streamgauge_engine::message::Message;
 use streamgauge_engine::share::Share;
 
-use super::{Account, JobState, JobSummary};
-use crate::account::RecentCounts;
+use super::{Account, JobState, JobStatus, JobSummary};
+use crate::account::{Filtered, RecentCounts};
 
 /// `Display` gives a line such as `healthy: 5 s behind, 0.1 % unreadable`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,6 +206,15 @@ fn delay_text(job: &JobSummary, behind_ms: Option<i64>) -> String {
 /// The counts of a job's current version, which survive restarts. `None` while it does not read.
 pub fn account_of(job: &JobSummary) -> Option<Account> {
     job.progress.as_ref()?.account
+}
+
+/// What the job's current version has filtered apart from its `where`, through restarts.
+pub fn filtered_of(job: &JobStatus) -> Filtered {
+    let stored = job.progress.as_ref().and_then(|it| it.filtered);
+    stored.unwrap_or_else(|| Filtered {
+        skipped: job.combine.skipped,
+        results: job.counts().left_out_by_having,
+    })
 }
 
 pub fn state_name(state: JobState) -> &'static str {

@@ -23,6 +23,8 @@ pub(super) struct Counting {
     pub earliest_ms: Option<i64>,
     /// The part of the counters that is in tallies, or belongs into none.
     settled: Counts,
+    /// The skipped records that are in tallies.
+    skipped: u64,
     /// Set while the rows of one record are folded.
     rows: Option<Rows>,
 }
@@ -126,6 +128,11 @@ impl<J: Job> Combiner<J> {
     /// Gives each internal partition what was counted since the last flush.
     pub(super) fn distribute_tallies(&mut self) {
         self.distribute_panes(|_| true);
+        let skipped = self.counters.observed.skipped;
+        let before = std::mem::replace(&mut self.counting.skipped, skipped);
+        if let Some(first) = self.internals.first_mut() {
+            first.tallies.skipped += skipped.saturating_sub(before);
+        }
         for (partition, source) in &mut self.sources {
             count_missed(*partition, source, &mut self.internals);
             // The disorder alone is no reason for a batch, so it waits for the next counts.

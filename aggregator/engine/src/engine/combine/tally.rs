@@ -14,6 +14,7 @@
 //!           | the times of unreadable records | the counts by pane
 //!           | reasons: count, each: text bytes | records unsigned | the latest: source signed32
 //!             | offset, timestamp signed | value bytes | its whole length + 1, or 0, unsigned
+//!           | skipped unsigned
 //! ```
 
 use std::collections::BTreeMap;
@@ -41,11 +42,17 @@ pub struct Tallies {
     pub(crate) panes: Option<PaneCounts>,
     /// The unreadable records. Only the first internal partition gets them.
     pub(crate) reasons: ByReason,
+    /// The filtered records that are headers, blank or without a time. It gets those too.
+    pub(crate) skipped: u64,
 }
 
 /// A function, since [`Tallies`] is released.
 pub fn reasons_in(tallies: &Tallies) -> &ByReason {
     &tallies.reasons
+}
+
+pub fn skipped_in(tallies: &Tallies) -> u64 {
+    tallies.skipped
 }
 
 /// Counts of the records in some offsets of a source partition.
@@ -218,7 +225,7 @@ impl Tallies {
             self.lost.encode(&mut out);
         }
         self.panes.iter().for_each(|it| it.encode(&mut out));
-        if self.panes.is_some() && !self.reasons.is_empty() {
+        if self.panes.is_some() && (!self.reasons.is_empty() || self.skipped > 0) {
             put_unsigned(&mut out, self.reasons.len() as u64);
             for (reason, BadRecords { count, latest }) in &self.reasons {
                 put_bytes(&mut out, reason.as_bytes());
@@ -229,6 +236,7 @@ impl Tallies {
                 put_bytes(&mut out, &latest.value);
                 put_unsigned(&mut out, latest.value_bytes.map_or(0, |it| it as u64 + 1));
             }
+            put_unsigned(&mut out, self.skipped);
         }
         out
     }
@@ -290,6 +298,9 @@ impl Tallies {
                 value_bytes: (reader.unsigned32()? as usize).checked_sub(1),
             };
             (tallies.reasons).insert(reason.into(), BadRecords { count, latest });
+        }
+        if !reader.is_empty() {
+            tallies.skipped = reader.unsigned()?;
         }
         Ok(tallies)
     }

@@ -263,6 +263,7 @@ impl Running {
         }
         if self.merger.is_done() {
             let dropped = self.merger.take_dropped();
+            (self.bookkeeper).note_filtered_results(self.merger.observed().left_out_by_having);
             self.bookkeeper.enter_losses(
                 &self.task.plan,
                 &dropped,
