@@ -268,8 +268,7 @@ def number(query):
 def vanish():
     leaders = defaults[0].producer.list_topics("sales").topics["sales"].partitions
     gone = leaders[0].leader
-    others = [it for it in [*NODES, CLIENT] if it != gone]
-    for other in others:
+    for other in {*NODES, CLIENT} - {gone}:
         set_link(gone, other, False)
     keep_trading(12)
     page([shop for index, shop in enumerate(SHOPS) if leaders[index].leader != gone], ["revised"])
@@ -277,8 +276,6 @@ def vanish():
     assert defaults[0].pause < 25, "the pages have waited for librdkafka"
     until("all clients have found the new leaders", lambda: all(it.pause > 25 for it in defaults))
     keep_trading(25)
-    for other in others:
-        set_link(gone, other, True)
 
 
 def cut():
