@@ -22,6 +22,8 @@ const IN_FLIGHT_MAX: usize = 8;
 
 /// A replica that starts over notifies nobody; only its positions show it.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// After this long, the job restarts, and shows that it waits for a replica.
+const REPLICA_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The runs that are being written. Dropping this cancels them, and leaves their chunks in the log
 /// until its start passes them.
@@ -143,7 +145,7 @@ impl Target {
             }
         }
         if let Some(last) = offsets.last() {
-            self.wait_for_replica(*last).await;
+            self.wait_for_replica(*last).await?;
         }
         Ok((RunPlace::new(id.0, offsets), bytes))
     }
@@ -165,7 +167,7 @@ impl Target {
             }
         }
         if let Some(last) = copies.iter().map(|it| it.offset).max() {
-            self.wait_for_replica(last).await;
+            self.wait_for_replica(last).await?;
         }
         let content = Content::Copies(copies);
         Ok(Written { bytes, content })
@@ -188,16 +190,24 @@ impl Target {
         chunk.map(Some).ok_or_else(missing)
     }
 
-    /// A follower learns of a commit after the writer.
-    async fn wait_for_replica(&self, offset: i64) {
-        let changed = Arc::new(Notify::new());
-        loop {
-            self.log.wake(&changed);
-            if self.log.stable_offset() > offset {
-                return;
+    /// A follower learns of a commit after the writer. The log's end may be that of the leader, so
+    /// it shows what the replica has only once that is current and has caught up.
+    async fn wait_for_replica(&self, offset: i64) -> Result<(), JobError> {
+        let (changed, log) = (Arc::new(Notify::new()), &self.log);
+        let waiting = async {
+            loop {
+                log.wake(&changed);
+                if log.stable_offset() > offset
+                    && log.catch_up().await.is_ok()
+                    && log.parts().is_some()
+                {
+                    return;
+                }
+                drop(tokio::time::timeout(LOOK_INTERVAL, changed.notified()).await);
             }
-            drop(tokio::time::timeout(LOOK_INTERVAL, changed.notified()).await);
-        }
+        };
+        let waited = tokio::time::timeout(REPLICA_WAIT_MAX, waiting).await;
+        waited.map_err(|_| JobError::Retry("the replica with the job's state lags".to_owned()))
     }
 }
 
