@@ -208,7 +208,8 @@ async fn read_frames(
                         .map_err(|_| ConnectionError::TooManyRequests)?,
                 }
             }
-            Frame::Ping => {}
+            // This shows the inbox that a broker with nothing to send is there.
+            Frame::Ping => shared.inbox.raft(from, Vec::new()),
             Frame::Answer { .. } => return Err(ConnectionError::Direction("answers")),
         }
     }

@@ -125,7 +125,7 @@ pub struct PeersConfig {
 pub trait Inbox: Send + Sync + 'static {
     /// Messages for groups of this broker, in the order in which they were sent. The broker may not
     /// have these groups. Nothing but the form of the messages has been checked; record data may
-    /// even be damaged, see [`frame`].
+    /// even be damaged, see [`frame`]. A ping comes as an empty list.
     fn raft(&self, from: i32, messages: Vec<GroupMessage>);
 
     /// Some messages of these groups for `to` were dropped: its queue was full, there was no

@@ -93,6 +93,7 @@ impl Inbox for ClusterInbox {
     }
 
     fn request(&self, from: i32, payload: Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> {
+        vanished::note_heard(&self.cluster, from);
         let broker = self.broker.get().and_then(Weak::upgrade);
         let (cluster, controller) = (Arc::clone(&self.cluster), self.controller.clone());
         Box::pin(async move {
