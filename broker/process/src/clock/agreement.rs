@@ -26,6 +26,8 @@ pub struct Agreement {
     others_since_ms: Option<i64>,
     pub jumps: u64,
     jumped_at_ms: i64,
+    /// The last jump of [`ERROR_MS`] or more. Smaller ones need no probation.
+    on_probation_since_ms: i64,
     /// The last lead that has outlasted its probation.
     proven_lead_ms: i64,
 }
@@ -55,6 +57,7 @@ impl Agreement {
             others_since_ms: None,
             jumps: 0,
             jumped_at_ms: i64::MIN,
+            on_probation_since_ms: i64::MIN,
             proven_lead_ms: 0,
         }
     }
@@ -77,8 +80,12 @@ impl Agreement {
         if system_lead_ms.abs_diff(self.lead_ms) < JUMP_MS {
             self.lead_ms = system_lead_ms;
         } else if 2 * self.leads().filter(is_against).count() < self.leads().count() {
-            if steady_ms.saturating_sub(self.jumped_at_ms) >= PROBATION_MS {
+            if steady_ms.saturating_sub(self.on_probation_since_ms) >= PROBATION_MS {
                 self.proven_lead_ms = self.lead_ms;
+            }
+            match agree(system_lead_ms, self.lead_ms) {
+                true => self.proven_lead_ms += system_lead_ms - self.lead_ms,
+                false => self.on_probation_since_ms = steady_ms,
             }
             (self.lead_ms, self.jumped_at_ms) = (system_lead_ms, steady_ms);
             self.jumps += 1;
@@ -100,9 +107,10 @@ impl Agreement {
             return since_ms.max(self.jumped_at_ms) + PROBATION_MS;
         }
         let is_ahead = self.lead_ms - self.proven_lead_ms >= ERROR_MS.cast_signed();
+        let settled_ms = self.jumped_at_ms + SETTLE_MS;
         match is_ahead && self.leads().count() == 1 {
-            true => self.jumped_at_ms + PROBATION_MS,
-            false => self.jumped_at_ms + SETTLE_MS,
+            true => settled_ms.max(self.on_probation_since_ms + PROBATION_MS),
+            false => settled_ms,
         }
     }
 
@@ -230,6 +238,15 @@ mod tests {
                 assert_eq!(agreement.expires_from_ms(), 30_000 + SETTLE_MS);
                 assert_eq!(agreement.comparison(1), Comparison::default());
             }
+        }
+    }
+
+    #[test]
+    fn small_steps_forward_do_not_stop_the_expiry_of_a_single_broker() {
+        let mut agreement = among(&[]);
+        for minute in 1..30 {
+            agreement.observe(minute * 10_000, minute * 60_000);
+            assert_eq!(agreement.expires_from_ms(), minute * 60_000 + SETTLE_MS);
         }
     }
 
