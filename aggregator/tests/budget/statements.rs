@@ -45,7 +45,7 @@ fn hostile_statements_are_refused_within_bounds() {
                 "SELECT {}1 FROM s GROUP BY CUBE (a, b, c, d, e, f)",
                 "GROUPING(a)+".repeat(2_000)
             ),
-            "more than 400 words",
+            "more than 400 tokens",
         ),
         (
             format!(
