@@ -394,7 +394,7 @@ fn a_job_changes_to_another_topic_in_another_format() {
         "topic: sales, format: { csv: [t, n: number] }",
     );
     let said = on(&broker, "apply -f -", &changed).stderr;
-    assert!(said.contains("begins at 2026-01-01T12:02"), "{said}");
+    assert!(said.contains("begin at 2026-01-01T12:02"), "{said}");
     // For a while, senders write to both topics.
     produce(&broker, &[(1, "3"), (2, "4"), (3, "5")]);
     let sales = [1, 2, 3].map(|minute| format!("2026-01-01T12:0{minute}:00Z,{minute}0\n"));
