@@ -30,9 +30,7 @@ pub enum JobError {
     Storage(String, Outage),
 }
 
-// The signature is serde's.
-#[allow(clippy::trivially_copy_pass_by_ref)]
-fn only_reason<S: Serializer>(reason: &str, _: &Outage, out: S) -> Result<S::Ok, S::Error> {
+fn only_reason<S: Serializer, T>(reason: &str, _: &T, out: S) -> Result<S::Ok, S::Error> {
     out.serialize_str(reason)
 }
 

@@ -354,7 +354,7 @@ pub struct TopicRegistry {
     repairs: Counter,
 }
 
-/// How many damaged replicas this broker has removed, to get them anew from the others.
+/// The number of damaged replicas that this broker has removed, to copy them from their leaders.
 pub fn repairs(topics: &TopicRegistry) -> u64 {
     topics.repairs.get()
 }

@@ -18,7 +18,7 @@ const SILENCE_MS_MIN: i64 = 3_000;
 /// The time that it takes to notice the silence.
 const NOTICED_AFTER_MS: i64 = 5_000;
 /// Clients have found the new leaders this long after a machine has vanished.
-const STUCK_MS_MAX: i64 = 75_000;
+pub const STUCK_MS_MAX: i64 = 75_000;
 
 /// See the top of this file. Times are by the steady clock.
 #[derive(Debug, Default)]

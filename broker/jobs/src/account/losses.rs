@@ -31,7 +31,7 @@ pub struct Losses {
     meter: Option<LossMeter>,
 }
 
-/// What a job has dropped on purpose, apart from the records that fail its `where`.
+/// Counts of the records and results that a job drops on purpose, other than by its `where`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Filtered {

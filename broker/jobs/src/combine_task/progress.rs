@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use streamgauge_cluster::cluster::vanished::STUCK_MS_MAX;
 use streamgauge_engine::watermark::least_active;
 
 use super::Running;
@@ -75,7 +76,11 @@ impl Running<'_> {
     pub(super) fn publish_reason(&self) {
         let of_table = self.mirrors.table_wait().map(|(_, reason)| reason);
         let of_producers = self.producers.awaited().map(|(partition, _)| {
-            format!("the leader of source partition {partition} has vanished, and its producers get up to 75 s to find the new one")
+            format!(
+                "the leader of source partition {partition} has vanished, and its producers get \
+                 up to {} s to find the new one",
+                STUCK_MS_MAX / 1_000
+            )
         });
         let reason = self.task.times.refusal().or(of_table).or(of_producers);
         self.task.status.update(|job| {

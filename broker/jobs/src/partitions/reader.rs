@@ -16,7 +16,7 @@ use super::partition_request::{self, Operation, Positions};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a broker knows of a partition beyond its [`PartitionPlace`].
+/// The health of a partition's local replica and of its leader, which [`PartitionPlace`] lacks.
 pub(crate) trait Liveness: Send + Sync + 'static {
     /// True if the replica here leads, or gets each record a moment after its leader.
     fn is_current(&self) -> bool;

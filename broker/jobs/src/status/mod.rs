@@ -422,7 +422,7 @@ pub struct StatusCell {
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// Its `unreadable` has the records seen on this broker, including those that were read twice.
+    /// `status.unreadable` counts the records seen on this broker, including those read twice.
     status: JobStatus,
     /// The records that the log has not mentioned yet.
     unreadable: Reminder,

@@ -18,7 +18,7 @@ pub struct Verdict {
     pub health: String,
     /// The problems, the largest first, and then the other facts.
     pub details: Vec<String>,
-    /// One remedy, with its commands in backticks.
+    /// The remedy for this problem, with its commands in backticks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub help: Option<String>,
 }
@@ -208,7 +208,7 @@ pub fn account_of(job: &JobSummary) -> Option<Account> {
     job.progress.as_ref()?.account
 }
 
-/// What the job's current version has filtered apart from its `where`, through restarts.
+/// The [`Filtered`] counts of the job's current version. They survive restarts.
 pub fn filtered_of(job: &JobStatus) -> Filtered {
     let stored = job.progress.as_ref().and_then(|it| it.filtered);
     stored.unwrap_or_else(|| Filtered {

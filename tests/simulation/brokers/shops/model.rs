@@ -21,6 +21,8 @@ const PAGE_MS_MAX: i64 = 25_000;
 const UNREAD_MS_MAX: i64 = 3_000;
 /// The alert of a shop's incident has resolved before its next one.
 const INCIDENT_GAP_MS: i64 = 9_000;
+/// An incident that is this old has been evaluated once its job no longer waits.
+const EVALUATED_WITHIN_MS: i64 = 3_000;
 
 #[derive(Debug)]
 struct Incident {
@@ -128,8 +130,12 @@ impl Model {
         let began_ms = change.began_at().milliseconds();
         let is_true = match name {
             SPIKE => {
-                // Incidents that pass while a notification waits are reported as one.
-                let to_ms = change.window_end.milliseconds();
+                // Incidents that are released together are reported as one: the longest of them.
+                let end_ms = change.window_end.milliseconds();
+                let to_ms = match !is_firing && now_ms - end_ms > INCIDENT_GAP_MS {
+                    true => now_ms - EVALUATED_WITHIN_MS,
+                    false => end_ms,
+                };
                 let is_its = |it: &Incident| (it.job, it.shop) == (label("job"), label("shop"));
                 self.unpaged.retain(|it| !is_its(it) || it.time_ms >= to_ms);
                 self.tally.alerts += 1;

@@ -12,8 +12,8 @@
 //!   empty ones wait. If the group then skips them, they change no alert.
 //! - **Outage.** If an evaluation is overdue by the broker's clock, senders may have queues to
 //!   replay. Windows from before the recovery then change no alert for a while.
-//! - **A vanished broker.** Its producers are stuck until their requests time out, so any window may
-//!   lack records. A window waits if it raises an alert that an empty one would raise too.
+//! - **A vanished broker.** Its producers are stuck until their requests time out, so any window
+//!   may lack records. A window waits if it raises an alert that an empty one would raise too.
 //! - **Old records on an idle source.** The clock has passed all their windows, but the source
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!

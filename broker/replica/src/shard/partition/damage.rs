@@ -1,4 +1,4 @@
-//! What becomes of a replica with a corrupt batch or an unreadable sector.
+//! Handles a replica with a corrupt batch or an unreadable sector.
 //!
 //! Such a replica still knows the index and term of each entry, so its votes and acknowledgements
 //! hold, and the group may need them to rebuild another replica. It therefore stays a voter and
