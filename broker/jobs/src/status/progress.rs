@@ -72,6 +72,9 @@ pub struct Progress {
     /// True if the job declares a bound, and so expects a few late records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tolerates_late_records: bool,
+    /// True if a reset cannot replace the job's rows, so that nothing should advise one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) reset_repeats_rows: bool,
     /// The counts of the hour up to the job's last record.
     pub(crate) latest: crate::account::RecentCounts,
     /// See [`JobStatus::account`]. A summary has it only here.
@@ -307,18 +310,21 @@ impl Tracker {
         let stable_at_ms = self.stable_offsets.complete_at_ms();
         let complete_at_ms = self.offsets.complete_at_ms();
         let open_ms = stable_at_ms.map_or(0, |at_ms| at_ms - complete_at_ms.unwrap_or(first_ms));
-        let open_ms = open_ms.max(table_wait_ms.max(sample.producer_wait_ms).unwrap_or(0));
+        let is_stale = |at_ms: i64| now_ms - at_ms > CAUGHT_UP_MS;
+        // The wait for producers explains no delay while a partition cannot be read at all.
+        let are_read = !self.confirmed_at_ms.is_none_or(is_stale);
+        let producer_wait_ms = sample.producer_wait_ms.filter(|_| are_read);
+        let open_ms = open_ms.max(table_wait_ms.max(producer_wait_ms).unwrap_or(0));
         let is_age_known = stable_at_ms.or(table_wait_ms).is_none() || complete_at_ms.is_some();
         self.transactions
             .note(open_ms, is_age_known, sample.transaction_ms_max, now_ms);
         let event_time = event_time(plan, status, sample.clock_ms);
         self.event_time.note(&[event_time], Some(now_ms));
 
-        let is_stale = |at_ms: i64| now_ms - at_ms > CAUGHT_UP_MS;
         let mut stages = inner.iter().zip(self.advances.iter().skip(1));
         self.bottleneck = match stages.rfind(|(_, advance)| is_stale(advance.at_ms)) {
             Some(((_, stage), _)) => stage,
-            None if self.confirmed_at_ms.is_none_or(is_stale) => {
+            None if !are_read => {
                 "a source partition has no leader, or the job's replica of it lags"
             }
             None if mirrored_at_ms.is_none_or(is_stale) => "the link of its source lags",
