@@ -152,7 +152,7 @@ topic: host-forecast
 description: The free space in four hours, if it goes on as in the last hour.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: 10m
+allowed_lateness: auto
 where: >
   value is not null and name = 'node_filesystem_avail_bytes'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')

@@ -1,7 +1,7 @@
 # Orders and revenue per shop and country, minute by minute.
 #
-# Orders look like this. `order_time` is when the customer paid; orders may arrive up to 5 s out of
-# order:
+# Orders look like this. `order_time` is when the customer paid; a result waits 5 s for orders that
+# are out of order, and a later one revises it:
 #
 #   {"shop":"amber","customer":{"country":"NL"},"amount":19.90,"status":"paid","order_time":"2026-01-01T12:00:03.250Z"}
 #
@@ -15,6 +15,7 @@ topic: orders-per-minute
 partitions: 4
 from: { topic: orders, format: json }
 time: { field: order_time, max_out_of_orderness: 5s, idle_timeout: 10s }
+allowed_lateness: auto
 where: status = 'paid'
 group_by: [shop, country: customer.country]
 window: { tumbling: 1m }

@@ -8,6 +8,7 @@ mod events;
 mod jobs;
 mod keys;
 mod lateness;
+mod lateness_of_operators;
 mod live;
 mod loads;
 mod scaling;
@@ -25,7 +26,7 @@ const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
                      unique,hopping,distinct,\
                      rekeyed,lookup-brokers,deduplication-brokers,running-brokers,rekeyed-brokers,\
                      interval-brokers,pattern-brokers,state,costs,history,lateness,\
-                     cores,keys,resume,pauses,cold,rocksdb";
+                     lateness-operators,cores,keys,resume,pauses,cold,rocksdb";
 
 /// A column of the results.
 #[derive(Clone, Copy, PartialEq)]
@@ -90,6 +91,7 @@ impl Bench {
             "costs" => costs::against_a_window(self).await,
             "history" => costs::of_history(self).await,
             "lateness" => lateness::of_auto(self).await,
+            "lateness-operators" => lateness_of_operators::of_auto(self).await,
             "state" => scaling::state(self).await,
             "cores" => backlog::cores(self).await,
             "keys" => keys::beyond_memory(self).await,

@@ -11,6 +11,7 @@ use streamgauge_config::{
 };
 use streamgauge_engine::check::{compile, parse, parts_for_new_version, reset_clears};
 use streamgauge_engine::declaration::{Clock, Declaration};
+use streamgauge_engine::health::reset_repeats_rows;
 use streamgauge_engine::in_place;
 use streamgauge_engine::version::{Position, is_cut_by_time};
 use streamgauge_jobs::declared::{ADOPTION_REFUSED, configs_of};
@@ -19,6 +20,7 @@ pub use crate::changes::Applied;
 use crate::changes::{Planned, refusal, submit};
 use crate::error::OperationError;
 use crate::restart::may_restart;
+use crate::sources::Sources;
 use crate::topics::{StoredTopic, retained_offsets};
 
 /// What it takes to make a derived topic match its declaration.
@@ -129,6 +131,11 @@ pub async fn plan(
     {
         in_place = None;
     }
+    if let Some(from) = from {
+        planned
+            .effects
+            .extend(reset_warning(client, job, from).await);
+    }
     planned.hands_over = may_hand_over && in_place.is_none();
     planned.consequence = in_place.or_else(|| Some(consequence(old, job, &parts, from)));
     Ok(planned)
@@ -184,6 +191,30 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
 /// The value of the config that causes a reset.
 pub fn reset_value(from: &Position, is_forced: bool) -> String {
     format!("{}{from}", if is_forced { FORCE } else { "" })
+}
+
+/// The warning for a reset that writes rows again beside the ones that the topic has.
+pub async fn reset_warning(
+    client: &mut Client,
+    job: &Declaration,
+    from: &Position,
+) -> Option<String> {
+    let sources = Sources::look_up(client, std::slice::from_ref(job)).await;
+    let plan = sources.plan_as_declared(&sources.bound(job).ok()?).ok()?;
+    if *from == Position::Latest || !reset_repeats_rows(&plan) {
+        return None;
+    }
+    let stored = StoredTopic::find(client, &job.topic).await.ok()??;
+    let clears_topic = reset_clears(
+        &job.topic,
+        stored.job().map(String::as_str).into_iter(),
+        &job.text,
+    );
+    (!clears_topic && retained_offsets(client, &job.topic).await.ok()? > 0).then(|| {
+        "warning: the job appends its rows, so the topic gets them a second time, and their period \
+         stays marked; help: to get each row once, apply the job under a new name"
+            .to_owned()
+    })
 }
 
 /// Says what a reset does.

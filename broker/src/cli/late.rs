@@ -1,17 +1,24 @@
-//! The warning of `apply` about late records. It asks the job, since a trial has few records.
+//! The notes of `apply` about late records. It asks the job for those that it has lost, since a
+//! trial has few records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_client::Client;
+use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_cluster::controller::levels::METADATA_VERSION;
+use streamgauge_engine::binding::{with_default_lateness, with_defaults};
+use streamgauge_engine::check::parse;
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::health::on_dropping;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::trial::Outcome;
 use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_operations::sources::Sources;
 use streamgauge_process::clock;
 use tokio::time::Instant;
 
-use super::life::newest_version;
+use super::life::{newest_version, print_notes};
 use super::report::warn_about;
 
 /// The longest time that `apply` waits for a new version to read the stored records.
@@ -113,6 +120,33 @@ async fn caught_up(
             return Err(is_new.then_some(status));
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Says of each of these new versions whether it will drop late records.
+pub(super) async fn tell_of_dropping(
+    client: &mut Client,
+    all: &[Declaration],
+    new: &[&Declaration],
+) {
+    if new.is_empty() {
+        return;
+    }
+    let level = client
+        .feature_level(METADATA_VERSION)
+        .await
+        .unwrap_or_default();
+    let sources = Sources::look_up(client, all).await;
+    let note = |job: &Declaration| {
+        let text = sources.bound(job).ok()?.text;
+        let text = match level.supports(Feature::JobDefaults) {
+            true => with_defaults(text),
+            false => with_default_lateness(text),
+        };
+        on_dropping(&sources.plan_as_declared(&parse(&text).ok()?).ok()?)
+    };
+    for job in new.iter().filter(|_| level.supports(Feature::AutoLateness)) {
+        print_notes(&job.topic, note(job).as_slice());
     }
 }
 

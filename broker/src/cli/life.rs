@@ -121,13 +121,18 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
         AGGREGATION_RESET.to_owned(),
         Some(reset_value(&args.from, args.force)),
     );
-    client
-        .alter_topic_configs(&args.job.topic, &[change], args.dry_run)
-        .await?;
-    let dry = if args.dry_run { " (dry run)" } else { "" };
     // The user need not be allowed to read the declaration.
     let text = declaration_of(&mut client, &args.job.topic).await;
     let text = text.unwrap_or_default();
+    let warning = match streamgauge_engine::check::parse(&text) {
+        Ok(job) => jobs::reset_warning(&mut client, &job, &args.from).await,
+        Err(_) => None,
+    };
+    client
+        .alter_topic_configs(&args.job.topic, &[change], args.dry_run)
+        .await?;
+    print_notes(&args.job.topic, warning.as_slice());
+    let dry = if args.dry_run { " (dry run)" } else { "" };
     let clears_topic = reset_clears(&args.job.topic, std::iter::empty(), &text);
     print(&format!(
         "{}: {}{dry}\n",

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use streamgauge_client::ConsumedRecord;
-use streamgauge_engine::binding::with_default_lateness;
+use streamgauge_engine::binding::with_defaults;
 use streamgauge_engine::check::{compile_over, parse};
 use streamgauge_engine::declaration::{Clock, Declaration};
 use streamgauge_engine::flow::{source_id, split_source};
@@ -44,7 +44,7 @@ impl Simulation {
                     "job {topic} reads its own results"
                 )));
             }
-            let job = parse(&with_default_lateness(self.sources.bound(job)?.text));
+            let job = parse(&with_defaults(self.sources.bound(job)?.text));
             let mut job = job.map_err(|it| CommandError::Refused(it.to_string()))?;
             // The timestamp of a record is the time at which the job reads it.
             job.time.clock = job.time.clock.and(Some(Clock::Append));

@@ -24,7 +24,7 @@ pub struct Failures {
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Inaccuracy {
-    /// A row is not late, but a result that depends on it has been written and cannot be revised.
+    /// Only earlier releases count this. Such rows are [losses](crate::engine::merge::Dropped).
     OutOfOrder,
     TruncatedArray,
     /// An insert without a key has the values and the log position of an earlier one.

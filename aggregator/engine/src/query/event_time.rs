@@ -27,7 +27,7 @@ pub enum EventTime {
         expression: Expression,
         unit: Option<Unit>,
         reading: TimeReading,
-        /// If the field is `window_time`, which results do not have: the slot of `window_end`.
+        /// If the field is `window_time`: the slot of `window_end`, from which it is computed.
         window_end: Option<usize>,
     },
 }
@@ -171,7 +171,7 @@ impl EventTime {
     /// this is the clock's time.
     pub fn read(&self, row: &Row<'_>, earliest_ms: i64) -> Result<i64, Cow<'static, str>> {
         let timestamp = row.record().timestamp;
-        let (expression, reading, window_end) = match self {
+        let (expression, reading) = match self {
             EventTime::Processing => return Ok(earliest_ms),
             EventTime::Record | EventTime::Append if timestamp < 0 => {
                 return Err(Fault::NoTimestamp.text().into());
@@ -181,9 +181,8 @@ impl EventTime {
             EventTime::Field {
                 expression,
                 reading,
-                window_end,
                 ..
-            } => (expression, reading, window_end),
+            } => (expression, reading),
         };
         let read = |value: &Value<'_>| {
             let time = reading.read(value, timestamp)?;
@@ -193,13 +192,7 @@ impl EventTime {
             Ok(time)
         };
         match expression.field_slot().map(|slot| row.field(slot)) {
-            Some(Field::Value(value)) => {
-                let time = match window_end.filter(|_| value.is_null()) {
-                    Some(slot) => window_time(row.field(slot), timestamp),
-                    None => read(value),
-                };
-                return time.map_err(Cow::Borrowed);
-            }
+            Some(Field::Value(value)) => return read(value).map_err(Cow::Borrowed),
             Some(Field::Instant(time)) => return Ok(*time),
             _ => {}
         }
@@ -265,14 +258,4 @@ fn time_of_cell(
     let value = heaps.value(cell)?;
     let time = reading.read(&value, sent_ms).ok();
     time.filter(|time| !reading.is_repeated(&value, *time, sent_ms))
-}
-
-/// The last millisecond of a result's window.
-#[cold]
-fn window_time(window_end: &Field<'_>, sent_ms: i64) -> Result<i64, &'static str> {
-    let end = match window_end {
-        Field::Value(value) => value,
-        _ => &Value::Null,
-    };
-    Ok(TimeReading::default().read(end, sent_ms)? - 1)
 }

@@ -17,6 +17,7 @@ mod flows;
 mod histograms;
 mod in_place;
 mod large_state;
+mod lateness;
 pub mod on_disk;
 mod over;
 mod partials;

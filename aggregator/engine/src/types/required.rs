@@ -13,6 +13,7 @@ pub(crate) enum Required {
     Level31,
     Level32,
     Level33,
+    Level34,
 }
 
 impl Required {

@@ -145,7 +145,9 @@ pub fn source_warnings(
             _ if plan.reads_as_changelog(topic) => continue,
             // The job asks for that; see `binding::appended_table`.
             None if is_table(topic, &find) => continue,
-            Some(_) if !plan.can_take_upserts() => revisions_are_appended(declaration, topic),
+            Some(_) if !plan.can_take_upserts() => {
+                revisions_are_appended(declaration, &plan, topic)
+            }
             Some(changelog) if changelog.is_keyed_by_group && is_compacted(topic) => format!(
                 "topic '{topic}' is compacted and has key: group, so it keeps only the last window \
                  of each group: a backlog or a reset of this job misses the others; help: declare \
@@ -181,8 +183,10 @@ fn counts_at_window_end(plan: &Plan) -> bool {
     !plan.writes_records() && expression.text() == "window_end"
 }
 
-fn revisions_are_appended(declaration: &Declaration, topic: &str) -> String {
-    let (step, remedy) = if declaration.tree.is_some() || declaration.is_table() {
+fn revisions_are_appended(declaration: &Declaration, plan: &Plan, topic: &str) -> String {
+    let (step, remedy) = if plan.has_over_on_windows {
+        ("OVER", "set allowed_lateness: auto")
+    } else if declaration.tree.is_some() || declaration.is_table() {
         ("this query", "apply it to the source records")
     } else if !declaration.join.is_empty() {
         (

@@ -283,9 +283,9 @@ impl Growth<'_> {
             ),
             Growth::OrderedRows => (
                 "sql",
-                "OVER in another order than time",
+                "an OVER that revises its rows",
                 "all rows of each active PARTITION BY key".to_owned(),
-                "order by the event time, or partition by a window",
+                "partition by a window, or order plain records by their event time",
             ),
             Growth::JoinedRows => (
                 "join",

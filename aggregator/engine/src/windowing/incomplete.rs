@@ -109,6 +109,10 @@ pub trait Sizes {
 
     fn drop_minor(&mut self);
 
+    /// The times so far before and after the losses, as indirect ones of the same sizes.
+    #[must_use]
+    fn around(&self, before_ms: i64, after_ms: i64) -> Incomplete;
+
     /// True if charts would shade a time of these ranges, and not that of the `later` ones.
     fn overstates(&self, later: &Incomplete) -> bool;
 }
@@ -120,6 +124,25 @@ impl Sizes for Incomplete {
 
     fn drop_minor(&mut self) {
         self.0.retain(|it| !it.is_minor());
+    }
+
+    fn around(&self, before_ms: i64, after_ms: i64) -> Incomplete {
+        let (mut around, cause) = (Incomplete::default(), Loss::Indirect);
+        for it in self.0.iter().filter(|it| it.cause != Loss::Reset) {
+            let before = (it.from.saturating_sub(before_ms), it.from);
+            for (from, to) in [before, (it.to, it.to.saturating_add(after_ms))] {
+                around.insert(
+                    LostRange {
+                        cause,
+                        from,
+                        to,
+                        ..*it
+                    },
+                    Overlap::Worst,
+                );
+            }
+        }
+        around
     }
 
     fn overstates(&self, later: &Incomplete) -> bool {
@@ -246,6 +269,9 @@ impl Incomplete {
             // A range whose start is unknown begins at 0.
             Some(match first.from {
                 ..=0 => format!("some before {to} {loss}"),
+                from if last.to >= TIMES.end => {
+                    format!("some from {} on {loss}", timestamp_text(from))
+                }
                 from => format!("some from {} to {to} {loss}", timestamp_text(from)),
             })
         }));

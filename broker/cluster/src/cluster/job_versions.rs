@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
-use streamgauge_engine::binding::{bind, with_bindings_of, with_default_lateness, with_retention};
+use streamgauge_engine::binding::{self, bind, with_bindings_of, with_retention};
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::check::{
     check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
@@ -282,9 +282,11 @@ pub fn text_for(
         return Ok(kept);
     }
     let changed = kept.filter(|_| may_change_in_place(image, name));
-    if let Some(changed) =
-        changed.and_then(|old| in_place::changed_text(name, old, &text, partitions))
-    {
+    let changed = changed.and_then(|old| in_place::changed_text(name, old, &text, partitions));
+    // The bindings may give the job a floor, beside which a TTL needs a higher level.
+    let is_known =
+        |text: &String| compile(name, text).is_ok_and(|it| it.required_level() <= image.level());
+    if let Some(changed) = changed.filter(is_known) {
         return Ok(changed);
     }
     let topics = Vec::from_iter(image.topics().map(|topic| topic.name.as_str()));
@@ -294,14 +296,16 @@ pub fn text_for(
     if bound != text {
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
-    // A job from before the default keeps its meaning until a reset. A rollup follows its source.
-    let gets_default = image.supports(Feature::AutoLateness)
-        && kept.is_none_or(|old| {
-            !planner::is_legacy(old) && with_default_lateness(old.to_owned()) == old
-        })
+    // A job from before the defaults keeps its meaning until a reset. A rollup follows its source.
+    let with_defaults = match image.supports(Feature::JobDefaults) {
+        true => binding::with_defaults,
+        false => binding::with_default_lateness,
+    };
+    let gets_defaults = image.supports(Feature::AutoLateness)
+        && kept.is_none_or(|old| !planner::is_legacy(old) && with_defaults(old.to_owned()) == old)
         && revisions_of(image, name, &bound).is_none();
-    let bound = if gets_default {
-        with_default_lateness(bound)
+    let bound = if gets_defaults {
+        with_defaults(bound)
     } else {
         bound
     };

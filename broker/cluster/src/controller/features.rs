@@ -93,6 +93,8 @@ pub enum Feature {
     PostedAlerts,
     /// In the internal topic of alert rules: the wait for the producers of a vanished broker.
     AwaitedProducers,
+    /// `auto` as the default of totals, deduplication and joins; the default bound of jobs that sort.
+    JobDefaults,
 }
 
 impl Feature {
@@ -138,7 +140,7 @@ impl Feature {
             | Self::CoreParallelism
             | Self::SavePoints
             | Self::PostedAlerts => 33,
-            Self::AwaitedProducers => 34,
+            Self::AwaitedProducers | Self::JobDefaults => 34,
         }
     }
 }

@@ -90,7 +90,7 @@ impl Books {
     pub fn set_losses(&mut self, internal_partition: i32, losses: Losses) -> bool {
         let is_same = self
             .losses(internal_partition)
-            .is_some_and(|it| it.windows == losses.windows);
+            .is_some_and(|it| (&it.windows, it.session_ms) == (&losses.windows, losses.session_ms));
         self.losses.insert(internal_partition, losses);
         !is_same
     }
@@ -106,6 +106,15 @@ impl Books {
             all.drop_minor();
         }
         all
+    }
+
+    /// See [`streamgauge_engine::merge::Dropped::session_ms`].
+    pub(crate) fn session_ms(&self) -> i64 {
+        self.losses
+            .values()
+            .map(|it| it.session_ms)
+            .max()
+            .unwrap_or(0)
     }
 
     /// See [`streamgauge_engine::merge::Dropped`].

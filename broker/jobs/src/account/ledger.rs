@@ -50,6 +50,16 @@ impl Ledger {
         self.0.values().filter_map(|it| it.tally.newest_ms).max()
     }
 
+    /// The [`Tally::newest_ms`] of each source partition, less the most by which a record was ahead
+    /// of the clock. So no cap at the clock has kept a watermark from this time.
+    pub fn newest_by_source(&self) -> Vec<(i32, i64)> {
+        let newest = |(source, it): (&i32, &Entry)| {
+            let ahead_ms = it.tally.disorder.ahead.map_or(0, |it| it.by_ms);
+            Some((*source, it.tally.newest_ms?.saturating_sub(ahead_ms)))
+        };
+        self.0.iter().filter_map(newest).collect()
+    }
+
     /// The offset up to which a source partition was read, and the tally of those records.
     pub fn read_of(&self, source: i32) -> Option<(i64, Tally)> {
         self.0.get(&source).map(|it| (it.to_offset, it.tally))
@@ -239,6 +249,7 @@ impl Bookkeeper {
             self.losses.windows = windows;
         }
         self.losses.dropped += dropped.count;
+        self.losses.session_ms = self.losses.session_ms.max(dropped.session_ms);
         let troubled = |kind| troubles.values().filter(|it| **it == kind).count() as u64;
         let sum = |count: fn(&Tally) -> u64| tallies.by_source.values().map(count).sum();
         let records: u64 = sum(|it| it.unreadable);

@@ -21,6 +21,8 @@ pub struct Losses {
     pub(super) windows: Incomplete,
     /// See [`streamgauge_engine::merge::Dropped`].
     pub(super) dropped: u64,
+    /// See [`streamgauge_engine::merge::Dropped::session_ms`].
+    pub(super) session_ms: i64,
     /// The first task has the records that combine could not read. Each adds its own failures.
     pub(super) reasons: Reasons,
     pub(super) filtered: Filtered,
@@ -97,6 +99,7 @@ impl Losses {
         Losses {
             windows: self.windows.clone(),
             dropped: self.dropped,
+            session_ms: self.session_ms,
             reasons: self.reasons.clone(),
             filtered: self.filtered,
             recent: self.recent.clone(),

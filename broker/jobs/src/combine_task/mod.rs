@@ -297,6 +297,7 @@ impl<'a> Running<'a> {
         let reached_ms = states.iter().map(|state| state.watermark).max();
         let mut covers = states.iter().flat_map(|state| &state.covers);
         let is_resumed = covers.any(|(at, cover)| cover.to_offset > task.start.start_offset(*at));
+        let newest = producers::newest_of_all(&states);
         for (index, state) in (0..).zip(states) {
             combiner.restore_floor(state.floor.unwrap_or(i64::MIN));
             combiner
@@ -314,6 +315,7 @@ impl<'a> Running<'a> {
             combiner.set_history(partition, task.start.stored_to(partition));
             epochs.push(leader_epoch);
         }
+        producers.resume(task, &mut combiner, &newest);
         let mut settings = task.job.cluster.changes();
         settings.mark_changed();
         task.pauses.set_of_store(None);

@@ -7,12 +7,15 @@
 use std::collections::BTreeMap;
 
 use streamgauge_cluster::controller::features::{Feature, Supports};
+use streamgauge_engine::combine::Combiner;
 use streamgauge_engine::combine::producers::AwaitsProducers;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::job::Job as _;
+use streamgauge_engine::plan::Plan;
 use streamgauge_process::clock;
 
 use super::{CombineTask, Running};
+use crate::merge::merge_links::MergeState;
 use crate::partitions::reader::PartitionReader;
 
 /// The waits of a job. They outlast its combiners, which start anew with each leader.
@@ -65,6 +68,26 @@ impl Producers {
         }
     }
 
+    /// Takes over the watermarks that an earlier combiner has held behind these event times. No
+    /// further record may come to release them, so the next [`Running::await_producers`] does.
+    pub(super) fn resume(
+        &mut self,
+        task: &CombineTask,
+        combiner: &mut Combiner<Plan>,
+        newest: &[(i32, i64)],
+    ) {
+        for &(source, newest_ms) in newest.iter().filter(|_| task.plan.rules.is_none()) {
+            if let Some(log) = task.sources.get(&source)
+                && task.times.is_by_records(source)
+                && !task.plan.is_table(source)
+                && combiner.resume_hold(source, newest_ms)
+            {
+                let wait = Wait::new(log.high_watermark(), clock::steady_ms());
+                self.waits.entry(source).or_insert(wait);
+            }
+        }
+    }
+
     /// The partition whose producers are awaited the longest, and for how long they have been.
     pub(super) fn awaited(&self) -> Option<(i32, i64)> {
         let now_ms = clock::steady_ms();
@@ -76,6 +99,17 @@ impl Producers {
     pub(super) fn are_awaited(&self, source: i32) -> bool {
         (self.waits.get(&source)).is_some_and(|it| it.holds(clock::steady_ms()))
     }
+}
+
+/// For each source partition, the latest event time that all merge tasks have reached. The records
+/// that some of them lack are read again, and must not be late then.
+pub(super) fn newest_of_all(states: &[MergeState]) -> Vec<(i32, i64)> {
+    let newest = |state: &MergeState| BTreeMap::from_iter(state.newest_by_source.iter().copied());
+    let common = states.iter().map(newest).reduce(|all, next| {
+        let both = |(source, ms): (i32, i64)| Some((source, ms.min(*next.get(&source)?)));
+        all.into_iter().filter_map(both).collect()
+    });
+    common.into_iter().flatten().collect()
 }
 
 impl Running<'_> {

@@ -101,6 +101,7 @@ pub async fn start_mark(
     if spec.version.is_replacing_results() {
         mark.replaced = Some(replaced(spec, job, &mark, sources).await?);
     }
+    super::gaps::mark_repeated_rows(spec, job, &mark, sources).await?;
     log.append(mark.to_batch((clock)())?).await?;
     // Read the mark back, because another broker may have begun the job at the same time.
     log.catch_up().await?;

@@ -99,6 +99,9 @@ pub struct MergeState {
     /// The latest event time of all sources; see `Tally::newest_ms`.
     #[serde(default)]
     pub newest_ms: Option<i64>,
+    /// See `Ledger::newest_by_source`.
+    #[serde(default)]
+    pub newest_by_source: Vec<(i32, i64)>,
 }
 
 /// The access of a job's other tasks to a merge task.

@@ -31,6 +31,7 @@ use streamgauge_engine::combine::broadcast::Fallback;
 use streamgauge_engine::combine::partitioner::partition_for_key;
 use streamgauge_engine::combine::tally::Disorder;
 use streamgauge_engine::flow::split_source;
+use streamgauge_engine::health::reset_repeats_rows;
 use streamgauge_engine::health::{
     Conditions, Counts, SampledFields, Sight, Warning, WarningKind, failing_rules, of_records,
     rows_in,
@@ -464,7 +465,8 @@ impl StatusCell {
             status.account = Account::total(status.accounts.values());
             let total = status.account.map_or(u64::MAX, |it| it.unreadable);
             status.unreadable = kept.books.reasons(total);
-            let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
+            let may_reset = (kept.askable.as_ref())
+                .is_none_or(|it| it.plan.rules.is_none() && !reset_repeats_rows(&it.plan));
             status.show_gaps(&kept.books.gaps(status.version), may_reset);
             let plan = kept.askable.as_ref().map(|askable| &*askable.plan);
             status.disorder = kept.books.disorder();
@@ -520,6 +522,7 @@ impl StatusCell {
                 let is_watched = plan.rules.is_none() && plan.late_topic.is_none();
                 progress.recently_late = Some(kept.books.recently_late(status.reported_at_ms))
                     .filter(|it| is_watched && it.late > 0);
+                progress.reset_repeats_rows = reset_repeats_rows(plan);
                 progress.tolerates_late_records =
                     plan.declares_bound() && !plan.keeps_closed_windows();
                 status

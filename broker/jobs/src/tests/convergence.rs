@@ -151,7 +151,7 @@ pub(super) async fn converges(cluster: &MemoryCluster, topic: &str, expected: &[
 }
 
 /// Reorders as senders with slow clocks, a queue after an outage, or shuffled files do.
-fn disorder(random: &mut Random, events: &mut [Value]) {
+pub(super) fn disorder(random: &mut Random, events: &mut [Value]) {
     let delays = [(); 5].map(|()| random.below(8_000) as i64);
     let kind = random.below(4);
     events.sort_by_cached_key(|event| {

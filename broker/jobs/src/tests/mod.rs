@@ -9,6 +9,7 @@ mod brokers;
 mod changelogs;
 mod cleaning;
 mod convergence;
+mod convergence_of_operators;
 mod flows;
 mod group_time;
 mod history;

@@ -1,20 +1,16 @@
 //! Asks the brokers for the bounds by which a query skips stretches of its topics.
 
-use std::ops::Range;
-
-use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_client::StartOffset;
 use streamgauge_engine::adhoc::skipping::{Need, Skipping};
-use streamgauge_engine::adhoc::{PAST_PERIOD_RECORDS_MAX, PartitionScan, Watermarks};
+use streamgauge_engine::adhoc::{PartitionScan, Watermarks};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::plan::Plan;
 
+use super::QueryOptions;
 use super::prepare::Prepared;
-use super::session::{Session, break_if};
-use super::{FETCH_WAIT, QueryOptions};
+use super::session::Session;
 use crate::ask;
 use crate::error::{OperationError, blocking};
-
-const PROBE_BYTES: i32 = 16 << 10;
 
 /// `None` if the query reads all its offsets from the oldest on.
 pub(super) async fn skipping(
@@ -29,7 +25,10 @@ pub(super) async fn skipping(
         && (prepared.partitions.values()).all(|it| prepared.traits_of(it).has_bounds);
     let limits = (options.rows_max.saturating_add(1), options.bytes_max);
     let (statement, has_schemas) = (&prepared.statement, session.has_brokers_schemas);
-    let new = || Skipping::new(statement, plan, &prepared.settings, limits, has_schemas);
+    let mut partitions = prepared.partitions.values();
+    let is_ordered = partitions.all(|it| prepared.traits_of(it).has_append_times);
+    let (end_ms, settings) = (options.to_ms.filter(|_| !is_ordered), &prepared.settings);
+    let new = || Skipping::until(end_ms, statement, plan, settings, limits, has_schemas);
     let Some(mut skipping) = may_skip.then(new).flatten() else {
         return Ok(None);
     };
@@ -42,72 +41,17 @@ pub(super) async fn skipping(
             continue;
         }
         let partition = prepared.partition_of(scan.source)?;
-        // The run stops by itself soon after this time, so the later offsets need no survey.
-        let has_append_times = prepared.traits_of(partition).has_append_times;
-        let end_ms = match has_append_times {
-            true => scan.period.end.min(scan.last_ms.saturating_add(1)),
-            false => scan.period.end,
-        };
-        let end = match end_ms {
-            i64::MAX => StartOffset::At(scan.offsets.end),
-            _ => StartOffset::Time(end_ms),
+        // Append times never go back, so the offsets after this time need no survey.
+        let end_ms = scan.period.end.min(scan.last_ms.saturating_add(1));
+        let end = match prepared.traits_of(partition).has_append_times && end_ms < i64::MAX {
+            true => StartOffset::Time(end_ms),
+            false => StartOffset::At(scan.offsets.end),
         };
         let end = session.consumer.offset_of(partition, end).await?;
-        let mut end = end.clamp(scan.offsets.start, scan.offsets.end);
-        if !has_append_times && end < scan.offsets.end {
-            end = end_of_period(session, partition, end_ms, end..scan.offsets.end).await?;
-        }
+        let end = end.clamp(scan.offsets.start, scan.offsets.end);
         skipping.add_source(scan.source, scan.offsets.start..end);
     }
     Ok(Some(skipping))
-}
-
-/// About the offset from which the records have this timestamp or a later one. `offsets` begin
-/// with the first such record, which may be from a wrong clock. Any result gives correct rows.
-async fn end_of_period(
-    session: &mut Session,
-    partition: &TopicPartition,
-    end_ms: i64,
-    offsets: Range<i64>,
-) -> Result<i64, OperationError> {
-    let mut past = offsets.end;
-    let mut within = (past - 1).min(offsets.start.saturating_add(PAST_PERIOD_RECORDS_MAX as i64));
-    if is_past(session, partition, within, end_ms).await? {
-        return Ok(offsets.start);
-    }
-    while within + 1 < past {
-        let probe = within.midpoint(past);
-        match is_past(session, partition, probe, end_ms).await? {
-            true => past = probe,
-            false => within = probe,
-        }
-    }
-    Ok(past)
-}
-
-/// False if the batches from an offset on, as far as one fetch goes, have a record before this time.
-async fn is_past(
-    session: &mut Session,
-    partition: &TopicPartition,
-    offset: i64,
-    time_ms: i64,
-) -> Result<bool, OperationError> {
-    let consumer = &mut session.consumer;
-    consumer.unassign_all();
-    consumer.set_partition_bytes_max(PROBE_BYTES);
-    consumer
-        .assign(partition.clone(), StartOffset::At(offset))
-        .await?;
-    let fetched = consumer.poll_batches(FETCH_WAIT).await?;
-    blocking(move || {
-        Ok(!fetched.into_iter().any(|mut batches| {
-            batches.offset = 0;
-            let found = batches.visit(|_, record| Ok(break_if(record.timestamp < time_ms)));
-            // The run reports an unreadable batch if it needs it.
-            found.is_ok_and(|it| it.is_break())
-        }))
-    })
-    .await
 }
 
 /// Why [`survey`] has returned.

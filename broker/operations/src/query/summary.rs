@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use streamgauge_engine::adhoc::{PAST_PERIOD_RECORDS_MAX, Run, Step, Tally, unreadable_warnings};
+use streamgauge_engine::adhoc::{Run, Step, Tally, unreadable_warnings};
 use streamgauge_engine::health::Warning;
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_engine::remedy::is_of_event_time;
@@ -122,13 +122,6 @@ impl Summary {
         }
         if self.has_lost_records {
             texts.push("retention deleted some records before the query read them".to_owned());
-        }
-        if self.tally.has_skipped_tail {
-            texts.push(format!(
-                "a partition was read until {PAST_PERIOD_RECORDS_MAX} records in a row were past \
-                 the period; records that were appended even later are missing; help: to include \
-                 them, compare `_timestamp` in WHERE instead of setting an end time"
-            ));
         }
         self.warnings
             .splice(..0, texts.into_iter().map(Warning::of_declaration));

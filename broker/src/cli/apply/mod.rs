@@ -152,12 +152,17 @@ pub(super) async fn run(
     let unheard = receivers::warnings(connect.unconnected()?, declarations).await;
     let steps = plan::steps(&mut client, args, &wanted).await?;
     let mut jobs = late::Jobs::new(*dry_run);
+    let mut new_versions = Vec::new();
     for step in &steps {
         if let Action::Job {
-            job, is_recomputed, ..
+            ref change,
+            job,
+            is_recomputed,
+            ..
         } = step.action
         {
             jobs.look_up(&mut client, job, is_recomputed).await;
+            new_versions.extend((change.is_new || is_recomputed).then_some(job));
         }
     }
     match dry_run {
@@ -177,6 +182,7 @@ pub(super) async fn run(
     for topic in wanted.topics.iter().filter(|_| !dry_run) {
         notes::tell(&mut client, &topic.topic).await;
     }
+    late::tell_of_dropping(&mut client, declarations, &new_versions).await;
     notes::tell_of_planner(&mut client, declarations).await;
     diagnosis::after_apply(connect, &mut client, declarations, &wanted.advice, &jobs).await;
     Ok(())

@@ -20,6 +20,9 @@
 //! The rules' time stops at the broker's clock. A source with `auto` by default may close windows
 //! beyond it, and their first results are evaluated at once. The exception is a live group, which
 //! keeps getting results up to the clock: its timely senders have yet to fill those windows.
+//! A group that is a window old stays live for up to two windows after a result that is not from
+//! the future, and any group for three minutes after it revises the current window. Outcomes of
+//! windows ahead of the clock that were evaluated before that, as from a backlog, are withdrawn.
 //!
 //! All times come from the internal log, so a replay decides the same.
 

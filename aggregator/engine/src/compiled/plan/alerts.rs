@@ -78,6 +78,8 @@ impl Plan {
             latest: None,
             has_periodic_watermarks: false,
             declares_disorder: false,
+            has_default_bound: false,
+            has_over_on_windows: false,
             auto_lateness: None,
             tree: None,
             stages: None,

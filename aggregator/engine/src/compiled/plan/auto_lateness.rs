@@ -1,11 +1,16 @@
-//! Decides whether a plan has `allowed_lateness: auto`. `engine/merge/floor.rs` has the mechanism.
+//! Decides whether a plan has `allowed_lateness: auto`, and its default bound on out-of-orderness.
+//! `engine/merge/floor.rs` has the mechanism.
 
 use super::Plan;
-use crate::compiled::tree::{Elements, Kind, OVERLAP_MAX, Tree};
+use crate::compiled::tree::{Elements, Kind, Node, OVERLAP_MAX, Tree};
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, DeclaredLateness, Limits};
 use crate::query::logical::{Firing, JoinBound};
+use crate::types::required::Required;
 use crate::windowing::window::WindowAssigner;
+
+/// How long a job that sorts by time waits for records, unless it declares a bound.
+pub(crate) const DEFAULT_BOUND_MS: i64 = 5_000;
 
 /// The origin of a job's `allowed_lateness: auto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,54 +25,101 @@ pub(crate) enum AutoLateness {
 impl Plan {
     /// Sets [`Plan::auto_lateness`] once the plan has its tree. An error is a validation error.
     pub(super) fn choose_lateness(&mut self, declaration: &Declaration) -> Result<(), String> {
-        let obstacle = self.tree.as_ref().and_then(|tree| tree.final_operator());
+        let (obstacle, bindings) = (self.final_operator(), Bindings::of(&declaration.text));
         self.auto_lateness = match (declaration.lateness, obstacle) {
             // By a clock, no record is late.
             _ if self.event_time.follows_clock() => None,
             (DeclaredLateness::Auto, Some(operator)) => {
                 return Err(format!(
-                    "auto cannot revise the results of {operator}; help: write a duration instead, \
-                     or raise time.max_out_of_orderness"
+                    "auto cannot revise the results of {operator}; help: remove it, and set \
+                     time.max_out_of_orderness to wait for late records"
                 ));
             }
+            (DeclaredLateness::Auto, None) if self.is_table && !self.is_nested() => None,
             (DeclaredLateness::Auto, None) => Some(AutoLateness::Declared),
             _ if obstacle.is_some() || self.allowed_lateness_ms > 0 => None,
-            _ if !Bindings::of(&declaration.text).auto_lateness => None,
+            _ if !bindings.auto_lateness => None,
             _ if self.defaults_to_auto_lateness(declaration) => Some(AutoLateness::Default),
             _ => Some(AutoLateness::Withdrawn),
         };
+        self.has_over_on_windows = obstacle == Some("OVER")
+            && (declaration.tree.as_ref()).is_some_and(|it| it.root.clone().revise_over_windows());
+        if bindings.default_bound && self.defaults_to_bound() {
+            (self.max_out_of_orderness_ms, self.has_default_bound) = (DEFAULT_BOUND_MS, true);
+        }
         Ok(())
     }
 
-    /// True if the job has windows that `allowed_lateness: auto` could revise.
+    /// True if `allowed_lateness: auto` would correct the job's results for late records.
     pub fn supports_auto_lateness(&self) -> bool {
-        let revises = |tree: &Tree| tree.final_operator().is_none() && !tree.is_stateless();
-        let tree = self.tree.as_deref();
-        tree.is_some_and(|tree| revises(tree) && tree.outermost_windows().is_some())
+        let revises = |tree: &Tree| tree.final_operator().is_none() && tree.expires_by_time();
+        self.tree.as_deref().is_some_and(revises)
             && !self.event_time.follows_clock()
             && !self.has_legacy_planner
-            // A table could no longer get a TTL in place.
-            && !self.writes_table()
     }
 
     /// True if a new version of this declaration may get `auto` without writing it.
     pub(crate) fn defaults_to_auto_lateness(&self, declaration: &Declaration) -> bool {
-        // Only plain windows can count their open state apart from the closed.
-        let keeps_limits = declaration.limits == Limits::default()
-            || self
-                .tree
-                .as_ref()
-                .is_some_and(|tree| tree.is_plain_window());
         self.supports_auto_lateness()
             && declaration.lateness == DeclaredLateness::Omitted
             && !self.declares_bound()
             && declaration.late.is_none()
-            && keeps_limits
+            // A revised session has another key, so consumers would get tombstones.
+            && !self.has_sessions()
+    }
+
+    /// True if a new version waits for [`DEFAULT_BOUND_MS`]. The results of a job are in order.
+    pub(crate) fn defaults_to_bound(&self) -> bool {
+        let sorts = |tree: &Tree| {
+            let is_sort = |node| {
+                matches!(
+                    node,
+                    &Node {
+                        kind: Kind::Match(_),
+                        ..
+                    }
+                ) || tree.sorts(node)
+            };
+            tree.nodes.iter().any(is_sort) && !tree.scans.iter().all(|it| it.ends_with_window)
+        };
+        self.tree.as_deref().is_some_and(sorts)
+            && !self.declares_disorder
+            && (self.max_out_of_orderness_ms == 0 || self.has_default_bound)
+            && !self.event_time.follows_clock()
+            && !self.has_legacy_planner
+    }
+
+    /// The level at which this job can have `auto` as its default.
+    pub(crate) fn level_of_default_lateness(&self) -> Required {
+        let is_of_level_33 = |tree: &Tree| {
+            let keeps_limits = self.limits == Limits::default() || tree.is_plain_window();
+            tree.outermost_windows().is_some() && keeps_limits
+        };
+        let is_newer = !self.tree.as_deref().is_some_and(is_of_level_33)
+            || self.writes_table()
+            || self.has_newer_floor_state();
+        Required::Level33.max(Required::Level34.when(is_newer))
+    }
+
+    /// True if an operator that earlier releases refuse with `auto` would keep state to the floor.
+    pub(super) fn has_newer_floor_state(&self) -> bool {
+        self.has_sessions()
+            || self.kinds().any(|kind| match kind {
+                Kind::Join(it) if it.bound != JoinBound::None => it.lookup.is_none(),
+                Kind::Over(_) => true,
+                other => other.time_to_live_ms().is_some(),
+            })
+    }
+
+    /// The name of an operator whose results a late record cannot correct.
+    pub(crate) fn final_operator(&self) -> Option<&'static str> {
+        self.tree.as_ref()?.final_operator()
     }
 
     /// True if the job has `time.max_out_of_orderness`, a WATERMARK or a duration of lateness.
     pub fn declares_bound(&self) -> bool {
-        self.declares_disorder || self.max_out_of_orderness_ms > 0 || self.allowed_lateness_ms > 0
+        let has_bound = self.max_out_of_orderness_ms > 0 && !self.has_default_bound;
+        self.declares_disorder || has_bound || self.allowed_lateness_ms > 0
     }
 
     /// True if a result may follow those of any later window, because of `allowed_lateness: auto`.
@@ -78,39 +130,55 @@ impl Plan {
 }
 
 impl Tree {
-    /// The name of an operator whose results a late record cannot correct, or whose state only the
-    /// watermark bounds.
+    /// True if the watermark ends state that a late record would need.
+    fn expires_by_time(&self) -> bool {
+        let is_timed = self.scans.iter().any(|it| it.waits || it.ends_with_window);
+        let is_timed = is_timed || self.outermost_windows().is_some();
+        is_timed && !self.is_stateless() || self.nodes.iter().any(|it| self.forgets_duplicates(it))
+    }
+
+    /// True if the node puts rows in the order of time for an operator that needs that.
+    fn sorts(&self, node: &Node) -> bool {
+        let parent = node.parent.and_then(|edge| self.nodes.get(edge.node));
+        let is_of_lookup = parent.is_some_and(|it| matches!(it.kind, Kind::Join(_)));
+        matches!(node.kind, Kind::Sort(_)) && !is_of_lookup
+    }
+
     fn final_operator(&self) -> Option<&'static str> {
         const FINAL: &str = "windows below an operator that needs final rows";
-        const TTL: &str = "an operator with a TTL";
-        let of_windows = |windows: &WindowAssigner| match windows.step_ms(0) {
-            None => Some("sessions"),
-            Some(step_ms) => (windows.reach_ms() / step_ms.max(1) > OVERLAP_MAX)
-                .then_some("more than 1,000 overlapping windows"),
+        let of_windows = |windows: &WindowAssigner| {
+            let overlaps = windows.reach_ms() / windows.step_ms(0)?.max(1);
+            (overlaps > OVERLAP_MAX).then_some("more than 1,000 overlapping windows")
         };
         // The outermost operator is the one that the author has written.
         self.nodes.iter().rev().find_map(|node| match &node.kind {
-            Kind::Over(_) => Some("OVER"),
+            Kind::Over(it) => it
+                .firing
+                .is_none_or(|it| it == Firing::Final)
+                .then_some("OVER"),
             Kind::Match(_) => Some("a pattern"),
             Kind::Fill(_) => Some("gap filling"),
-            Kind::Join(it) if it.lookup.is_some() => None,
-            Kind::Join(it) if it.bound == JoinBound::None => it.kept_ms.map(|_| TTL),
-            Kind::Join(_) | Kind::Interleave => Some("a join of streams by time"),
-            kind if kind.time_to_live_ms().is_some() => Some(TTL),
+            Kind::Join(it) if it.kind.keeps_left() || it.kind.keeps_right() => match it.bound {
+                JoinBound::Interval { .. } => Some("an outer interval join"),
+                JoinBound::Window if !it.updates => Some("an outer window join of records"),
+                _ => None,
+            },
             Kind::Aggregate(it) if it.firing == Firing::Final => Some(FINAL),
             Kind::Rank(it) if it.firing == Firing::Final => Some(FINAL),
+            Kind::Aggregate(it) if it.windows.as_ref().is_some_and(|it| it.is_session()) => {
+                (node.functions.iter().any(|it| it.is_counter()))
+                    .then_some("sessions with counters")
+            }
             Kind::Aggregate(it) => it.windows.as_ref().and_then(of_windows),
             Kind::Windows(it) => of_windows(&it.assigner),
             Kind::Unnest(it) => {
                 matches!(it.elements, Elements::Watermark).then_some("CURRENT_WATERMARK")
             }
             Kind::Sort(_) => {
-                let parent = node.parent.and_then(|edge| self.nodes.get(edge.node));
-                let is_of_lookup = parent.is_some_and(|it| matches!(it.kind, Kind::Join(_)));
-                (!is_of_lookup).then_some("an operator that takes its rows in the order of time")
+                (self.sorts(node)).then_some("an operator that sorts its rows by time")
             }
             Kind::Calc(_) | Kind::Latest { .. } | Kind::Sink { .. } => None,
-            Kind::Rank(_) | Kind::FirstSeen(_) => None,
+            Kind::Join(_) | Kind::Interleave | Kind::Rank(_) | Kind::FirstSeen(_) => None,
         })
     }
 }

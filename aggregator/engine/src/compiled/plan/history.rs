@@ -23,7 +23,7 @@ impl Plan {
     pub fn holds_history(&self) -> bool {
         let mut times = self.inputs().into_iter().filter_map(|(_, time)| time);
         !self.declares_disorder
-            && self.max_out_of_orderness_ms == 0
+            && (self.max_out_of_orderness_ms == 0 || self.has_default_bound)
             && !self.has_legacy_planner
             && self.rules.is_none()
             && times.any(|time| !time.follows_clock())

@@ -110,14 +110,7 @@ impl Job for Plan {
     }
 
     fn keeps_closed_windows(&self) -> bool {
-        match self.auto_lateness {
-            Some(AutoLateness::Declared) => true,
-            // A rollup cannot count its open state apart from the closed.
-            Some(AutoLateness::Default) => {
-                self.latest.is_none() || self.limits == Default::default()
-            }
-            Some(AutoLateness::Withdrawn) | None => false,
-        }
+        (self.auto_lateness).is_some_and(|it| it != AutoLateness::Withdrawn)
     }
 
     fn caps_watermark_at_clock(&self) -> bool {

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{Aggregate, EventTime, Plan, ResultSource};
-use crate::compiled::tree::Kind;
+use crate::compiled::tree::{Kind, Node as TreeNode};
 use crate::formats::decode::path_text;
 use crate::query::expression::{Arithmetic, Expression, Node};
-use crate::query::logical::{JoinBound, WINDOW_COLUMNS};
+use crate::query::logical::{Firing, JoinBound, WINDOW_COLUMNS};
 use crate::windowing::accumulator::counter::horizon_ms;
-use crate::windowing::incomplete::{Incomplete, Loss, LostRange, Overlap};
+use crate::windowing::incomplete::{Incomplete, LostRange, Sizes};
 
 /// The functions with which a query says that a value may be NULL.
 const CONDITIONAL_CALLS: [&str; 3] = ["IF(", "TRY_", "HISTOGRAM_"];
@@ -153,43 +153,56 @@ impl Plan {
         )
     }
 
-    /// The later windows that state links to these ones, as a counter's previous reading does.
+    /// The other windows that state links to these ones, as a counter's previous reading does.
     pub fn dependent_windows(&self, affected: &Incomplete) -> Incomplete {
         let nodes = self.tree.iter().flat_map(|it| &it.nodes);
-        let reaches = nodes.filter_map(|node| match &node.kind {
+        let reaches = nodes.filter_map(|node| self.reach_of(node));
+        let (before_ms, after_ms) = reaches.fold(
+            (0, self.forget_after_ms.unwrap_or(0)),
+            |(before_ms, after_ms): (i64, i64), (back_ms, on_ms)| {
+                (
+                    before_ms.saturating_add(back_ms),
+                    after_ms.saturating_add(on_ms),
+                )
+            },
+        );
+        self.affected_windows(&affected.around(before_ms, after_ms))
+    }
+
+    /// How far before and after a lost row's time a node's results can be wrong.
+    fn reach_of(&self, node: &TreeNode) -> Option<(i64, i64)> {
+        let or_all = |ms: Option<i64>| ms.unwrap_or(i64::MAX);
+        Some(match &node.kind {
             Kind::Aggregate(it) if node.functions.iter().any(|it| it.is_counter()) => {
-                horizon_ms(it.windows.as_ref()?)
+                (0, horizon_ms(it.windows.as_ref()?)?)
             }
-            Kind::Over(it) => Some(it.kept_ms().unwrap_or(i64::MAX)),
-            Kind::Match(it) => Some(it.pattern.within_ms.unwrap_or(i64::MAX)),
-            Kind::FirstSeen(it) => Some(it.within_ms.unwrap_or(i64::MAX)),
+            // A session's row has the time of its end. The job adds the length of the sessions.
+            Kind::Aggregate(it) if !it.is_root && it.firing != Firing::Continuous => (
+                0,
+                it.windows.as_ref().filter(|it| it.is_session())?.reach_ms(),
+            ),
+            // A row of a table has the time of its latest change.
+            Kind::Aggregate(it)
+                if it.firing == Firing::Continuous && self.waits_for_event_time() =>
+            {
+                (0, or_all(it.time_to_live_ms))
+            }
+            Kind::Rank(it) if it.firing == Firing::Continuous && it.takes_retractions => {
+                (0, Some(i64::MAX).filter(|_| self.waits_for_event_time())?)
+            }
+            Kind::Over(it) if it.successors() > 0 => (or_all(it.kept_ms()), or_all(it.kept_ms())),
+            Kind::Over(it) => (0, or_all(it.kept_ms())),
+            Kind::Match(it) => (or_all(it.pattern.within_ms), or_all(it.pattern.within_ms)),
+            Kind::FirstSeen(it) => (0, or_all(it.within_ms)),
             Kind::Join(it) => match it.bound {
                 JoinBound::Interval {
                     before_ms,
                     after_ms,
-                } => Some(before_ms.max(after_ms)),
-                _ => None,
+                } => (before_ms.max(after_ms), before_ms.max(after_ms)),
+                _ => return None,
             },
-            _ => None,
-        });
-        let reach_ms = reaches
-            .chain(self.forget_after_ms)
-            .fold(0, i64::saturating_add);
-        let mut dependent = Incomplete::default();
-        for range in affected
-            .ranges()
-            .iter()
-            .filter(|it| it.cause != Loss::Reset)
-        {
-            let after = LostRange {
-                cause: Loss::Indirect,
-                from: range.to,
-                to: range.to.saturating_add(reach_ms),
-                size: range.size,
-            };
-            dependent.insert(after, Overlap::Worst);
-        }
-        self.affected_windows(&dependent)
+            _ => return None,
+        })
     }
 
     /// The spans of the windows that would have had records of these event times.
@@ -218,6 +231,7 @@ impl Plan {
 mod tests {
     use super::*;
     use crate::validation::check::compile;
+    use crate::windowing::incomplete::Loss;
 
     #[test]
     fn a_loss_is_marked_as_far_as_state_can_carry_it() {

@@ -59,7 +59,7 @@ use crate::windowing::window::WindowAssigner;
 pub(crate) use crate::query::declaration::wording::{Form, Wording};
 pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
-pub(crate) use auto_lateness::AutoLateness;
+pub(crate) use auto_lateness::{AutoLateness, DEFAULT_BOUND_MS};
 pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
 pub(crate) use series::{FindJob, SeriesView};
@@ -126,6 +126,10 @@ pub struct Plan {
     pub(crate) omitted_bounds: Vec<&'static str>,
     has_periodic_watermarks: bool,
     declares_disorder: bool,
+    /// True if `max_out_of_orderness_ms` is the default of a job that sorts by time.
+    has_default_bound: bool,
+    /// True if `allowed_lateness: auto` would make its OVER revise rows.
+    pub(crate) has_over_on_windows: bool,
     rows: Rows,
     functions: Vec<AggregateFunction>,
     arguments: Arguments,
@@ -203,6 +207,8 @@ impl Plan {
             omitted_bounds: Vec::new(),
             has_periodic_watermarks: declaration.has_periodic_watermarks,
             declares_disorder: declaration.declares_disorder,
+            has_default_bound: false,
+            has_over_on_windows: false,
             window,
             event_time: EventTime::Record,
             max_out_of_orderness_ms: declaration.time.max_out_of_orderness_ms,
@@ -317,13 +323,15 @@ impl Plan {
         };
         let mut inputs = self.decoders().into_iter().zip(self.inputs());
         let of_columns = Required::Level31.when(inputs.any(reads_dotted_column));
+        let of_floor =
+            Required::Level34.when(self.auto_lateness.is_some() && self.has_newer_floor_state());
         let of_decoders = decoders.map(|decoder| decoder.projection().required);
         let of_rules = self.rules.iter().map(|rules| rules.required());
         let of_tree = self.tree.iter().map(|tree| tree.required);
         of_decoders
             .chain(of_rules)
             .chain(of_tree)
-            .fold(of_columns, Ord::max)
+            .fold(of_columns.max(of_floor), Ord::max)
     }
 
     /// The warning for a lookup by event time in a view that has no versions in event time.

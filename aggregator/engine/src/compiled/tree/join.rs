@@ -246,11 +246,16 @@ impl JoinBound {
     /// How far a row may be behind the watermark and still find all its partners: half an interval,
     /// as in Flink. `None` unless the bound is an interval.
     pub(super) fn grace_ms(self) -> Option<i64> {
+        Some(self.length_ms()? / 2)
+    }
+
+    /// `None` unless the bound is an interval.
+    pub(crate) fn length_ms(self) -> Option<i64> {
         match self {
             JoinBound::Interval {
                 before_ms,
                 after_ms,
-            } => Some((before_ms + after_ms).max(0) / 2),
+            } => Some((before_ms + after_ms).max(0)),
             _ => None,
         }
     }

@@ -1,6 +1,6 @@
 //! The state TTLs of a tree, and the state and the results that they end.
 
-use super::{Edge, JOINED_EVENT, Kind, Loaded, Output, Stages, Tree};
+use super::{Edge, JOINED_EVENT, Kind, Loaded, Node, Output, Stages, Tree};
 use crate::compiled::flow::split_source;
 use crate::query::logical::{Firing, JoinBound};
 use crate::windowing::accumulator::Position;
@@ -26,6 +26,26 @@ impl Tree {
     pub(crate) fn times_to_live_ms(&self) -> impl Iterator<Item = i64> {
         let nodes = self.nodes.iter();
         nodes.filter_map(|node| node.kind.time_to_live_ms())
+    }
+
+    /// True if the node's TTL only forgets duplicates, which a late row needs as long as it counts.
+    /// Any other TTL decides which results there are.
+    pub(crate) fn forgets_duplicates(&self, node: &Node) -> bool {
+        let mut above = self
+            .edges_from(node.parent)
+            .map(|it| &self.nodes[it.node].kind);
+        let feeds_windows = |kind: &Kind| match kind {
+            Kind::Calc(_) | Kind::Unnest(_) | Kind::Sort(_) => None,
+            Kind::Join(it) if it.lookup.is_some() => None,
+            Kind::Aggregate(it) => Some(it.windows.is_some()),
+            other => Some(matches!(other, Kind::Windows(_))),
+        };
+        match &node.kind {
+            _ if node.kind.time_to_live_ms().is_none() => false,
+            Kind::FirstSeen(_) => true,
+            Kind::Rank(it) => it.limit == 1 && above.find_map(feeds_windows) == Some(true),
+            _ => false,
+        }
     }
 
     /// True if the rows of an edge become results without passing an operator with state.

@@ -3,6 +3,11 @@
 //! The runtime publishes them before each flush, and the jobs downstream inherit them with this
 //! job's time. So rules know of a loss before they evaluate the window that it has left empty. They
 //! store what they know in their batches; nothing here needs to survive a restart.
+//!
+//! The sender of an unparsable record is told by its key, or else by its first words without
+//! numbers, so records with ever new keys or words can fill the places for senders. A rise in the
+//! rate of losses is no sign of a further sender: noise and backlogs would then keep the alerts of
+//! groups that have stopped.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

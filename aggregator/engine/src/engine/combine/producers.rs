@@ -14,6 +14,10 @@ pub trait AwaitsProducers {
     /// partition must have no [disorder](Combiner::set_disorder) of its own.
     fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64);
 
+    /// Holds a partition's watermark if an earlier combiner has left it behind the records up to
+    /// this time, other than for their history. Returns true if so.
+    fn resume_hold(&mut self, source_partition: i32, newest_ms: i64) -> bool;
+
     /// Tells rules whether producers are awaited. This needs `metadata.version` 34.
     fn await_producers(&mut self, are_awaited: bool);
 }
@@ -35,6 +39,20 @@ impl<J: Job> AwaitsProducers for Combiner<J> {
             self.grace.raise(source.state.watermark);
             self.advance_watermark_of_job();
         }
+    }
+
+    fn resume_hold(&mut self, source_partition: i32, newest_ms: i64) -> bool {
+        let bound_ms = self.job.max_out_of_orderness_ms();
+        let source = self.sources.get_mut(&source_partition).filter(|it| {
+            let mut state = it.state;
+            state.observe(newest_ms, bound_ms);
+            it.hold.is_none() && state.watermark > it.state.watermark
+        });
+        source.is_some_and(|source| {
+            source.newest_ms = source.newest_ms.max(newest_ms);
+            source.disorder_ms = UNORDERED;
+            true
+        })
     }
 
     fn await_producers(&mut self, are_awaited: bool) {

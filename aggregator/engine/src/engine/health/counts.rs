@@ -77,13 +77,6 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
 pub fn of_inaccuracies(failures: &Failures) -> Vec<Warning> {
     let kinds = [
         (
-            Inaccuracy::OutOfOrder,
-            "row",
-            "arrived after the results for that time were written",
-            "outer joins, OVER and patterns do not revise their results, so these may be wrong: \
-             raise max_out_of_orderness, and reset the job",
-        ),
-        (
             Inaccuracy::TruncatedArray,
             "result",
             "had an array that was truncated at 256 KiB",

@@ -142,7 +142,7 @@ fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
     if observed.decoded.get(input).is_none_or(|rows| *rows == 0) {
         return Vec::new();
     }
-    let optional = optional_slots(plan, input, seen);
+    let optional = optional_slots(plan, input);
     // A column of the record's key is looked for in the value too.
     let tables = decoder.projection().naming.inputs.iter();
     let computed = Vec::from_iter(tables.flat_map(|it| &it.schema.computed).map(|it| &it.0));
@@ -174,25 +174,15 @@ pub(super) fn paths(decoder: &Decoder) -> impl Iterator<Item = (usize, &[PathSte
 }
 
 /// The slots that a job does without. A table is searched for the job's time field, and need not
-/// have it. The time `window_time` is found in that field or in `window_end`.
-fn optional_slots(plan: &Plan, input: usize, seen: &[bool]) -> Vec<usize> {
-    let (time, is_table) = match plan.event_inputs().and_then(|inputs| inputs.get(input)) {
-        Some(input) => (&input.event_time, input.is_table),
-        None => (&plan.event_time, false),
-    };
-    let EventTime::Field {
-        expression,
-        window_end,
-        ..
-    } = time
-    else {
-        return Vec::new();
-    };
-    let slots = Vec::from_iter(expression.field_slot().into_iter().chain(*window_end));
-    match is_table || slots.iter().any(|slot| seen.get(*slot) == Some(&true)) {
-        true => slots,
-        false => Vec::from_iter(*window_end),
-    }
+/// have it. Nor does a record with a `window_time` need `window_end`.
+fn optional_slots(plan: &Plan, input: usize) -> Vec<usize> {
+    let table = plan.event_inputs().and_then(|inputs| inputs.get(input));
+    let of_table = table.and_then(|it| match &it.event_time {
+        EventTime::Field { expression, .. } if it.is_table => expression.field_slot(),
+        _ => None,
+    });
+    let of_window = (plan.decoders().get(input)).and_then(|it| it.window_end_slot());
+    of_table.into_iter().chain(of_window).collect()
 }
 
 /// The advice for each missing field of a topic.

@@ -29,8 +29,44 @@ const UNMEASURED: &str = "The job has not measured how late they were. If it has
 const BELOW_FLOOR: &str = "Their windows were final: closed over a week ago, dropped for lack of \
                            space, or from before a change. Only a recomputation brings them back";
 
+/// True if a reset writes the job's rows again beside the earlier ones, which nothing replaces.
+pub fn reset_repeats_rows(plan: &Plan) -> bool {
+    plan.writes_records() && !plan.writes_upserts() && plan.latest.is_none() && plan.rules.is_none()
+}
+
+/// Says which late records a job will drop, and why. `None` if it drops none, or has a topic for
+/// them.
+pub fn on_dropping(plan: &Plan) -> Option<String> {
+    let mut scans = plan.tree.iter().flat_map(|tree| &tree.scans);
+    let drops = scans.any(|it| it.lateness.is_some()) || super::bounds::has_windows(plan);
+    // A rollup waits for the watermark of its source's job.
+    let is_exact =
+        plan.keeps_closed_windows() || plan.event_time.follows_clock() || plan.latest.is_some();
+    if !drops || is_exact || plan.late_topic.is_some() || plan.rules.is_some() {
+        return None;
+    }
+    let records = match (plan.max_out_of_orderness_ms).saturating_add(plan.allowed_lateness_ms) {
+        0 => "late records".to_owned(),
+        ms => format!("records that are over {} late", duration_text(ms)),
+    };
+    let auto = match plan.wording.form.has_fields() {
+        true => "allowed_lateness: auto",
+        false => "allowed_lateness: auto in a YAML file",
+    };
+    Some(match plan.final_operator() {
+        Some(_) if plan.has_over_on_windows => format!(
+            "drops {records}, because a revised OVER keeps all its rows; to count them, set {auto}"
+        ),
+        Some(operator) => format!("drops {records}, because the results of {operator} are final"),
+        None if plan.has_sessions() && !plan.declares_bound() => format!(
+            "drops {records}, because revised sessions need tombstones; to count them, set {auto}"
+        ),
+        None => format!("drops {records}, as declared; to count them, set {auto}"),
+    })
+}
+
 /// Advice in sentences for a job that has lost `late` records, or whose watermark is in the future
-/// by `ahead_ms`. It ends with the command, if there is one.
+/// by `ahead_ms`. It ends with the command, if a reset can replace the results.
 pub fn on_late_records(
     plan: &Plan,
     late: u64,
@@ -57,13 +93,17 @@ pub fn on_late_records(
         .filter(explains)
         .filter(|_| !plan.caps_watermark_at_clock());
     sentences.extend(record.map(|record| on_record(plan, &record)));
-    let reset = format!("streamgauge job reset {} --from", plan.topic);
+    let reset = format!("streamgauge job reset {} --from earliest", plan.topic);
+    let reset = Some(reset).filter(|_| !reset_repeats_rows(plan));
     if is_ahead {
         let (ahead, limit) = (seconds_text(ahead_ms), max_ahead(plan, ahead_ms));
+        let recompute = reset.map_or(".".to_owned(), |it| {
+            format!("; to count the others, apply that and run: {it}")
+        });
         sentences.push(format!(
             "The watermark is {ahead} into the future, so records are late until the clock reaches \
              it, or the job is reset with --from latest. To reject records that are so far ahead, \
-             {limit}; to count the others, apply that and run: {reset} earliest"
+             {limit}{recompute}"
         ));
         return Some(sentences.join(" "));
     }
@@ -73,15 +113,35 @@ pub fn on_late_records(
     }
     let may_revise =
         plan.supports_auto_lateness() && !plan.has_floor() && plan.wording.form.has_fields();
-    if may_revise && disorder.behind_ms.max(disorder.late_by_ms) > ADVISED_BOUND_MS_MAX {
-        sentences.push(format!(
+    let needs_auto =
+        may_revise && disorder.behind_ms.max(disorder.late_by_ms) > ADVISED_BOUND_MS_MAX;
+    sentences.push(match reset {
+        Some(reset) if needs_auto => format!(
             "To let such records revise their windows, set allowed_lateness: auto, apply that and \
-             run: {reset} earliest"
-        ));
-    } else {
-        sentences.push(format!("{}: {reset} earliest", on_bound(plan, disorder)));
-    }
+             run: {reset}"
+        ),
+        Some(reset) => format!("{}: {reset}", on_bound(plan, disorder)),
+        None if needs_auto => "To count such records, set allowed_lateness: auto.".to_owned(),
+        None => on_bound_alone(plan, disorder),
+    });
     Some(sentences.join(" "))
+}
+
+/// The sentence on the bound of a job whose results no reset replaces.
+fn on_bound_alone(plan: &Plan, disorder: &Disorder) -> String {
+    const FINAL: &str = "The results that were written stay as they are, and are marked.";
+    let bound_ms = plan.max_out_of_orderness_ms;
+    let needed_ms = match (disorder.behind_ms, disorder.late_by_ms) {
+        (behind_ms @ 1.., _) if !plan.holds_history() => behind_ms,
+        (_, late_by_ms) => bound_ms.saturating_add(late_by_ms),
+    };
+    match needed_ms > bound_ms && !plan.keeps_closed_windows() {
+        true => format!(
+            "To wait for such records, {}, which delays results by as much. {FINAL}",
+            set_bound(plan, needed_ms)
+        ),
+        false => FINAL.to_owned(),
+    }
 }
 
 /// The sentences on the bound, up to the command.

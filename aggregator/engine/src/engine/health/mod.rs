@@ -43,7 +43,7 @@ pub use counts::{
     Counts, count_text, of_change_faults, of_counts, of_failures, of_inaccuracies, on_no_results,
 };
 pub(crate) use fields::{missing_outer_name, unexpected_field};
-pub use late::on_late_records;
+pub use late::{on_dropping, on_late_records, reset_repeats_rows};
 pub use recent::{Fates, Progress, Recent, Sight};
 pub(crate) use shape::{SampleField, fields_of};
 pub use sites::has_conditional_values;

@@ -44,6 +44,7 @@ pub(super) fn in_node(
         advice.push_str(". From metadata.version 32 on, a new job infers the unit: ");
         advice.push_str(&match plan.rules {
             Some(_) => format!("delete topic '{topic}' and apply it again"),
+            None if super::reset_repeats_rows(plan) => "apply it under a new name".to_owned(),
             None => format!("streamgauge job reset {topic} --from earliest"),
         });
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::group::{GroupReporter, GroupWindows, Shared};
+use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
 use crate::compiled::alert::{
     BatchTimes, Coverage, Judge, Rules, Target, Timing, Usual, Visibility,
@@ -184,7 +184,7 @@ impl GroupWindows for AlertsOfGroup {
         self.find_next(rules, shared.times);
     }
 
-    fn forget(&mut self, rules: &Arc<Rules>, late_at: i64) {
+    fn forget(&mut self, rules: &Arc<Rules>, late_at: i64, _: &[u8], _: &mut impl Archive) {
         if rules.has_group_time() {
             return;
         }

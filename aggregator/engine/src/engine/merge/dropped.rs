@@ -1,5 +1,6 @@
-//! The changes that closed windows have missed, and that are no late records: retractions, and rows
-//! that only some of their overlapping windows have taken.
+//! The changes that written results have missed, and that are no late records: retractions, rows
+//! that only some of their windows have taken, rows that an outer join, OVER or a pattern has taken
+//! out of order, and table versions that came after their lookups.
 
 use crate::windowing::incomplete::{Incomplete, Loss};
 
@@ -8,8 +9,11 @@ use crate::windowing::incomplete::{Incomplete, Loss};
 #[non_exhaustive]
 pub struct Dropped {
     pub count: u64,
-    /// Their event times.
+    /// The event times of the results.
     pub times: Incomplete,
+    /// The length of the longest session that was reported. A loss can change one that ends so much
+    /// later.
+    pub session_ms: i64,
 }
 
 impl Dropped {

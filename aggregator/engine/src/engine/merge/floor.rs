@@ -90,9 +90,13 @@ impl<J: Job> Merger<J> {
         self.operator.closed_state().bytes
     }
 
-    /// True if the floor alone bounds the state on disk, so that the job need never wait for space.
+    /// True if the floor can free most of the state on disk, so that the job need not wait for space.
     pub fn has_only_closed_state_on_disk(&self) -> bool {
-        self.floor.is_some() && self.operator.cached().logical_bytes == 0
+        let is_mostly_closed = |counted: usize| {
+            let closed = self.operator.closed_state();
+            counted == 0 || !closed.has_table && closed.bytes >= counted
+        };
+        self.floor.is_some() && is_mostly_closed(self.operator.cached().logical_bytes)
     }
 
     /// The time for [`crate::engine::combine::Combiner::raise_floor`], if the floor should rise.

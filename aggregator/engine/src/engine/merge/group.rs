@@ -6,13 +6,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::operator::{Report, Reported, Reporter};
+use super::sessions::ClosedSession;
 use super::state::{StateReader, StateWriter};
 use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::accumulator::row::RowLayout;
-use crate::windowing::partial::LossMark;
+use crate::windowing::partial::{LossMark, RowBytes};
 use crate::windowing::window::Window;
 
 /// The state of one group.
@@ -77,18 +78,14 @@ pub(super) trait GroupWindows: Debug + Send {
         reporter: &mut GroupReporter<'_>,
     );
 
-    /// Copies the state that [`GroupWindows::forget`] is about to drop.
-    fn archive(
-        &self,
-        _assigner: &Self::Assigner,
-        _late_at: i64,
-        _name: &[u8],
-        _to: &mut impl Archive,
-    ) {
-    }
-
-    /// Drops what only windows closed at `late_at` need.
-    fn forget(&mut self, assigner: &Self::Assigner, late_at: i64);
+    /// Drops what only windows closed at `late_at` need, and gives it to the archive.
+    fn forget(
+        &mut self,
+        assigner: &Self::Assigner,
+        late_at: i64,
+        name: &[u8],
+        archive: &mut impl Archive,
+    );
 
     /// The time at which the last window closes that holds anything, or else the time at which the
     /// last readings of counters expire. `None` if the group holds nothing.
@@ -139,23 +136,29 @@ pub(super) trait GroupWindows: Debug + Send {
     ) -> Result<(), CodecError>;
 }
 
-/// Takes the panes and the result counts that groups drop, by the time at which they end.
+/// Takes the windows that groups drop.
 pub(super) trait Archive: Debug + Send {
     const KEEPS: bool;
 
-    fn append(
-        &mut self,
-        end: i64,
-        group: &[u8],
-        aggregates: Option<&Aggregates>,
-        reported: Option<Reported>,
-    );
+    /// Takes a pane, a result count or both, by the time at which they end.
+    fn append(&mut self, _end: i64, _group: &[u8], _: Option<&Aggregates>, _: Option<Reported>) {}
+
+    fn append_session(&mut self, _group: &[u8], _session: &ClosedSession<'_>) {}
+
+    /// Sees a row that counts although windows are closed at `late_at`.
+    fn note_row(&mut self, _row: &RowBytes<'_>, _late_at: i64) {}
+
+    /// Reports the closed windows that have missed such rows.
+    fn report_missed(&mut self, _reporter: &mut dyn Reporter) {}
+
+    /// See [`super::operator::Operator::set_watermark`].
+    fn set_watermark(&mut self, _watermark: i64) {}
+
+    fn finish_restore(&mut self) {}
 }
 
 impl Archive for () {
     const KEEPS: bool = false;
-
-    fn append(&mut self, _: i64, _: &[u8], _: Option<&Aggregates>, _: Option<Reported>) {}
 }
 
 /// What all groups of a job have in common.

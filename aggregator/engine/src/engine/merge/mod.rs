@@ -42,9 +42,9 @@
 //! place of that time (`floor.rs`).
 
 mod alerts;
+mod blocks;
 mod budget;
 mod chunked;
-mod closed;
 mod conversion;
 mod dropped;
 mod exchange;
@@ -63,6 +63,7 @@ mod order;
 mod packed;
 mod panes;
 mod queue;
+mod recent_times;
 mod results;
 mod search;
 mod sessions;
@@ -118,7 +119,7 @@ pub use lookahead::Lookahead;
 use operator::{Due, Operator, StateSize};
 use panes::{PaneRules, PanesOfGroup};
 pub use results::RESULT_TOO_LARGE;
-use sessions::SessionsOfGroup;
+use sessions::{RevisingSessions, SessionEnds, SessionsOfGroup};
 use spill::Spill;
 use steps::{Row, Step, Steps, Undecided};
 use table_alerts::AlertsOfRow;
@@ -482,7 +483,9 @@ impl<J: Job> Merger<J> {
                             RowTime::First => decoded.push(row),
                             // A candidate came before the row with its number.
                             RowTime::At(time) => {
-                                if self.job.windows().has_overlaps() {
+                                // Only its group knows whether a row has missed a session.
+                                let windows = self.job.windows();
+                                if windows.has_overlaps() && !windows.is_session() {
                                     self.dropped.note(row.pane.start(), 1);
                                 }
                                 let step = Step::Row(Row::new(&row));
@@ -594,10 +597,7 @@ impl<J: Job> Merger<J> {
 
     /// The watermark at which a tree next emits final results or drops state.
     pub fn next_final(&self) -> Option<i64> {
-        let late_at = self
-            .operator
-            .next_final()
-            .filter(|_| self.floor.is_none())?;
+        let late_at = self.operator.next_final()?;
         Some(late_at.saturating_add(self.job.allowed_lateness_ms()))
     }
 
@@ -852,8 +852,14 @@ fn windows_operator(
     let empty_for_ms = job.forget_after_ms().filter(|_| is_root);
     let keeps_latest_only = job.keeps_latest_only() && is_root;
     match windows {
+        WindowAssigner::Session(sessions) if job.has_floor() => {
+            Box::new(RevisingSessions::new(sessions, layout, keeps_latest_only))
+        }
         WindowAssigner::Session(sessions) => {
-            Box::new(Windows::<SessionsOfGroup>::new(sessions, layout))
+            let ends = SessionEnds::default();
+            Box::new(Windows::<SessionsOfGroup, _>::with_archive(
+                sessions, layout, ends,
+            ))
         }
         windows => {
             let rules = PaneRules::new(windows, empty_for_ms, functions);

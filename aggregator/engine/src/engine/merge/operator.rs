@@ -4,6 +4,7 @@
 //! amount to. It depends on its calls alone, so a replay gives the same reports.
 
 use std::fmt::Debug;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::exchange::{Item, Outbox};
@@ -18,6 +19,7 @@ use crate::query::declaration::Limits;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::tally::Tally;
 use crate::windowing::accumulator::{Accumulator, Position};
+use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::{Event, LossMark, RowBytes, SourceRecord};
 use crate::windowing::window::Window;
 
@@ -297,7 +299,17 @@ pub trait Reporter {
 
     /// Reports changes that a closed window has missed; see [`super::Dropped`].
     #[doc(hidden)]
-    fn dropped(&mut self, _time: i64, _count: u64) {}
+    fn dropped(&mut self, time: i64, count: u64) {
+        self.mark(Loss::Late, time..time.saturating_add(1), count);
+    }
+
+    /// Like [`Reporter::dropped`], for the results of a period.
+    #[doc(hidden)]
+    fn mark(&mut self, _cause: Loss, _times: Range<i64>, _count: u64) {}
+
+    /// See [`super::Dropped::session_ms`].
+    #[doc(hidden)]
+    fn note_session(&mut self, _session: Window) {}
 
     /// Tells of so many values that could not be computed, and are NULL.
     fn failed(&mut self, _count: u64, _example: &str) {}

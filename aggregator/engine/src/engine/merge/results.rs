@@ -1,5 +1,7 @@
 //! Turns what an operator reports into numbered outputs.
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 use streamgauge_protocol::partitioner::partition_for_key;
 
@@ -16,6 +18,7 @@ use crate::compiled::job::{Job, ResultText};
 use crate::engine::version::Scope;
 use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
+use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::{DeadLetter, Event, SourceRecord};
 use crate::windowing::window::Window;
 
@@ -345,10 +348,18 @@ impl<J: Job> Reporter for Results<'_, J> {
         self.counters.late += 1;
     }
 
-    fn dropped(&mut self, time: i64, count: u64) {
-        if self.scope.times.contains(&time) {
-            self.dropped.note(time, count);
+    fn mark(&mut self, cause: Loss, times: Range<i64>, count: u64) {
+        let own = &self.scope.times;
+        let (from, to) = (times.start.max(own.start), times.end.min(own.end));
+        if from < to {
+            self.dropped.count += count;
+            self.dropped.times.add(cause, from, to);
         }
+    }
+
+    fn note_session(&mut self, session: Window) {
+        let length_ms = session.end().saturating_sub(session.start());
+        self.dropped.session_ms = self.dropped.session_ms.max(length_ms);
     }
 
     fn failed(&mut self, count: u64, example: &str) {

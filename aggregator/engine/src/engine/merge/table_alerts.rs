@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::group::{GroupReporter, GroupWindows, Shared};
+use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
 use crate::compiled::alert::{RowAlerts, Rules};
 use crate::types::codec::CodecError;
@@ -115,7 +115,7 @@ impl GroupWindows for AlertsOfRow {
         }
     }
 
-    fn forget(&mut self, _rules: &Arc<Rules>, _late_at: i64) {}
+    fn forget(&mut self, _: &Arc<Rules>, _late_at: i64, _: &[u8], _: &mut impl Archive) {}
 
     /// A row is kept even without an alert, because the rules may change.
     fn last_close(&self, _rules: &Arc<Rules>) -> Option<i64> {

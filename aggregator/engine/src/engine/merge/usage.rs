@@ -29,6 +29,36 @@ pub struct ClosedState {
     pub(crate) expiry: Option<i64>,
     /// Set if the state costs too much beyond this size, whatever the disk has.
     pub(crate) bytes_max: Option<usize>,
+    /// True if it includes the table of a lookup, which does count.
+    pub(crate) has_table: bool,
+}
+
+/// The share of a store's cells that only the floor keeps.
+///
+/// No store counts its open cells. It spans some number of periods, each as long as a cell is open,
+/// and one of them had at least the average size. So that size counts, and a job reaches a limit
+/// only if it would have without the floor.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ClosedShare {
+    periods: usize,
+}
+
+impl ClosedShare {
+    /// `expiry` is that of the store's first cell.
+    pub fn new(expiry: Option<i64>, watermark: i64, period_ms: i64) -> ClosedShare {
+        let closed_ms = expiry.map_or(0, |it| watermark.saturating_sub(it).saturating_add(1));
+        let closed = closed_ms
+            .max(0)
+            .unsigned_abs()
+            .div_ceil(period_ms.max(1).unsigned_abs());
+        ClosedShare {
+            periods: (closed as usize).saturating_add(1),
+        }
+    }
+
+    pub fn of(self, amount: usize) -> usize {
+        amount - amount / self.periods
+    }
 }
 
 impl ClosedState {
@@ -37,6 +67,7 @@ impl ClosedState {
             bytes: self.bytes + other.bytes,
             expiry: self.expiry.into_iter().chain(other.expiry).min(),
             bytes_max: self.bytes_max.into_iter().chain(other.bytes_max).min(),
+            has_table: self.has_table || other.has_table,
         }
     }
 }

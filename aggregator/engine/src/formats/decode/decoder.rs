@@ -8,6 +8,7 @@ use super::columns::Block;
 use super::json_text::member_bytes;
 use super::schemas::{SCHEMAS_MAX, Schemas, WriterSchema};
 use super::typed::TypedSlots;
+use super::window_time::{WINDOW_END, WINDOW_TIME, WindowTime};
 use super::{
     DecodeError, Field, PLAIN_FIELD, Projection, ROOT, RecordInput, Row, avro, connect, csv, lines,
     pattern, protobuf, repaired,
@@ -27,6 +28,7 @@ pub struct Decoder {
     projection: Projection,
     method: Method,
     typed: TypedSlots,
+    window_time: Option<WindowTime>,
 }
 
 #[derive(Clone, Debug)]
@@ -57,6 +59,7 @@ enum Reader {
 impl Decoder {
     /// All expressions over the input must have been compiled into `projection`.
     pub fn new(format: &Format, mut projection: Projection, schemas: &Schemas) -> Decoder {
+        let window_time = WindowTime::new(&mut projection);
         let typed = TypedSlots::new(&mut projection);
         let method = match format {
             Format::Json => Method::Json,
@@ -75,6 +78,7 @@ impl Decoder {
             projection,
             method,
             typed,
+            window_time,
         }
     }
 
@@ -85,11 +89,17 @@ impl Decoder {
             projection,
             method: avro.map_or(Method::Json, Method::Results),
             typed: TypedSlots::default(),
+            window_time: None,
         }
     }
 
     pub fn projection(&self) -> &Projection {
         &self.projection
+    }
+
+    /// The slot of `window_end`, if it is read to compute `window_time`.
+    pub(crate) fn window_end_slot(&self) -> Option<usize> {
+        self.window_time.map(|it| it.end)
     }
 
     /// The type to which the values of a slot are converted.
@@ -122,9 +132,10 @@ impl Decoder {
         if known.is_empty() {
             return Ok(());
         }
-        // `window_time` reads `window_end` if a record lacks it.
-        let fallback = known.contains(&"window_time").then_some("window_end");
-        let served = [&known, fallback.as_slice()].concat();
+        // `window_time` is computed from `window_end` if a record lacks it.
+        let both = [WINDOW_TIME, WINDOW_END];
+        let is_read = self.window_time.is_some() && both.iter().any(|it| known.contains(it));
+        let served = [&known[..], if is_read { &both } else { &[] }].concat();
         let Some(name) = self.projection.unknown_field(&served) else {
             return Ok(());
         };
@@ -196,11 +207,17 @@ impl Decoder {
                 self.decode_value(row)?;
             }
         }
+        if let Some(window_time) = self.window_time {
+            window_time.fill_row(row);
+        }
         self.typed.convert_row(&self.projection, row)
     }
 
     /// Gives shared columns the declared types, as [`Decoder::decode`] does for a row.
     pub(crate) fn convert_block(&self, block: &mut Block<'_>) {
+        if let Some(window_time) = self.window_time {
+            window_time.fill_block(block);
+        }
         self.typed.convert_block(block);
     }
 

@@ -34,6 +34,7 @@ mod scalar;
 mod schemas;
 mod search;
 mod typed;
+mod window_time;
 
 use std::borrow::Cow;
 use std::sync::Mutex;

@@ -4,9 +4,10 @@ use super::{Kind, Mapping, Reader};
 use crate::formats::source::Source;
 use crate::parser::sql::Settings;
 use crate::query::declaration::{
-    Column, Declaration, Join, Pattern, ResultKey, Text, Time, Window, Within,
+    Column, Declaration, DeclaredLateness, Join, Pattern, ResultKey, Text, Time, Window, Within,
 };
 use crate::query::logical::{Additions, LogicalPlan, Scalar};
+use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
 /// The parts of a declaration that an SQL statement can give too.
@@ -134,8 +135,14 @@ impl Reader<'_> {
     pub(super) fn refuse_beside_table(&mut self, mapping: &Mapping<'_>, job: &Declaration) {
         let reason = "has no effect: the aggregation has no window";
         self.refuse_fields(mapping, &["empty"], reason);
-        if job.tree.is_none() {
-            self.refuse_fields(mapping, &["allowed_lateness", "late"], reason);
+        match (&job.tree, job.lateness) {
+            (Some(_), _) => {}
+            // Only the cluster knows whether the source has the results of a job.
+            (None, DeclaredLateness::Auto) => {
+                self.required.raise(Required::Level34);
+                self.refuse_fields(mapping, &["late"], reason);
+            }
+            (None, _) => self.refuse_fields(mapping, &["allowed_lateness", "late"], reason),
         }
         if job.emit == Emission::OnClose {
             self.refuse_fields(mapping, &["emit"], reason);

@@ -4,7 +4,9 @@ use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::formats::source::Source;
 use crate::parser::sql::Settings;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Clock, Declaration, INPUTS_MAX, RANK_MAX, Text, Time, Within};
+use crate::query::declaration::{
+    Clock, Declaration, DeclaredLateness, INPUTS_MAX, RANK_MAX, Text, Time, Within,
+};
 use crate::query::event_time::TimeSource;
 use crate::query::logical::{
     ChangelogMode, Distinct, Firing, JoinBound, LogicalPlan, NamedScalar, Operator, PlanError,
@@ -297,6 +299,10 @@ impl Reader<'_> {
             None => return true,
         };
         let checked = plan.and_then(|mut plan| {
+            // By a clock, no record is late, and `auto` has no effect.
+            if job.lateness == DeclaredLateness::Auto && job.time.clock.is_none() {
+                plan.root.revise_over_windows();
+            }
             plan.root.bind(&bindings)?;
             plan.root.settle()?;
             let is_newer = |mode| matches!(mode, ChangelogMode::Maxwell | ChangelogMode::Canal);

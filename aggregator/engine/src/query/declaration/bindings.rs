@@ -44,6 +44,9 @@ pub(crate) struct Bindings {
     /// The version has `allowed_lateness: auto` by default.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub auto_lateness: bool,
+    /// The version sorts by time, and waits 5 s unless it declares a bound. This needs level 34.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub default_bound: bool,
     /// See [`super::planner`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planner: Option<u8>,

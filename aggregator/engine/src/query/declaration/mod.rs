@@ -146,8 +146,8 @@ pub struct Declaration {
     pub having: Option<Text>,
     /// How long a closed window accepts late records: `auto`, for a week without delaying anything,
     /// or a duration of event time, such as 2m. They produce a revised result with the same key and
-    /// a `revision` field. Default: `auto` for a new job that can have it and declares neither
-    /// a bound on out-of-orderness nor `late`; otherwise 0s.
+    /// a `revision` field. Default: `auto` for a new job without sessions that can have it, and
+    /// declares neither a bound on out-of-orderness nor `late`; otherwise 0s.
     #[schemars(rename = "allowed_lateness", with = "Option<String>")]
     pub allowed_lateness_ms: i64,
     /// When results are emitted: `on_close` (default), when the window closes; `on_change`, also
@@ -276,7 +276,8 @@ pub struct Time {
     /// The time zone of timestamps that have none, such as Asia/Kolkata. Default: UTC.
     pub time_zone: Option<String>,
     /// How far a record's event time can be behind the latest event time without being late, such
-    /// as 5s. Default: 0s, except that the records stored when the job begins count in any order.
+    /// as 5s. Default: 5s for a new job that sorts by time, and otherwise 0s. Without this field,
+    /// the records stored when the job begins count in any order.
     #[schemars(rename = "max_out_of_orderness", with = "Option<String>")]
     pub max_out_of_orderness_ms: i64,
     /// The time without records after which a source partition is idle and no longer holds back the

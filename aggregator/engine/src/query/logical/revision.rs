@@ -2,7 +2,8 @@
 //! In any other order, or with retractions, the operator keeps them all and revises their results.
 
 use super::{
-    Firing, NamedScalar, Operator, Over, OverCall, PlanError, RankFunction, Relation, Role, SortKey,
+    Firing, NamedScalar, Operator, Over, OverCall, PlanError, RankFunction, Relation, Role,
+    SortKey, WINDOW_COLUMNS,
 };
 use crate::query::declaration::Text;
 
@@ -23,7 +24,7 @@ impl Relation {
         let time = key.expression.clone();
         let has_values =
             self.inputs_of(&time).is_ok() && self.role_of(&time) != Some(Role::ProcessingTime);
-        over.order_if_revised = (has_values && over.is_cumulative()).then(|| vec![key]);
+        over.order_if_revised = (has_values && over.looks_back()).then(|| vec![key]);
         let input = match self.clone().in_order_of(&time, "OVER") {
             Ok(sorted) => sorted,
             Err(_) if over.revise(firing) => self,
@@ -81,6 +82,52 @@ impl Relation {
         }
     }
 
+    /// Lets each OVER on windows, of this job or of another, revise its rows, if its functions allow
+    /// that and only projections and filters follow it. Returns true if there is one.
+    pub fn revise_over_windows(&mut self) -> bool {
+        let [input] = &mut self.inputs[..] else {
+            return false;
+        };
+        let over = match &mut self.operator {
+            Operator::Project(_) | Operator::Filter(_) => return input.revise_over_windows(),
+            Operator::Over(over) if over.firing.is_none() => over,
+            _ => return false,
+        };
+        let Some(key) = over.order_if_revised.iter().flatten().next() else {
+            return false;
+        };
+        let is_by_window =
+            (key.expression.column_name()).is_some_and(|it| WINDOW_COLUMNS.contains(&it));
+        let mut windows = input.clone();
+        if !matches!(windows.operator, Operator::Sort(_)) || !windows.reopen_windows(is_by_window) {
+            return false;
+        }
+        (over.order_by, over.firing) = (over.order_if_revised.clone(), Some(Firing::Continuous));
+        *input = windows.inputs.remove(0);
+        input.revise_over_windows();
+        true
+    }
+
+    /// Undoes [`Relation::in_order_of`] for the windows whose rows these are. Returns false if there
+    /// are none. A topic has windows if it is sorted by one of their columns.
+    fn reopen_windows(&mut self, is_by_window: bool) -> bool {
+        match (&mut self.operator, &mut self.inputs[..]) {
+            (Operator::Aggregate(it), _) if it.firing == Firing::Final => {
+                it.firing = Firing::PerWindow;
+                true
+            }
+            (Operator::Scan(scan), _) if is_by_window => {
+                scan.has_optional_time |= std::mem::take(&mut scan.is_ordered_by_field);
+                true
+            }
+            (
+                Operator::Project(_) | Operator::Filter(_) | Operator::Sort(_) | Operator::Over(_),
+                [input],
+            ) => input.reopen_windows(is_by_window),
+            _ => false,
+        }
+    }
+
     /// Adapts an OVER that was planned before its topic was known to be a table.
     pub(super) fn take_retractions(&mut self) -> Result<(), PlanError> {
         let (Operator::Over(over), [input]) = (&mut self.operator, &mut self.inputs[..]) else {
@@ -106,9 +153,14 @@ impl Over {
         self.order_if_revised.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// Lets the operator take rows in any order. Returns false, and changes nothing, if it cannot.
+    /// Lets a cumulative operator take rows in any order. Returns false, and changes nothing, for
+    /// any other: a sliding frame would lose the bound on its state.
     pub(super) fn revise(&mut self, firing: Firing) -> bool {
-        if let Some(keys) = &self.order_if_revised {
+        if let Some(keys) = self
+            .order_if_revised
+            .as_ref()
+            .filter(|_| self.is_cumulative())
+        {
             (self.order_by, self.firing) = (Some(keys.clone()), Some(firing));
         }
         self.firing.is_some()
@@ -117,8 +169,14 @@ impl Over {
     /// True for the calls that Flink can order by any column: LAG, ranks, and aggregates over the
     /// current row and all before it.
     fn is_cumulative(&self) -> bool {
+        let mut frames = self.calls.iter().filter_map(|(_, call)| call.frame());
+        self.looks_back() && frames.all(|it| it.is_cumulative())
+    }
+
+    /// True if no result depends on a later row.
+    fn looks_back(&self) -> bool {
         self.calls.iter().all(|(_, call)| match call {
-            OverCall::Aggregate { frame, .. } => frame.is_cumulative(),
+            OverCall::Aggregate { frame, .. } => frame.trailing().is_some(),
             OverCall::Lag { offset, .. } => *offset >= 0,
             OverCall::Number(_) => true,
             OverCall::Distribution(_) | OverCall::Nth(..) | OverCall::Interpolate(_) => false,

@@ -47,6 +47,7 @@ pub const NOON_MS: i64 = 1_767_268_800_000;
 /// | `explain` | Prints the plan. |
 /// | `warnings` | Prints the warnings about the declaration. |
 /// | `failures` | Prints the warnings about the results and change events up to `flush`. |
+/// | `marks` | Prints the times of the results that have missed a change since the last `marks`. |
 /// | `flush` | Prints the new output. |
 /// | `show key bounds letter` | Also prints result keys, window bounds or dead letter values. |
 ///
@@ -139,6 +140,11 @@ impl Session {
                     .chain(of_changes)
                     .chain(of_inaccuracies(&failures));
                 output = Ok(in_lines(warnings.map(|it| it.text)));
+            }
+            "marks" => {
+                let marks = self.rig().merger.take_dropped().times;
+                let ranges = marks.ranges().iter();
+                output = Ok(in_lines(ranges.map(|it| format!("{}..{}", it.from, it.to))));
             }
             "show" => self.shown = argument,
             _ => panic!("unknown command '{word}'"),

@@ -8,8 +8,7 @@ use streamgauge_protocol::batch::retain::retain;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, Pieces, ReadError, TimestampType};
 use streamgauge_protocol::memory::Wait;
 
-/// Producers set timestamps, so a record of a period can follow later ones. A partition is read
-/// until so many records in a row are past the period.
+/// No longer used: a query reads all records of its period, in whatever order they come.
 pub const PAST_PERIOD_RECORDS_MAX: usize = 10_000;
 /// With more than this in the buffers, batches are taken without waiting for other partitions.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
@@ -34,8 +33,6 @@ pub(super) struct Partition {
     depth: usize,
     pub batches: VecDeque<(BatchHeader, Bytes)>,
     bytes: usize,
-    /// The records in a row that were past the period.
-    past_period: usize,
 }
 
 #[derive(Debug, Default)]
@@ -44,8 +41,6 @@ pub(super) struct Scan {
     pub partitions: BTreeMap<i32, Partition>,
     /// True once the query follows new records.
     pub is_live: bool,
-    /// True if a partition was left because of [`PAST_PERIOD_RECORDS_MAX`].
-    pub has_skipped_tail: bool,
     bytes: usize,
     open: Option<Open>,
 }
@@ -58,20 +53,14 @@ struct Open {
 }
 
 impl Partition {
-    fn within_period(&mut self, piece: BatchRecords) -> Result<Option<BatchRecords>, ReadError> {
+    fn within_period(&self, piece: BatchRecords) -> Result<Option<BatchRecords>, ReadError> {
         let period = &self.scan.period;
         if *period == (i64::MIN..i64::MAX) {
             return Ok(Some(piece));
         }
         let mut is_kept = Vec::new();
         for record in piece.iter() {
-            let time = record?.timestamp;
-            self.past_period = if time < period.end {
-                0
-            } else {
-                self.past_period + 1
-            };
-            is_kept.push(period.contains(&time));
+            is_kept.push(period.contains(&record?.timestamp));
         }
         Ok(match (is_kept.contains(&true), is_kept.contains(&false)) {
             (false, _) => None,
@@ -89,7 +78,6 @@ impl Scan {
             depth,
             batches: VecDeque::new(),
             bytes: 0,
-            past_period: 0,
         };
         self.partitions.insert(partition.scan.source, partition);
     }
@@ -220,8 +208,7 @@ impl Scan {
         // Append times never go back.
         let is_past = header.timestamp_type() == TimestampType::LogAppendTime
             && header.max_timestamp > scan.last_ms.min(scan.period.end);
-        if is_past || partition.past_period >= PAST_PERIOD_RECORDS_MAX {
-            self.has_skipped_tail |= !is_past && header.next_offset() < scan.offsets.end;
+        if is_past {
             scan.offsets.start = scan.offsets.end;
             partition.batches.clear();
             freed = partition.bytes;

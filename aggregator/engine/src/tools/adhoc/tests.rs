@@ -367,13 +367,13 @@ fn a_period_has_the_records_that_follow_later_ones() {
     let count = |log| {
         let period = NOW_MS - 165_000..NOW_MS - 100_000;
         let mut rig = Rig::new("SELECT count(*) FROM orders", log, period, OPTIONS);
-        (rig.read().1.concat(), rig.run.tally().has_skipped_tail)
+        rig.read().1.concat()
     };
-    assert_eq!(count(orders()), (r#"{"count":2}"#.to_owned(), false));
-    let later = vec![(0, json!({})); PAST_PERIOD_RECORDS_MAX];
+    assert_eq!(count(orders()), r#"{"count":2}"#);
+    let later = vec![(0, json!({})); 20_000];
     assert_eq!(
         count([orders(), later, orders()].concat()),
-        (r#"{"count":2}"#.to_owned(), true)
+        r#"{"count":4}"#
     );
 }
 

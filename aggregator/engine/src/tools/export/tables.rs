@@ -6,6 +6,7 @@ use super::input::{EventTime, Input};
 use super::layout::{Declared, Layout};
 use super::query::{Query, RecordKey};
 use super::{interval, literal, quoted};
+use crate::compiled::plan::{DEFAULT_BOUND_MS, Plan};
 use crate::formats::source::Start;
 use crate::query::logical::ChangelogMode;
 
@@ -69,7 +70,9 @@ impl Translator<'_> {
         columns.extend(input.layout.columns(&fields)?);
         columns.extend(input.metadata.iter().cloned());
         // Flink's SQL allows for a millisecond less than it says.
-        let bound = interval(self.job.time.max_out_of_orderness_ms + 1);
+        let plan = Plan::compile(self.job).ok().filter(Plan::defaults_to_bound);
+        let bound_ms = plan.map_or(self.job.time.max_out_of_orderness_ms, |_| DEFAULT_BOUND_MS);
+        let bound = interval(bound_ms + 1);
         columns.extend([
             format!("`$time` {time}"),
             format!("WATERMARK FOR `$time` AS `$time` - {bound}"),

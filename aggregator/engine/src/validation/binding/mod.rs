@@ -8,6 +8,7 @@ use super::check::{CompileFailure, SourceTopic, compile, in_lines, parse, parts_
 use crate::compiled::plan::Plan;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, DeclaredLateness, INPUTS_MAX, planner};
+use crate::types::required::Required;
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
@@ -123,17 +124,36 @@ fn with_inherited_lateness(text: String, find: &impl Fn(&str) -> SourceTopic) ->
 }
 
 /// The text of a version that has `allowed_lateness: auto`, if it can and declares nothing else.
-/// This needs `metadata.version` 33.
+/// This needs `metadata.version` 33, and leaves out the jobs that need [`with_defaults`].
 pub fn with_default_lateness(text: String) -> String {
-    let defaults = |job| Plan::compile(&job).is_ok_and(|plan| plan.defaults_to_auto_lateness(&job));
-    let bindings = Bindings::of(&text);
-    match !bindings.auto_lateness && parse(&text).is_ok_and(defaults) {
-        true => Bindings {
-            auto_lateness: true,
-            ..bindings
-        }
-        .apply_to(&text),
-        false => text,
+    with_defaults_of(Required::Level33, text)
+}
+
+/// The text of a new version at `metadata.version` 34. If it declares nothing about lateness, it
+/// gets `allowed_lateness: auto`, or else waits 5 s if it sorts by time.
+pub fn with_defaults(text: String) -> String {
+    with_defaults_of(Required::Level34, text)
+}
+
+/// The `metadata.version` from which a job that supports `allowed_lateness: auto` can have it.
+pub fn level_of_auto_lateness(plan: &Plan) -> i16 {
+    plan.level_of_default_lateness() as i16
+}
+
+fn with_defaults_of(level: Required, text: String) -> String {
+    let Some((plan, job)) = parse(&text)
+        .ok()
+        .and_then(|job| Some((Plan::compile(&job).ok()?, job)))
+    else {
+        return text;
+    };
+    let (before, mut bindings) = (Bindings::of(&text), Bindings::of(&text));
+    bindings.auto_lateness |=
+        plan.defaults_to_auto_lateness(&job) && plan.level_of_default_lateness() <= level;
+    bindings.default_bound |= plan.defaults_to_bound() && level >= Required::Level34;
+    match bindings == before {
+        true => text,
+        false => bindings.apply_to(&text),
     }
 }
 

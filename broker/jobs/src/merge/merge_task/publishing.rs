@@ -42,6 +42,7 @@ impl Running {
                 source_position: self.merger.source_position(),
                 floor: self.merger.floor(),
                 newest_ms: self.bookkeeper.ledger().newest_ms(),
+                newest_by_source: self.bookkeeper.ledger().newest_by_source(),
             };
             drop(reply.send(state));
         }

@@ -1,5 +1,6 @@
 //! Windows made of panes: tumbling, hopping, cumulative.
 
+mod closed;
 mod revising;
 mod totals;
 
@@ -259,6 +260,31 @@ impl PanesOfGroup {
         }
         reported
     }
+
+    /// Copies the state that [`GroupWindows::forget`] is about to drop.
+    fn archive(&self, rules: &PaneRules, late_at: i64, name: &[u8], to: &mut impl Archive) {
+        if !rules.has_floor {
+            return;
+        }
+        let is_done = |(window, _): &(&Window, _)| is_final(**window, self.next, late_at);
+        let mut reported = self.reported.iter().take_while(is_done).peekable();
+        for row in self
+            .panes
+            .iter()
+            .take_while(|row| row.is_needless(rules, self.next, late_at))
+        {
+            let same = reported.next_if(|(window, _)| window.end() == row.span.end());
+            to.append(
+                row.span.end(),
+                name,
+                Some(&row.aggregates),
+                same.map(|it| *it.1),
+            );
+        }
+        for (window, reported) in reported {
+            to.append(window.end(), name, None, Some(*reported));
+        }
+    }
 }
 
 impl GroupWindows for PanesOfGroup {
@@ -369,31 +395,8 @@ impl GroupWindows for PanesOfGroup {
         self.next = self.find_next(&rules.assigner);
     }
 
-    fn archive(&self, rules: &PaneRules, late_at: i64, name: &[u8], to: &mut impl Archive) {
-        if !rules.has_floor {
-            return;
-        }
-        let is_done = |(window, _): &(&Window, _)| is_final(**window, self.next, late_at);
-        let mut reported = self.reported.iter().take_while(is_done).peekable();
-        for row in self
-            .panes
-            .iter()
-            .take_while(|row| row.is_needless(rules, self.next, late_at))
-        {
-            let same = reported.next_if(|(window, _)| window.end() == row.span.end());
-            to.append(
-                row.span.end(),
-                name,
-                Some(&row.aggregates),
-                same.map(|it| *it.1),
-            );
-        }
-        for (window, reported) in reported {
-            to.append(window.end(), name, None, Some(*reported));
-        }
-    }
-
-    fn forget(&mut self, rules: &PaneRules, late_at: i64) {
+    fn forget(&mut self, rules: &PaneRules, late_at: i64, name: &[u8], archive: &mut impl Archive) {
+        self.archive(rules, late_at, name, archive);
         let next = self.next;
         while let Some(row) = self
             .panes

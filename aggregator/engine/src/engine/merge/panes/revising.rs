@@ -2,14 +2,15 @@
 //! [`ClosedPanes`]. So records that are on time cost the same, and one more copy of each pane.
 //!
 //! A report first stores the late rows, then revises their windows, and then emits the windows that
-//! have ended. Each item of a snapshot begins with a byte that says whose it is.
+//! have ended.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
 
+use super::closed::ClosedPanes;
 use super::{Known, PaneRules, PanesOfGroup};
 use crate::engine::merge::ClosedState;
-use crate::engine::merge::closed::ClosedPanes;
+use crate::engine::merge::blocks::{CLOSED, OPEN, state_with_blocks};
 use crate::engine::merge::group::{GroupReporter, Shared};
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reported, Reporter, StateSize};
 use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, put_items};
@@ -22,9 +23,6 @@ use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::partial::RowBytes;
 use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::{Pane, Window};
-
-const OPEN: u8 = 0;
-const CLOSED: u8 = 1;
 
 type Open = Windows<PanesOfGroup, ClosedPanes>;
 
@@ -388,16 +386,12 @@ impl Operator for RevisingWindows {
         rows.iter().map(is_late).sum()
     }
 
-    fn set_watermark(&mut self, watermark: i64) {
-        self.watermark = watermark;
-    }
-
     fn report(&mut self, due: Due, floor: i64, reporter: &mut dyn Reporter) -> bool {
         let is_done =
             self.report_revisions(reporter) && self.open.report(due, self.watermark, reporter);
         if is_done {
             self.closed_to = self.watermark;
-            self.open.archive.expire(floor);
+            self.open.archive.blocks.expire(floor);
         }
         is_done
     }
@@ -406,77 +400,5 @@ impl Operator for RevisingWindows {
         !self.late.is_empty() || !self.revisions.is_empty()
     }
 
-    fn has_due(&self, over_at: i64, _floor: i64) -> bool {
-        self.open.has_due(over_at, over_at)
-    }
-
-    fn next_due(&self) -> Option<i64> {
-        self.open.next_due()
-    }
-
-    fn open_panes(&self) -> Vec<Window> {
-        self.open.open_panes()
-    }
-
-    fn size(&self) -> StateSize {
-        self.open.size()
-    }
-
-    fn closed_state(&self) -> ClosedState {
-        self.open.archive.blocks.as_closed()
-    }
-
-    fn reserved_bytes(&self) -> usize {
-        self.open.reserved_bytes()
-    }
-
-    fn knows_changes(&self) -> bool {
-        self.open.knows_changes() && self.open.archive.blocks.knows_changes()
-    }
-
-    fn begin_save(&mut self, extent: Extent) {
-        self.open.begin_save(extent);
-        self.open.archive.blocks.begin_save(extent);
-    }
-
-    fn save(&mut self, out: &mut Vec<u8>, bytes: usize) {
-        let mut items = Vec::new();
-        self.open.save(&mut items, bytes);
-        put_items(out, OPEN, &items);
-        while out.len() < bytes
-            && let Some(items) = self.open.archive.blocks.save()
-        {
-            put_items(out, CLOSED, &items);
-        }
-    }
-
-    fn early_bytes(&self) -> usize {
-        self.open.early_bytes() + self.open.archive.blocks.early_bytes()
-    }
-
-    fn restore(&mut self, item: &[u8]) -> Result<(), CodecError> {
-        match item {
-            [OPEN, item @ ..] => self.open.restore(item),
-            [CLOSED, item @ ..] => self.open.archive.blocks.restore(&(), item),
-            _ => Err(Reader::new("snapshot of windows", item).invalid("an item has no owner")),
-        }
-    }
-
-    fn finish_restore(&mut self) {
-        self.closed_to = self.watermark;
-        self.open.finish_restore();
-        self.open.archive.blocks.finish_restore();
-    }
-
-    fn attach(&mut self, backing: &Backing) {
-        self.open.archive.blocks.attach(&(), &backing.child(CLOSED));
-    }
-
-    fn cached(&self) -> Cached {
-        self.open.archive.blocks.cached().uncounted()
-    }
-
-    fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {
-        self.open.archive.blocks.caches(visit);
-    }
+    state_with_blocks!();
 }

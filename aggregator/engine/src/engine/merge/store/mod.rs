@@ -103,7 +103,7 @@ pub(super) trait AnyStore<Context> {
         ClosedState {
             bytes: self.size().bytes,
             expiry: self.expiry(),
-            bytes_max: None,
+            ..ClosedState::default()
         }
     }
 }

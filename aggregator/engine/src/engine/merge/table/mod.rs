@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::hint::black_box;
 use std::marker::PhantomData;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::forward::forward;
@@ -42,6 +43,15 @@ pub(super) struct Table<X> {
     has_gaps: bool,
     /// The earliest of the times that stand in for missing event times.
     written_from: Option<i64>,
+    /// Before this time, a row may have been valid of which [`Versions::lacks_earlier`] tells nothing.
+    dropped_to: i64,
+}
+
+/// The lookups whose answers a new version changes.
+pub(super) struct Superseded {
+    pub times: Range<i64>,
+    /// The value that found the version before it, unless lookups go by the keys.
+    pub found_by: Option<Arc<[u8]>>,
 }
 
 /// The time of a lookup or of a new version.
@@ -114,6 +124,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             index: Store::default(),
             has_gaps: false,
             written_from: None,
+            dropped_to: i64::MIN,
         }
     }
 
@@ -153,6 +164,40 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             }
             row.add_at(at, version);
         });
+    }
+
+    /// Call this before a version is put. `None` if it has the columns of the one before it.
+    pub fn superseded_by(&self, at: At, change: &Change<'_>) -> Option<Superseded> {
+        let row = self.rows.get(change.key);
+        let later = row.map_or(0, |it| it.versions.partition_point(|it| it.is_up_to(at)));
+        let version = |at: usize| row?.versions.get(at);
+        let before = later.checked_sub(1).and_then(version);
+        (before.and_then(|it| it.columns.as_deref()) != change.columns).then(|| Superseded {
+            times: at.time..version(later).map_or(i64::MAX, |next| next.time),
+            found_by: before
+                .and_then(|it| it.indexed.clone())
+                .filter(|_| !self.is_by_key),
+        })
+    }
+
+    /// True if a lookup of this value may need a version that was dropped here.
+    pub fn may_have_dropped(&self, value: &[u8], time: At, late_at: i64) -> bool {
+        let is_before =
+            |row: &Versions<X>| row.versions.front().is_none_or(|it| !it.is_up_to(time));
+        if time.time > late_at.saturating_sub(self.kept_ms) {
+            return false;
+        }
+        // The index has no trace of a dropped version.
+        match self.is_by_key.then(|| self.rows.get(value)) {
+            Some(Some(row)) if !is_before(row) => false,
+            Some(Some(row)) if row.lacks_earlier => true,
+            _ => time.time < self.dropped_to,
+        }
+    }
+
+    /// Notes that versions up to this time may have been dropped before a restart.
+    pub fn note_restart(&mut self, time: i64) {
+        self.dropped_to = time;
     }
 
     /// Notes that the table has a version with this substitute time, in any partition.
@@ -272,6 +317,12 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
                 return;
             };
             row.lacks_earlier = version.columns.is_some();
+            let ended_at = match row.versions.front() {
+                _ if version.columns.is_none() => version.time,
+                Some(next) if !self.is_by_key => next.time,
+                _ => i64::MIN,
+            };
+            self.dropped_to = self.dropped_to.max(ended_at);
             row.bytes -= version.bytes();
             version.leave(&mut self.index, key);
         })

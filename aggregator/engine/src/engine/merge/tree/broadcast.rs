@@ -57,6 +57,15 @@ impl Bypass {
 }
 
 impl TreeOperator {
+    /// Tells the lookups how far combine may have done their work. Call this after each report.
+    pub(super) fn note_joined_rows(&mut self) {
+        if std::mem::take(&mut self.has_joined_rows) || !self.is_first_task {
+            for at in self.tree.broadcasts.iter().flat_map(|way| &way.steps) {
+                self.stages[*at].note_unseen_rows(self.watermark);
+            }
+        }
+    }
+
     /// Takes an event of [`crate::compiled::tree::BROADCAST_COUNTS`].
     pub(super) fn add_broadcast_counts(
         &mut self,
@@ -64,6 +73,7 @@ impl TreeOperator {
         reporter: &mut dyn Reporter,
     ) -> Result<Added, CodecError> {
         let time = event.position.event_time;
+        self.has_joined_rows = true;
         self.first_time = Some(self.first_time.map_or(time, |first| first.min(time)));
         let mut reader = Reader::new("counts of a broadcast join", event.payload);
         let (lookups, misses) = (reader.unsigned()?, reader.unsigned()?);

@@ -1,4 +1,11 @@
 //! Deduplication that lets the first row of each key through, and never revises it.
+//!
+//! With a TTL and a floor, a key also keeps the times of its earlier first rows, so that a late row
+//! is compared with those around its own time.
+//!
+//! ```text
+//! cell   the end of the last period signed | with a floor, each earlier one: its distance unsigned
+//! ```
 
 use std::sync::Arc;
 
@@ -7,37 +14,101 @@ use super::{Context, Functions, Stage, prefetch, state_in};
 use crate::compiled::flow::KeyColumns;
 use crate::compiled::tree::{FirstSeen, Loaded, Node, Output};
 use crate::engine::merge::store::{AnyStore, Cell, Lifetime, Store, Timers};
-use crate::types::codec::{CodecError, Reader, put_signed};
+use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
+use crate::windowing::incomplete::Loss;
+
+/// A key keeps so many periods before its last one.
+const EARLIER_MAX: usize = 255;
 
 #[derive(Debug)]
 pub(super) struct FirstSeenStage {
     distinct: Arc<FirstSeen>,
     seen: Store<Seen>,
+    has_floor: bool,
     /// Memory for keys.
     keys: Vec<u8>,
 }
 
-/// The last event time at which a row with the key is a duplicate.
+/// The periods in which a row with the key is a duplicate, each by its last event time.
+#[derive(Debug)]
+struct Seen {
+    /// `i64::MIN` if there is none.
+    last: i64,
+    /// In their order. Few keys have any.
+    earlier: Option<Box<Earlier>>,
+}
+
 #[derive(Debug, Default)]
-struct Seen(Option<i64>);
+struct Earlier(Vec<i64>);
+
+impl Default for Seen {
+    fn default() -> Seen {
+        Seen {
+            last: i64::MIN,
+            earlier: None,
+        }
+    }
+}
 
 impl FirstSeenStage {
-    pub fn new(distinct: &Arc<FirstSeen>) -> FirstSeenStage {
+    pub fn new(distinct: &Arc<FirstSeen>, has_floor: bool) -> FirstSeenStage {
         FirstSeenStage {
             distinct: Arc::clone(distinct),
             seen: Store::with_lifetime(Arc::clone(distinct)),
+            has_floor,
             keys: Vec::new(),
         }
     }
 
     #[inline]
-    fn pass_if_first(&mut self, key: &[u8], head: Head, row: &[u8], out: &mut Changes) {
-        let within_ms = self.distinct.within_ms;
-        let until = within_ms.map_or(i64::MAX, |it| head.time().saturating_add(it - 1));
-        let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| it.0 < Some(head.time()));
-        if (self.seen).update_if(key, is_first, |seen| seen.0 = Some(until)) {
-            out.push(head, &[row]);
+    fn pass_if_first(&mut self, key: &[u8], head: Head, row: &[u8], context: &mut Context<'_>) {
+        let (within_ms, time) = (self.distinct.within_ms, head.time());
+        let until = within_ms.map_or(i64::MAX, |it| time.saturating_add(it - 1));
+        let Some(within_ms) = within_ms.filter(|_| self.has_floor) else {
+            let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| it.last < time);
+            if (self.seen).update_if(key, is_first, |seen| seen.last = until) {
+                context.out.push(head, &[row]);
+            }
+            return;
+        };
+        // The first row of its period may be forgotten.
+        let mut is_doubtful = time <= context.clock.closed_at;
+        let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| !it.has(time, within_ms));
+        if (self.seen).update_if(key, is_first, |seen| is_doubtful |= !seen.add(until)) {
+            context.out.push(head, &[row]);
+            if is_doubtful && until <= context.clock.over_at {
+                (context.reporter).mark(Loss::Indirect, time..time + 1, 0);
+            }
         }
+    }
+}
+
+impl Seen {
+    fn earlier(&self) -> &[i64] {
+        self.earlier.as_ref().map_or(&[], |it| &it.0)
+    }
+
+    /// True if a row that has passed is less than `within_ms` from this time.
+    #[inline]
+    fn has(&self, time: i64, within_ms: i64) -> bool {
+        let is_near = |until: &i64| {
+            until.saturating_sub(within_ms - 1).abs_diff(time) < within_ms.unsigned_abs()
+        };
+        self.last >= time && self.earlier().iter().chain([&self.last]).any(is_near)
+    }
+
+    /// Returns false if the period is before all that the key has room for.
+    #[inline]
+    fn add(&mut self, until: i64) -> bool {
+        let other = self.last.min(until);
+        self.last = self.last.max(until);
+        if other == i64::MIN {
+            return true;
+        }
+        let earlier = &mut self.earlier.get_or_insert_default().0;
+        let at = earlier.partition_point(|it| *it < other);
+        earlier.insert(at, other);
+        earlier.len() <= EARLIER_MAX || earlier.remove(0) != until
     }
 }
 
@@ -50,7 +121,7 @@ impl Stage for FirstSeenStage {
     ) -> Result<(), String> {
         let mut key = std::mem::take(&mut self.keys);
         Output::encode_key(&self.distinct.by, row, head.position, &mut key)?;
-        self.pass_if_first(&key, head, row.bytes, context.out);
+        self.pass_if_first(&key, head, row.bytes, context);
         self.keys = key;
         Ok(())
     }
@@ -77,7 +148,7 @@ impl Stage for FirstSeenStage {
             if key.is_empty() {
                 return prefetch::take_encoded(self, head, row, context);
             }
-            self.pass_if_first(key, head, row, context.out);
+            self.pass_if_first(key, head, row, context);
             Ok(())
         });
         self.keys = bytes;
@@ -98,11 +169,17 @@ impl Stage for FirstSeenStage {
 
 impl Lifetime<Seen> for FirstSeen {
     fn end(&self, seen: &Seen) -> Option<i64> {
-        seen.0
+        Some(seen.last).filter(|it| *it > i64::MIN)
     }
 
-    fn expire(&self, seen: &mut Seen, _time: i64) {
-        seen.0 = None;
+    fn expire(&self, seen: &mut Seen, time: i64) {
+        seen.earlier.take_if(|earlier| {
+            earlier.0.retain(|until| *until > time);
+            earlier.0.is_empty()
+        });
+        if seen.last <= time {
+            *seen = Seen::default();
+        }
     }
 }
 
@@ -110,22 +187,29 @@ impl Cell for Seen {
     type Context = Functions;
 
     fn timers(&self) -> Option<Timers> {
-        let expiry = Some(self.0?).filter(|until| *until < i64::MAX);
-        Some(Timers {
+        (self.last > i64::MIN).then(|| Timers {
             deadline: None,
-            expiry,
+            expiry: Some(*self.earlier().first().unwrap_or(&self.last)).filter(|it| *it < i64::MAX),
         })
     }
 
     fn bytes(&self) -> usize {
-        0
+        size_of_val(self.earlier())
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        put_signed(out, self.0.unwrap_or(i64::MIN));
+        put_signed(out, self.last);
+        for until in self.earlier() {
+            put_unsigned(out, self.last.abs_diff(*until));
+        }
     }
 
     fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<Seen, CodecError> {
-        Ok(Seen(Some(reader.signed()?)))
+        let (last, mut earlier) = (reader.signed()?, Vec::new());
+        while !reader.is_empty() {
+            earlier.push(last.saturating_sub_unsigned(reader.unsigned()?));
+        }
+        let earlier = (!earlier.is_empty()).then(|| Box::new(Earlier(earlier)));
+        Ok(Seen { last, earlier })
     }
 }

@@ -63,6 +63,12 @@ impl Latest {
                     .out
                     .push(Head::retraction(position, head.time()), &[&old]);
                 memory = old;
+            } else if head.is_retraction()
+                && head.position.offset < 0
+                && head.time() <= context.clock.closed_at
+            {
+                // A session is taken back once a longer one ends, which can be after its expiry here.
+                context.reporter.dropped(head.time(), 1);
             }
             if !head.is_retraction() {
                 context.out.push(head, &[columns]);

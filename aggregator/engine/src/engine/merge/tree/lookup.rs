@@ -1,5 +1,7 @@
 //! Temporal joins: each left row meets the versions of the right rows that were valid at its time.
 //! `merge/table` keeps the versions, and `compiled/tree/lookup.rs` says where they come from.
+//!
+//! No pair is revised. `stale.rs` marks the results of a version that comes after its lookups.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -9,6 +11,7 @@ use super::changes::{Changes, Head};
 use super::join::{Progress, pad};
 use super::order::Ordered;
 use super::spool::Spooled;
+use super::stale::Lookups;
 use super::{Context, Functions, STEP_ROWS, Stage, state_in};
 use crate::compiled::flow::{KeyColumns, split_source};
 use crate::compiled::tree::{
@@ -36,6 +39,8 @@ pub(super) struct LookupStage {
     time_slot: Option<usize>,
     share: Option<Share>,
     progress: Progress,
+    /// Set for a join by event time.
+    lookups: Option<Lookups>,
     /// Memory for keys.
     keys: Vec<u8>,
 }
@@ -99,6 +104,7 @@ impl LookupStage {
             },
             share,
             progress: Progress::default(),
+            lookups: (join.bound == JoinBound::AsOfEventTime).then(Lookups::default),
             keys: Vec::new(),
         }
     }
@@ -144,18 +150,27 @@ impl LookupStage {
         } else {
             i64::MIN
         };
-        self.state.table.put_at(
-            exact(context.node, time, || nanos_of(version.tie)),
-            Change {
-                key: version.key,
-                time,
-                columns: columns.or(is_kept.then_some(&stored[..])),
-                found_by: is_found.then_some(&self.keys[..]),
-                follows_gap: version.follows_gap,
-                may_lack_earlier: version.may_lack_earlier,
-                has_substitute_time: version.has_substitute_time,
-            },
-        );
+        let at = exact(context.node, time, || nanos_of(version.tie));
+        let change = Change {
+            key: version.key,
+            time,
+            columns: columns.or(is_kept.then_some(&stored[..])),
+            found_by: is_found.then_some(&self.keys[..]),
+            follows_gap: version.follows_gap,
+            may_lack_earlier: version.may_lack_earlier,
+            has_substitute_time: version.has_substitute_time,
+        };
+        if let Some(lookups) = self.lookups.as_ref().filter(|it| it.have_reached(time))
+            && let Some(superseded) = self.state.table.superseded_by(at, &change)
+        {
+            let value = if is_by_key {
+                Some(change.key)
+            } else {
+                change.found_by
+            };
+            lookups.mark(value, &superseded, context.reporter);
+        }
+        self.state.table.put_at(at, change);
     }
 
     /// Takes a row of which `rank` would keep one for each key. The version at a time is the row
@@ -238,7 +253,19 @@ impl LookupStage {
                 pad(node, 0, head, left, context.out);
                 return Ok(());
             }
-            if let Some((Found::Row(right), Some(_))) = found {
+            let mut note = |value: &[u8], context: &mut Context<'_>| {
+                let Some(lookups) = &mut self.lookups else {
+                    return;
+                };
+                lookups.note(value, head.time());
+                let (time, closed_at) = (time_of(head, left), context.clock.closed_at);
+                if progress.tried == 0 && self.state.table.may_have_dropped(value, time, closed_at)
+                {
+                    context.reporter.dropped(head.time(), 1);
+                }
+            };
+            if let Some((Found::Row(right), Some(range))) = found {
+                note(&self.keys[range.clone()], context);
                 let rights = right.into_iter().map(columns);
                 return pair(join, head, left, Some(rights), &mut progress, context);
             }
@@ -246,6 +273,9 @@ impl LookupStage {
             row.load(&context.node.slots[0], left);
             let has_key = join.keys[0].encode(&row.row, &mut key)?;
             context.count_bad_values(&row);
+            if has_key {
+                note(&key, context);
+            }
             let rights = self.state.table.rows_at(&key, time_of(head, left));
             let rights = has_key.then(|| rights.map(|stored| columns_of(stored, has_ties)));
             pair(join, head, left, rights, &mut progress, context)
@@ -522,6 +552,10 @@ impl Stage for LookupStage {
         self.look_up_run(&mut waiting, context);
         self.state.waiting.front = waiting;
         true
+    }
+
+    fn note_unseen_rows(&mut self, time: i64) {
+        self.lookups.iter_mut().for_each(|it| it.note_unseen(time));
     }
 
     fn held_bytes(&self) -> usize {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use super::changes::{Changes, Head};
 use super::order::by_exact_time;
 use super::{Context, Functions, STEP_PAIRS, Stage, State, StateMut};
-use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::flow::{split_source, write_object};
 use crate::compiled::tree::{Loaded, Match};
@@ -91,7 +90,7 @@ impl MatchStage {
                 true
             });
             if is_taken && Some(head.time()) <= self.ended_to {
-                context.reporter.inaccurate(Inaccuracy::OutOfOrder);
+                context.reporter.dropped(head.time(), 1);
             }
             (offered, taken) = (offered + 1, taken + usize::from(is_taken));
             let grown_bytes = self.searches.size().bytes.saturating_sub(state_bytes);

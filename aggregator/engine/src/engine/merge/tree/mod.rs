@@ -16,6 +16,7 @@ mod change_table;
 mod changes;
 mod column_change;
 mod converter;
+mod expiry;
 mod fill;
 mod first_seen;
 mod join;
@@ -36,6 +37,7 @@ mod sender;
 mod sink;
 mod sort;
 mod spool;
+mod stale;
 mod stateless;
 #[path = "../../../legacy/temporal.rs"]
 mod temporal;
@@ -64,6 +66,7 @@ use broadcast::Bypass;
 use change_table::ChangeTable;
 use changes::{Changes, Head};
 pub(super) use converter::{Converter, Times};
+use expiry::Expiry;
 use latest::FirstResults;
 use reorder::ReorderQueue;
 pub(super) use revised::LatestOperator;
@@ -103,6 +106,14 @@ pub(super) struct TreeOperator {
     is_paced: bool,
     /// See [`Job::keeps_closed_windows`].
     keeps_closed: bool,
+    /// One for each node.
+    expiries: Vec<Expiry>,
+    /// The watermark of the report that is being made, and that of the last complete one.
+    watermark: i64,
+    reported_watermark: i64,
+    /// True if combine may have joined records since the last report. It tells only the first task.
+    has_joined_rows: bool,
+    is_first_task: bool,
     /// See [`Operator::set_backlog`]. Each batch sets it, so it is in no snapshot.
     is_backlog: bool,
     /// The nodes that emit only at the end; see [`Operator::defer_to_end`].
@@ -185,6 +196,10 @@ trait Stage: Debug + Send {
     fn closed_bytes_max(&self) -> Option<usize> {
         None
     }
+
+    /// Says that rows up to this time may have passed the node without its knowledge: before a
+    /// restart, or joined by combine.
+    fn note_unseen_rows(&mut self, _time: i64) {}
 
     /// See [`TreeOperator::expired_to`].
     fn set_expired_to(&mut self, _time: i64) {}
@@ -311,7 +326,9 @@ impl TreeOperator {
                     }
                 }
                 Kind::Rank(rank) => Box::new(rank::RankStage::new(rank, tree.rewrite_ms)),
-                Kind::FirstSeen(it) => Box::new(first_seen::FirstSeenStage::new(it)),
+                Kind::FirstSeen(it) => {
+                    Box::new(first_seen::FirstSeenStage::new(it, job.has_floor()))
+                }
                 Kind::Sort(keys) => Box::new(sort::SortStage::new(keys)),
                 Kind::Over(over) => over::stage(over),
                 Kind::Fill(fill) => Box::new(fill::FillStage::new(fill)),
@@ -327,7 +344,7 @@ impl TreeOperator {
                         Box::new(temporal::TemporalStage::new(join))
                     }
                     None if !join.nearest.is_empty() => Box::new(nearest::NearestStage::new(join)),
-                    None => Box::new(join::JoinStage::new(node, join)),
+                    None => Box::new(join::JoinStage::new(node, join, job.has_floor())),
                 },
                 Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
                 Kind::Sink { .. }
@@ -339,13 +356,25 @@ impl TreeOperator {
             }
         };
         let having = tree.last_aggregation();
+        let stages = Vec::from_iter(tree.nodes.iter().enumerate().map(stage));
+        let expiries = tree
+            .nodes
+            .iter()
+            .zip(&stages)
+            .map(|(node, stage)| match job.has_floor() {
+                true => Expiry::of(tree, node, stage.firing()),
+                false => Expiry::None,
+            });
         let passage = |at| (!having.contains(&at)).then(Passage::default);
         TreeOperator {
             passages: (0..tree.nodes.len()).map(passage).collect(),
             bypasses: Bypass::of_nodes(tree, job.stages().map(Arc::as_ref)),
             first_time: None,
             tree: Arc::clone(tree),
-            stages: tree.nodes.iter().enumerate().map(stage).collect(),
+            expiries: expiries.collect(),
+            watermark: WATERMARK_MIN,
+            reported_watermark: WATERMARK_MIN,
+            stages,
             tables: (0..tree.scans.len())
                 .map(|scan| ChangeTable::new(tree, job.stages(), scan, partition))
                 .collect(),
@@ -356,6 +385,8 @@ impl TreeOperator {
             done: 0,
             is_paced,
             keeps_closed: job.keeps_closed_windows(),
+            has_joined_rows: false,
+            is_first_task: partition == 0,
             is_backlog: false,
             deferred: Vec::new(),
             late_at: WATERMARK_MIN,
@@ -375,6 +406,7 @@ impl TreeOperator {
             .rposition(|inbox| inbox.bytes() >= INBOX_BYTES);
         let paused = self.paused.take();
         let at = crowded.filter(|_| paused.is_none()).unwrap_or(self.done);
+        let clock = self.clock_of(at, clock);
         let consumer = tree.nodes.get(at).and_then(|node| node.parent);
         let first_results = consumer.map(|edge| self.stages[edge.node].first_results());
         let Some((node, stage)) = tree.nodes.get(at).zip(self.stages.get_mut(at)) else {

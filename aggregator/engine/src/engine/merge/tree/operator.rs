@@ -5,10 +5,9 @@
 //! project differently. The tables of changes follow the nodes, and the queues that reorder rows
 //! come last.
 
-use super::Functions;
-use super::Stage;
 use super::change_table::{Output, Target, defer};
 use super::changes::{Changes, Head};
+use super::expiry::Expiry;
 use super::{Clock, Context, STEP_ROWS, State, StateMut, TreeOperator, has_ended};
 use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::{Written, split_source};
@@ -17,7 +16,6 @@ use crate::compiled::tree::{Action, BROADCAST_COUNTS, Kind, Node, Upsert};
 use crate::engine::merge::exchange::Item;
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
-use crate::engine::merge::store::AnyStore;
 use crate::engine::merge::store::{Backing, Cache, Cached, put_item, put_items};
 use crate::engine::merge::{ClosedState, PaneSpill};
 use crate::formats::decode::reading::Reading;
@@ -60,38 +58,6 @@ impl TreeOperator {
             .filter_map(|(node, queue)| Some((node, StateMut::Store(queue.as_mut()?.store_mut()))));
         let all = all.filter(|(_, state)| !matches!(state, StateMut::None));
         all.chain(tables).chain(queues)
-    }
-
-    /// The stores whose cells stay down to the floor, each with its node.
-    fn closed_stores(&self) -> impl Iterator<Item = (&Node, &dyn Stage, &dyn AnyStore<Functions>)> {
-        let all = self
-            .tree
-            .nodes
-            .iter()
-            .zip(&self.stages)
-            .take_while(|_| self.keeps_closed);
-        all.filter_map(|(node, stage)| {
-            let State::Store(store) = stage.state() else {
-                return None;
-            };
-            let ends_with_window = match &node.kind {
-                Kind::Latest { ends_with_window } => *ends_with_window,
-                Kind::Aggregate(_) | Kind::Rank(_) => stage.firing() == Firing::PerWindow,
-                Kind::Sink { .. } => !self.tree.has_unbounded_state(),
-                Kind::Join(join) => join.lookup.is_some(),
-                _ => false,
-            };
-            ends_with_window.then_some((node, &**stage, store))
-        })
-    }
-
-    /// The part of those stores that counts towards no limit. A lookup's table counts with all its
-    /// versions, since its current rows stay whatever the floor is.
-    fn uncounted(&self) -> Cached {
-        let of_windows = self
-            .closed_stores()
-            .filter(|it| !matches!(it.0.kind, Kind::Join(_)));
-        of_windows.map(|(.., store)| store.cached()).sum()
     }
 
     /// Adds the event of a scan that has a view.
@@ -284,6 +250,7 @@ impl Operator for TreeOperator {
     }
 
     fn set_watermark(&mut self, watermark: i64) {
+        self.watermark = watermark;
         for stage in &mut self.stages {
             if let StateMut::Operator(operator) = stage.state_mut() {
                 operator.set_watermark(watermark);
@@ -296,16 +263,8 @@ impl Operator for TreeOperator {
             State::Operator(operator) => Some(operator.closed_state()),
             _ => None,
         });
-        // A table without replaced versions has nothing that the floor could free.
-        let stores = self
-            .closed_stores()
-            .filter(|(.., store)| store.expiry().is_some());
-        let of_stores = stores.map(|(_, stage, store)| ClosedState {
-            bytes_max: stage.closed_bytes_max(),
-            ..store.as_closed()
-        });
         of_panes
-            .chain(of_stores)
+            .chain(self.closed_state_of_stores())
             .fold(ClosedState::default(), ClosedState::plus)
     }
 
@@ -447,6 +406,8 @@ impl Operator for TreeOperator {
             queue.has_whole_round = false;
         }
         (self.done, self.late_at, self.first_time) = (0, late_at, None);
+        self.reported_watermark = self.watermark;
+        self.note_joined_rows();
         true
     }
 
@@ -454,8 +415,13 @@ impl Operator for TreeOperator {
         self.tree
             .nodes
             .iter()
-            .zip(&self.stages)
-            .any(|(node, stage)| {
+            .zip(self.stages.iter().zip(&self.expiries))
+            .any(|(node, (stage, expiry))| {
+                // Beyond the watermark, such state is either gone or no longer counts.
+                let late_at = match expiry {
+                    Expiry::Watermark | Expiry::Floor(_) => over_at,
+                    Expiry::None | Expiry::Table => late_at,
+                };
                 let [over_at, late_at] =
                     [over_at, late_at].map(|it| it.saturating_sub(node.delay_ms));
                 match (stage.state(), stage.firing()) {
@@ -490,8 +456,10 @@ impl Operator for TreeOperator {
     }
 
     fn next_final(&self) -> Option<i64> {
-        let all = self.tree.nodes.iter().zip(&self.stages);
-        let times = all.filter_map(|(node, stage)| {
+        let all = self.tree.nodes.iter().zip(&self.stages).zip(&self.expiries);
+        // No watermark frees what is kept down to the floor.
+        let all = all.filter(|(_, expiry)| matches!(expiry, Expiry::None | Expiry::Watermark));
+        let times = all.filter_map(|((node, stage), _)| {
             let is_final = stage.firing() == Firing::Final;
             let time = match stage.state() {
                 State::None => None,
@@ -544,9 +512,9 @@ impl Operator for TreeOperator {
         for table in self.tables.iter().flatten() {
             size.groups -= table.uncounted();
         }
-        let uncounted = self.uncounted();
-        size.groups = size.groups.saturating_sub(uncounted.cells);
-        size.bytes = size.bytes.saturating_sub(uncounted.logical_bytes);
+        let (cells, bytes) = self.uncounted();
+        size.groups = size.groups.saturating_sub(cells);
+        size.bytes = size.bytes.saturating_sub(bytes);
         size
     }
 
@@ -650,6 +618,7 @@ impl Operator for TreeOperator {
             self.late_at = reader.signed()?;
             for table in self.stages.iter_mut().filter_map(|stage| stage.table()) {
                 table.restore_head(&mut reader)?;
+                table.note_restart(self.late_at);
             }
             return reader.finish();
         }
@@ -674,6 +643,8 @@ impl Operator for TreeOperator {
     }
 
     fn finish_restore(&mut self) {
+        self.reported_watermark = self.watermark;
+        (self.stages.iter_mut()).for_each(|it| it.note_unseen_rows(self.watermark));
         for (_, state) in self.states_mut() {
             match state {
                 StateMut::None => {}
@@ -701,7 +672,7 @@ impl Operator for TreeOperator {
             State::Operator(operator) => operator.cached(),
         });
         let mut all: Cached = parts.sum();
-        all.logical_bytes -= self.uncounted().logical_bytes;
+        all.logical_bytes -= self.uncounted().1;
         all
     }
 

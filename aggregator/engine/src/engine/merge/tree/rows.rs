@@ -1,5 +1,7 @@
 //! Turns what an aggregation or a pattern reports into rows for the node above it.
 
+use std::ops::Range;
+
 use super::changes::Head;
 use super::latest::{FIRST, FirstResults};
 use super::{Context, STEP_ROWS};
@@ -15,6 +17,7 @@ use crate::types::codec::put_bytes;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
+use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::SourceRecord;
 use crate::windowing::window::Window;
 
@@ -187,6 +190,14 @@ impl Reporter for Context<'_> {
 
     fn unreadable(&mut self, reason: String, record: SourceRecord) {
         self.reporter.unreadable(reason, record);
+    }
+
+    fn mark(&mut self, cause: Loss, times: Range<i64>, count: u64) {
+        self.reporter.mark(cause, times, count);
+    }
+
+    fn note_session(&mut self, session: Window) {
+        self.reporter.note_session(session);
     }
 
     fn fail_query(&mut self, reason: &str) {

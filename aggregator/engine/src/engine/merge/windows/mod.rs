@@ -148,8 +148,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             return;
         };
         let (assigner, before) = (&self.shared.assigner, group.next());
-        group.archive(assigner, late_at, name, &mut self.archive);
-        group.forget(assigner, late_at);
+        group.forget(assigner, late_at, name, &mut self.archive);
         change(group, assigner);
         let (is_listed, task) = (
             before.is_some() && group.next() == before,
@@ -198,6 +197,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
                 return Ok(Added::Late(window));
             }
             let aggregates = Aggregates::decode(&self.shared.layout, row.accumulators)?;
+            self.archive.note_row(row, late_at);
             group.add(&self.shared, row.pane, aggregates, late_at);
             let next = group.next();
             let id = self.groups.insert(row.group, &self.shared);
@@ -213,13 +213,13 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         };
         let assigner = &self.shared.assigner;
         // The row must not meet what was closed before it came.
-        group.archive(assigner, late_at, name, &mut self.archive);
-        group.forget(assigner, late_at);
+        group.forget(assigner, late_at, name, &mut self.archive);
         if let Some(window) = group.late_window(assigner, row.pane, late_at)? {
             self.groups.store(id, &self.shared);
             return Ok(Added::Late(window));
         }
         let aggregates = Aggregates::decode(&self.shared.layout, row.accumulators)?;
+        self.archive.note_row(row, late_at);
         let before = group.next();
         group.add(&self.shared, row.pane, aggregates, late_at);
         let next = group.next();
@@ -446,8 +446,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             over_at,
         };
         group.report(&self.shared, late_at, &mut reporter);
-        group.archive(&self.shared.assigner, late_at, name, &mut self.archive);
-        group.forget(&self.shared.assigner, late_at);
+        group.forget(&self.shared.assigner, late_at, name, &mut self.archive);
         let task = Task::of(group, &self.shared.assigner, late_at);
         if !matches!(task, Task::Drop) {
             self.groups.store(id, &self.shared);
@@ -509,8 +508,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
         }
         self.note_change(id);
         if let Some((name, group)) = self.groups.load(id, &self.shared) {
-            group.archive(&self.shared.assigner, late_at, name, &mut self.archive);
-            group.forget(&self.shared.assigner, late_at);
+            group.forget(&self.shared.assigner, late_at, name, &mut self.archive);
             self.groups.store(id, &self.shared);
         }
     }
@@ -575,8 +573,13 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
             && self.report_due(due, late_at, reporter);
         if is_done {
             self.forget(late_at);
+            self.archive.report_missed(reporter);
         }
         is_done
+    }
+
+    fn set_watermark(&mut self, watermark: i64) {
+        self.archive.set_watermark(watermark);
     }
 
     fn spill_panes(
@@ -723,6 +726,7 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
 
     fn finish_restore(&mut self) {
         self.unsaved.set_saved();
+        self.archive.finish_restore();
         for id in self.groups.ids() {
             match self.groups.next(id) {
                 Some(window) => self.schedule(id, Task::Report(window)),

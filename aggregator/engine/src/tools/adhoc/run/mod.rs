@@ -86,7 +86,7 @@ pub struct Tally {
     pub tombstones: u64,
     /// By reason.
     pub unreadable: BTreeMap<String, Unreadable>,
-    /// See [`super::PAST_PERIOD_RECORDS_MAX`].
+    /// Always false, since a query reads all records of its period.
     pub has_skipped_tail: bool,
 }
 
@@ -410,7 +410,7 @@ impl Run {
         Tally {
             records: (counters.records_in).saturating_sub(self.one_row.0.len() as u64),
             tombstones: tombstones.map_or(0, |it| it.count),
-            has_skipped_tail: self.scan.has_skipped_tail,
+            has_skipped_tail: false,
             ..tally
         }
     }

@@ -1,5 +1,7 @@
 //! Finds the filter and the order by which a query can skip stretches of one input.
 
+use std::cmp::Ordering;
+
 use super::index::Stretch;
 use super::survey::{PATH_STEPS_MAX, SurveyedField, read_format};
 use crate::compiled::plan::Plan;
@@ -9,6 +11,7 @@ use crate::formats::format::{FORMATS, Format};
 use crate::parser::OrderKey;
 use crate::query::expression::Expression;
 use crate::query::expression::ranges::{Extent, Kind, Leaf, Monotone, Necessary};
+use crate::types::value::Value;
 
 /// A place in an order. Rows with greater scores come first.
 pub(super) type Score = i128;
@@ -75,6 +78,23 @@ impl Demand {
             filter,
             field,
         })
+    }
+
+    /// Leaves out the records from this timestamp on. The bounds are then those of timestamps, or a
+    /// scan limit would be spent on the newest records.
+    pub fn until(mut self, end_ms: i64) -> Demand {
+        let end = Necessary::NotBeyond(
+            Leaf::Timestamp.into(),
+            Ordering::Greater,
+            Value::Int(end_ms.saturating_sub(1)),
+        );
+        self.order
+            .take_if(|(value, _)| matches!(value.leaf, Leaf::Field(_)));
+        Demand {
+            filter: Necessary::All(vec![self.filter, end]),
+            field: Some((Leaf::Timestamp, SurveyedField::default())),
+            order: self.order,
+        }
     }
 
     pub fn can_skip(&self) -> bool {

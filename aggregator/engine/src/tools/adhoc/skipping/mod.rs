@@ -57,6 +57,8 @@ pub struct Skipping {
 struct Input {
     topic: String,
     demand: Demand,
+    /// The last timestamp that the query reads.
+    last_ms: i64,
     partitions: BTreeMap<i32, Partition>,
     stretches: Vec<Rated>,
     /// True once a stretch has had a time or a number in the field.
@@ -137,6 +139,18 @@ impl Skipping {
         query: &AdHoc,
         plan: &Plan,
         settings: &Settings,
+        limits: (usize, u64),
+        has_schemas: bool,
+    ) -> Option<Skipping> {
+        Skipping::until(None, query, plan, settings, limits, has_schemas)
+    }
+
+    /// Like [`Skipping::new`], for a query that leaves out the timestamps from `end_ms` on.
+    pub fn until(
+        end_ms: Option<i64>,
+        query: &AdHoc,
+        plan: &Plan,
+        settings: &Settings,
         (rows_max, bytes_max): (usize, u64),
         has_schemas: bool,
     ) -> Option<Skipping> {
@@ -147,9 +161,11 @@ impl Skipping {
             let format = format_text(&source.format, written.map(|it| &*it.1)).filter(|_| {
                 has_schemas || !matches!(source.format, Format::Avro | Format::Protobuf)
             });
+            let demand = Demand::of(plan, number, order, format).unwrap_or_default();
             Input {
                 topic: source.topic.clone(),
-                demand: Demand::of(plan, number, order, format).unwrap_or_default(),
+                demand: end_ms.into_iter().fold(demand, Demand::until),
+                last_ms: end_ms.map_or(i64::MAX, |it| it.saturating_sub(1)),
                 partitions: BTreeMap::new(),
                 stretches: Vec::new(),
                 has_ordered_values: false,
@@ -349,6 +365,7 @@ impl Input {
         rest.end = stretch.offsets.start;
         partition.surveyed_bytes = partition.surveyed_bytes.saturating_add(stretch.bytes);
         partition.has_candidate = false;
+        stretch.max_timestamp = stretch.max_timestamp.min(self.last_ms);
         let mut values = stretch.values.iter();
         self.has_ordered_values |= values.clone().any(|it| it.ends().is_some());
         let may_match = stretch.bytes > 0 && self.demand.may_match(&stretch);

@@ -3,6 +3,10 @@
 //! Each side keeps its rows by key. An insert is paired with the rows of the other side, and a
 //! retraction takes the same pairs back. An outer join pads a row that has no partner with NULLs:
 //! once no partner is due any more, or after each batch if there is no bound.
+//!
+//! With a floor, a key has a cell for each *slice* of time, so that its old rows stay on disk. The
+//! number of the slice follows the key. A left row lies in the slice of its time, and a right row
+//! in each slice that can have its partners.
 
 mod entry;
 mod partners;
@@ -19,6 +23,9 @@ use partners::Partners;
 
 /// The rows of fewer keys stay in the processor's cache anyway.
 const PREFETCHED_MIN: usize = if cfg!(test) { 2 } else { 512 };
+/// A slice is as long as so many intervals, so that few right rows are stored twice.
+const SLICE_INTERVALS: i64 = if cfg!(test) { 1 } else { 16 };
+const SLICE_MS_MIN: i64 = if cfg!(test) { 1 } else { 10_000 };
 
 #[derive(Debug)]
 pub(super) struct JoinStage {
@@ -30,6 +37,11 @@ pub(super) struct JoinStage {
     key: Vec<u8>,
     keys: Vec<u8>,
     progress: Progress,
+    slice_ms: Option<i64>,
+    /// The slices that are done with the current row.
+    slices_done: i64,
+    /// Memory for keys with their slices.
+    sliced_keys: Vec<u8>,
 }
 
 /// How far the pairs of a row have been emitted.
@@ -41,9 +53,18 @@ pub(super) struct Progress {
 }
 
 impl JoinStage {
-    pub fn new(node: &Node, join: &Arc<Join>) -> JoinStage {
+    pub fn new(node: &Node, join: &Arc<Join>, has_floor: bool) -> JoinStage {
         let [left, right] = [0, 1].map(|side| KeyColumns::of(&join.keys[side], &node.slots[side]));
+        let slice_ms = match join.bound {
+            JoinBound::Window => Some(1),
+            bound => {
+                (bound.length_ms()).map(|ms| SLICE_MS_MIN.max(ms.saturating_mul(SLICE_INTERVALS)))
+            }
+        };
         JoinStage {
+            slice_ms: slice_ms.filter(|_| has_floor),
+            slices_done: 0,
+            sliced_keys: Vec::new(),
             plain_keys: (left.zip(right).map(Into::into)).filter(|_| !join.keys[0].0.is_empty()),
             keys: Vec::new(),
             join: Arc::clone(join),
@@ -79,6 +100,64 @@ impl JoinStage {
             pad(context.node, head.side, head, row, context.out);
             return Ok(());
         }
+        let Some((first, last)) = self.slices_of(head) else {
+            return self.change_cell(key, head, row, context);
+        };
+        let (mut sliced, mut outcome) = (std::mem::take(&mut self.sliced_keys), Ok(()));
+        for slice in first + std::mem::take(&mut self.slices_done)..=last {
+            sliced.clear();
+            put_sliced(&mut sliced, key, slice);
+            outcome = self.change_cell(&sliced, head, row, context).and(outcome);
+            if context.is_row_unfinished {
+                self.slices_done = slice - first;
+                break;
+            }
+        }
+        self.sliced_keys = sliced;
+        outcome
+    }
+
+    /// The first and the last slice of a row; `None` without a floor.
+    #[inline]
+    fn slices_of(&self, head: Head) -> Option<(i64, i64)> {
+        let slice_ms = self.slice_ms?;
+        let (from, to) = match head.side {
+            0 => (head.time(), head.time()),
+            side => self.join.partner_times(side, head.time()),
+        };
+        Some((from.div_euclid(slice_ms), to.div_euclid(slice_ms)))
+    }
+
+    /// Reads into the processor's cache the cells of the first rows, whose keys these are.
+    fn prefetch_cells(&mut self, keys: &[&[u8]], inbox: &Changes) {
+        let (mut bytes, mut ranges) = (std::mem::take(&mut self.sliced_keys), Vec::new());
+        bytes.clear();
+        for (key, (head, _)) in keys.iter().zip(inbox.iter()) {
+            let Some((_, last)) = self.slices_of(head) else {
+                break;
+            };
+            let start = bytes.len();
+            put_sliced(&mut bytes, key, last);
+            ranges.push(start..bytes.len());
+        }
+        let sliced = Vec::from_iter(ranges.into_iter().map(|range| &bytes[range]));
+        let keys = if sliced.is_empty() { keys } else { &sliced };
+        if let Some((first, _)) = inbox.iter().next() {
+            for partners in self.partners.prefetch(keys) {
+                partners.prefetch(&self.join, first);
+            }
+        }
+        self.sliced_keys = bytes;
+    }
+
+    #[inline]
+    fn change_cell(
+        &mut self,
+        key: &[u8],
+        head: Head,
+        row: &[u8],
+        context: &mut Context<'_>,
+    ) -> Result<(), String> {
         self.partners.update(key, |partners| {
             let outcome = partners.change(&self.join, head, row, &mut self.progress, context);
             if !context.is_row_unfinished {
@@ -165,6 +244,12 @@ impl Join {
     }
 }
 
+#[inline]
+fn put_sliced(out: &mut Vec<u8>, key: &[u8], slice: i64) {
+    out.extend_from_slice(key);
+    out.extend_from_slice(&slice.to_be_bytes());
+}
+
 /// Emits a row with NULL in all columns of the other side.
 pub(super) fn pad(node: &Node, side: usize, head: Head, row: &[u8], out: &mut Changes) {
     out.write(head, |out| {
@@ -216,12 +301,8 @@ impl Stage for JoinStage {
         };
         let mut bytes = std::mem::take(&mut self.keys);
         let keys = prefetch::plain_keys(plain_keys, inbox, &mut bytes);
-        if self.partners.size().groups >= PREFETCHED_MIN
-            && let Some((first, _)) = inbox.iter().next()
-        {
-            for partners in self.partners.prefetch(&keys) {
-                partners.prefetch(&self.join, first);
-            }
+        if self.partners.size().groups >= PREFETCHED_MIN {
+            self.prefetch_cells(&keys, inbox);
         }
         prefetch::feed_keyed(inbox, &keys, context, |key, head, row, context| {
             if key.is_empty() || head.time() <= context.clock.closed_at {
@@ -239,6 +320,9 @@ impl Stage for JoinStage {
     fn prefetch(&self, node: &Node, inbox: &Changes) {
         prefetch::read_ahead(&self.partners, node, inbox, |head, row, key| {
             let has_key = self.join.keys[head.side].encode(&row.row, key).ok()?;
+            if let Some((_, last)) = self.slices_of(head) {
+                put_sliced(key, &[], last);
+            }
             has_key.then_some(())
         });
     }

@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 
 use super::entry::Entry;
 use super::{Progress, pad};
-use crate::compiled::failures::Inaccuracy;
 use crate::compiled::tree::Join;
 use crate::engine::merge::store::{Cell, Lifetime, Timers};
 use crate::engine::merge::tree::changes::Head;
@@ -169,7 +168,7 @@ impl Partners {
                 );
             }
             if other.is_padded() && other.partners() == 1 && !head.is_retraction() {
-                context.reporter.inaccurate(Inaccuracy::OutOfOrder);
+                context.reporter.dropped(position.event_time, 1);
             }
             if other.partners() == 0 && join.is_outer(other_side) {
                 self.timers

@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::Arguments;
-use crate::compiled::failures::Inaccuracy;
 use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
 use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
 use crate::engine::merge::tree::changes::{Changes, Head};
@@ -83,7 +82,7 @@ impl Stage for LeadStage {
                 false => partition.latest.max(head.time()),
             };
             if head.time() < partition.latest && over.has_sorted_input {
-                context.reporter.inaccurate(Inaccuracy::OutOfOrder);
+                context.reporter.dropped(head.time(), 1);
             }
             partition.expiry = (over.time_to_live_ms).map(|ms| partition.latest.saturating_add(ms));
             partition.push(waiting);

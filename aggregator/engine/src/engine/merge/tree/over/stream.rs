@@ -13,7 +13,6 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use super::{Arguments, Doubts};
-use crate::compiled::failures::Inaccuracy;
 use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
 use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
 use crate::engine::merge::tree::changes::{Changes, Head};
@@ -37,6 +36,8 @@ pub(super) struct StreamStage {
     /// columns, and the results that it has so far, all length-prefixed.
     peers: Changes,
     nanos_of_peers: u32,
+    /// The latest time of the rows that this task has emitted.
+    emitted_to: i64,
     /// How long a partition is needed after its latest row; `None` for ever.
     kept_ms: Option<i64>,
     key: Vec<u8>,
@@ -80,6 +81,7 @@ impl StreamStage {
             partitions: Store::default(),
             peers: Changes::default(),
             nanos_of_peers: 0,
+            emitted_to: i64::MIN,
             key: Vec::new(),
             arguments: Vec::new(),
             doubts: Doubts::default(),
@@ -106,9 +108,22 @@ impl StreamStage {
                     }
                 }
             });
-            count += 1;
+            (count, self.emitted_to) = (count + 1, self.emitted_to.max(head.time()));
         }
         self.peers.discard(count);
+    }
+
+    /// True if a RANGE frame that was emitted lacks a further row of its own time.
+    fn has_emitted_peer(&self, time: i64) -> bool {
+        let is_range = |call: &OverCall| matches!(call, OverCall::Aggregate { frame, .. } if frame.unit == FrameUnit::Range);
+        let is_own = |(_, parts)| {
+            Reader::new("peer", parts)
+                .bytes()
+                .is_ok_and(|key| key == self.key)
+        };
+        (self.peers.is_empty() || time <= self.emitted_to)
+            && self.over.calls.iter().any(is_range)
+            && !self.peers.iter().any(is_own)
     }
 }
 
@@ -135,6 +150,7 @@ impl Stage for StreamStage {
                 ..Arguments::of(call, row, head.position)?
             });
         }
+        let follows_peer = self.has_emitted_peer(head.time());
         self.partitions.update(&self.key, |partition| {
             // The watermark may not have come between the two rows.
             if partition.expiry.is_some_and(|expiry| head.time() > expiry) {
@@ -147,8 +163,10 @@ impl Stage for StreamStage {
                 partition.calls = over.calls.iter().map(new).collect();
                 partition.latest = head.time();
             }
-            if head.time() < partition.latest && over.has_sorted_input {
-                context.reporter.inaccurate(Inaccuracy::OutOfOrder);
+            let has_nanos = partition.calls.first().is_some_and(|it| it.nanos == nanos);
+            let is_behind = head.time() < partition.latest || is_peer && has_nanos && follows_peer;
+            if is_behind && over.has_sorted_input {
+                context.reporter.dropped(head.time(), 1);
             }
             partition.latest = partition.latest.max(head.time());
             partition.expiry = (self.kept_ms).map(|ms| partition.latest.saturating_add(ms));

@@ -25,6 +25,7 @@ use crate::engine::merge::exchange::Item;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
 use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, put_item, put_items};
 use crate::engine::merge::tree::Functions;
+use crate::engine::merge::usage::ClosedShare;
 use crate::types::codec::{CodecError, Reader, put_signed};
 use crate::windowing::accumulator::decode_all;
 use crate::windowing::partial::{Event, RowBytes, Upsert};
@@ -46,6 +47,7 @@ pub(in crate::engine::merge) struct LatestOperator {
     share: Share,
     /// See [`Job::keeps_closed_windows`].
     keeps_closed: bool,
+    watermark: i64,
     keys: LatestKeys,
     /// `None` for a filter.
     windows: Option<RetractingWindows>,
@@ -63,6 +65,7 @@ impl LatestOperator {
             upserts,
             share: Share::new(job, partition),
             keeps_closed: job.keeps_closed_windows(),
+            watermark: WATERMARK_MIN,
             keys: LatestKeys::new(upserts.key),
             windows: (!job.is_filter()).then(|| {
                 RetractingWindows::new(Rules {
@@ -124,6 +127,17 @@ impl LatestOperator {
     fn stores(&self) -> impl Iterator<Item = &dyn AnyStore<Functions>> {
         let groups = self.windows.iter().map(|windows| &windows.groups as _);
         std::iter::once(&self.keys.store as &dyn AnyStore<Functions>).chain(groups)
+    }
+
+    /// The cells and the bytes of a store that count towards no limit.
+    fn uncounted(&self, store: &dyn AnyStore<Functions>) -> (usize, usize) {
+        if !self.keeps_closed {
+            return (0, 0);
+        }
+        let period_ms = (self.windows.as_ref()).map_or(0, |it| it.rules.windows.reach_ms());
+        let share = ClosedShare::new(store.expiry(), self.watermark, period_ms);
+        let cached = store.cached();
+        (share.of(cached.cells), share.of(cached.logical_bytes))
     }
 
     /// In the order of [`KEYS`] and [`GROUPS`].
@@ -217,6 +231,10 @@ impl Operator for LatestOperator {
         is_done
     }
 
+    fn set_watermark(&mut self, watermark: i64) {
+        self.watermark = watermark;
+    }
+
     fn has_due(&self, over_at: i64, late_at: i64) -> bool {
         let mut expiries = self.stores().filter_map(|store| store.expiry());
         self.next_due().is_some_and(|time| time <= over_at) || expiries.any(|time| time <= late_at)
@@ -238,14 +256,8 @@ impl Operator for LatestOperator {
 
     fn size(&self) -> StateSize {
         let counted = |store: &dyn AnyStore<Functions>| {
-            let (size, cached) = (store.size(), store.cached());
-            match self.keeps_closed {
-                true => (
-                    size.groups - cached.cells,
-                    size.bytes - cached.logical_bytes,
-                ),
-                false => (size.groups, size.bytes),
-            }
+            let (size, (cells, bytes)) = (store.size(), self.uncounted(store));
+            (size.groups - cells, size.bytes - bytes)
         };
         StateSize {
             windows: usize::from(self.next_due().is_some()),
@@ -325,12 +337,9 @@ impl Operator for LatestOperator {
     }
 
     fn cached(&self) -> Cached {
-        let all: Cached = self.stores().map(|store| store.cached()).sum();
-        if self.keeps_closed {
-            all.uncounted()
-        } else {
-            all
-        }
+        let mut all: Cached = self.stores().map(|store| store.cached()).sum();
+        all.logical_bytes -= self.stores().map(|it| self.uncounted(it).1).sum::<usize>();
+        all
     }
 
     fn caches(&mut self, visit: &mut dyn FnMut(&mut dyn Cache)) {

@@ -92,6 +92,7 @@ pub(super) fn report(
         let aggregates = rows.aggregates(rules, window);
         let reported = rows.report(window, aggregates.as_deref(), before, output);
         rows.reported.insert(window, reported);
+        output.reporter.note_session(window);
     }
     rows.changed = Spans::default();
     for window in &waiting {

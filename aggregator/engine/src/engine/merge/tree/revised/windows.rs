@@ -55,6 +55,7 @@ impl RetractingWindows {
     /// Slices the groups, unless a window depends on other windows of its group.
     pub fn with_slices(mut self, job: &impl Job) -> RetractingWindows {
         let is_linked = self.rules.has_counters()
+            || self.rules.windows.is_session()
             || self.rules.forget_after_ms.is_some()
             || job.keeps_latest_only();
         self.slice_ms =

@@ -5,12 +5,19 @@
 //! would be cut. Once a session is longer than the maximum, each of its parts is a window of its
 //! own. This follows from the times of the records alone, so it does not matter in which order they
 //! arrive.
+//!
+//! With a floor, `closed.rs` keeps the closed sessions, and `revising.rs` reopens them for late
+//! rows. Without one, `ends.rs` finds the rows that a closed session has missed.
+
+mod closed;
+mod ends;
+mod revising;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::chunked::Chunked;
-use super::group::{GroupReporter, GroupWindows, Shared};
+use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::operator::Reported;
 use super::state::{StateReader, StateWriter};
 use crate::types::codec::CodecError;
@@ -18,6 +25,8 @@ use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::accumulator::counter::{LastReadings, successors};
 use crate::windowing::window::{SessionWindows, Window, WindowAssigner};
+pub(super) use ends::SessionEnds;
+pub(super) use revising::RevisingSessions;
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -50,6 +59,15 @@ struct Bounds {
     is_long: bool,
 }
 
+/// A window that its group is about to drop.
+pub(super) struct ClosedSession<'s> {
+    window: Window,
+    /// True if the window is one part of a long session.
+    is_long: bool,
+    group: &'s SessionsOfGroup,
+    parts: Range<usize>,
+}
+
 impl Part {
     fn accumulators(&self) -> Option<&[Accumulator]> {
         self.aggregates.as_ref().map(Aggregates::own)
@@ -61,17 +79,22 @@ impl Part {
     }
 }
 
+/// True if the session of these parts is longer than the maximum.
+fn is_long(sessions: &SessionWindows, parts: &[Bounds]) -> bool {
+    let ends = parts.first().zip(parts.last());
+    let length = ends.map_or(0, |(first, last)| {
+        last.span.end().abs_diff(first.span.start())
+    });
+    parts.iter().any(|part| part.is_long)
+        || (sessions.max_ms()).is_some_and(|max| length > max.unsigned_abs())
+}
+
 /// The windows that the parts of a session amount to, each with its parts.
 fn windows(sessions: &SessionWindows, parts: &[Bounds]) -> Vec<(Window, Range<usize>)> {
     let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
         return Vec::new();
     };
-    let length = last.span.end().abs_diff(first.span.start());
-    let is_long = parts.iter().any(|part| part.is_long)
-        || sessions
-            .max_ms()
-            .is_some_and(|max| length > max.unsigned_abs());
-    if !is_long {
+    if !is_long(sessions, parts) {
         let window = Window::new(first.span.start(), last.span.end());
         return window
             .into_iter()
@@ -405,11 +428,18 @@ impl GroupWindows for SessionsOfGroup {
                 false => self.report_total(rules, next, range, before, reporter),
             };
             self.reported.insert(next, reported);
+            reporter.reporter.note_session(next);
         }
         self.next = self.find_next(sessions, at);
     }
 
-    fn forget(&mut self, sessions: &SessionWindows, late_at: i64) {
+    fn forget(
+        &mut self,
+        sessions: &SessionWindows,
+        late_at: i64,
+        name: &[u8],
+        archive: &mut impl Archive,
+    ) {
         let next = self.next;
         let is_over = |window: &Window| {
             window.is_closed_at(late_at) && next.is_none_or(|next| *window < next)
@@ -417,8 +447,18 @@ impl GroupWindows for SessionsOfGroup {
         loop {
             let session = self.session_of(0);
             let (length, count) = (session.len(), self.parts.len());
-            let over = self.windows(sessions, session);
-            let over: Vec<_> = over.filter(|(window, _)| is_over(window)).collect();
+            let bounds = self.bounds(session);
+            let mut over = windows(sessions, &bounds);
+            over.retain(|(window, _)| is_over(window));
+            for (window, parts) in over.iter().cloned() {
+                let closed = ClosedSession {
+                    window,
+                    is_long: is_long(sessions, &bounds),
+                    group: self,
+                    parts,
+                };
+                archive.append_session(name, &closed);
+            }
             for at in over.iter().flat_map(|(_, parts)| parts.clone()) {
                 let part = self.parts.get(at).and_then(Part::accumulators);
                 let windows = WindowAssigner::Session(*sessions);
