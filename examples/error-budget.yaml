@@ -3,7 +3,7 @@
 #
 # At a burn rate of 1, the errors use up exactly the budget of an objective of 99.9 %.
 #
-# To try it (the rows of a minute come with the requests of the next one):
+# To try it (the rows of a minute come when it ends):
 #
 #   streamgauge topic create requests --partitions 2
 #   streamgauge apply -f examples/error-budget.yaml
@@ -12,6 +12,7 @@
 topic: error-budget
 description: The burn rate of each service, over five minutes and over an hour.
 time: { max_out_of_orderness: 2s }
+allowed_lateness: auto
 sql: |
   SELECT service, SUM(requests) OVER long AS requests_1h,
          SUM(errors) OVER short / SUM(requests) OVER short / 0.001 AS burn_5m,

@@ -140,7 +140,7 @@ pub(super) async fn tell_of_dropping(
     let note = |job: &Declaration| {
         let text = sources.bound(job).ok()?.text;
         let text = match level.supports(Feature::JobDefaults) {
-            true => with_defaults(text),
+            true => with_defaults(text, &|it| sources.find(it)),
             false => with_default_lateness(text),
         };
         on_dropping(&sources.plan_as_declared(&parse(&text).ok()?).ok()?)

@@ -44,7 +44,8 @@ impl Simulation {
                     "job {topic} reads its own results"
                 )));
             }
-            let job = parse(&with_defaults(self.sources.bound(job)?.text));
+            let text = self.sources.bound(job)?.text;
+            let job = parse(&with_defaults(text, &|it| self.sources.find(it)));
             let mut job = job.map_err(|it| CommandError::Refused(it.to_string()))?;
             // The timestamp of a record is the time at which the job reads it.
             job.time.clock = job.time.clock.and(Some(Clock::Append));

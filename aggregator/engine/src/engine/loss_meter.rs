@@ -9,7 +9,7 @@ use super::combine::counted_windows;
 use super::combine::tally::Tallies;
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::Plan;
-use crate::windowing::incomplete::{Incomplete, Overlap};
+use crate::windowing::incomplete::{Incomplete, Loss, Overlap};
 use crate::windowing::pane_counts::{LostRecords, PANES_MAX, PaneCount, PaneKey, counted_span};
 
 /// So many panes behind the watermark keep their counts.
@@ -43,9 +43,15 @@ impl LossMeter {
         for (key, count) in tallies.panes.iter().flat_map(|it| &it.by_pane) {
             self.add(plan, *key, count);
         }
-        if tallies.panes.as_ref().is_none_or(|it| it.has_overflowed) {
-            self.add_unmeasured(plan, &tallies.lost);
+        // The panes have the unreadable records, with their counts.
+        let has_panes = tallies.panes.as_ref().is_some_and(|it| !it.has_overflowed);
+        let mut others = Incomplete::default();
+        for range in tallies.lost.ranges() {
+            if !has_panes || range.cause != Loss::Unreadable {
+                others.add(range.cause, range.from, range.to);
+            }
         }
+        self.add_unmeasured(plan, &others);
     }
 
     pub fn add_late(&mut self, plan: &Plan, source: i32, time_ms: i64) {

@@ -15,20 +15,26 @@ const OVER: &str = "sql: SELECT v, count(*) OVER (ORDER BY t) AS n FROM s";
 const JOIN: &str = "join: [{ topic: u, on: s.k = u.k, within: 1m }]\nselect: { k: s.k }";
 const DISTINCT: &str = "distinct: { by: [k], within: 1m }\nselect: { k: k }";
 const TOTAL: &str = "sql: SELECT k, sum(n) AS n FROM rev GROUP BY k";
+const MOVING: &str =
+    "sql: SELECT sum(n) OVER (ORDER BY window_time ROWS 2 PRECEDING) AS s FROM rev";
 
-/// The text as a broker binds it, if the job `rev` has windows.
+/// The job `rev` has windows.
+fn find(name: &str) -> SourceTopic {
+    let rev = format!("topic: rev\nfrom: {{ topic: s }}\ntime: record\ngroup_by: [k]\n{MINUTES}");
+    SourceTopic::of((name == "rev").then_some(&*rev))
+}
+
+/// The text as a broker binds it.
 fn bound(query: &str) -> String {
     let head = match query.contains("sql:") {
         true => "",
         false => "from: { topic: s }\ntime: { field: t }\n",
     };
-    let rev = format!("topic: rev\nfrom: {{ topic: s }}\ntime: record\ngroup_by: [k]\n{MINUTES}");
-    let find = |name: &str| SourceTopic::of((name == "rev").then_some(&*rev));
     rebind(&format!("topic: t\n{head}{query}\n"), &find).unwrap()
 }
 
 fn new_job(query: &str) -> Plan {
-    compile("t", &with_defaults(bound(query))).unwrap()
+    compile("t", &with_defaults(bound(query), &find)).unwrap()
 }
 
 #[test]
@@ -48,6 +54,8 @@ fn a_new_job_revises_its_results_or_waits_for_records_to_sort() {
         (JOIN, true, 0),
         (DISTINCT, true, 0),
         (TOTAL, true, 0),
+        (MOVING, true, 0),
+        (&MOVING.replace("rev", "s"), false, 5_000),
         ("sql: SELECT k, count(*) AS n FROM s GROUP BY k", false, 0),
         (regular_join, false, 0),
         (SESSIONS, false, 0),
@@ -66,7 +74,7 @@ fn a_new_job_revises_its_results_or_waits_for_records_to_sort() {
 
 #[test]
 fn level_33_keeps_its_defaults_and_lacks_the_newer_state() {
-    for query in [JOIN, DISTINCT, PATTERN, TOTAL] {
+    for query in [JOIN, DISTINCT, PATTERN, TOTAL, MOVING] {
         assert_eq!(with_default_lateness(bound(query)), bound(query));
     }
     let level = |query: &str| {
@@ -91,8 +99,8 @@ fn a_job_that_drops_late_records_says_which_and_why() {
             Some("over 5s late, because the results of a pattern are final"),
         ),
         (
-            "sql: SELECT sum(n) OVER (ORDER BY window_time ROWS 2 PRECEDING) AS s FROM rev",
-            Some("keeps all its rows; to count them, set allowed_lateness: auto"),
+            &format!("{MOVING}\ntime: {{ max_out_of_orderness: 1s }}"),
+            Some("writes a table; to count them, set allowed_lateness: auto"),
         ),
         (OVER, Some("because the results of OVER are final")),
         (

@@ -91,19 +91,34 @@ impl Changelog {
 
     /// How a job takes these upserts; `None` if it can only append.
     pub fn upserts_for(&self, plan: &Plan) -> Option<Upserts> {
-        let lag_ms = match &plan.event_time {
+        plan.can_take_upserts().then_some(Upserts {
+            key: self.key,
+            lag_ms: self.lag_ms(plan),
+        })
+    }
+
+    fn lag_ms(&self, plan: &Plan) -> Option<i64> {
+        match &plan.event_time {
             _ if self.key == UpsertKey::Key => None,
             time if time.is_end_of_result() => Some(0),
             EventTime::Field { expression, .. } if expression.text() == "window_start" => {
                 self.window_ms.filter(|_| self.chain.len() == 1)
             }
             _ => None,
-        };
-        plan.can_take_upserts().then_some(Upserts {
-            key: self.key,
-            lag_ms,
-        })
+        }
     }
+}
+
+/// Set if the job goes by event time, and takes each revision in this topic as a new row: the most
+/// by which its event times are known to be before the timestamps.
+pub fn lag_of_appended_revisions(
+    plan: &Plan,
+    topic: &str,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Option<i64> {
+    let retracts = plan.latest.is_some() || plan.rules.is_some() || plan.reads_as_changelog(topic);
+    let changelog = Changelog::of(topic, find).filter(|_| !retracts && plan.can_be_late())?;
+    Some(changelog.lag_ms(plan).unwrap_or(0))
 }
 
 /// True if a job makes the topic, and each record replaces the row of its key for good.

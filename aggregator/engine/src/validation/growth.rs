@@ -137,7 +137,7 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
         }
         Kind::Over(over) if over.firing.is_some() => {
             let is_endless = over.firing == Some(Firing::Continuous) && !takes_table;
-            vec![(is_endless, Growth::OrderedRows)]
+            vec![(is_endless && over.reach.is_none(), Growth::OrderedRows)]
         }
         Kind::Over(over) => {
             let has_keys = !over.partition_by.is_empty();

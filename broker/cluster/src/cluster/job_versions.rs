@@ -297,9 +297,9 @@ pub fn text_for(
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
     // A job from before the defaults keeps its meaning until a reset. A rollup follows its source.
-    let with_defaults = match image.supports(Feature::JobDefaults) {
-        true => binding::with_defaults,
-        false => binding::with_default_lateness,
+    let with_defaults = |text| match image.supports(Feature::JobDefaults) {
+        true => binding::with_defaults(text, &|source| declaration_of(image, source)),
+        false => binding::with_default_lateness(text),
     };
     let gets_defaults = image.supports(Feature::AutoLateness)
         && kept.is_none_or(|old| !planner::is_legacy(old) && with_defaults(old.to_owned()) == old)

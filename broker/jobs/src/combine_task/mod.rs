@@ -12,6 +12,7 @@ mod producers;
 mod progress;
 mod read_ahead;
 mod reading;
+mod revisions;
 mod sending;
 mod store_wait;
 mod time;
@@ -298,6 +299,7 @@ impl<'a> Running<'a> {
         let mut covers = states.iter().flat_map(|state| &state.covers);
         let is_resumed = covers.any(|(at, cover)| cover.to_offset > task.start.start_offset(*at));
         let newest = producers::newest_of_all(&states);
+        let furthest = Vec::from_iter(states.iter().flat_map(|it| it.newest_by_source.clone()));
         for (index, state) in (0..).zip(states) {
             combiner.restore_floor(state.floor.unwrap_or(i64::MIN));
             combiner
@@ -316,6 +318,7 @@ impl<'a> Running<'a> {
             epochs.push(leader_epoch);
         }
         producers.resume(task, &mut combiner, &newest);
+        revisions::mark(task, &mut combiner, &furthest);
         let mut settings = task.job.cluster.changes();
         settings.mark_changed();
         task.pauses.set_of_store(None);

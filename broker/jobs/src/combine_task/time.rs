@@ -2,6 +2,7 @@
 
 use streamgauge_engine::combine::CombineError;
 use streamgauge_engine::combine::due::Due;
+use streamgauge_engine::job::Job as _;
 use streamgauge_engine::watermark::least_active;
 
 use super::{Running, combine_error};
@@ -29,6 +30,7 @@ impl Running<'_> {
         let mut targets = Vec::from_iter(of_window);
         targets.extend(wanted_ms);
         targets.extend(self.task.next_final.borrow().iter().flatten());
+        targets.extend(self.awaited_for_floor());
         targets.retain(|target| *target > reached_ms);
         if targets.is_empty() {
             return Ok(());
@@ -44,6 +46,17 @@ impl Running<'_> {
             self.flushed_at_ms = i64::MIN;
         }
         Ok(())
+    }
+
+    /// Nothing is due for state that stays down to the floor. But the floor follows the watermark,
+    /// which a partition without results holds back until somebody asks. Whole seconds save questions.
+    fn awaited_for_floor(&self) -> Option<i64> {
+        let plan = &self.task.plan;
+        let sources = self.task.sources.keys();
+        let newest_ms = sources.map(|it| self.combiner.newest_ms(*it)).max()?;
+        let time_ms =
+            newest_ms.checked_sub(plan.max_out_of_orderness_ms().saturating_add(1_000))?;
+        (plan.sends_events() && plan.keeps_closed_windows()).then(|| time_ms - time_ms % 1_000)
     }
 
     /// A later stage gets its time through all tasks of the first.

@@ -68,10 +68,11 @@ const FINAL: [&str; 5] = [
      select: { one: a.t, other: b.t }",
     "pattern: { by: [k], sequence: [a: v < 10, not: v >= 10], within: 1s }\nselect: { t: a.t }",
 ];
+const MOVING_SUM: &str = "sql: SELECT k, window_end, sum(s) OVER (PARTITION BY k \
+    ORDER BY window_time ROWS 2 PRECEDING) AS s FROM sums";
 /// These read the results of [`SUMS`].
 const OVER_RESULTS: [&str; 7] = [
-    "allowed_lateness: auto\nsql: SELECT k, window_end, sum(s) OVER (PARTITION BY k \
-     ORDER BY window_time ROWS 2 PRECEDING) AS s FROM sums",
+    MOVING_SUM,
     "allowed_lateness: auto\nsql: SELECT k, window_end, sum(s) OVER (PARTITION BY k \
      ORDER BY window_start RANGE INTERVAL '3' SECOND PRECEDING) AS s FROM sums",
     "sql: SELECT k, sum(s) AS s FROM sums GROUP BY k",
@@ -97,11 +98,12 @@ fn declaration(topic: &str, query: &str, lateness: &str) -> String {
 /// The topics of the jobs, with their declarations. The last one is checked.
 type Jobs = Vec<(&'static str, String)>;
 
-fn over_results(query: &str) -> Jobs {
+/// `bound` is empty, or a field of `time` with its comma.
+fn over_results(query: &str, bound: &str) -> Jobs {
     let sums = declaration("sums", SUMS, AUTO);
     let find = |name: &str| SourceTopic::of((name == "sums").then_some(&*sums));
-    let text = format!("topic: out\ntime: {{ idle_timeout: 400ms }}\n{query}\n");
-    let text = with_defaults(rebind(&text, &find).unwrap());
+    let text = format!("topic: out\ntime: {{ {bound} idle_timeout: 400ms }}\n{query}\n");
+    let text = with_defaults(rebind(&text, &find).unwrap(), &find);
     vec![("sums", sums), ("out", text)]
 }
 
@@ -263,7 +265,7 @@ fn with_auto_each_operator_converges_in_any_order_and_has_no_mark() {
         let at = seed as usize * 15 % (REVISING.len() + OVER_RESULTS.len());
         let jobs = match at.checked_sub(REVISING.len()) {
             None => vec![("out", declaration("out", REVISING[at], AUTO))],
-            Some(at) => over_results(OVER_RESULTS[at]),
+            Some(at) => over_results(OVER_RESULTS[at], ""),
         };
         let mut world = world(seed, 1 + seed as usize % 2, &jobs);
         let mut events = events(&mut world.random);
@@ -308,10 +310,57 @@ fn without_auto_every_wrong_row_lies_inside_a_mark() {
     }
 }
 
-/// Runs a job over batches that arrive one after the other.
+#[test]
+fn a_sliding_over_forgets_the_rows_below_the_floor_and_stays_exact() {
+    let by_time = MOVING_SUM.replace("ROWS 2", "RANGE INTERVAL '3' SECOND");
+    for query in [MOVING_SUM, &by_time] {
+        let jobs = over_results(query, "");
+        let events = Vec::from_iter((0..200).map(|at| event(at * 290, (at % 3) as u8)));
+        let expected = oracle(&jobs, &events);
+        let state_bytes = |disk_bytes: usize| {
+            let world = world(1, 1, &jobs);
+            world.cluster.set_disk(disk_bytes, usize::MAX);
+            let (cluster, events) = (&world.cluster, &events);
+            let bytes = world.live(|statuses, _, _| async move {
+                for chunk in events.chunks(40).chain([&[last_event()][..]]) {
+                    send(cluster, 0, chunk);
+                    sleep(Duration::from_secs(4)).await;
+                }
+                let merges = statuses.job("out").unwrap().merges;
+                let closed = merges.values().filter_map(|it| it.progress.closed_bytes);
+                closed
+                    .chain(merges.values().map(|it| it.state_bytes))
+                    .sum::<usize>()
+            });
+            assert_eq!(wrong(&rows(cluster, &jobs), &expected), [], "{query}");
+            bytes
+        };
+        let (few, all) = (state_bytes(20_000), state_bytes(1 << 40));
+        assert!(few * 3 < all, "{query}: {few} of {all}");
+    }
+}
+
+#[test]
+fn a_revision_that_counts_as_another_row_is_marked() {
+    let pattern = "from: { topic: sums, as: e }\nselect: { one: a.s, other: b.s }\n\
+        pattern: { by: [k], sequence: [a: s > 0, b: s > 0], within: 2s }";
+    for query in [MOVING_SUM, pattern] {
+        let jobs = over_results(query, "max_out_of_orderness: 1m,");
+        // The clock triggers the last window, so no watermark passes it.
+        let first = [event(100, 0), event(1_100, 0)];
+        assert_eq!(marks_of(&jobs, &[&first, &[event(1_200, 2)]]), []);
+        let marks = marks_of(&jobs, &[&first, &[event(1_200, 0)]]);
+        assert_eq!(marks, [(Loss::Late, 1_000, 3_000)], "{query}");
+    }
+}
+
 fn marks_after(query: &str, batches: &[&[Value]]) -> Vec<(Loss, i64, i64)> {
-    let jobs = vec![("out", declaration("out", query, ""))];
-    let world = world(1, 1, &jobs);
+    marks_of(&vec![("out", declaration("out", query, ""))], batches)
+}
+
+/// Runs the jobs over batches that arrive one after the other.
+fn marks_of(jobs: &Jobs, batches: &[&[Value]]) -> Vec<(Loss, i64, i64)> {
+    let world = world(1, 1, jobs);
     world.live(|_, _, _| async {
         for batch in batches {
             send(&world.cluster, 0, batch);

@@ -5,7 +5,7 @@ use super::Plan;
 use crate::compiled::tree::{Elements, Kind, Node, OVERLAP_MAX, Tree};
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, DeclaredLateness, Limits};
-use crate::query::logical::{Firing, JoinBound};
+use crate::query::logical::{Firing, JoinBound, Operator};
 use crate::types::required::Required;
 use crate::windowing::window::WindowAssigner;
 
@@ -42,18 +42,33 @@ impl Plan {
             _ if self.defaults_to_auto_lateness(declaration) => Some(AutoLateness::Default),
             _ => Some(AutoLateness::Withdrawn),
         };
-        self.has_over_on_windows = obstacle == Some("OVER")
-            && (declaration.tree.as_ref()).is_some_and(|it| it.root.clone().revise_over_windows());
+        self.has_over_on_windows = obstacle == Some("OVER") && self.may_revise_over(declaration);
         if bindings.default_bound && self.defaults_to_bound() {
             (self.max_out_of_orderness_ms, self.has_default_bound) = (DEFAULT_BOUND_MS, true);
         }
         Ok(())
     }
 
+    /// True if `auto` would turn each OVER into one that revises, and leave no other obstacle.
+    fn may_revise_over(&self, declaration: &Declaration) -> bool {
+        let (Some(tree), Some(logical)) = (&self.tree, &declaration.tree) else {
+            return false;
+        };
+        let mut root = logical.root.clone();
+        let yields = |node: &Node| match &node.kind {
+            Kind::Over(_) | Kind::Sort(_) => true,
+            Kind::Aggregate(it) if it.firing == Firing::Final => true,
+            _ => tree.obstacle(node).is_none(),
+        };
+        root.revise_over_windows()
+            && !(root.all().iter()).any(|it| matches!(it.operator, Operator::Sort(_)))
+            && tree.nodes.iter().all(yields)
+    }
+
     /// True if `allowed_lateness: auto` would correct the job's results for late records.
     pub fn supports_auto_lateness(&self) -> bool {
         let revises = |tree: &Tree| tree.final_operator().is_none() && tree.expires_by_time();
-        self.tree.as_deref().is_some_and(revises)
+        (self.has_over_on_windows || self.tree.as_deref().is_some_and(revises))
             && !self.event_time.follows_clock()
             && !self.has_legacy_planner
     }
@@ -66,6 +81,8 @@ impl Plan {
             && declaration.late.is_none()
             // A revised session has another key, so consumers would get tombstones.
             && !self.has_sessions()
+            // Its rows would become a table; but see `binding::with_defaults`.
+            && !self.has_over_on_windows
     }
 
     /// True if a new version waits for [`DEFAULT_BOUND_MS`]. The results of a job are in order.
@@ -145,13 +162,17 @@ impl Tree {
     }
 
     fn final_operator(&self) -> Option<&'static str> {
+        // The outermost operator is the one that the author has written.
+        self.nodes.iter().rev().find_map(|node| self.obstacle(node))
+    }
+
+    fn obstacle(&self, node: &Node) -> Option<&'static str> {
         const FINAL: &str = "windows below an operator that needs final rows";
         let of_windows = |windows: &WindowAssigner| {
             let overlaps = windows.reach_ms() / windows.step_ms(0)?.max(1);
             (overlaps > OVERLAP_MAX).then_some("more than 1,000 overlapping windows")
         };
-        // The outermost operator is the one that the author has written.
-        self.nodes.iter().rev().find_map(|node| match &node.kind {
+        match &node.kind {
             Kind::Over(it) => it
                 .firing
                 .is_none_or(|it| it == Firing::Final)
@@ -179,6 +200,6 @@ impl Tree {
             }
             Kind::Calc(_) | Kind::Latest { .. } | Kind::Sink { .. } => None,
             Kind::Join(_) | Kind::Interleave | Kind::Rank(_) | Kind::FirstSeen(_) => None,
-        })
+        }
     }
 }

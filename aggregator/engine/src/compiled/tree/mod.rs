@@ -59,7 +59,7 @@ pub(crate) use in_place::ColumnMap;
 pub(crate) use lateness::Lateness;
 pub(crate) use lookup::{Lookup, Origin as TableOrigin, View};
 pub(crate) use output::Output;
-pub(crate) use over::{FirstKey, Over, OverCall};
+pub(crate) use over::{FirstKey, Over, OverCall, Reach};
 pub(crate) use partials::Partials;
 pub(crate) use row::Loaded;
 pub(crate) use scan::{Scan, Upsert};

@@ -23,6 +23,39 @@ pub(crate) struct Over {
     pub time_to_live_ms: Option<i64>,
     /// True if the input is sorted by event time. Otherwise a stream goes by arrival.
     pub has_sorted_input: bool,
+    /// Set if it revises rows of windows, and can forget them once the floor has passed.
+    pub reach: Option<Reach>,
+}
+
+/// The earlier rows that a row's results depend on: those within a time, and so many in any case.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Reach {
+    pub ms: i64,
+    pub rows: usize,
+}
+
+impl Reach {
+    /// `None` if a call may need any earlier row.
+    fn of(calls: &[OverCall]) -> Option<Reach> {
+        calls.iter().try_fold(Reach::default(), |reach, call| {
+            let (ms, rows) = match call {
+                OverCall::Aggregate { frame, .. } => match frame.trailing()? {
+                    it if it.is_range => (it.from?, 0),
+                    it => (0, it.from?),
+                },
+                OverCall::Lag {
+                    offset,
+                    skips_nulls: false,
+                    ..
+                } => (0, *offset),
+                _ => return None,
+            };
+            Some(Reach {
+                ms: reach.ms.max(ms),
+                rows: reach.rows.max(usize::try_from(rows).ok()?),
+            })
+        })
+    }
 }
 
 /// The required type of the first key of ORDER BY.
@@ -105,13 +138,15 @@ impl Compiler<'_> {
         let calls = Vec::from_iter(calls.map(|(_, call)| self.over_call(&mut slots, call)));
         // Updating input removes its rows by retracting them. Others end with their window.
         let expires = (over.firing).is_none_or(|it| it == Firing::Continuous && !input.updates());
+        let time_to_live_ms = self.time_to_live_ms().filter(|_| expires);
         let compiled = Over {
             firing: over.firing,
+            reach: Reach::of(&calls).filter(|_| over.is_over_windows && time_to_live_ms.is_none()),
             calls,
             partition_by: self.key(&mut slots, &over.partition_by),
             order_by: (over.order_by.as_ref())
                 .map(|keys| (self.sort_keys(&mut slots, keys), first_key(input, over))),
-            time_to_live_ms: self.time_to_live_ms().filter(|_| expires),
+            time_to_live_ms,
             has_sorted_input: matches!(input.operator, Operator::Sort(_)),
         };
         let is_sorted = over.order_by.is_some() || compiled.has_sorted_input;

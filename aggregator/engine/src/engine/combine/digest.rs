@@ -276,7 +276,8 @@ impl<J: Job> Combiner<J> {
         let source = self.sources.get(&partition);
         // The copy of a table needs each of its records.
         let is_copied = self.broadcasting.is_some() && self.job.is_table(partition);
-        let source = source.filter(|_| self.job.may_delegate() && !is_copied);
+        let source =
+            source.filter(|it| self.job.may_delegate() && !is_copied && it.results.is_none());
         source.is_some_and(|source| source.next_offset >= source.covered_max && !source.state.idle)
     }
 

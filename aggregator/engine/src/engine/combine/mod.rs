@@ -81,6 +81,7 @@ mod open_panes;
 pub mod pending;
 pub mod producers;
 mod rest;
+pub mod revisions;
 pub mod survey;
 pub mod tally;
 
@@ -306,6 +307,8 @@ struct Source {
     tally: Tally,
     /// See [`Combiner::expect_missed`].
     missed_ahead: Vec<(Range<i64>, Cause)>,
+    /// See [`revisions`].
+    results: Option<revisions::SeenResults>,
 }
 
 #[derive(Debug, Default)]
@@ -514,6 +517,7 @@ impl<J: Job> Combiner<J> {
             skew_ms: 0,
             tally: Tally::default(),
             missed_ahead: Vec::new(),
+            results: None,
         };
         self.sources.insert(source_partition, source);
         self.grace.raise(state.watermark);

@@ -36,7 +36,7 @@ pub struct Tallies {
     /// Records with several rows, by source partition and offset, that merge must not count as
     /// late, because an earlier row has decided their fate.
     pub counted: Vec<(i32, i64)>,
-    /// The times of unreadable records.
+    /// The times of unreadable records, and of revisions that the job takes as new rows.
     pub lost: Incomplete,
     /// `None` from an earlier release. Only the first internal partition gets the losses.
     pub(crate) panes: Option<PaneCounts>,

@@ -55,7 +55,7 @@ pub fn on_dropping(plan: &Plan) -> Option<String> {
     };
     Some(match plan.final_operator() {
         Some(_) if plan.has_over_on_windows => format!(
-            "drops {records}, because a revised OVER keeps all its rows; to count them, set {auto}"
+            "drops {records}, because a revised OVER writes a table; to count them, set {auto}"
         ),
         Some(operator) => format!("drops {records}, because the results of {operator} are final"),
         None if plan.has_sessions() && !plan.declares_bound() => format!(

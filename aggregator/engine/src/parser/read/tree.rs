@@ -300,7 +300,8 @@ impl Reader<'_> {
         };
         let checked = plan.and_then(|mut plan| {
             // By a clock, no record is late, and `auto` has no effect.
-            if job.lateness == DeclaredLateness::Auto && job.time.clock.is_none() {
+            let has_auto = job.lateness == DeclaredLateness::Auto || bindings.auto_lateness;
+            if has_auto && job.time.clock.is_none() {
                 plan.root.revise_over_windows();
             }
             plan.root.bind(&bindings)?;

@@ -15,6 +15,8 @@ pub(crate) struct Over {
     pub firing: Option<Firing>,
     /// On a stream, the `order_by` with which it can revise its results. See `revision.rs`.
     pub order_if_revised: Option<Vec<SortKey>>,
+    /// True if it revises its results, and `order_by` is the time of windows.
+    pub is_over_windows: bool,
     /// Each with the name of its column. On a stream, either all are LEAD or none is.
     pub calls: Vec<(String, OverCall)>,
 }
@@ -113,6 +115,7 @@ impl Over {
             order_by,
             firing: None,
             order_if_revised: None,
+            is_over_windows: false,
             calls,
         }
     }

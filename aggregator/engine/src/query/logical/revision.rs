@@ -103,6 +103,7 @@ impl Relation {
             return false;
         }
         (over.order_by, over.firing) = (over.order_if_revised.clone(), Some(Firing::Continuous));
+        over.is_over_windows = true;
         *input = windows.inputs.remove(0);
         input.revise_over_windows();
         true

@@ -131,8 +131,21 @@ pub fn with_default_lateness(text: String) -> String {
 
 /// The text of a new version at `metadata.version` 34. If it declares nothing about lateness, it
 /// gets `allowed_lateness: auto`, or else waits 5 s if it sorts by time.
-pub fn with_defaults(text: String) -> String {
-    with_defaults_of(Required::Level34, text)
+pub fn with_defaults(text: String, find: &impl Fn(&str) -> SourceTopic) -> String {
+    with_revising_over(&text, find).unwrap_or_else(|| with_defaults_of(Required::Level34, text))
+}
+
+/// An OVER on another job's results gets `auto`, if it would otherwise count their revisions twice.
+fn with_revising_over(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<String> {
+    let plan = |text: &str| Plan::compile(&parse(text).ok()?).ok();
+    let mut bindings = Bindings::of(text);
+    if !bindings.results.is_empty() || !plan(text)?.has_over_on_windows {
+        return None;
+    }
+    bindings.auto_lateness = true;
+    let revising = rebind(&bindings.apply_to(text), find).ok()?;
+    let is_default = plan(&revising)?.defaults_to_auto_lateness(&parse(&revising).ok()?);
+    (is_default && !Bindings::of(&revising).results.is_empty()).then_some(revising)
 }
 
 /// The `metadata.version` from which a job that supports `allowed_lateness: auto` can have it.

@@ -99,6 +99,9 @@ impl Combiner<Plan> {
                 .next_offset
                 .max(columns.end_offset.min(fold.end_offset));
         }
+        for (_, records) in &columns.batches {
+            self.note_results(source_partition, records, fold.next_offset);
+        }
         self.end_fold(&fold, now_ms);
         Ok(Added {
             next_offset: fold.next_offset,

@@ -269,6 +269,7 @@ impl<J: Job> Combiner<J> {
             self.pass(&mut fold, record.offset);
         }
         self.scratch = J::next_scratch(scratch);
+        self.note_results(source_partition, records, fold.next_offset);
         self.end_fold(&fold, now_ms);
         outcome
     }

@@ -549,10 +549,12 @@ fn an_epoch_that_is_taken_for_milliseconds_is_named() {
     let (seconds, milliseconds) = ([r#"{"t":1767268801}"#], [r#"{"t":1767268801000}"#]);
     let reset = "they fall into 1970: write to_timestamp_ltz(t, 0). From metadata.version 32 on, a \
                  new job infers the unit: streamgauge job reset t --from earliest";
+    // A reset would repeat the rows of a filter.
+    let rename = "a new job infers the unit: apply it under a new name";
     let per_minute = "FROM s GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
     for (query, expected) in [
-        ("hour(t) AS h FROM s", reset),
-        ("t FROM s WHERE year(t) > 1", reset),
+        ("hour(t) AS h FROM s", rename),
+        ("t FROM s WHERE year(t) > 1", rename),
         (&format!("max(hour(t)) AS h {per_minute}"), reset),
         (&format!("hour(max(t)) AS h {per_minute}"), "ltz(max(t), 0)"),
         ("hour(m) AS h FROM (SELECT max(t) AS m FROM s)", "ltz(m, 0)"),

@@ -23,6 +23,12 @@ pub(super) enum Expiry {
 impl Expiry {
     pub fn of(tree: &Tree, node: &Node, firing: Firing) -> Expiry {
         let of_windows = || Expiry::Floor(tree.outermost_windows().map_or(0, |it| it.reach_ms()));
+        if let Kind::Over(over) = &node.kind
+            && let Some(reach) = over.reach
+        {
+            let window_ms = tree.outermost_windows().map_or(0, |it| it.reach_ms());
+            return Expiry::Floor(reach.ms.max(window_ms));
+        }
         if let Some(ttl_ms) = node.kind.time_to_live_ms() {
             return match tree.forgets_duplicates(node) {
                 true => Expiry::Floor(ttl_ms),

@@ -2,6 +2,8 @@
 //!
 //! Each partition keeps all its rows with the results that they were emitted with. After a change,
 //! it is evaluated again as in a query that ends, and the rows whose results differ are revised.
+//! Over windows, an operator with a [`Reach`] evaluates only the rows from the changed time on, and
+//! forgets those that no row above the floor depends on.
 //!
 //! ```text
 //! partition   latest signed | expiry | deadline | rows: count, each: row |
@@ -16,7 +18,7 @@ use std::sync::Arc;
 use super::bounded::{Partition, working_bytes};
 use super::frames::{Row, Sorted};
 use super::{Arguments, Doubts};
-use crate::compiled::tree::{Loaded, Node, Output, Over};
+use crate::compiled::tree::{Loaded, Node, Output, Over, Reach};
 use crate::engine::merge::store::{AnyStore, Cell, Store, Timers, put_time, read_time};
 use crate::engine::merge::tree::changes::{Changes, Head};
 use crate::engine::merge::tree::order::Ordered;
@@ -63,7 +65,11 @@ struct Revision {
     key: Vec<u8>,
     /// These are retracted first, since a new row may have the key of one of them.
     removed: Vec<Kept>,
+    /// The rows before `partition`, on which no changed result depends.
+    earlier: Vec<Kept>,
     partition: Partition,
+    /// The first rows of `partition` keep their results. They may lack their own predecessors.
+    unchanged: usize,
     /// One for each row of `partition`.
     shown: Vec<Shown>,
     latest: i64,
@@ -94,6 +100,9 @@ impl RevisingStage {
         // The rows of a closed window stay valid. Those that a TTL ends are deleted.
         let is_continuous = self.firing == Firing::Continuous;
         let expire = |key: &[u8], rows: &mut Rows| {
+            if let Some(reach) = over.reach {
+                return rows.forget(reach, clock.late_at);
+            }
             let mut expired = take(rows);
             if is_continuous {
                 let removed = take(&mut expired.rows);
@@ -117,6 +126,10 @@ impl Stage for RevisingStage {
         let (over, position) = (&*self.over, head.position);
         let is_continuous = self.firing == Firing::Continuous;
         if !is_continuous && context.is_late(head, row) {
+            return Ok(());
+        }
+        if over.reach.is_some() && head.time() <= context.clock.closed_at {
+            context.reporter.dropped(head.time(), 1);
             return Ok(());
         }
         Output::encode_key(&over.partition_by, row, position, &mut self.key)?;
@@ -161,7 +174,7 @@ impl Stage for RevisingStage {
         }
         if let Some(revision) = self.revision.take() {
             self.doubts.report(context);
-            let (key, revised) = revision.finish();
+            let (key, revised) = revision.finish(&self.over);
             self.partitions.update(&key, |rows| *rows = revised);
             return true;
         }
@@ -199,12 +212,20 @@ impl Revision {
             while retracted.next_if(|it| compare(it).is_lt()).is_some() {}
             retracted.next_if(|it| compare(it).is_eq()).is_some()
         }));
-        let bytes = old.bytes + old.rows.len() * working_bytes(over);
-        let (rows, shown) = old.rows.into_iter().map(|it| (it.row, it.shown)).unzip();
+        let new = old.rows.iter().find(|it| it.shown.is_none());
+        let changed_ms = removed.first().into_iter().chain(new).map(Kept::time).min();
+        let (needed, changed) = over.reach.map_or((0, 0), |reach| {
+            rows_from(&old.rows, reach, changed_ms.unwrap_or(i64::MAX))
+        });
+        let evaluated = old.rows.split_off(needed);
+        let bytes = old.bytes + evaluated.len() * working_bytes(over);
+        let (rows, shown) = evaluated.into_iter().map(|it| (it.row, it.shown)).unzip();
         Revision {
             key: key.to_vec(),
             removed,
+            earlier: old.rows,
             partition: Partition::new(over, Sorted::new(rows, false)),
+            unchanged: changed - needed,
             shown,
             latest: old.latest,
             expiry: old.timers.expiry,
@@ -230,7 +251,7 @@ impl Revision {
             return false;
         };
         let row = self.partition.evaluate(over, &mut with_new, &mut results);
-        if shown.as_deref() != Some(&results[..]) {
+        if at >= self.unchanged && shown.as_deref() != Some(&results[..]) {
             retract(row, shown, out);
             out.push(Head::insert(row.position), &[&row.ordered.row, &results]);
             self.bytes += results.len();
@@ -240,18 +261,27 @@ impl Revision {
     }
 
     /// The key, and the partition as the store keeps it.
-    fn finish(self) -> (Vec<u8>, Rows) {
+    fn finish(self, over: &Over) -> (Vec<u8>, Rows) {
         let mut rows = Rows {
-            rows: Vec::with_capacity(self.shown.len()),
+            rows: Vec::with_capacity(self.earlier.len() + self.shown.len()),
             latest: self.latest,
             ..Rows::default()
         };
-        rows.timers.expiry = self.expiry;
+        self.earlier.into_iter().for_each(|kept| rows.push(kept));
         for (row, shown) in self.partition.into_rows().into_iter().zip(self.shown) {
             rows.push(Kept { row, shown });
         }
+        rows.timers.expiry = over.reach.map_or(self.expiry, |it| rows.expiry(it));
         (self.key, rows)
     }
+}
+
+/// The index of the first row that the results from this time on depend on, and that of the first
+/// row from this time on.
+fn rows_from(sorted: &[Kept], reach: Reach, time: i64) -> (usize, usize) {
+    let first_from = |time: i64| sorted.partition_point(|it| it.time() < time);
+    let (first, in_range) = (first_from(time), first_from(time.saturating_sub(reach.ms)));
+    (in_range.min(first.saturating_sub(reach.rows)), first)
 }
 
 /// The order of a query that ends. Where that goes by arrival, this goes by the rows themselves.
@@ -259,13 +289,39 @@ fn order(one: &Ordered, other: &Ordered) -> Ordering {
     one.cmp_by_offsets(other).then_with(|| one.cmp(other))
 }
 
+impl Kept {
+    fn time(&self) -> i64 {
+        self.row.position.event_time
+    }
+
+    fn bytes(&self) -> usize {
+        let arguments = self.row.arguments.iter().map(Arguments::bytes);
+        let results = self.shown.as_ref().map_or(0, |it| it.len());
+        size_of::<Kept>() + self.row.ordered.bytes() + results + arguments.sum::<usize>()
+    }
+}
+
 impl Rows {
     fn push(&mut self, kept: Kept) {
-        let arguments = kept.row.arguments.iter().map(Arguments::bytes);
-        let results = kept.shown.as_ref().map_or(0, |it| it.len());
-        self.bytes += size_of::<Kept>() + kept.row.ordered.bytes() + results;
-        self.bytes += arguments.sum::<usize>();
+        self.bytes += kept.bytes();
         self.rows.push(kept);
+    }
+
+    /// Drops the rows that no result above the floor depends on. Their own results stay valid.
+    fn forget(&mut self, reach: Reach, floor: i64) {
+        let (needed, _) = rows_from(&self.rows, reach, floor.saturating_add(1));
+        self.bytes -= self
+            .rows
+            .drain(..needed)
+            .map(|it| it.bytes())
+            .sum::<usize>();
+        self.timers.expiry = self.expiry(reach);
+    }
+
+    /// The floor from which the first row is not needed.
+    fn expiry(&self, reach: Reach) -> Option<i64> {
+        let (first, successor) = (self.rows.first()?, self.rows.get(reach.rows)?);
+        Some(first.time().saturating_add(reach.ms).max(successor.time()))
     }
 
     fn retract(&mut self, row: Ordered) {
