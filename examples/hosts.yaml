@@ -1,44 +1,20 @@
 # CPU, memory, disks and network of Linux hosts, with a dashboard and alerts.
 #
-# Prometheus scrapes node exporter, at any interval up to a minute, and sends the samples on:
-#
-#   # prometheus.yml
-#   scrape_configs:
-#     - { job_name: node, static_configs: [{ targets: ["localhost:9100"] }] }
-#   remote_write:
-#     - url: http://localhost:9644/api/v1/write
-#
-# To try it (the first results take two minutes):
-#
-#   streamgauge serve --set streamgauge.ingest.prometheus.topic=samples &
-#   prometheus --config.file prometheus.yml &
-#   streamgauge apply -f examples/hosts.yaml
-#
-# The first samples create their topic. Until then, the rules raise RuleBlind.
-#
-# A host is named by its instance, after the labels that say where that is: berlin/localhost:9100.
-# If another label tells your hosts apart, add it to each `host` below. A change of such a label
-# renames the host, and HostSilent fires for the old name. Series that differ in other labels, as
-# those of a redundant pair of servers do, are replicas of one counter.
+# Prometheus scrapes node exporter, at any interval up to a minute, and sends the samples on by
+# remote write. `streamgauge init prometheus` writes this file with that configuration, and prints
+# the commands. The first results take two minutes. The job host-samples names the hosts.
 #
 # Windows span several scrapes, so that jitter leaves none empty. A sample that Prometheus has sent
 # twice changes no counter, maximum or last value, and the forecast drops it. A stale marker has no
-# value. For notifications, add `notify: [ops]` to each alert topic.
+# value. Series that differ in other labels than the host's, as those of a redundant pair of servers
+# do, are replicas of one counter.
 topic: hosts
 description: 1 if node exporter has answered in the last two minutes.
-from: { topic: samples }
+from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }  # a scrape's timeout, and Prometheus' batching
 allowed_lateness: auto                            # after an outage, its shards catch up unevenly
-# `up` is sent for a dead exporter too, so it is no sign of life. It makes a host known that has
-# never answered; add the name of your scrape job if it is another.
-where: >
-  name = 'node_exporter_build_info'
-  or (name = 'up' and service in ('node', 'node-exporter', 'node_exporter'))
-group_by:
-  host: >
-    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
-      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
-      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
+where: name in ('node_exporter_build_info', 'up')
+group_by: [host]
 window: { hopping: 2m, every: 1m }
 configs: { compression.type: gzip }
 aggregate:
@@ -66,19 +42,42 @@ rules:
     annotations:
       summary: "{{ $value }} targets count as {{ $labels.host }}: add a label of theirs to `host`"
 ---
+topic: host-samples
+description: The samples that the other jobs read, each with the name of its host.
+from: { topic: samples }
+time: { field: time }
+# `up` is sent for a dead exporter too, so it is no sign of life. It makes a host known that has
+# never answered; add the name of your scrape job if it is another.
+where: >
+  name in ('node_exporter_build_info', 'node_cpu_seconds_total', 'node_memory_MemAvailable_bytes',
+           'node_memory_MemTotal_bytes', 'node_disk_read_bytes_total',
+           'node_disk_written_bytes_total', 'node_disk_io_time_seconds_total')
+  or name like 'node_filesystem_%' or name like 'node_network_%_total'
+  or (name = 'up' and service in ('node', 'node-exporter', 'node_exporter'))
+select:
+  # The instance, after the labels that say where it is: berlin/localhost:9100. Add yours if another
+  # one tells your hosts apart. A change renames a host, and HostSilent fires for the old name.
+  host: >
+    concat_ws('/', attributes ->> 'agent', attributes ->> 'cluster', attributes ->> 'datacenter',
+      attributes ->> 'dc', attributes ->> 'env', attributes ->> 'environment', attributes ->> 'host',
+      attributes ->> 'hostname', attributes ->> 'monitor', attributes ->> 'region',
+      attributes ->> 'site', coalesce(attributes ->> 'instance', resource ->> 'service.instance.id'))
+  time: time
+  name: name
+  value: value
+  attributes: attributes
+  resource: resource
+configs: { compression.type: gzip, retention.ms: 172800000, segment.ms: 21600000 }
+---
 topic: host-usage
 description: The shares of CPU time and of memory that are in use.
-from: { topic: samples }
+from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
 allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_cpu_seconds_total', 'node_memory_MemAvailable_bytes', 'node_memory_MemTotal_bytes')
-group_by:
-  host: >
-    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
-      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
-      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
+group_by: [host]
 window: { hopping: 5m, every: 1m }
 configs: { compression.type: gzip }
 aggregate:
@@ -109,18 +108,13 @@ rules:
 ---
 topic: host-filesystems
 description: The space and the inodes of each file system.
-from: { topic: samples }
+from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
 allowed_lateness: auto
 where: >
   value is not null and name like 'node_filesystem_%'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
-group_by:
-  host: >
-    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
-      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
-      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
-  mountpoint: attributes.mountpoint
+group_by: [host, mountpoint: attributes.mountpoint]
 window: { hopping: 2m, every: 1m }
 configs: { compression.type: gzip }
 aggregate:
@@ -150,19 +144,14 @@ rules:
 ---
 topic: host-forecast
 description: The free space in four hours, if it goes on as in the last hour.
-from: { topic: samples }
+from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
 allowed_lateness: auto
 where: >
   value is not null and name = 'node_filesystem_avail_bytes'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
 distinct: { by: [_key, time], within: 75m }  # a copy of a sample would tilt the line
-group_by:
-  host: >
-    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
-      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
-      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
-  mountpoint: attributes.mountpoint
+group_by: [host, mountpoint: attributes.mountpoint]
 window: { hopping: 1h, every: 1m }
 configs: { compression.type: gzip }
 aggregate:
@@ -183,18 +172,13 @@ rules:
 ---
 topic: host-disks
 description: The throughput of each disk, and the share of time in which it is busy.
-from: { topic: samples }
+from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
 allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_disk_read_bytes_total', 'node_disk_written_bytes_total', 'node_disk_io_time_seconds_total')
-group_by:
-  host: >
-    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
-      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
-      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
-  device: attributes.device
+group_by: [host, device: attributes.device]
 window: { hopping: 5m, every: 1m }
 configs: { compression.type: gzip }
 aggregate:
@@ -206,18 +190,13 @@ aggregate:
 ---
 topic: host-network
 description: The traffic and the errors of each network interface.
-from: { topic: samples }
+from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
 allowed_lateness: auto
 where: >
   value is not null and name like 'node_network_%_total'
   and attributes.device <> 'lo' and attributes.device not like 'veth%'
-group_by:
-  host: >
-    array_join(array_append(regexp_extract_all(json_query(attributes, '$'),
-      '"(?:agent|cluster|datacenter|dc|env|environment|host|hostname|monitor|region|site)": ?"(.*?)"'),
-      coalesce(attributes ->> 'instance', resource ->> 'service.instance.id')), '/')
-  device: attributes.device
+group_by: [host, device: attributes.device]
 window: { hopping: 5m, every: 1m }
 configs: { compression.type: gzip }
 aggregate:

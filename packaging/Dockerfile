@@ -19,6 +19,7 @@ FROM base
 COPY --from=compiled /streamgauge /usr/bin/streamgauge
 COPY --from=compiled /THIRD-PARTY-NOTICES /usr/share/doc/streamgauge/
 COPY LICENSE /usr/share/doc/streamgauge/copyright
+COPY examples/ /usr/share/streamgauge/examples/
 COPY packaging/image/ /usr/lib/streamgauge/
 RUN /usr/lib/streamgauge/setup
 LABEL org.opencontainers.image.title=Streamgauge org.opencontainers.image.licenses=Apache-2.0

@@ -73,6 +73,8 @@ collect_files() {
   "$program" completions fish >"$share/fish/vendor_completions.d/streamgauge.fish"
   "$program" manpages "$share/man/man1" >/dev/null
   gzip -9n "$share"/man/man1/*
+  mkdir "$share/streamgauge"
+  cp -rL "$repository/examples" "$share/streamgauge"
 }
 
 build_archive() {

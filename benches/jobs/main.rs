@@ -11,6 +11,7 @@ mod lateness;
 mod lateness_of_operators;
 mod live;
 mod loads;
+mod otlp;
 mod scaling;
 mod topics;
 
@@ -26,7 +27,7 @@ const PARTS: &str = "tumbling,iso,groups,twelve,live,latency,brokers,\
                      unique,hopping,distinct,\
                      rekeyed,lookup-brokers,deduplication-brokers,running-brokers,rekeyed-brokers,\
                      interval-brokers,pattern-brokers,state,costs,history,lateness,\
-                     lateness-operators,cores,keys,resume,pauses,cold,rocksdb";
+                     lateness-operators,otlp,cores,keys,resume,pauses,cold,rocksdb";
 
 /// A column of the results.
 #[derive(Clone, Copy, PartialEq)]
@@ -90,6 +91,7 @@ impl Bench {
             "latency" => live::latency(self).await,
             "costs" => costs::against_a_window(self).await,
             "history" => costs::of_history(self).await,
+            "otlp" => otlp::against_flat_records(self).await,
             "lateness" => lateness::of_auto(self).await,
             "lateness-operators" => lateness_of_operators::of_auto(self).await,
             "state" => scaling::state(self).await,

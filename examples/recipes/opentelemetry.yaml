@@ -1,7 +1,6 @@
-# OpenTelemetry's logs, as the Collector's Kafka exporter writes them with encoding: otlp_json.
+# OpenTelemetry's logs, as the Collector's Kafka exporter writes them, in protobuf or JSON.
 #
-# A record is a batch, three lists deep. Each log record in it becomes a row with its own time, and
-# can read the resource around it. Attributes are lists of keys and values, and are read by key.
+# Each log record of a batch becomes a row. `streamgauge init opentelemetry` has more such jobs.
 #
 # To try it:
 #
@@ -11,18 +10,14 @@
 #   streamgauge consume otlp-errors --from-beginning
 #   streamgauge consume otlp-alerts --from-beginning
 topic: otlp-errors
-from: { topic: otlp-logs, unnest: resourceLogs.scopeLogs.logRecords }
-time:
-  field: coalesce(nullif(timeUnixNano, '0'), observedTimeUnixNano)  # the first is optional
-  unit: ns
-  max_out_of_orderness: 30s
+from: { topic: otlp-logs, format: otlp }
+time: { field: time, max_out_of_orderness: 30s }
 allowed_lateness: auto
-group_by:
-  service: resource.attributes['service.name']
+group_by: [service]
 window: { tumbling: 1m }
 aggregate:
   logs: count(*)
-  errors: count_if(severityNumber >= 17)
+  errors: count_if(severity in ('ERROR', 'FATAL'))
   failed_requests: count_if(attributes['http.response.status_code'] >= 400)
 ---
 topic: otlp-alerts

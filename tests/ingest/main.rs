@@ -1,9 +1,14 @@
 //! Records that arrive without a Kafka client: over HTTP and gRPC, and from files.
 
 mod cluster;
+mod collector;
 mod files;
+#[allow(dead_code, reason = "the suite `alerts` uses the rest")]
+#[path = "../alerts/hook.rs"]
+mod hook;
 mod http;
 mod otlp;
+mod otlp_topics;
 mod prometheus;
 
 use std::net::SocketAddr;

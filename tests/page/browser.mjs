@@ -9,6 +9,7 @@ import { audit, everyView } from './accessibility.mjs';
 import { dashboards } from './dashboards.mjs';
 import { figures } from './figures.mjs';
 import { incident } from './incident.mjs';
+import { starters } from './starters.mjs';
 import { alerts, freshness } from './on-call.mjs';
 import { workbench } from './workbench.mjs';
 
@@ -207,6 +208,7 @@ const checks = {
 
   accessibility: (device) => everyView({ address, open, shoot, looksWell, isAccessible }, device),
 
+  starters: () => starters({ address, open, shoot, check, until, looksWell, says }),
   incident: () => incident({ address, complaints, open, shoot, check, until, looksWell, says }),
 
   workbench: (scenario) => workbench({ address, complaints, open, shoot, check, until, looksWell, says }, scenario),

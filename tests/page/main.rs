@@ -8,6 +8,7 @@ mod figures;
 mod hook;
 mod incident;
 mod on_call;
+mod starters;
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;

@@ -2,6 +2,7 @@
 
 mod demo;
 mod examples;
+mod starters;
 mod tour;
 mod tutorial;
 mod web_ui;

@@ -199,6 +199,33 @@ pub fn go_program(name: &str, source: &Path) -> Option<PathBuf> {
     Some(directory.join(name))
 }
 
+/// An OpenTelemetry Collector with the components that a directory's Go program names. It is built
+/// without optimization.
+pub fn collector(source: &Path) -> Option<PathBuf> {
+    if !on_path("go") {
+        return missing("Go", "the OpenTelemetry Collector");
+    }
+    let names = ["go.mod", "main.go"];
+    let files = names.map(|file| fs::read(source.join(file)).expect("the source can be read"));
+    let directory = cached_as("collector", &files.concat(), |into| {
+        fs::create_dir_all(into).expect("the cache directory can be made");
+        for (name, text) in names.iter().zip(&files) {
+            fs::write(into.join(name), text).expect("the source can be copied");
+        }
+        let mut go = Command::new("go");
+        go.args([
+            "build",
+            "-mod=mod",
+            "-buildvcs=false",
+            "-gcflags=all=-N -l",
+            "-ldflags=-s -w",
+        ])
+        .current_dir(into);
+        run(go, FETCH_TIME_MAX).expect_success("building the Collector");
+    });
+    Some(directory.join("collector"))
+}
+
 /// The tests of franz-go's package `kgo`, as a program.
 pub fn franz_go_tests() -> Option<PathBuf> {
     const MODULE: &str = "module suite\ngo 1.26.0\nrequire github.com/twmb/franz-go v1.22.5\n";

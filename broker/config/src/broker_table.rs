@@ -487,14 +487,14 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.ingest.otlp.grpc.listeners", List, "", Any,
         "The addresses for OTLP over gRPC, as host:port or https://host:port; exporters expect \
          port 4317. They have the TLS and authentication settings of the HTTP port."),
-    unset("streamgauge.ingest.otlp.logs.topic", String, NotEmpty,
-        "The topic for OpenTelemetry logs. Setting it enables POST /v1/logs."),
-    unset("streamgauge.ingest.otlp.metrics.topic", String, NotEmpty,
-        "The topic for OpenTelemetry metrics. Setting it enables POST /v1/metrics."),
-    unset("streamgauge.ingest.otlp.traces.topic", String, NotEmpty,
-        "The topic for OpenTelemetry spans. Setting it enables POST /v1/traces."),
-    unset("streamgauge.ingest.prometheus.topic", String, NotEmpty,
-        "The topic for samples from Prometheus' remote write. Setting it enables \
+    setting("streamgauge.ingest.otlp.logs.topic", String, "otlp_logs", Any,
+        "The topic for OpenTelemetry logs. An empty name disables POST /v1/logs."),
+    setting("streamgauge.ingest.otlp.metrics.topic", String, "otlp_metrics", Any,
+        "The topic for OpenTelemetry metrics. An empty name disables POST /v1/metrics."),
+    setting("streamgauge.ingest.otlp.traces.topic", String, "otlp_spans", Any,
+        "The topic for OpenTelemetry spans. An empty name disables POST /v1/traces."),
+    setting("streamgauge.ingest.prometheus.topic", String, "samples", Any,
+        "The topic for samples from Prometheus' remote write. An empty name disables \
          POST /api/v1/write."),
     unset("streamgauge.jwks.proxy.url", Password, Any,
         "The HTTP proxy for sasl.oauthbearer.jwks.endpoint.url, as http://user:password@host:port. \

@@ -19,16 +19,20 @@ pub struct IngestConfig {
 }
 
 impl Reader<'_> {
+    fn route_topic(&self, name: &str) -> Option<String> {
+        self.text(name).filter(|topic| !topic.is_empty())
+    }
+
     pub(super) fn ingest(&mut self) -> IngestConfig {
         IngestConfig {
             is_enabled: self.bool("streamgauge.ingest.enable"),
             body_bytes_max: self.number("streamgauge.ingest.body.max.bytes"),
             decompressed_bytes_max: self.number("streamgauge.ingest.decompressed.max.bytes"),
-            otlp_logs_topic: self.text("streamgauge.ingest.otlp.logs.topic"),
-            otlp_metrics_topic: self.text("streamgauge.ingest.otlp.metrics.topic"),
-            otlp_traces_topic: self.text("streamgauge.ingest.otlp.traces.topic"),
+            otlp_logs_topic: self.route_topic("streamgauge.ingest.otlp.logs.topic"),
+            otlp_metrics_topic: self.route_topic("streamgauge.ingest.otlp.metrics.topic"),
+            otlp_traces_topic: self.route_topic("streamgauge.ingest.otlp.traces.topic"),
             otlp_grpc_listeners: self.http_listeners("streamgauge.ingest.otlp.grpc.listeners"),
-            prometheus_topic: self.text("streamgauge.ingest.prometheus.topic"),
+            prometheus_topic: self.route_topic("streamgauge.ingest.prometheus.topic"),
         }
     }
 }

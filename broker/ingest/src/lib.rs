@@ -102,12 +102,39 @@ pub fn decode_with_headers(
     decompressed_bytes_max: usize,
     headers: &[Header<'_>],
 ) -> Result<(Batches, Option<otlp::Rejected>), Error> {
+    let decoded = decode_request(
+        body,
+        codec,
+        format,
+        destination,
+        decompressed_bytes_max,
+        headers,
+    )?;
+    Ok((decoded.batches, decoded.rejected))
+}
+
+pub struct Decoded {
+    pub batches: Batches,
+    pub rejected: Option<otlp::Rejected>,
+    /// True if each record has a time of its own, so that an equal body is never new data.
+    pub has_times: bool,
+}
+
+/// Like [`decode_with_headers`].
+pub fn decode_request(
+    body: &[u8],
+    codec: Option<Compression>,
+    format: &Format,
+    destination: &Destination,
+    decompressed_bytes_max: usize,
+    headers: &[Header<'_>],
+) -> Result<Decoded, Error> {
     let body = decompressed(body, codec, decompressed_bytes_max)?;
     if let Some(archive) = detect_archive(&body) {
         return Err(Error::Invalid(format!("the body {archive}")));
     }
     let mut batcher = Batcher::new(destination, headers, decompressed_bytes_max * EXPANSION_MAX);
-    let mut rejected = None;
+    let (mut rejected, mut has_times) = (None, false);
     match format {
         Format::JsonLines { key, is_declared } => {
             let body = text::decode(body, decompressed_bytes_max)?;
@@ -123,7 +150,7 @@ pub fn decode_with_headers(
             rest_proxy::read(text::utf8(&body)?, *embedded, &mut batcher)?;
         }
         Format::Otlp(signal, otlp::Encoding::Protobuf) => {
-            otlp::read(&body, *signal, &mut batcher, &mut rejected)?;
+            has_times = otlp::read(&body, *signal, &mut batcher, &mut rejected)?;
         }
         Format::Otlp(signal, otlp::Encoding::Json) => {
             let json = text::decode(body, decompressed_bytes_max)?;
@@ -131,10 +158,14 @@ pub fn decode_with_headers(
             (message, rejected) =
                 otlp::from_json(text::utf8(&json)?, *signal, decompressed_bytes_max)?;
             drop(json);
-            otlp::read(&message, *signal, &mut batcher, &mut rejected)?;
+            has_times = otlp::read(&message, *signal, &mut batcher, &mut rejected)?;
         }
     }
-    Ok((batcher.finish()?, rejected))
+    Ok(Decoded {
+        batches: batcher.finish()?,
+        rejected,
+        has_times,
+    })
 }
 
 /// Converts a request of Prometheus' remote write, which is one Snappy block. Leaves out the

@@ -472,8 +472,72 @@ const SAMPLES: [&str; 3] = [
     "positive":{"bucketCounts":[1]}}]}},{"summary":{"dataPoints":[{"quantileValues":[{}]}]}}]}]}]}"#,
 ];
 
+#[test]
+fn a_histogram_keeps_its_valid_exemplars() {
+    let point = |exemplars: Value| {
+        let metric = json!({ "histogram": { "dataPoints": [{ "exemplars": exemplars }] } });
+        let request = json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [metric] }] }] });
+        let stored = values(
+            &Format::Otlp(Signal::Metrics, Encoding::Json),
+            request.to_string(),
+        );
+        serde_json::from_str::<Value>(&stored[0]).unwrap()["exemplars"].take()
+    };
+    let trace_id = "0a".repeat(16);
+    let exemplars = json!([{ "asDouble": 0.5, "traceId": trace_id, "spanId": "" }, { "asInt": 1 }]);
+    assert_eq!(
+        point(exemplars),
+        json!([{ "value": 0.5, "trace_id": trace_id }])
+    );
+    assert_eq!(point(json!([{ "traceId": "?" }])), Value::Null);
+}
+
+#[test]
+fn a_stored_request_is_told_from_other_values_and_has_a_limit() {
+    for other in [
+        "",
+        "\n",
+        "{\"time\":1}",
+        "{\"resource\":{}}",
+        "plain text",
+        "\n{\"a\":1}",
+    ] {
+        assert!(
+            otlp::flatten(other.as_bytes(), 0, LIMIT).is_none(),
+            "{other:?}"
+        );
+    }
+    let (protobuf, _) = otlp::from_json(SAMPLES[2], Signal::Metrics, LIMIT).unwrap();
+    let flat = otlp::flatten(&protobuf, 0, 500).unwrap();
+    assert_eq!(flat.unwrap_err(), Error::Expanded { bytes_max: 500 });
+}
+
 proptest! {
     #![proptest_config(test_scale::cases(256))]
+
+    #[test]
+    fn a_stored_request_gives_the_records_of_its_route(
+        signal in 0..3_usize,
+        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..2),
+    ) {
+        let (sample, signal) = (SAMPLES[signal], SIGNALS[signal]);
+        let (protobuf, _) = otlp::from_json(sample, signal, LIMIT).unwrap();
+        let to = Destination { is_partition_fixed: true, ..topic() };
+        for (encoding, mut body) in [(Encoding::Protobuf, protobuf), (Encoding::Json, sample.into())] {
+            let stored = store_in(&to, &Format::Otlp(signal, encoding), &body).unwrap();
+            let flat = otlp::flatten(&body, NOW_MS, LIMIT).unwrap().unwrap();
+            let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
+            let rows = flat.keys.into_iter().zip(flat.values).map(|(key, value)| (key.map(text), Some(text(value))));
+            prop_assert_eq!(Vec::from_iter(rows), Vec::from_iter(stored.into_iter().map(|it| (it.key, it.value))));
+            for (at, byte) in &changes {
+                *at.get_mut(&mut body) = *byte;
+            }
+            let damaged = otlp::flatten(&body, NOW_MS, LIMIT).and_then(Result::ok);
+            for value in damaged.into_iter().flat_map(|it| it.values) {
+                prop_assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&value).is_ok());
+            }
+        }
+    }
 
     #[test]
     fn lines_keep_their_order_across_batches(lengths in prop::collection::vec(0..1900_usize, 1..40)) {

@@ -10,6 +10,7 @@ pub mod jobs;
 pub mod offsets;
 pub mod query;
 pub mod receivers;
+pub mod starters;
 
 pub mod changes;
 mod restart;

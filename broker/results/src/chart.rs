@@ -184,7 +184,7 @@ fn largest_groups(
         .table
         .groups()
         .filter(|(_, group)| question.filter.takes(&group.labels))
-        .filter_map(|(name, group)| Some((steps.rank(topic, question.column, group)?, name, group)))
+        .filter_map(|(name, group)| Some((steps.rank(topic, &measure, group)?, name, group)))
         .collect();
     let more = groups.len().saturating_sub(question.groups_max);
     groups.sort_unstable_by(|(left, left_name, _), (right, right_name, _)| {
@@ -445,6 +445,28 @@ mod tests {
     }
 
     const COLUMNS: &str = "group_by: [shop]\naggregate: { n: count(*), mean: avg(x) }\n";
+
+    #[test]
+    fn a_percentile_shows_the_slowest_groups_and_not_the_busiest() {
+        for column in ["approx_percentile(x, 0.99)", "round(median(x) * 1000)"] {
+            let columns = COLUMNS.replace("avg(x)", &format!("'{column}'"));
+            let topic = topic(&format!("window: {{ tumbling: 1m }}\n{columns}"));
+            let rows = [
+                ("amber", 58, [900.0, 1.0]),
+                ("birch", 58, [90.0, 2.0]),
+                ("cedar", 58, [1.0, 50.0]),
+            ];
+            let asked = ChartQuestion {
+                column: 1,
+                ..question(55, 60)
+            };
+            let made = chart(&topic, &contents(&rows, 1, 59), &asked);
+            assert_eq!(
+                Vec::from_iter(made.groups.iter().map(|it| &*it.name)),
+                ["cedar", "birch"]
+            );
+        }
+    }
 
     #[test]
     fn the_largest_groups_come_first_and_missing_counts_are_zero() {

@@ -25,6 +25,7 @@ pub(crate) struct Measure {
     has_overlaps: bool,
     is_filtered: bool,
     is_estimated: bool,
+    pub is_percentile: bool,
     /// Earlier results may lack the other columns that a recipe reads.
     changed_at_ms: i64,
 }
@@ -50,6 +51,7 @@ impl Measure {
             has_overlaps: topic.plan.window.has_overlaps() && topic.step_ms(0).is_some(),
             is_filtered: topic.plan.results.having.is_some(),
             is_estimated: measures.is_estimated(at),
+            is_percentile: measures.is_percentile(at),
             changed_at_ms: topic.derived.versions.front().times().start,
         }
     }

@@ -26,6 +26,7 @@ mod files;
 mod formats;
 mod group;
 mod import;
+mod init;
 mod job;
 mod late;
 mod life;
@@ -96,6 +97,9 @@ enum Command {
     Serve(serve::ServeArgs),
     /// Run a broker with example jobs and generated traffic, and show the results.
     Demo(demo::DemoArgs),
+    /// Write a starter folder with jobs, alerts, a dashboard and tests for a common source of data.
+    #[command(after_help = examples(&["init", "init opentelemetry"]))]
+    Init(init::InitArgs),
     /// Validate declarations and report all errors.
     #[command(after_help = examples(&["validate -f jobs/"]))]
     Validate(validate::ValidateArgs),
@@ -235,6 +239,7 @@ fn run(command: Command) -> Result<(), CommandError> {
             on_threads(config.num_network_threads, serve::run(config))
         }
         Command::Demo(args) => on_threads(None, demo::run(&args)),
+        Command::Init(args) => init::run(&args),
         Command::Validate(args) => validate::run(&args),
         Command::Test(args) => unit_test::run(&args),
         Command::Apply(args) => on_threads(None, apply::run(&args)),

@@ -44,6 +44,8 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("POST /api/v1/query_exemplars", Form, 200),
 
     ("GET /api/topics", Empty, 200),
+    ("GET /api/starters", Empty, 200),
+    ("GET /api/starters/prometheus", Empty, 200),
     ("POST /api/topics", Text("name"), 400),
     ("GET /api/topics/t", Empty, 200),
     ("GET /api/topics/t/configs", Empty, 200),

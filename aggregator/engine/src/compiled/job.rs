@@ -178,6 +178,16 @@ pub trait Job {
         Split::Whole
     }
 
+    /// Like [`Job::split`], with the keys of the first rows if those have their own.
+    #[doc(hidden)]
+    fn split_with_keys<'a>(
+        &self,
+        source_partition: i32,
+        record: &RecordRef<'a>,
+    ) -> (Split<'a>, Vec<Option<Vec<u8>>>) {
+        (self.split(source_partition, record), Vec::new())
+    }
+
     /// False if other brokers cannot fold the job's records, since they would have to send nearly
     /// all of them on.
     fn may_delegate(&self) -> bool {

@@ -21,7 +21,7 @@ pub enum Format {
     Lines(LineFormat),
 }
 
-/// A format in which each line of text is a record with named parts.
+/// A format in which a value has rows with named parts, mostly one in each line of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LineFormat {
@@ -30,6 +30,8 @@ pub enum LineFormat {
     AccessLog,
     Syslog,
     Cri,
+    /// OpenTelemetry's export requests, whose items are the rows, or those rows as JSON.
+    Otlp,
 }
 
 /// A single value, as Kafka's serializer of that type writes it.
@@ -107,8 +109,10 @@ pub enum ResultFormat {
     Avro,
 }
 
+pub(crate) const OTLP: Format = Format::Lines(LineFormat::Otlp);
+
 /// The formats that need no more than their name.
-pub(crate) const FORMATS: [(&str, &Format); 14] = [
+pub(crate) const FORMATS: [(&str, &Format); 15] = [
     ("json", &Format::Json),
     ("avro", &Format::Avro),
     ("protobuf", &Format::Protobuf),
@@ -119,6 +123,7 @@ pub(crate) const FORMATS: [(&str, &Format); 14] = [
     ("access_log", &Format::Lines(LineFormat::AccessLog)),
     ("syslog", &Format::Lines(LineFormat::Syslog)),
     ("cri", &Format::Lines(LineFormat::Cri)),
+    ("otlp", &OTLP),
     ("text", &Format::Plain(Plain::Text)),
     ("long", &Format::Plain(Plain::Long)),
     ("integer", &Format::Plain(Plain::Integer)),

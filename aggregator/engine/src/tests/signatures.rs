@@ -22,6 +22,7 @@ use crate::query::declaration::{Declaration, planner};
 use crate::validation::binding::{bind, with_retention};
 use crate::validation::changelog::upserts_of;
 use crate::validation::check::{SourceTopic, compile_over, parse};
+use crate::validation::documents::Documents;
 
 const MARKS: [u8; 3] = [1, 2, 4];
 /// These seeds give more than 2,000 different jobs.
@@ -43,13 +44,17 @@ fn the_examples_keep_their_signatures() {
     let mut jobs = BTreeMap::new();
     for path in files_below(&root().join("../examples")) {
         let is_of_jobs = path.extension().is_some_and(|it| it == "yaml")
-            && !path.ends_with("settings/receivers.yaml")
-            && !path.ancestors().any(|it| it.ends_with("examples/tests"));
+            && !path.ends_with("receivers.yaml")
+            && !(path.ancestors()).any(|it| it.ends_with("tests") || it.ends_with("settings"));
         if is_of_jobs {
             let text = fs::read_to_string(&path).unwrap();
-            for job in Declaration::parse_all(&text, "example").unwrap() {
-                jobs.insert(job.topic, job.text);
-            }
+            let (documents, _) = Documents::parse_with_topics(&text, "example").unwrap();
+            jobs.extend(
+                documents
+                    .declarations
+                    .into_iter()
+                    .map(|it| (it.topic, it.text)),
+            );
         }
     }
     let mut pins = Pins::open("examples.txt");

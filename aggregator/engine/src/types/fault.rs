@@ -37,6 +37,7 @@ faults! {
     IsJsonSchema => "the value has the format json_schema",
     IsAvro => "the value has the format avro",
     IsProtobuf => "the value has the format protobuf",
+    NotOtlp => "the value is a damaged OTLP message, or has an invalid item",
     SeveralLines => "the value has several lines",
     CsvDelimiter => "CSV: the line has another delimiter than the declared one",
     CsvHeaderOrder => "CSV: the header line has the columns in another order",

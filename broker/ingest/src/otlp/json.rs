@@ -65,6 +65,16 @@ pub(crate) fn from_json(
     }
 }
 
+/// The signal that the first member of a JSON object names.
+pub(super) fn signal_of_json(json: &[u8]) -> Option<Signal> {
+    let members = json.trim_ascii_start().strip_prefix(b"{")?;
+    let name = members.trim_ascii_start().strip_prefix(b"\"resource")?;
+    let rest = name.iter().take(10).position(|byte| *byte == b'"')?;
+    let name = format!("resource{}", String::from_utf8_lossy(name.get(..rest)?));
+    let mut signals = [Signal::Logs, Signal::Traces, Signal::Metrics].into_iter();
+    signals.find(|signal| find(schema::request(*signal), &name).is_some())
+}
+
 struct Output {
     bytes: Vec<u8>,
     bytes_max: usize,
@@ -202,6 +212,14 @@ impl Nested<'_> {
         if is_value && self.depth == DEPTH_OF_NEW_PARSER {
             let value = members.next_value::<&RawValue>()?;
             return nested.deserialize(value).map_err(de::Error::custom);
+        }
+        if let Type::Optional(_) = field.2 {
+            let (bytes_before, error) = (nested.out.bytes.len(), nested.out.error.take());
+            members.next_value_seed(nested)?;
+            if std::mem::replace(&mut self.out.error, error).is_some() {
+                self.out.bytes.truncate(bytes_before);
+            }
+            return Ok(());
         }
         members.next_value_seed(nested)
     }

@@ -10,7 +10,7 @@ pub(super) const SEVERITIES: [&str; 6] = ["TRACE", "DEBUG", "INFO", "WARN", "ERR
 pub(super) fn read(
     log: &Message<'_>,
     origin: &Origin<'_>,
-    out: &mut Writer<'_, '_>,
+    out: &mut Writer<'_>,
 ) -> Result<(), Fault> {
     let time_ns = match log.number(1)? {
         // The time at which the SDK or the Collector observed the record.

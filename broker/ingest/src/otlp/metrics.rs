@@ -2,7 +2,7 @@
 //! points stay in order.
 
 use super::wire::{FIXED_64, Message, VARINT};
-use super::writer::{Origin, Writer, hash_of};
+use super::writer::{Origin, Writer, hash_of, hex_id};
 use crate::Error;
 use crate::error::Fault;
 
@@ -19,7 +19,7 @@ struct Type {
     /// The field of a point that has its flags.
     flags: u32,
     has_temporality: bool,
-    write_values: fn(&Message<'_>, &mut Writer<'_, '_>) -> Result,
+    write_values: fn(&Message<'_>, &mut Writer<'_>) -> Result,
 }
 
 const SUM: u32 = 7;
@@ -43,7 +43,7 @@ const TYPES: [Type; 5] = [
 pub(super) fn read(
     metric: &Message<'_>,
     origin: &Origin<'_>,
-    out: &mut Writer<'_, '_>,
+    out: &mut Writer<'_>,
 ) -> Result<Error> {
     let name = metric.bytes(1)?;
     let Some(kind) = TYPES.iter().find(|kind| metric.get(kind.field).is_some()) else {
@@ -77,7 +77,7 @@ pub(super) fn read(
     Ok(())
 }
 
-fn number(point: &Message<'_>, out: &mut Writer<'_, '_>) -> Result {
+fn number(point: &Message<'_>, out: &mut Writer<'_>) -> Result {
     match point.optional(6)? {
         Some(integer) => out.field("value", integer.cast_signed()),
         None => out.field("value", point.optional(4)?.map(f64::from_bits)),
@@ -86,11 +86,7 @@ fn number(point: &Message<'_>, out: &mut Writer<'_, '_>) -> Result {
 }
 
 /// Writes the count, and those of the named doubles that the point has.
-fn totals(
-    point: &Message<'_>,
-    doubles: &[(&'static str, u32)],
-    out: &mut Writer<'_, '_>,
-) -> Result {
+fn totals(point: &Message<'_>, doubles: &[(&'static str, u32)], out: &mut Writer<'_>) -> Result {
     out.field("count", point.number(4)?);
     for (name, field) in doubles {
         if let Some(bits) = point.optional(*field)? {
@@ -100,7 +96,7 @@ fn totals(
     Ok(())
 }
 
-fn bucket_counts(buckets: &Message<'_>, field: u32, wire: u8, out: &mut Writer<'_, '_>) -> Result {
+fn bucket_counts(buckets: &Message<'_>, field: u32, wire: u8, out: &mut Writer<'_>) -> Result {
     out.name("bucket_counts");
     out.array(buckets.numbers(field, wire), |out, count| {
         out.scalar(count);
@@ -108,17 +104,44 @@ fn bucket_counts(buckets: &Message<'_>, field: u32, wire: u8, out: &mut Writer<'
     })
 }
 
-fn histogram(point: &Message<'_>, out: &mut Writer<'_, '_>) -> Result {
+fn histogram(point: &Message<'_>, out: &mut Writer<'_>) -> Result {
     totals(point, &[("sum", 5), ("min", 11), ("max", 12)], out)?;
     out.name("bounds");
     out.array(point.numbers(7, FIXED_64), |out, bits| {
         out.scalar(f64::from_bits(bits));
         Ok(())
     })?;
-    bucket_counts(point, 6, FIXED_64, out)
+    bucket_counts(point, 6, FIXED_64, out)?;
+    exemplars(point, 8, out)
 }
 
-fn exponential_histogram(point: &Message<'_>, out: &mut Writer<'_, '_>) -> Result {
+/// An exemplar that is invalid, or names no trace, is left out.
+fn exemplars(point: &Message<'_>, field: u32, out: &mut Writer<'_>) -> Result {
+    let read = |it: Message<'_>| {
+        let id = |field| hex_id(it.bytes(field).ok()?).ok().flatten();
+        let value = match it.optional(6).ok()? {
+            Some(integer) => integer.cast_signed() as f64,
+            None => f64::from_bits(it.number(3).ok()?),
+        };
+        Some(Ok::<_, Fault>((it.number(2).ok()?, value, id(5)?, id(4))))
+    };
+    let mut all = point.messages(field).flatten().filter_map(read).peekable();
+    if all.peek().is_none() {
+        return Ok(());
+    }
+    out.name("exemplars");
+    out.array(all, |out, (time_ns, value, trace_id, span_id)| {
+        out.object(|out| {
+            out.time("time", time_ns);
+            out.field("value", value);
+            out.field("trace_id", trace_id);
+            span_id.iter().for_each(|id| out.field("span_id", id));
+            Ok(())
+        })
+    })
+}
+
+fn exponential_histogram(point: &Message<'_>, out: &mut Writer<'_>) -> Result {
     totals(point, &[("sum", 5), ("min", 12), ("max", 13)], out)?;
     out.field("scale", point.signed(6)?);
     out.field("zero_count", point.number(7)?);
@@ -131,10 +154,10 @@ fn exponential_histogram(point: &Message<'_>, out: &mut Writer<'_, '_>) -> Resul
             bucket_counts(&buckets, 2, VARINT, out)
         })?;
     }
-    Ok(())
+    exemplars(point, 11, out)
 }
 
-fn summary(point: &Message<'_>, out: &mut Writer<'_, '_>) -> Result {
+fn summary(point: &Message<'_>, out: &mut Writer<'_>) -> Result {
     out.field("count", point.number(4)?);
     out.field("sum", f64::from_bits(point.number(5)?));
     out.name("quantiles");

@@ -12,6 +12,8 @@
 //! `docs/reference/ingest.md` lists the records' fields, and `rejected` says which errors cost one
 //! item and which the request.
 
+mod stored;
+
 mod logs;
 mod metrics;
 mod spans;
@@ -22,18 +24,20 @@ mod schema;
 mod writer;
 
 mod rejected;
+mod sink;
 
 pub mod wire;
 
 use std::time::Duration;
 
 use crate::Error;
-use crate::batches::Batcher;
+use sink::Sink;
 use wire::Message;
 use writer::Writer;
 
 pub(crate) use json::from_json;
 pub use rejected::Rejected;
+pub use stored::{Flattened, flatten};
 pub(crate) use writer::hash_of;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,24 +64,26 @@ pub enum Encoding {
     Json,
 }
 
-/// Adds a record for each item of a request, or else adds the item to `rejected`.
+/// Adds a record for each item of a request, or else adds the item to `rejected`. Returns false if
+/// an item lacks a time.
 pub(crate) fn read(
     request: &[u8],
     signal: Signal,
-    batcher: &mut Batcher<'_>,
+    sink: &mut dyn Sink,
     rejected: &mut Option<Rejected>,
-) -> Result<(), Error> {
-    if signal == Signal::Logs && batcher.needs_keys() {
+) -> Result<bool, Error> {
+    if signal == Signal::Logs && sink.needs_keys() {
         let reason = "log records have no key, but the topic is compacted; set its cleanup.policy \
                       to delete";
         return Err(Error::Invalid(reason.to_owned()));
     }
-    let mut writer = Writer::new(batcher, signal, rejected);
+    let mut writer = Writer::new(sink, signal, rejected);
     read_groups(request, signal, &mut writer)
-        .map_err(|error| error.at(format_args!("{} {}", signal.item(), writer.position())))
+        .map_err(|error| error.at(format_args!("{} {}", signal.item(), writer.position())))?;
+    Ok(writer.has_times)
 }
 
-fn read_groups(request: &[u8], signal: Signal, writer: &mut Writer<'_, '_>) -> Result<(), Error> {
+fn read_groups(request: &[u8], signal: Signal, writer: &mut Writer<'_>) -> Result<(), Error> {
     for group in Message::parse(request)?.messages(1) {
         let group = group?;
         let mut origin = writer.origin(&group.message(1)?)?;

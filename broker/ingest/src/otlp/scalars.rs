@@ -13,7 +13,9 @@ pub(super) fn put_scalar(out: &mut Vec<u8>, number: u32, kind: Type, value: &str
     let string = || value.starts_with('"').then_some(&*text);
     let last_word = || text.rsplit('_').next();
     let (wire_type, bits) = match kind {
-        Type::Group(..) | Type::Item(_) | Type::Nested(_) | Type::Any => return None,
+        Type::Group(..) | Type::Item(_) | Type::Optional(_) | Type::Nested(_) | Type::Any => {
+            return None;
+        }
         Type::Text => return string().map(|text| put_bytes(out, number, text.as_bytes())),
         Type::Base64 => return base64(string()?).map(|bytes| put_bytes(out, number, &bytes)),
         Type::Id(bytes) => return id(string()?, bytes).map(|id| put_bytes(out, number, &id)),

@@ -12,6 +12,8 @@ pub(super) enum Type {
     Group(&'static str, &'static [Field]),
     /// A log record, span or data point.
     Item(&'static [Field]),
+    /// Messages that are left out if one is invalid, since their item is of use without them.
+    Optional(&'static [Field]),
     /// Any other message.
     Nested(&'static [Field]),
     /// An `AnyValue`. It contains itself, which a constant cannot.
@@ -38,7 +40,7 @@ impl Type {
     /// The fields of a message. A scalar has none.
     pub fn fields(self) -> Option<&'static [Field]> {
         match self {
-            Group(_, fields) | Item(fields) | Nested(fields) => Some(fields),
+            Group(_, fields) | Item(fields) | Optional(fields) | Nested(fields) => Some(fields),
             Any => Some(ANY_VALUE),
             _ => None,
         }
@@ -47,7 +49,9 @@ impl Type {
     /// What a sender must write in JSON.
     pub fn expected(self) -> String {
         let text = match self {
-            Group(_, fields) | Item(fields) | Nested(fields) => return object_with(fields),
+            Group(_, fields) | Item(fields) | Optional(fields) | Nested(fields) => {
+                return object_with(fields);
+            }
             Any => return object_with(ANY_VALUE),
             Id(bytes) => return format!("{} hexadecimal digits", 2 * bytes),
             Text => "a string",
@@ -145,6 +149,14 @@ const fn flags(number: u32) -> Field {
     ("flags", number, Uint64)
 }
 
+#[rustfmt::skip]
+const fn exemplars(number: u32) -> Field {
+    ("exemplars", number, Optional(&[
+        ("timeUnixNano", 2, Fixed64), ("asDouble", 3, Double), ("spanId", 4, Id(8)),
+        ("traceId", 5, Id(16)), ("asInt", 6, Sfixed64),
+    ]))
+}
+
 const TEMPORALITY: Field = ("aggregationTemporality", 2, Enum(&TEMPORALITIES));
 const START: Field = ("startTimeUnixNano", 2, Fixed64);
 const TIME: Field = ("timeUnixNano", 3, Fixed64);
@@ -160,14 +172,14 @@ const NUMBER: &[Field] = &[
 #[rustfmt::skip]
 const HISTOGRAM: &[Field] = &[
     START, TIME, COUNT, SUM, ("bucketCounts", 6, Fixed64), ("explicitBounds", 7, Double),
-    attributes(9), flags(10), ("min", 11, Double), ("max", 12, Double),
+    exemplars(8), attributes(9), flags(10), ("min", 11, Double), ("max", 12, Double),
 ];
 
 #[rustfmt::skip]
 const EXPONENTIAL_HISTOGRAM: &[Field] = &[
     attributes(1), START, TIME, COUNT, SUM, ("scale", 6, Sint32), ("zeroCount", 7, Fixed64),
     ("positive", 8, BUCKETS), ("negative", 9, BUCKETS), ("min", 12, Double), ("max", 13, Double),
-    ("zeroThreshold", 14, Double), flags(10),
+    ("zeroThreshold", 14, Double), flags(10), exemplars(11),
 ];
 
 #[rustfmt::skip]

@@ -20,7 +20,7 @@ pub(super) const STATUSES: [&str; 3] = ["unset", "ok", "error"];
 pub(super) fn read(
     span: &Message<'_>,
     origin: &Origin<'_>,
-    out: &mut Writer<'_, '_>,
+    out: &mut Writer<'_>,
 ) -> Result<(), Fault> {
     let (start_ns, end_ns) = (span.number(7)?, span.number(8)?);
     let timestamp = out.begin(end_ns.max(start_ns), origin)?;

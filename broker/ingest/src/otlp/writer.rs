@@ -8,9 +8,10 @@ use serde::Serialize;
 
 use super::Signal;
 use super::rejected::{Place, Rejected};
+use super::sink::Sink;
 use super::wire::{Message, Value};
 use crate::Error;
-use crate::batches::{Batcher, Record};
+use crate::batches::Record;
 use crate::error::Fault;
 use crate::json::BASE64;
 
@@ -34,27 +35,30 @@ pub(super) struct Origin<'b> {
 }
 
 /// Every value is followed by a comma, which the end of its container replaces.
-pub(super) struct Writer<'w, 'd> {
-    batcher: &'w mut Batcher<'d>,
+pub(super) struct Writer<'w> {
+    sink: &'w mut dyn Sink,
     signal: Signal,
     rejected: &'w mut Option<Rejected>,
     out: Vec<u8>,
     /// The items so far, whether they were stored or rejected.
     items: usize,
+    /// False once an item has lacked a time.
+    pub has_times: bool,
 }
 
-impl<'w, 'd> Writer<'w, 'd> {
+impl<'w> Writer<'w> {
     pub fn new(
-        batcher: &'w mut Batcher<'d>,
+        sink: &'w mut dyn Sink,
         signal: Signal,
         rejected: &'w mut Option<Rejected>,
-    ) -> Writer<'w, 'd> {
+    ) -> Writer<'w> {
         Writer {
-            batcher,
+            sink,
             signal,
             rejected,
             out: Vec::new(),
             items: 0,
+            has_times: true,
         }
     }
 
@@ -73,7 +77,7 @@ impl<'w, 'd> Writer<'w, 'd> {
         }
         self.out.clear();
         let written = self.map(resource, 1, 0).and_then(|hash| {
-            self.batcher.check_size(self.out.len())?;
+            self.sink.check_size(self.out.len())?;
             (origin.resource, origin.resource_hash) = (self.out.clone(), hash);
             Ok(())
         });
@@ -83,7 +87,7 @@ impl<'w, 'd> Writer<'w, 'd> {
 
     pub fn set_scope<'b>(&self, origin: &mut Origin<'b>, name: &'b [u8]) -> Result<(), Error> {
         (origin.scope, origin.scope_hash) = (name, hash_of(name));
-        let fits = self.batcher.check_size(name.len());
+        let fits = self.sink.check_size(name.len());
         origin.scope_error = Fault::split(fits.map_err(Fault::from))?;
         Ok(())
     }
@@ -99,7 +103,7 @@ impl<'w, 'd> Writer<'w, 'd> {
         } else if let Some(error) = &origin.scope_error {
             self.reject(Some("scope"), error);
         } else if let Some(error) = Fault::split(write(self))? {
-            self.batcher.count_discarded(self.out.len())?;
+            self.sink.count_discarded(self.out.len())?;
             self.reject(None, &error);
         }
         self.items += 1;
@@ -118,8 +122,9 @@ impl<'w, 'd> Writer<'w, 'd> {
     /// Begins a record, and returns its timestamp. A time of 0 is unknown, and becomes the time of
     /// the request.
     pub fn begin(&mut self, time_ns: u64, origin: &Origin<'_>) -> Result<i64> {
+        self.has_times &= time_ns != 0;
         let time_ns = match time_ns {
-            0 => self.batcher.now_ms().unsigned_abs() * 1_000_000,
+            0 => self.sink.now_ms().unsigned_abs() * 1_000_000,
             known => known,
         };
         self.out.clear();
@@ -130,7 +135,7 @@ impl<'w, 'd> Writer<'w, 'd> {
     }
 
     pub fn finish(&mut self, origin: &Origin<'_>, timestamp: i64, key: Option<&[u8]>) -> Result {
-        if key.is_none() && self.batcher.needs_keys() {
+        if key.is_none() && self.sink.needs_keys() {
             return Err(Fault::invalid_item(
                 "has no trace id, which a compacted topic needs as the key; send one, or set the \
                  topic's cleanup.policy to delete",
@@ -141,7 +146,7 @@ impl<'w, 'd> Writer<'w, 'd> {
         self.out.extend_from_slice(&origin.resource);
         self.close(b'}');
         self.out.pop();
-        self.batcher.push(&Record {
+        self.sink.push(&Record {
             key,
             timestamp: Some(timestamp),
             ..Record::of(&self.out)
@@ -168,7 +173,7 @@ impl<'w, 'd> Writer<'w, 'd> {
     }
 
     fn string(&mut self, bytes: &[u8]) -> Result {
-        self.batcher.check_size(self.out.len() + bytes.len())?;
+        self.sink.check_size(self.out.len() + bytes.len())?;
         self.scalar(String::from_utf8_lossy(bytes));
         Ok(())
     }
@@ -200,7 +205,8 @@ impl<'w, 'd> Writer<'w, 'd> {
         Ok(())
     }
 
-    /// Writes the attributes in a field of a message. Returns a hash that ignores their order.
+    /// Writes the attributes in a field of a message. For a metric, returns a hash that ignores their
+    /// order.
     pub fn attributes(&mut self, message: &Message<'_>, field: u32) -> Result<u64> {
         self.name("attributes");
         self.map(message, field, 0)
@@ -220,7 +226,7 @@ impl<'w, 'd> Writer<'w, 'd> {
     ) -> Result {
         self.out.push(b'[');
         for element in elements {
-            self.batcher.check_size(self.out.len())?;
+            self.sink.check_size(self.out.len())?;
             write(self, element.map_err(Into::into)?)?;
         }
         self.close(b']');
@@ -241,7 +247,7 @@ impl<'w, 'd> Writer<'w, 'd> {
                 writer.out.pop();
                 writer.out.push(b':');
                 writer.any(&pair.message(2)?, depth)?;
-                if depth == 0 {
+                if depth == 0 && writer.signal == Signal::Metrics {
                     hash = hash.wrapping_add(hash_of(&writer.out[start..]));
                 }
             }
@@ -269,7 +275,7 @@ impl<'w, 'd> Writer<'w, 'd> {
             }
             Some((6, _)) => drop(self.map(&value.message(6)?, 1, depth + 1)?),
             Some((7, Value::Bytes(bytes))) => {
-                self.batcher.check_size(bytes.len())?;
+                self.sink.check_size(bytes.len())?;
                 self.string(BASE64.encode(bytes).as_bytes())?;
             }
             Some(_) => return Err(super::wire::Malformed.into()),

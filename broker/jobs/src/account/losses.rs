@@ -23,6 +23,9 @@ pub struct Losses {
     pub(super) dropped: u64,
     /// See [`streamgauge_engine::merge::Dropped::session_ms`].
     pub(super) session_ms: i64,
+    /// The event time before which the job has no records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first_ms: Option<i64>,
     /// The first task has the records that combine could not read. Each adds its own failures.
     pub(super) reasons: Reasons,
     pub(super) filtered: Filtered,
@@ -100,6 +103,7 @@ impl Losses {
             windows: self.windows.clone(),
             dropped: self.dropped,
             session_ms: self.session_ms,
+            first_ms: None,
             reasons: self.reasons.clone(),
             filtered: self.filtered,
             recent: self.recent.clone(),

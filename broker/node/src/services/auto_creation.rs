@@ -89,8 +89,13 @@ impl Broker {
     }
 
     /// Creates a topic with the cluster's defaults for a client that waits for it.
-    pub async fn create_for(self: &Arc<Self>, topic: &str, caller: &Caller) -> Result<(), Refusal> {
-        self.create_for_client(topic).await?;
+    pub async fn create_for(
+        self: &Arc<Self>,
+        topic: &str,
+        is_for_samples: bool,
+        caller: &Caller,
+    ) -> Result<(), Refusal> {
+        self.create_for_client(topic, is_for_samples).await?;
         let change = serde_json::json!({ "type": "topic-asked-for", "name": topic });
         self.node.audit.note(caller, Event::Changed { change });
         Ok(())
@@ -104,7 +109,7 @@ impl Broker {
         if topic == METRICS_TOPIC {
             return self.check_metrics_topic();
         }
-        let (node, new) = (&self.node, self.new_topic(topic));
+        let (node, new) = (&self.node, self.new_topic(topic, false));
         let decided = node.controller.read(|image| {
             let placement = node.placement(image);
             create_topic(image, &placement, &new, Uuid::nil())
@@ -116,7 +121,11 @@ impl Broker {
         }
     }
 
-    async fn create_for_client(self: &Arc<Self>, topic: &str) -> Result<(), Refusal> {
+    async fn create_for_client(
+        self: &Arc<Self>,
+        topic: &str,
+        is_for_samples: bool,
+    ) -> Result<(), Refusal> {
         match topic {
             GROUP_METADATA_TOPIC => return self.coordinate_groups().await,
             TRANSACTION_STATE_TOPIC => return self.coordinate_transactions().await,
@@ -125,7 +134,7 @@ impl Broker {
         }
         match self
             .node
-            .command(Command::CreateTopic(self.new_topic(topic)))
+            .command(Command::CreateTopic(self.new_topic(topic, is_for_samples)))
             .await
         {
             // Another broker was asked for the topic, too.
@@ -135,10 +144,17 @@ impl Broker {
     }
 
     /// A topic with the defaults of the cluster, except for [`SAMPLE_CONFIGS`].
-    fn new_topic(&self, topic: &str) -> NewTopic {
+    fn new_topic(&self, topic: &str, is_for_samples: bool) -> NewTopic {
         let node = &self.node;
         let mut configs = ConfigMap::new();
-        if node.config.ingest.prometheus_topic.as_deref() == Some(topic) {
+        // A Kafka client may use the default name for other records, and expect the usual retention.
+        let is_named = (node
+            .config
+            .settings
+            .get("streamgauge.ingest.prometheus.topic"))
+        .is_some()
+            && node.config.ingest.prometheus_topic.as_deref() == Some(topic);
+        if is_for_samples || is_named {
             configs = node.controller.read(|image| {
                 sample_configs(&BrokerLayers::new(image, node.id(), &node.config.settings))
             });
@@ -158,7 +174,7 @@ async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
     let created = tokio::select! {
         biased;
         () = broker.node.stopping() => return,
-        created = broker.create_for(&place.topic, &caller) => created,
+        created = broker.create_for(&place.topic, false, &caller) => created,
     };
     if let Err(refusal) = created {
         logging::warn!(topic = place.topic, %refusal, "a topic that a client asked for was not created");

@@ -102,7 +102,10 @@ impl Session {
             Some((_, schema)) => of_schema(schema),
             None => of_sample(&sample).await?,
         };
-        if schema.is_none() && (detection.is_list || !detection.format.ends_with("json")) {
+        if schema.is_none()
+            && (detection.is_list
+                || !detection.format.ends_with("json") && detection.format != "otlp")
+        {
             for (partition, offsets) in first {
                 self.sample(partition, offsets.start, TEXT, &mut sample)
                     .await?;

@@ -88,7 +88,18 @@ pub fn name_skipped(files: &[PathBuf], depth: Depth) {
             .extension()
             .is_some_and(|it| it == "yaml" || it == "yml")
         {
-            lines.insert(format!("{directory}: not read: add -R for subdirectories"));
+            // Tests and settings are YAML too.
+            let declares = |line: &str| {
+                ["topic:", "dashboard:"]
+                    .iter()
+                    .any(|it| line.starts_with(it))
+            };
+            let read = Resources::read(std::slice::from_ref(file), depth);
+            if read.declared.mistakes.is_empty()
+                || read_text(file).map_or(true, |it| it.lines().any(declares))
+            {
+                lines.insert(format!("{directory}: not read: add -R for subdirectories"));
+            }
         } else {
             lines.insert(format!(
                 "{name}: not read: its extension is not in lower case"

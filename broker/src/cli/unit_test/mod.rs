@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 use streamgauge_client::ConsumedRecord;
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::check::{parse, series_plan};
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::diagnostic::did_you_mean;
 use streamgauge_engine::plan::{Plan, timestamp_text};
@@ -108,7 +110,7 @@ fn run_case(
         };
         let actual = match job.rules.is_empty() {
             true => current_rows(plan, records)?,
-            false if plan.writes_rows() && !case.has_timestamps() => {
+            false if !case.has_timestamps() && is_table(plan, &simulation.sources) => {
                 let reason =
                     "rules on a table use the record timestamps, so its records need a timestamp";
                 return Err(CommandError::Refused(reason.to_owned()));
@@ -126,6 +128,18 @@ fn undeclared(topic: &str, jobs: &[Declaration]) -> CommandError {
     let known = jobs.iter().map(|it| it.topic.as_str());
     let hint = did_you_mean(topic, known).map_or(String::new(), |it| format!("; {it}"));
     CommandError::Refused(format!("the files declare no topic '{topic}'{hint}"))
+}
+
+/// False for the revised rows of OVER, which keep the times of their windows.
+fn is_table(plan: &Plan, sources: &Sources) -> bool {
+    let find = |topic: &str| sources.find(topic);
+    let series = match find(&plan.topic) {
+        SourceTopic::Derived(text) => parse(&text)
+            .ok()
+            .and_then(|job| series_plan(&job, &find).ok()),
+        _ => None,
+    };
+    plan.writes_rows() && series.is_none_or(|it| it.writes_rows())
 }
 
 /// The results that no later one has replaced or deleted.

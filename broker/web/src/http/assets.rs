@@ -92,6 +92,7 @@ static ASSETS: &[Asset] = assets![
     "views/silence-form.js",
     "views/silences.js",
     "views/source-query.js",
+    "views/starters.js",
     "views/topic-partitions.js",
     "views/topic-tools.js",
     "views/topics.js",

@@ -313,14 +313,16 @@ impl Searched {
             let batch = batch?;
             let mut scratch = Plan::next_scratch(kept);
             for record in records::within(&batch, offsets) {
-                let missing = match plan.split(self.partition, &record) {
+                let (split, keys) = plan.split_with_keys(self.partition, &record);
+                let missing = match split {
                     Split::Whole => self.look_at_row(plan, &record, &mut scratch, &mut group),
                     Split::Unread(Reading::NeedsSchema { id }) => Some(id),
                     Split::Unread(_) => None,
                     Split::Rows(values) => {
                         let mut own = Default::default();
-                        values.iter().find_map(|value| {
+                        values.iter().enumerate().find_map(|(at, value)| {
                             let row = RecordRef {
+                                key: keys.get(at).map_or(record.key, Option::as_deref),
                                 value: Some(value),
                                 ..record
                             };

@@ -156,13 +156,22 @@ impl Job for Plan {
     }
 
     fn split<'a>(&self, source_partition: i32, record: &RecordRef<'a>) -> Split<'a> {
+        self.split_with_keys(source_partition, record).0
+    }
+
+    fn split_with_keys<'a>(
+        &self,
+        source_partition: i32,
+        record: &RecordRef<'a>,
+    ) -> (Split<'a>, Vec<Option<Vec<u8>>>) {
         let rows = self.rows(split_source(source_partition).0);
-        rows.map_or(Split::Whole, |rows| rows.split(record))
+        rows.map_or((Split::Whole, Vec::new()), |rows| rows.split(record))
     }
 
     fn may_delegate(&self) -> bool {
         let mut inputs = self.event_inputs().into_iter().flatten();
-        self.latest.is_none() && !inputs.any(|input| input.rows.unnests())
+        let is_otlp = self.rows(0).is_some_and(|rows| rows.is_otlp);
+        self.latest.is_none() && !is_otlp && !inputs.any(|input| input.rows.unnests())
     }
 
     fn read<'a>(

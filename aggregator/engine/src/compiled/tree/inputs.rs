@@ -96,7 +96,10 @@ impl Compiler<'_> {
             let filter = filter.and_then(|it| self.condition(it, &mut projection));
             // Reading them shows whether a record has them after all.
             let has_fixed_fields = match source.format {
-                Format::Lines(lines) => !matches!(lines, LineFormat::Logfmt | LineFormat::Influx),
+                Format::Lines(lines) => !matches!(
+                    lines,
+                    LineFormat::Logfmt | LineFormat::Influx | LineFormat::Otlp
+                ),
                 Format::Csv(_) | Format::Plain(_) => true,
                 _ => false,
             };

@@ -51,6 +51,14 @@ pub fn reasons_in(tallies: &Tallies) -> &ByReason {
     &tallies.reasons
 }
 
+/// The start of the first pane with a readable record, filtered or not.
+pub fn first_time_in(tallies: &Tallies) -> Option<i64> {
+    let mut panes = tallies.panes.iter().flat_map(|it| &it.by_pane);
+    let first = panes
+        .find(|(_, it)| it.filtered > 0 || it.records > it.unreadable.map_or(0, |it| it.count));
+    first.map(|((start, _), _)| *start)
+}
+
 pub fn skipped_in(tallies: &Tallies) -> u64 {
     tallies.skipped
 }

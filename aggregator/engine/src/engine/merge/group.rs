@@ -170,6 +170,8 @@ pub(super) struct Shared<A> {
     pub times: Option<BatchTimes>,
     /// See [`super::operator::Operator::set_losses`].
     pub losses: Option<LossMark>,
+    /// See [`super::operator::Operator::set_read_from`].
+    pub read_from: Option<i64>,
 }
 
 /// Takes the reports of one group.

@@ -298,6 +298,8 @@ pub struct Merger<J> {
     pub(crate) sources: BTreeMap<i32, SourceCover>,
     pub(crate) watermark: i64,
     pub(crate) floor: Option<Floor>,
+    /// See [`Merger::note_first_time`].
+    first_ms: Option<i64>,
     /// See [`Merger::reported_to`]. Not in snapshots: after a restart, combine tells it again.
     reported_to: i64,
     pub(crate) operator: Box<dyn Operator>,
@@ -353,6 +355,7 @@ impl<J: Job> Merger<J> {
             sequences: vec![0; config.targets.max(1)],
             exchange: Exchange::new(&*job, internal_partition),
             floor: job.has_floor().then(Floor::new),
+            first_ms: None,
             job,
             config,
             budget: Budget::default(),
@@ -453,6 +456,9 @@ impl<J: Job> Merger<J> {
         let size_before = self.operator.size();
         self.take_covers(&header);
         self.operator.set_backlog(marks.is_backlog);
+        if let Some(time_ms) = self.first_ms.map(|it| it.max(self.floor().unwrap_or(it))) {
+            self.operator.set_read_from(time_ms);
+        }
         if let Some((time, known)) = marks.duplicates_to.zip(self.operator.duplicates_to()) {
             *known = time.max(*known);
         }

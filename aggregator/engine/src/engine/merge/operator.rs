@@ -89,6 +89,11 @@ pub trait Operator: Debug + Send {
         Default::default()
     }
 
+    /// The event time from which the job has all records of its sources. A counter that has started
+    /// since then counts from zero.
+    #[doc(hidden)]
+    fn set_read_from(&mut self, _time_ms: i64) {}
+
     /// Says whether the batch that is applied next is part of a backlog. Rows that the next batch
     /// may replace need not be reported then.
     fn set_backlog(&mut self, _is_backlog: bool) {}

@@ -132,7 +132,7 @@ mod tests {
         ) {
             let functions = [AggregateFunction::Sum, AggregateFunction::Max];
             let windows = WindowAssigner::tumbling(10, 0).unwrap();
-            let rules = Shared { times: None, losses: None,
+            let rules = Shared { times: None, losses: None, read_from: None,
                 assigner: PaneRules::new(windows.clone(), None, &functions),
                 layout: RowLayout::new(&functions, &[Place::Summary(0); 2]),
             };

@@ -11,10 +11,10 @@ use super::typed::TypedSlots;
 use super::window_time::{WINDOW_END, WINDOW_TIME, WindowTime};
 use super::{
     DecodeError, Field, PLAIN_FIELD, Projection, ROOT, RecordInput, Row, avro, connect, csv, lines,
-    pattern, protobuf, repaired,
+    otlp, pattern, protobuf, repaired,
 };
 use crate::formats::encode::AvroResults;
-use crate::formats::format::{Format, Plain};
+use crate::formats::format::{Format, LineFormat, Plain};
 use crate::formats::schema::SchemaType;
 use crate::types::declared::DeclaredType;
 use crate::types::fault::Fault;
@@ -41,6 +41,8 @@ enum Method {
     Plain(Plain),
     Connect(connect::Reader),
     Lines(lines::Reader),
+    /// The rows of a request; see [`otlp`].
+    Otlp,
     /// See [`Decoder::of_results`].
     Results(Arc<AvroResults>),
 }
@@ -71,6 +73,7 @@ impl Decoder {
                 None => Method::Csv(csv::Reader::new(csv, &projection)),
             },
             Format::ConnectJson => Method::Connect(connect::Reader::new(&projection)),
+            Format::Lines(LineFormat::Otlp) => Method::Otlp,
             Format::Lines(format) => Method::Lines(lines::Reader::new(*format, &projection)),
             Format::Plain(plain) => Method::Plain(*plain),
         };
@@ -112,7 +115,7 @@ impl Decoder {
         let root = &self.projection.nodes[ROOT];
         match self.method {
             _ if root.slot.is_some() => value.len(),
-            Method::Json => {
+            Method::Json | Method::Otlp => {
                 member_bytes(value, |name| root.member(name).is_some()).unwrap_or(value.len())
             }
             Method::Plain(_) if root.member(PLAIN_FIELD).is_none() => 0,
@@ -170,6 +173,10 @@ impl Decoder {
     ) -> Result<Cow<'a, str>, DecodeError> {
         let json = match &self.method {
             Method::Json => return valid_json(value),
+            Method::Otlp => match otlp::first_row(value, timestamp, JSON_BYTES_MAX) {
+                Some(row) => row,
+                None => return valid_json(value),
+            },
             Method::JsonAfterId => return valid_json(split_schema_id(value)?.1),
             Method::BySchema(_, schemas) => {
                 let (id, payload) = split_schema_id(value)?;
@@ -231,6 +238,8 @@ impl Decoder {
         let projection = &self.projection;
         match &self.method {
             Method::Json => self.decode_json(Some(value), row),
+            Method::Otlp => (self.decode_json(Some(value), row))
+                .map_err(|_| unless_blank(DecodeError::Unfit(Fault::NotOtlp.text()), Some(value))),
             Method::JsonAfterId => self.decode_json(Some(split_schema_id(value)?.1), row),
             Method::BySchema(wanted, schemas) => {
                 let (id, payload) = split_schema_id(value)?;

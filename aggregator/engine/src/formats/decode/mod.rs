@@ -25,6 +25,7 @@ mod layouts;
 mod lines;
 pub(crate) mod member_times;
 pub(crate) mod naming;
+pub(crate) mod otlp;
 mod pattern;
 mod projection;
 mod protobuf;

@@ -5,9 +5,10 @@ use std::iter::repeat_n;
 
 use super::{Kind, Mapping, Node, Reader};
 use crate::formats::format::{CSV_TYPES, FORMATS};
-use crate::formats::format::{Csv, CsvType, Format, LineFormat, ResultFormat};
+use crate::formats::format::{Csv, CsvType, Format, LineFormat, OTLP, ResultFormat};
 use crate::parser::regex_format::regex_format;
 use crate::query::declaration::Text;
+use crate::types::required::Required;
 
 const CSV_FORM: &str = "needs its columns in order, as in { csv: [shop, amount: number] }";
 const REGEX_FORM: &str = r"regex needs its pattern, as in { regex: 'took (?<ms>\d+) ms' }";
@@ -43,7 +44,11 @@ impl Reader<'_> {
             _ => {
                 let format = self.choice_in(node.place.clone(), &path, &FORMATS)?;
                 self.note_newer(matches!(format, Format::ConnectJson | Format::Lines(_)));
-                if matches!(format, Format::Lines(LineFormat::Syslog | LineFormat::Cri)) {
+                self.required.raise(Required::Level34.when(*format == OTLP));
+                if matches!(
+                    format,
+                    Format::Lines(LineFormat::Syslog | LineFormat::Cri | LineFormat::Otlp)
+                ) {
                     self.require_level_32(&node.place, &path);
                 }
                 Some(format.clone())

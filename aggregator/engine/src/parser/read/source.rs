@@ -1,6 +1,7 @@
 //! Reads how a topic is read: the field `from`, and the same settings of a join.
 
 use super::{Kind, Mapping, Node, Reader};
+use crate::formats::format::OTLP;
 use crate::formats::source::{BadValues, Source, Start};
 use crate::query::declaration::path::{UNNEST_STEPS_MAX, unnest_names};
 use crate::query::declaration::{Text, is_column_name};
@@ -97,6 +98,18 @@ impl Reader<'_> {
         let format = self.source_format(mapping, "format").unwrap_or_default();
         let key_format = self.source_format(mapping, "key_format");
         let unnest = self.unnest(mapping).unwrap_or_default();
+        if format == OTLP {
+            let reason =
+                "cannot be used with the format otlp, which has a row and a key for each item";
+            self.refuse_fields(mapping, &["unnest", "key_format"], reason);
+        }
+        if key_format == Some(OTLP) {
+            self.refuse_fields(
+                mapping,
+                &["key_format"],
+                "cannot be otlp, which is a format of values",
+            );
+        }
         let bad_values = self.bad_values(mapping).unwrap_or_default();
         let starts = [("earliest", Start::Earliest), ("latest", Start::Latest)];
         let start = self.choice(mapping, "start", &starts).unwrap_or_default();

@@ -62,6 +62,7 @@ pub(super) fn advice(fault: Fault, form: Form) -> &'static str {
         NotAnObject => in_query("for a list, set from.unnest: value", SEE_FORMAT),
         UnknownSchema | NotOfSchema => "give the producer and the broker the same schema registry",
         InvalidSchema => "the broker's log names the schema and the reason",
+        NotOtlp => "let the exporter use the encoding otlp_proto or otlp_json",
         SeveralLines => "send one line in each record",
         CsvDelimiter => in_format(
             "set delimiter beside csv in from.format",

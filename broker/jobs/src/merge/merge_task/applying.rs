@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_engine::combine::BadRecord;
-use streamgauge_engine::combine::tally::Tallies;
+use streamgauge_engine::combine::tally::{Tallies, first_time_in};
 use streamgauge_engine::job::Job;
 use streamgauge_engine::merge::{MergeError, Merger, Outputs};
 use streamgauge_engine::plan::Plan;
@@ -214,6 +214,9 @@ impl Running {
         let is_new = header.last_offset() >= self.merger.next_offset();
         let by_lateness = self.task.plan.late_at(self.merger.watermark());
         let late_at_ms = self.merger.floor().unwrap_or(by_lateness);
+        let first_ms = &mut self.bookkeeper.losses.first_ms;
+        self.merger.note_first_time(*first_ms);
+        *first_ms = (self.merger).note_first_time(tallies.as_ref().and_then(first_time_in));
         let outputs = match self.work(|merger| merger.apply_batch(batch)) {
             Ok(outputs) => outputs,
             Err(MergeError::StateFull { .. }) => return Ok(false),

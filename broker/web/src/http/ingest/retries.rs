@@ -1,44 +1,42 @@
-//! Recognizes a request of remote write that its sender repeats, so that the partitions that have
-//! committed its samples do not get them again. Samples have their own times, so an equal body is
+//! Recognizes a request of OTLP or remote write that its sender repeats, so that the partitions that
+//! have committed its records do not get them again. These have their own times, so an equal body is
 //! never new data.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 const COMMITS_MAX: usize = 65_536;
 const AGE_MAX: Duration = Duration::from_secs(300);
 
 /// The hash of a body with its topic, and a partition.
-type Commit = (u64, i32);
+type Key = (u64, i32);
+
+/// True once the records are committed. An attempt holds the lock.
+pub(super) type Commit = Arc<Mutex<bool>>;
 
 #[derive(Default)]
 pub(super) struct RecentCommits {
-    all: HashSet<Commit>,
-    by_age: VecDeque<(Instant, Commit)>,
+    all: HashMap<Key, Commit>,
+    by_age: VecDeque<(Instant, Key)>,
 }
 
 impl RecentCommits {
-    pub fn contains(&mut self, commit: Commit, now: Instant) -> bool {
-        self.expire(now);
-        self.all.contains(&commit)
-    }
-
-    pub fn insert(&mut self, commit: Commit, now: Instant) {
-        if self.all.insert(commit) {
-            self.by_age.push_back((now, commit));
-        }
-        self.expire(now);
-    }
-
-    fn expire(&mut self, now: Instant) {
-        while let Some((time, commit)) = self.by_age.front()
+    pub fn commit(&mut self, key: Key, now: Instant) -> Commit {
+        while let Some((time, oldest)) = self.by_age.front()
             && (self.all.len() > COMMITS_MAX || now.duration_since(*time) > AGE_MAX)
         {
-            self.all.remove(commit);
+            self.all.remove(oldest);
             self.by_age.pop_front();
         }
+        let commit = self.all.entry(key).or_insert_with(|| {
+            self.by_age.push_back((now, key));
+            Commit::default()
+        });
+        Arc::clone(commit)
     }
 }
 
@@ -49,9 +47,12 @@ mod tests {
     #[test]
     fn commits_are_forgotten_by_number_and_by_age() {
         let (mut recent, now) = (RecentCommits::default(), Instant::now());
-        (0..=COMMITS_MAX as u64).for_each(|hash| recent.insert((hash, 0), now));
-        let known = [(0, 0), (1, 0), (1, 1)].map(|it| recent.contains(it, now + AGE_MAX));
-        assert_eq!(known, [false, true, false]);
-        assert!(!recent.contains((1, 0), now + 2 * AGE_MAX));
+        for hash in 0..=COMMITS_MAX as u64 {
+            *recent.commit((hash, 0), now).try_lock().unwrap() = true;
+        }
+        let mut is_known = |key, at| *recent.commit(key, at).try_lock().unwrap();
+        let known = [(1, 0), (0, 0), (1, 1)].map(|it| is_known(it, now + AGE_MAX));
+        assert_eq!(known, [true, false, false]);
+        assert!(!is_known((9, 0), now + 2 * AGE_MAX));
     }
 }

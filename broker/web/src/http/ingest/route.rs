@@ -122,7 +122,7 @@ impl Route {
             }
             Route::RemoteWrite => {
                 let topic = config.prometheus_topic.clone().ok_or_else(|| {
-                    let reason = "to receive remote write, set streamgauge.ingest.prometheus.topic";
+                    let reason = "this route is off; to receive remote write, set streamgauge.ingest.prometheus.topic";
                     Rejection::new(StatusCode::NOT_FOUND, reason)
                 })?;
                 let payload = Payload::RemoteWrite(remote_write::negotiate(&head.headers)?);
@@ -152,7 +152,9 @@ fn otlp_topic(signal: Signal, config: &IngestConfig) -> Result<String, Rejection
         Signal::Metrics => ("metrics", &config.otlp_metrics_topic),
     };
     topic.clone().ok_or_else(|| {
-        let reason = format!("to receive {name}, set streamgauge.ingest.otlp.{name}.topic");
+        let reason = format!(
+            "this route is off; to receive {name}, set streamgauge.ingest.otlp.{name}.topic"
+        );
         Rejection::new(StatusCode::NOT_FOUND, reason)
     })
 }

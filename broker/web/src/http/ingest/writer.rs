@@ -6,12 +6,16 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use streamgauge_config::{BrokerLayers, TopicConfig};
-use streamgauge_ingest::{Batches, Destination, Error, decode_remote_write, decode_with_headers};
+use streamgauge_ingest::otlp::Signal;
+use streamgauge_ingest::{
+    Batches, Destination, Error, Format, decode_remote_write, decode_request,
+};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::account::Account;
 use streamgauge_node::services::produce::{Producer, validation_rules};
 use streamgauge_process::clock;
 use streamgauge_protocol::batch::Header;
+use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::event::Held;
 use streamgauge_replica::topics::TopicHandle;
@@ -28,6 +32,7 @@ use super::route::{Payload, Wanted};
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most partitions that one request appends to at a time.
 const PARTITIONS_AT_ONCE: usize = 64;
+const OTLP_GZIP_LEVEL: i32 = 2;
 
 pub(super) struct Writer<'a> {
     pub ingest: &'a Ingest,
@@ -107,7 +112,11 @@ impl Writer<'_> {
         }
         let allowed = self.account.mutate(partitions as usize, true);
         allowed.map_err(|_| Rejection::throttled(self.account.pause()))?;
-        let created = self.broker.create_for(name, self.rights.caller()).await;
+        let is_for_samples = matches!(self.wanted.payload, Payload::RemoteWrite(_));
+        let created = (self
+            .broker
+            .create_for(name, is_for_samples, self.rights.caller()))
+        .await;
         created.map_err(|refusal| {
             let reason = format!("topic {name} could not be created: {}", refusal.message);
             match refusal.code {
@@ -135,11 +144,19 @@ impl Writer<'_> {
             let reason = format!("the topic has partitions 0 to {last}, but not {partition}");
             return Err(Error::UnknownPartition(reason).into());
         }
+        let mut rules = validation_rules(config, i16::MAX);
+        // Each record repeats its resource. All Kafka clients read gzip without an add-on.
+        if rules.compression.is_none()
+            && matches!(wanted.payload, Payload::Records(Format::Otlp(..)))
+        {
+            (rules.compression, rules.compression_level) =
+                (Some(Compression::Gzip), Some(OTLP_GZIP_LEVEL));
+        }
         let destination = Destination {
             partition_count,
             partition,
             is_partition_fixed: wanted.partition.is_some(),
-            rules: validation_rules(config, i16::MAX),
+            rules,
             now_ms: clock::now_ms(),
         };
         let (is_compressed, hasher) = (wanted.codec.is_some(), self.ingest.hasher.clone());
@@ -161,20 +178,29 @@ impl Writer<'_> {
     ) -> Result<Written, Rejection> {
         let (node, producer) = (&self.broker.node, &self.ingest.producer);
         let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let is_of_logs = matches!(
+            self.wanted.payload,
+            Payload::Records(Format::Otlp(Signal::Logs, _))
+        );
         let mut appends = stream::iter(batches.by_partition)
             .map(|(index, batches)| async move {
-                let (recent, commit) = (&self.ingest.recent, hash.map(|hash| (hash, index)));
-                if let Some(commit) = commit
-                    && recent.lock().await.contains(commit, Instant::now())
-                {
-                    // The response of remote write has no offsets.
+                let commit = match hash {
+                    // Log records have no keys, so a retry may choose another partition.
+                    Some(hash) => {
+                        let key = (hash, if is_of_logs { -1 } else { index });
+                        self.ingest.recent.lock().await.commit(key, Instant::now())
+                    }
+                    None => Default::default(),
+                };
+                // A retry waits for the first attempt, if that is still under way.
+                let mut is_committed = commit.lock().await;
+                if *is_committed {
+                    // The responses of these routes have no offsets.
                     return (index, Ok(Vec::new()));
                 }
                 let producing = producer.produce(node, topic, index, &batches, deadline, memory);
                 let offsets = producing.await;
-                if let Some(commit) = commit.filter(|_| offsets.is_ok()) {
-                    recent.lock().await.insert(commit, Instant::now());
-                }
+                *is_committed = offsets.is_ok();
                 topic.served().produced(1, offsets.is_err().into());
                 let ranges = offsets.map(|offsets| {
                     let pairs = offsets.into_iter().zip(&batches);
@@ -212,21 +238,23 @@ fn decode(
     bytes_max: usize,
     hasher: &RandomState,
 ) -> Result<Converted, Error> {
-    let (batches, accepted, rejected) = match &wanted.payload {
-        Payload::RemoteWrite(version) => decode_remote_write(body, *version, to, bytes_max)?,
+    let (batches, accepted, rejected, has_times) = match &wanted.payload {
+        Payload::RemoteWrite(version) => {
+            let (batches, accepted, rejected) = decode_remote_write(body, *version, to, bytes_max)?;
+            (batches, accepted, rejected, true)
+        }
         Payload::Records(format) => {
             let headers = Vec::from_iter(wanted.headers.iter().map(|(key, value)| Header {
                 key,
                 value: Some(value),
             }));
-            let (batches, rejected) =
-                decode_with_headers(body, wanted.codec, format, to, bytes_max, &headers)?;
-            (batches, Default::default(), rejected)
+            let it = decode_request(body, wanted.codec, format, to, bytes_max, &headers)?;
+            (it.batches, Default::default(), it.rejected, it.has_times)
         }
     };
     Ok(Converted {
         batches,
-        hash: matches!(wanted.payload, Payload::RemoteWrite(_)).then(|| hasher.hash_one(body)),
+        hash: has_times.then(|| hasher.hash_one(body)),
         rejected,
         accepted,
     })

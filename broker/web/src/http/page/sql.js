@@ -112,6 +112,29 @@ export function sourcesOf(sql) {
 }
 
 /**
+ * The query for the records that have a value in a column of a statement's result.
+ * @param {string} sql
+ * @param {string} column
+ * @returns {?(literal: string) => string} Null unless the column is a field of the only topic.
+ */
+export function recordsWith(sql, column) {
+  const all = tokens(sql).filter(({ kind }) => kind !== 'comment');
+  // The statements before the last one declare its tables.
+  const start = all.slice(0, -1).findLastIndex(({ text }) => text === ';') + 1;
+  const last = all.slice(start);
+  const [topic, ...others] = last.filter((token, i) => token.kind === 'name' && /^(from|join)$/i.test(last[i - 1]?.text ?? ''));
+  const isListed = (/** @type {Token} */ token, /** @type {number} */ i) =>
+    /^(select|distinct|,)$/i.test(last[i - 1]?.text ?? '') && /^(from|,)$/i.test(last[i + 1]?.text ?? '') && !token.depth;
+  const field = last.find((token, i) => isListed(token, i) && unquoted(token.text) === column)?.text;
+  const isAlias = last.some(({ text }, i) => unquoted(text) === column && /^as$/i.test(last[i - 1]?.text ?? ''));
+  const hasAll = last.some((token, i) => token.text === '*' && isListed(token, i));
+  if (!topic || topic.depth || others.length || /^(with|table)$/i.test(last[0].text) || topic.text.toUpperCase() === 'TABLE') return null;
+  if (!field && (!hasAll || isAlias)) return null;
+  const head = `${sql.slice(0, last[0].start)}SELECT * FROM ${topic.text} WHERE ${field ?? identifier(column)}`;
+  return (literal) => `${head} = ${literal} LIMIT 1000`;
+}
+
+/**
  * Where a statement uses a field, with or without the name of its table.
  * @param {string} sql
  * @param {string} path

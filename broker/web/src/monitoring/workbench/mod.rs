@@ -6,6 +6,7 @@
 mod import;
 mod jobs;
 mod queries;
+mod starters;
 mod topics;
 
 mod changes;
@@ -33,6 +34,8 @@ pub(super) enum Route {
     Configs,
     Records,
     Declaration,
+    Starters,
+    Starter,
     ValidateChanges,
     Apply,
     Pause,
@@ -57,6 +60,8 @@ impl Route {
                 ("GET", ["topics", _, "configs"]) => Route::Configs,
                 ("GET", ["topics", _, "records"]) => Route::Records,
                 ("GET", ["jobs", _, "declaration"]) => Route::Declaration,
+                ("GET", ["starters"]) => Route::Starters,
+                ("GET", ["starters", _]) => Route::Starter,
                 ("POST", ["changes", "validate"]) => Route::ValidateChanges,
                 ("POST", ["jobs"]) => Route::Apply,
                 ("POST", ["jobs", _, "pause"]) => Route::Pause,
@@ -82,6 +87,8 @@ impl Route {
                 | Route::Configs
                 | Route::Records
                 | Route::Declaration
+                | Route::Starters
+                | Route::Starter
         )
     }
 
@@ -103,6 +110,8 @@ impl Route {
             Route::Configs => topics::configs(call).await,
             Route::Records => topics::records(call).await,
             Route::Declaration => jobs::declaration(call).await,
+            Route::Starters => starters::list(),
+            Route::Starter => starters::describe(call).await,
             Route::ValidateChanges => changes::validate(call).await,
             Route::Apply => jobs::apply(call).await,
             Route::Pause => jobs::set_paused(call, true).await,

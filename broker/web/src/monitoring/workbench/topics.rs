@@ -141,6 +141,8 @@ struct ToCreate {
     name: String,
     partitions: Option<i32>,
     replication_factor: Option<i16>,
+    #[serde(default)]
+    configs: std::collections::BTreeMap<String, String>,
 }
 
 /// `POST /api/topics`
@@ -149,6 +151,7 @@ pub(super) async fn create(call: &Call) -> Result<Answer, Failure> {
         name,
         partitions,
         replication_factor,
+        configs,
     } = call.body()?;
     // A very long name does not fit into Kafka's request.
     check_topic_name(&name).map_err(|refusal| Problem::bad_request(refusal.message))?;
@@ -156,7 +159,7 @@ pub(super) async fn create(call: &Call) -> Result<Answer, Failure> {
         name,
         partitions,
         replication_factor,
-        configs: Default::default(),
+        configs: configs.into_iter().collect(),
     };
     call.client().await?.create_topic(&topic, false).await?;
     call.audit();

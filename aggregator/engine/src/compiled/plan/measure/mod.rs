@@ -212,6 +212,21 @@ impl Measures<'_> {
         is_found
     }
 
+    /// True if the column is a percentile, or is computed from one.
+    pub fn is_percentile(&self, column: usize) -> bool {
+        fn has_one(formula: &Formula) -> bool {
+            use AggregateFunction::{ApproxPercentile, Percentile};
+            match formula {
+                Formula::Aggregate(it) => {
+                    matches!(it.function, Percentile(_) | ApproxPercentile(_))
+                }
+                Formula::Apply(_, operands) => operands.iter().any(has_one),
+                _ => false,
+            }
+        }
+        self.is_estimated(column) || has_one(self.formula(column))
+    }
+
     /// The unit that the expression implies, as a dashboard would declare it.
     pub fn unit(&self, column: usize) -> Option<&'static str> {
         self.formula(column).unit()

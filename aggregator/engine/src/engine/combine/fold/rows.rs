@@ -25,7 +25,8 @@ impl<J: Job> Combiner<J> {
         scratch: &mut J::Scratch<'a>,
         group: &mut Vec<u8>,
     ) -> bool {
-        let reading = match fold.job.split(fold.source_partition, record) {
+        let (split, keys) = fold.job.split_with_keys(fold.source_partition, record);
+        let reading = match split {
             Split::Whole => return false,
             Split::Unread(reading) => reading,
             Split::Rows(values) if values.is_empty() => Reading::Skipped,
@@ -40,8 +41,9 @@ impl<J: Job> Combiner<J> {
                 let others = std::mem::replace(&mut fold.others, WATERMARK_MIN);
                 let mut bytes = 0;
                 self.begin_rows();
-                for value in &values {
+                for (at, value) in values.iter().enumerate() {
                     let row = RecordRef {
+                        key: keys.get(at).map_or(record.key, Option::as_deref),
                         value: Some(value),
                         ..*record
                     };

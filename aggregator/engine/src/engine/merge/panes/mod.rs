@@ -253,7 +253,12 @@ impl PanesOfGroup {
         }
         let earlier = self.panes.range(..first).rev();
         let earlier = earlier.map(|row| row.aggregates.own());
-        (self.last_readings).link(sum.own_mut(), earlier, &rules.assigner.windows);
+        (self.last_readings).link(
+            sum.own_mut(),
+            earlier,
+            &rules.assigner.windows,
+            rules.read_from,
+        );
         let reported = reporter.report(window, &mut sum, before);
         if count == 1 {
             self.panes[first].aggregates = sum;

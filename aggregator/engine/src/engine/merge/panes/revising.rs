@@ -322,7 +322,7 @@ impl<'a> Panes<'a> {
             let from = (window.start().saturating_sub(horizon_ms)).max(self.closed.first_end());
             let earlier = successors(before(&window), before).take_while(|it| it.end() >= from);
             let earlier = earlier.filter_map(|span| self.get(span).map(Piece));
-            LastReadings::default().link(total.own_mut(), earlier, windows);
+            LastReadings::default().link(total.own_mut(), earlier, windows, self.shared.read_from);
         }
         (total, count)
     }
@@ -353,6 +353,10 @@ impl PanesOfGroup {
 }
 
 impl Operator for RevisingWindows {
+    fn set_read_from(&mut self, time_ms: i64) {
+        self.open.set_read_from(time_ms);
+    }
+
     fn add(&mut self, row: &RowBytes<'_>, floor: i64) -> Result<Added, CodecError> {
         let pane = self.rules().pane_at(row.pane.start());
         let Some(pane) = pane.filter(|it| it.first.is_closed_at(self.closed_to)) else {

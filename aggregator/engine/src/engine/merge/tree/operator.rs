@@ -268,6 +268,14 @@ impl Operator for TreeOperator {
             .fold(ClosedState::default(), ClosedState::plus)
     }
 
+    fn set_read_from(&mut self, time_ms: i64) {
+        for (_, state) in self.states_mut() {
+            if let StateMut::Operator(operator) = state {
+                operator.set_read_from(time_ms);
+            }
+        }
+    }
+
     fn set_backlog(&mut self, is_backlog: bool) {
         self.is_backlog = is_backlog;
     }

@@ -88,6 +88,7 @@ impl<G: GroupWindows, A: Archive> Windows<G, A> {
             archive,
             groups: Groups::new(G::PACKS && !layout.grows()),
             shared: Shared {
+                read_from: None,
                 assigner,
                 layout,
                 times: None,
@@ -542,6 +543,10 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
 
     fn set_times(&mut self, times: Option<BatchTimes>) {
         self.shared.times = times;
+    }
+
+    fn set_read_from(&mut self, time_ms: i64) {
+        self.shared.read_from = Some(time_ms);
     }
 
     fn set_losses(&mut self, losses: Option<LossMark>) {

@@ -17,6 +17,7 @@ impl Framing {
     /// `None` if each value is one row.
     pub fn of(format: &Format) -> Option<Framing> {
         match format {
+            Format::Lines(LineFormat::Otlp) => None,
             Format::Lines(format) => Some(Framing::of_lines(*format)),
             Format::Csv(csv) => Framing::of_pattern(csv.pattern()?),
             _ => None,
@@ -27,7 +28,9 @@ impl Framing {
         match format {
             LineFormat::Influx => Framing::Influx,
             LineFormat::Syslog => Framing::Syslog,
-            LineFormat::Logfmt | LineFormat::AccessLog | LineFormat::Cri => Framing::Lines,
+            LineFormat::Logfmt | LineFormat::AccessLog | LineFormat::Cri | LineFormat::Otlp => {
+                Framing::Lines
+            }
         }
     }
 

@@ -75,7 +75,7 @@ impl Reader {
             LineFormat::AccessLog => Some(access_log::names()),
             LineFormat::Syslog => Some(syslog::names()),
             LineFormat::Cri => Some(cri::NAMES.to_vec()),
-            LineFormat::Influx | LineFormat::Logfmt => None,
+            LineFormat::Influx | LineFormat::Logfmt | LineFormat::Otlp => None,
         }
     }
 
@@ -85,7 +85,7 @@ impl Reader {
             LineFormat::Influx => &influx::PARENTS,
             LineFormat::AccessLog => &access_log::PARENTS,
             LineFormat::Syslog => &[syslog::DATA],
-            LineFormat::Logfmt | LineFormat::Cri => &[],
+            LineFormat::Logfmt | LineFormat::Cri | LineFormat::Otlp => &[],
         };
         let is_parent = |path: &Vec<PathStep>| match path.as_slice() {
             [PathStep::Field(name)] => parents.contains(&name.as_str()),
@@ -156,6 +156,7 @@ impl Reader {
             LineFormat::Syslog => syslog::split(line, sent_ms, take),
             // A part of a long line may end with blanks.
             LineFormat::Cri => cri::split(without_line_breaks(value.trim_ascii_start()), take),
+            LineFormat::Otlp => Err(Fault::NotOtlp.text()),
         }
         .map_err(DecodeError::Unfit)
     }

@@ -9,9 +9,10 @@ use std::borrow::Cow;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::lines::Framing;
+use super::otlp::{self, RowKeys};
 use super::{DecodeError, Decoder, Projection, RecordInput, Row, Schemas};
 use crate::formats::decode::reading::{Reading, Split};
-use crate::formats::format::Format;
+use crate::formats::format::{Format, OTLP};
 use crate::formats::source::{BadValues, Source};
 use crate::types::fault::Fault;
 
@@ -22,7 +23,7 @@ use unnest::Unnest;
 pub(crate) const ROWS_MAX: usize = 1 << 17;
 /// The most bytes in the rows of one record. Each row repeats what surrounds its element, and the
 /// record's key and headers.
-const BYTES_MAX: usize = 64 << 20;
+pub(super) const BYTES_MAX: usize = 64 << 20;
 const TOO_MANY_ROWS: &str = Fault::TooManyRows.text();
 
 /// Reads the records of one input of a job.
@@ -31,6 +32,7 @@ pub(crate) struct Rows {
     unnest: Option<Unnest>,
     /// `Some` if the lines of a value are rows.
     framing: Option<Framing>,
+    pub is_otlp: bool,
     pub key: Option<KeyReader>,
     nulls_bad_values: bool,
 }
@@ -43,6 +45,7 @@ impl Rows {
         let format = unnest.as_ref().map_or(&source.format, |_| &Format::Json);
         let rows = Rows {
             framing: Framing::of(format),
+            is_otlp: *format == OTLP,
             unnest,
             key: source
                 .key_format
@@ -57,6 +60,7 @@ impl Rows {
     pub fn of_format(format: &Format) -> Rows {
         Rows {
             framing: Framing::of(format),
+            is_otlp: *format == OTLP,
             ..Rows::default()
         }
     }
@@ -67,27 +71,28 @@ impl Rows {
 
     /// False if each record is one row.
     pub fn may_split(&self) -> bool {
-        self.unnests() || self.framing.is_some()
+        self.unnests() || self.framing.is_some() || self.is_otlp
     }
 
     /// See [`crate::compiled::job::Job::split`].
-    pub fn split<'a>(&self, record: &RecordRef<'a>) -> Split<'a> {
-        let split = self.split_value(record.value);
+    pub fn split<'a>(&self, record: &RecordRef<'a>) -> (Split<'a>, RowKeys) {
+        let (split, keys) = self.split_value(record.value, record.timestamp);
         let Split::Rows(rows) = &split else {
-            return split;
+            return (split, keys);
         };
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
         let headers = record.headers.map_while(Result::ok);
         let headers = headers.map(|header| header.key.len() + length(header.value) + 2);
         let repeated_bytes = length(record.key) + headers.sum::<usize>();
         match rows.len() > ROWS_MAX || rows.len().saturating_mul(repeated_bytes) > BYTES_MAX {
-            true => Split::Unread(Unread::from(TOO_MANY_ROWS).0),
-            false => split,
+            true => (Split::Unread(Unread::from(TOO_MANY_ROWS).0), Vec::new()),
+            false => (split, keys),
         }
     }
 
-    fn split_value<'a>(&self, value: Option<&'a [u8]>) -> Split<'a> {
-        match (value, &self.unnest, self.framing) {
+    fn split_value<'a>(&self, value: Option<&'a [u8]>, timestamp: i64) -> (Split<'a>, RowKeys) {
+        let split = match (value, &self.unnest, self.framing) {
+            (Some(value), ..) if self.is_otlp => return otlp::rows(value, timestamp, BYTES_MAX),
             (Some(value), Some(unnest), _) => match unnest.rows(value) {
                 Ok(rows) => Split::Rows(rows.into_iter().map(Cow::Owned).collect()),
                 Err(unread) => Split::Unread(unread.0),
@@ -97,7 +102,8 @@ impl Rows {
                 Split::Rows(rows.map(Cow::Borrowed).collect())
             }
             _ => Split::Whole,
-        }
+        };
+        (split, Vec::new())
     }
 
     /// Gives a row what the decoder does not: the record's headers and its key.
@@ -124,7 +130,7 @@ impl Rows {
         record: RecordInput<'_>,
         mut visit: impl FnMut(&Row<'_>),
     ) {
-        let values = match self.split_value(record.value) {
+        let values = match self.split_value(record.value, record.timestamp).0 {
             Split::Whole => Vec::from_iter(record.value.map(Cow::Borrowed)),
             Split::Rows(values) => values,
             Split::Unread(_) => Vec::new(),

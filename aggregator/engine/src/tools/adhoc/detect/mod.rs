@@ -1,7 +1,8 @@
 //! Detects how a topic is to be read, from a sample of its values.
 //!
-//! A topic is JSON if a value at either end of a partition begins like an object. Otherwise it has
-//! the format that most of its lines fit, which the decoders of jobs decide, or else it is text.
+//! A topic is OTLP if a value at either end of a partition is an export request, and JSON if one
+//! begins like an object. Otherwise it has the format that most of its lines fit, which the decoders
+//! of jobs decide, or else it is text.
 
 mod csv;
 pub mod table;
@@ -12,7 +13,7 @@ use serde_json::{Map, Value};
 
 use super::{AdHoc, scalar};
 use crate::compiled::plan::Plan;
-use crate::formats::decode::{DecodeError, Decoder, PathStep, Projection, Schemas};
+use crate::formats::decode::{DecodeError, Decoder, PathStep, Projection, Schemas, otlp};
 use crate::formats::format::FORMATS;
 use crate::parser::computes_with_value;
 
@@ -55,6 +56,10 @@ pub struct Detection {
 }
 
 const TEXT: (&str, &[&str]) = ("text", &["value"]);
+const OTLP_REQUEST: (&str, &[&str]) = (
+    "json",
+    &["resourceSpans", "resourceMetrics", "resourceLogs"],
+);
 const ENVELOPE: (&str, &[&str]) = ("json", &["schema", "payload"]);
 
 impl Detection {
@@ -82,6 +87,13 @@ impl Detection {
                 .take(DECISIVE_VALUES);
             values.iter().take(DECISIVE_VALUES).chain(last)
         });
+        if ends.clone().any(|value| otlp::is_request(value)) {
+            return Detection {
+                whole: Some(OTLP_REQUEST),
+                changes_count: true,
+                ..Detection::named("otlp")
+            };
+        }
         let ends = Vec::from_iter(ends.map(|value| trimmed(value)).filter(|it| !it.is_empty()));
         let is_list = |value: &&[u8]| {
             let mut signs = value.iter().filter(|byte| !byte.is_ascii_whitespace());
@@ -196,9 +208,9 @@ impl Detection {
     /// True if a job that reads the topic as JSON needs the detected format, or `unnest`.
     pub fn is_needed_by(&self, topic: &str, plan: &Plan) -> bool {
         match self.whole {
-            Some(ENVELOPE) => names_read(plan, topic)
+            Some(("json", fields)) => names_read(plan, topic)
                 .iter()
-                .any(|it| !ENVELOPE.1.contains(it)),
+                .any(|it| !fields.contains(it)),
             _ => self.is_list || self.format != "json",
         }
     }

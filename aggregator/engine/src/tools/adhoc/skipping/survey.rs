@@ -189,7 +189,7 @@ impl FieldReader {
         values: &mut Vec<Extent>,
     ) {
         let input = RecordInput::of(0, record);
-        match self.rows.split(record) {
+        match self.rows.split(record).0 {
             Split::Whole => self.decode(input, row).add_to(values),
             Split::Unread(_) => Extent::from(Kind::Unknown).add_to(values),
             Split::Rows(lines) => {

@@ -78,13 +78,15 @@ impl LastReadings {
     }
 
     /// Gives the series of a window their predecessors. `earlier` are the pieces before the window
-    /// that the group still has, the latest first.
+    /// that the group still has, the latest first. From `complete_from` on, no record of the source
+    /// is missing, so a series that has started since then and has no predecessor is new.
     #[inline]
     pub fn link<P: AsRef<[Accumulator]>>(
         &self,
         window: &mut [Accumulator],
         earlier: impl Iterator<Item = P>,
         windows: &WindowAssigner,
+        complete_from: Option<i64>,
     ) {
         let Some(horizon_ms) = horizon_for(window, windows) else {
             return;
@@ -119,7 +121,7 @@ impl LastReadings {
                 bound.look(name, own, &last.series, |(reading, _)| Some(reading));
             }
         }
-        searches.into_iter().for_each(Search::finish);
+        searches.into_iter().for_each(|it| it.finish(complete_from));
     }
 
     /// The watermark from which no new window can need these readings. It is at the end of an
@@ -405,9 +407,10 @@ impl<'c> Search<'c> {
         self.is_over && self.last_bounds.values().all(LastBound::is_final)
     }
 
-    fn finish(self) {
+    fn finish(self, complete_from: Option<i64>) {
+        let since = complete_from.map_or(*self.since, |it| it.min(*self.since));
         for (_, series) in self.open {
-            series.follow(series.zero(*self.since), self.horizon_ms);
+            series.follow(series.zero(since), self.horizon_ms);
         }
     }
 }

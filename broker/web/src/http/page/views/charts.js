@@ -8,6 +8,7 @@ import { freeName } from './apply.js';
 import { openBoardEditor } from './board-editor.js';
 import { panelGrid } from './grid.js';
 import { importFile } from './import.js';
+import { starterOffers } from './starters.js';
 import { pickers } from './variables.js';
 
 const SCREENFUL = 12;
@@ -92,7 +93,9 @@ function dashboard(context, name) {
 
 const firstSteps = () =>
   nothing(
-    'No jobs yet. Query a topic and save the query as a job, and its chart appears here.',
+    'No jobs yet. Start with the dashboard and alerts for a common source:',
+    starterOffers(),
+    h('p', { class: 'quiet' }, 'Or query a topic and save the query as a job, and its chart appears here.'),
     h(
       'p',
       { class: 'actions' },

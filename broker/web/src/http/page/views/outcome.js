@@ -35,12 +35,16 @@ import { resultChart } from './plot.js';
  * @property {HTMLElement} node
  * @property {(words: string) => void} say
  * @property {(read: string) => void} wait `read` names the period, such as "All records".
- * @property {(result: Result, read: string) => void} show
+ * @property {(result: Result, read: string, finder: Finder) => void} show
  * @property {(title: string, reason: string) => void} fail
  * @property {(isOutdated: boolean) => void} outdate
  * @property {() => void} clear
  */
 
+/** @typedef {(column: string) => ?((literal: string) => void)} Finder Runs the query for a value. */
+
+/** A click on a longer text unfolds its row. */
+const FINDABLE_CHARS_MAX = 64;
 /** Rows are added to the table in portions, because 10,000 at once would block the page. */
 const PORTION = 200;
 const LIMITS = {
@@ -78,7 +82,7 @@ export function outcome() {
   }
 
   /** @type {Outcome['show']} */
-  function show(result, read) {
+  function show(result, read, finder) {
     const { limit, covered, unreadable, text: details } = result.summary;
     const scope = covered ? `Covers ${period(covered.from, covered.to)}` : read;
     const rows = plural(result.rows.length, 'row');
@@ -93,8 +97,8 @@ export function outcome() {
     );
     if (!result.rows.length) return;
     chart = resultChart(result);
-    if (chart) body.append(...alternatives({ Chart: chart.node, Rows: table(result) }));
-    else body.append(table(result));
+    if (chart) body.append(...alternatives({ Chart: chart.node, Rows: table(result, finder) }));
+    else body.append(table(result, finder));
     const name = limit ? 'query-incomplete' : 'query';
     body.append(csvButton(name, () => [result.columns, ...result.rows], 'CSV'));
     chart?.draw();
@@ -137,10 +141,22 @@ function alternatives(views) {
 }
 
 /**
+ * @param {Value} value
+ * @returns {?string} Its SQL literal, if it may identify records.
+ */
+function literalOf(value) {
+  if (value instanceof Numeral) return /^-?\d+$/.test(value.text) ? value.text : null;
+  const isShort = typeof value === 'string' && value.length <= FINDABLE_CHARS_MAX;
+  return isShort ? `'${value.replaceAll("'", "''")}'` : null;
+}
+
+/**
  * @param {Result} result
+ * @param {Finder} finder
  * @returns {HTMLElement}
  */
-function table({ columns, rows, summary }) {
+function table({ columns, rows, summary }, finder) {
+  const finds = columns.map(finder);
   const classes = columns.map((_, i) =>
     rows.some((row) => row[i] instanceof Numeral) ? 'n' : null,
   );
@@ -156,9 +172,12 @@ function table({ columns, rows, summary }) {
 
   /** @param {Value[]} row */
   function line(row) {
-    const cells = row.map((value, i) =>
-      h('td', { class: classes[i] }, value == null ? h('small', {}, 'NULL') : textOf(value)),
-    );
+    const cells = row.map((value, i) => {
+      const [find, literal] = [finds[i], literalOf(value)];
+      const onclick = () => getSelection()?.isCollapsed && find(literal);
+      const finding = find && literal ? { 'data-findable': true, title: 'Find the records with this value', onclick } : {};
+      return h('td', { class: classes[i], ...finding }, value == null ? h('small', {}, 'NULL') : textOf(value));
+    });
     const unfold = () => getSelection()?.isCollapsed && node.toggleAttribute('data-unfolded');
     const node = h('tr', { onclick: unfold }, cells);
     return node;

@@ -7,8 +7,8 @@ import { duration, period } from '../format.js';
 import { api, post } from '../live.js';
 import { command, quoted } from '../part.js';
 import { debounced } from '../request.js';
-import { complete, firstQuery, highlight, sourcesOf, usesOf, withWindow } from '../sql.js';
-import { place, range, set } from '../state.js';
+import { complete, firstQuery, highlight, recordsWith, sourcesOf, usesOf, withWindow } from '../sql.js';
+import { link, place, range, set } from '../state.js';
 import { catalog } from './fields.js';
 import { formatPicker } from './formats.js';
 import { outcome, parseResult } from './outcome.js';
@@ -186,13 +186,29 @@ export function query(main, { onLeave }) {
     try {
       const result = await post(api(['queries']), asked, { signal, parse: parseResult });
       shown = { key: JSON.stringify(asked), result };
-      results.show(result, read);
+      results.show(result, read, (column) => finderOf(asked, column));
     } catch (error) {
       if (signal.aborted) return;
       results.fail('The query failed.', reasonOf(error));
     }
     running = null;
     update();
+  }
+
+  /**
+   * @param {Query} asked
+   * @param {string} column
+   * @returns {?(literal: string) => void}
+   */
+  function finderOf({ sql, format }, column) {
+    const statement = recordsWith(sql, column);
+    if (!statement) return null;
+    return (literal) => {
+      // A new entry in the history, so that Back returns to the previous statement.
+      location.hash = link('query', undefined, { sql: statement(literal), format, read: null });
+      followAddress();
+      run();
+    };
   }
 
   function cancel() {

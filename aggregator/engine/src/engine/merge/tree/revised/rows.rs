@@ -187,7 +187,8 @@ impl GroupRows {
         let mut total = self.total(rules, window)?;
         let earlier = self.rows.range(..RowId::first_at(window.start())).rev();
         let earlier = earlier.map_while(|(_, row)| rules.counters_of(row));
-        self.last_readings.link(&mut total, earlier, &rules.windows);
+        self.last_readings
+            .link(&mut total, earlier, &rules.windows, None);
         Some(total)
     }
 
