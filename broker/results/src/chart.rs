@@ -184,7 +184,7 @@ fn largest_groups(
         .table
         .groups()
         .filter(|(_, group)| question.filter.takes(&group.labels))
-        .filter_map(|(name, group)| Some((steps.rank(topic, &measure, group)?, name, group)))
+        .filter_map(|(name, group)| Some((measure.rank(topic, &steps, group)?, name, group)))
         .collect();
     let more = groups.len().saturating_sub(question.groups_max);
     groups.sort_unstable_by(|(left, left_name, _), (right, right_name, _)| {

@@ -56,6 +56,11 @@ impl Measure {
         }
     }
 
+    /// See [`Steps::rank`].
+    pub fn rank(&self, topic: &ResultTopic, steps: &Steps, group: &Group) -> Option<f64> {
+        steps.rank(topic, self.at, self.is_percentile, group)
+    }
+
     /// Why such a value may differ from the query over the same records.
     pub fn caveat(&self, of: Coverage) -> Option<&'static str> {
         let has_windows = of.has_windows && !self.is_table;

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use crate::measure::Measure;
 use crate::table::Group;
 use crate::topic::{Merge, ResultTopic};
 
@@ -67,10 +66,16 @@ impl Steps {
     }
 
     /// The size by which a group is ranked. `None` if it has no value in these steps.
-    pub fn rank(&self, topic: &ResultTopic, measure: &Measure, group: &Group) -> Option<f64> {
+    pub fn rank(
+        &self,
+        topic: &ResultTopic,
+        column: usize,
+        is_percentile: bool,
+        group: &Group,
+    ) -> Option<f64> {
         match topic.is_table() {
-            true => self.size_of_row(measure.at, group),
-            false => self.size(topic, measure, group),
+            true => self.size_of_row(column, group),
+            false => self.size(topic, column, is_percentile, group),
         }
     }
 
@@ -91,8 +96,13 @@ impl Steps {
     /// How large a group is beside the others: by the column if that adds up, otherwise by another
     /// one that does. A percentile goes by its mean, so that the slowest groups come first. `None` if
     /// the group has no results in these steps.
-    fn size(&self, topic: &ResultTopic, measure: &Measure, group: &Group) -> Option<f64> {
-        let column = measure.at;
+    fn size(
+        &self,
+        topic: &ResultTopic,
+        column: usize,
+        is_percentile: bool,
+        group: &Group,
+    ) -> Option<f64> {
         let adds_up = |at: usize| {
             topic
                 .columns
@@ -102,7 +112,7 @@ impl Steps {
         let other = || (0..topic.columns.len()).find(|at| adds_up(*at));
         let by = match adds_up(column) {
             true => Some(column),
-            false if measure.is_percentile => None,
+            false if is_percentile => None,
             false => topic.records_column.or_else(other),
         };
         let (after, until) = self.bounds();

@@ -89,7 +89,12 @@ impl Broker {
     }
 
     /// Creates a topic with the cluster's defaults for a client that waits for it.
-    pub async fn create_for(
+    pub async fn create_for(self: &Arc<Self>, topic: &str, caller: &Caller) -> Result<(), Refusal> {
+        self.create_for_ingest(topic, false, caller).await
+    }
+
+    /// The same, with the configs for Prometheus' samples if those are the records.
+    pub async fn create_for_ingest(
         self: &Arc<Self>,
         topic: &str,
         is_for_samples: bool,
@@ -174,7 +179,7 @@ async fn create(broker: Arc<Broker>, place: Place, caller: Arc<Caller>) {
     let created = tokio::select! {
         biased;
         () = broker.node.stopping() => return,
-        created = broker.create_for(&place.topic, false, &caller) => created,
+        created = broker.create_for(&place.topic, &caller) => created,
     };
     if let Err(refusal) = created {
         logging::warn!(topic = place.topic, %refusal, "a topic that a client asked for was not created");

@@ -50,8 +50,12 @@ impl Panel {
             .shows_silence(contents, question, history)
             .then_some(0.0);
         let ranked = selection.iter().filter_map(|(key, members)| {
-            let size =
-                |group: &&Group| steps.rank(&self.topic, &self.columns.first()?.measure, group);
+            let size = |group: &&Group| {
+                self.columns
+                    .first()?
+                    .measure
+                    .rank(&self.topic, &steps, group)
+            };
             let sizes = members.iter().filter_map(size);
             Some((
                 sizes.reduce(|sum, size| sum + size).or(silent)?,

@@ -115,7 +115,7 @@ impl Writer<'_> {
         let is_for_samples = matches!(self.wanted.payload, Payload::RemoteWrite(_));
         let created = (self
             .broker
-            .create_for(name, is_for_samples, self.rights.caller()))
+            .create_for_ingest(name, is_for_samples, self.rights.caller()))
         .await;
         created.map_err(|refusal| {
             let reason = format!("topic {name} could not be created: {}", refusal.message);

@@ -174,7 +174,7 @@ function table({ columns, rows, summary }, finder) {
   function line(row) {
     const cells = row.map((value, i) => {
       const [find, literal] = [finds[i], literalOf(value)];
-      const onclick = () => getSelection()?.isCollapsed && find(literal);
+      const onclick = () => literal && getSelection()?.isCollapsed && find?.(literal);
       const finding = find && literal ? { 'data-findable': true, title: 'Find the records with this value', onclick } : {};
       return h('td', { class: classes[i], ...finding }, value == null ? h('small', {}, 'NULL') : textOf(value));
     });

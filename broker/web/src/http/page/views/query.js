@@ -205,7 +205,7 @@ export function query(main, { onLeave }) {
     if (!statement) return null;
     return (literal) => {
       // A new entry in the history, so that Back returns to the previous statement.
-      location.hash = link('query', undefined, { sql: statement(literal), format, read: null });
+      location.hash = link('query', undefined, { sql: statement(literal), format: format ?? null, read: null });
       followAddress();
       run();
     };
