@@ -245,12 +245,59 @@ fn subdirectories_are_read_on_request_and_never_pruned_unread() {
 
     desk.write("g/team/c.yaml", "topic: c\nfrom: [unfinished\n");
     fs::remove_file(desk.path("g/d.yaml")).unwrap();
-    let said = ["g/team/deep: not read", "b: not pruned", "d: this deletes"];
+    let said = [
+        "g/team/deep is not read",
+        "b: not pruned",
+        "d: this deletes",
+    ];
     assert_eq!(
         desk.expect("apply -f g --prune", 0, &said),
         "a: unchanged\nd: deleted\n"
     );
     assert_eq!(desk.topics(), "a b c shops");
+}
+
+#[test]
+fn a_broken_folder_fails_with_strict() {
+    let Some(desk) = Desk::open("apply-strict", &[]) else {
+        return;
+    };
+    let rollup =
+        "topic: r\nfrom: { topic: m }\nwindow: { tumbling: 1h }\naggregate: { all: sum(n) }\n";
+    desk.write("g/pay.yaml", "topic: pay\npartitions: 1\n");
+    desk.write("g/m.yaml", &minutes("m"));
+    desk.write("g/r.yaml", rollup);
+    desk.expect("apply -f g", 0, &[]);
+    let check = |flags: &str, codes: [i32; 3], part: &str| {
+        for (command, code) in ["validate", "apply --dry-run", "diff"].iter().zip(codes) {
+            desk.expect(&format!("{command} -f g{flags}"), code, &[part]);
+        }
+    };
+    check(" --strict", [0, 0, 0], "");
+    desk.expect("apply -f g --strict", 2, &["--dry-run"]);
+
+    desk.write(
+        "g/m.yaml",
+        &minutes("m").replace("n: count", "orders: count"),
+    );
+    check(" --strict", [1, 1, 2], "job 'm' has no column `n`");
+    desk.expect("diff -f g/m.yaml --strict", 2, &["removed column 'n'"]);
+    desk.write("g/r.yaml", &rollup.replace("all: sum(n)", "n: sum(orders)"));
+    check(" --strict", [0, 0, 1], "");
+
+    desk.write("g/shops.sql", "SELEC nonsense");
+    check("", [0, 0, 1], "warning: g/shops.sql is not read");
+    check(" --strict", [1, 1, 2], "--include-sql");
+    check(" --include-sql", [1, 1, 2], "g/shops.sql:1");
+    desk.write("g/shops.sql", SHOPS);
+    check(" --include-sql --strict", [0, 0, 1], "shops: ");
+
+    desk.write("g/x.yaml", &minutes("x").replace("pay", "pya"));
+    desk.expect(
+        "diff -f g --include-sql --strict",
+        2,
+        &["did you mean 'pay'"],
+    );
 }
 
 #[test]

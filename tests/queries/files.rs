@@ -52,6 +52,32 @@ fn a_test_that_cannot_show_an_alert_does_not_pass() {
 }
 
 #[test]
+fn a_test_sees_each_window_of_a_job_that_is_keyed_by_group() {
+    let directory = tempfile::tempdir().unwrap();
+    let jobs = "{ topic: o, from: { topic: h }, time: record, window: { tumbling: 1m }, key: group, \
+                group_by: [k], aggregate: { n: sum(v) } }\n---\n\
+                { topic: a, from: { topic: o }, rules: [{ alert: High, expr: n > 25 }] }";
+    let test = r#"{ name: t, until: 2026-01-01T00:05:00Z, expect: { a: [{ alert: High }] }, records: { h: [
+        { value: '{"k":1,"v":30}', timestamp: 2026-01-01T00:00:10Z },
+        { value: '{"k":1,"v":5}', timestamp: 2026-01-01T00:01:10Z }] } }"#;
+    let path = directory.path().join("test.yaml");
+    std::fs::write(&path, format!("files: [jobs.yaml]\ntests: [{test}]")).unwrap();
+    let misspelled = jobs.replace("n: sum(v)", "n: sum(v), m: sum(w)");
+    for (jobs, status) in [(jobs, 0), (&misspelled, 1)] {
+        std::fs::write(directory.path().join("jobs.yaml"), jobs).unwrap();
+        for (flags, status) in [(&[][..], 0), (&["--strict"], status)] {
+            let output = streamgauge()
+                .arg("test")
+                .arg(&path)
+                .args(flags)
+                .output()
+                .unwrap();
+            assert_eq!(output.status.code(), Some(status), "{output:?}");
+        }
+    }
+}
+
+#[test]
 fn an_import_writes_all_rows_or_none_and_keeps_old_ones() {
     let broker = Broker::start_peer(Peer::Streamgauge, "queries-files", &[]);
     let bootstrap = broker.bootstrap();

@@ -4,6 +4,7 @@ mod command;
 mod detection;
 mod figures;
 mod files;
+mod imports;
 mod inspection;
 mod manual;
 mod memory;

@@ -45,6 +45,10 @@ fn scenario(level: i16) -> Scenario {
                 }
                 let printed = import(broker, FEBRUARY, &[]);
                 assert_eq!(printed.contains(REPEATED), is_february_known, "{printed}");
+                // The release wrote a repeated file again, and this version does so when asked.
+                if printed.contains("skipped") {
+                    import(broker, FEBRUARY, &["--force"]);
+                }
             }
         },
     }

@@ -1,5 +1,6 @@
 //! Chooses the columns with the event time, by the ranking that `topic fields` uses.
 
+use indexmap::IndexMap;
 use serde_json::{Map, Value};
 use streamgauge_engine::adhoc::table::has_word;
 use streamgauge_engine::adhoc::{Fields, Row};
@@ -57,14 +58,17 @@ pub(crate) fn nested(rows: &Rows, options: &Options) -> Result<Option<String>, E
     Ok(path.filter(|path| path.contains('.') && !sample.iter().any(|row| row.contains_key(path))))
 }
 
-/// No column, one, or a date with its time of day and perhaps its zone.
-pub(crate) fn choose(survey: &Survey, decided: &Conventions) -> Vec<String> {
-    // Ten rows stand for the file, with each column in its share of them.
-    let sample = Vec::from_iter((0..10).map(|row| {
-        Map::from_iter(survey.columns.iter().filter_map(|(name, profile)| {
+/// Ten rows that stand for the file, with each of these columns in its share of them.
+fn sample<'s>(
+    survey: &Survey,
+    types: &IndexMap<String, Type>,
+    columns: impl Iterator<Item = (&'s String, &'s Profile)> + Clone,
+) -> Vec<Map<String, Value>> {
+    Vec::from_iter((0..10).map(|row| {
+        Map::from_iter(columns.clone().filter_map(|(name, profile)| {
             let examples = || profile.examples_except(&[]);
             let variant = row % examples().count().max(1);
-            let value = match decided.types.get(name)? {
+            let value = match types.get(name)? {
                 _ if profile.values() * 10 <= row as u64 * survey.rows => return None,
                 Type::Time if is_date(profile) => format!("2026-01-1{variant}"),
                 Type::Time => format!("2026-01-01T00:00:0{variant}Z"),
@@ -76,8 +80,23 @@ pub(crate) fn choose(survey: &Survey, decided: &Conventions) -> Vec<String> {
             };
             Some((name.replace('"', ""), value.into()))
         }))
-    }));
-    let best = best_field(&sample);
+    }))
+}
+
+/// The columns that would be the event time if the file had no other.
+pub(crate) fn candidates<'s>(
+    survey: &'s Survey,
+    types: &'s IndexMap<String, Type>,
+) -> impl Iterator<Item = &'s String> {
+    let columns = survey.columns.iter();
+    columns
+        .filter(|it| best_field(&sample(survey, types, [*it].into_iter())).is_some())
+        .map(|(name, _)| name)
+}
+
+/// No column, one, or a date with its time of day and perhaps its zone.
+pub(crate) fn choose(survey: &Survey, types: &IndexMap<String, Type>) -> Vec<String> {
+    let best = best_field(&sample(survey, types, survey.columns.iter()));
     let Some(best) = survey
         .columns
         .keys()
@@ -88,11 +107,11 @@ pub(crate) fn choose(survey: &Survey, decided: &Conventions) -> Vec<String> {
     let is_its_start = |name: &&String| {
         let as_start = |(end, start): &(&str, &str)| best.to_lowercase().replace(end, start);
         *name != best
-            && decided.types.get(*name) == decided.types.get(best)
+            && types.get(*name) == types.get(best)
             && BOUNDS.iter().any(|it| as_start(it) == name.to_lowercase())
     };
     let best = survey.columns.keys().find(is_its_start).unwrap_or(best);
-    let clock = time_of_day(survey, best).filter(|_| decided.types.get(best) == Some(&Type::Time));
+    let clock = time_of_day(survey, best).filter(|_| types.get(best) == Some(&Type::Time));
     let after_clock =
         clock.and_then(|it| survey.columns.keys().skip_while(|name| *name != it).nth(1));
     let zone =

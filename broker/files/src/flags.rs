@@ -27,6 +27,9 @@ pub struct ImportOptions {
     /// the rows keep their order.
     #[arg(long, value_name = "COLUMN")]
     pub key: Option<String>,
+    /// Write all rows of a file, also those that the topic has imported before.
+    #[arg(long)]
+    pub force: bool,
     #[command(flatten)]
     reading: Options,
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
+use serde::{Deserialize, Serialize};
 use streamgauge_ingest::{detect_codec, detect_container};
 use streamgauge_protocol::compression::Compression;
 
@@ -26,7 +27,7 @@ pub type Progress = Box<dyn Fn(u64, u64) + Send + Sync>;
 pub struct Input {
     content: Content,
     pub(crate) limits: Limits,
-    size: u64,
+    pub(crate) size: u64,
     /// The file's name, without its directory.
     pub(crate) name: String,
     pub(crate) modified_ms: i64,
@@ -79,7 +80,7 @@ impl Input {
         })
     }
 
-    fn raw(&self) -> BufReader<Pass<'_>> {
+    pub(crate) fn raw(&self) -> impl BufRead + '_ {
         BufReader::with_capacity(BUFFER_BYTES, Pass { input: self, at: 0 })
     }
 
@@ -128,17 +129,6 @@ impl Input {
             limits: self.limits,
             is_converted: encoding != UTF_8,
         })
-    }
-
-    /// The size and the CRC-32.
-    pub(crate) fn fingerprint(&self) -> io::Result<(u64, u32)> {
-        let (mut raw, mut crc) = (self.raw(), crc32fast::Hasher::new());
-        while let chunk @ [_, ..] = raw.fill_buf()? {
-            let length = chunk.len();
-            crc.update(chunk);
-            raw.consume(length);
-        }
-        Ok((self.size, crc.finalize()))
     }
 
     /// Also returns a warning if the encoding is a guess.
@@ -197,6 +187,28 @@ impl Input {
     }
 }
 
+/// The size and the CRC-32 of some bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Fingerprint(pub u64, pub u32);
+
+impl Fingerprint {
+    /// Those of the beginnings of these ascending sizes, and last that of the whole.
+    pub(crate) fn all(mut input: impl BufRead, sizes: &[u64]) -> io::Result<Vec<Fingerprint>> {
+        let (mut crc, mut size, mut all) = (crc32fast::Hasher::new(), 0, Vec::new());
+        for end in sizes.iter().copied().chain([u64::MAX]) {
+            let mut part = input.by_ref().take(end.saturating_sub(size));
+            while let chunk @ [_, ..] = part.fill_buf()? {
+                let length = chunk.len();
+                crc.update(chunk);
+                part.consume(length);
+                size += length as u64;
+            }
+            all.push(Fingerprint(size, crc.clone().finalize()));
+        }
+        Ok(all)
+    }
+}
+
 pub(crate) fn head(input: impl Read) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     input.take(HEAD_BYTES).read_to_end(&mut head)?;
@@ -228,7 +240,7 @@ impl Read for Pass<'_> {
         let wanted = (self.input.size - self.at).min(buffer.len() as u64) as usize;
         let read = match &self.input.content {
             Content::File(file) => file.read_at(&mut buffer[..wanted], self.at)?,
-            Content::Upload(bytes) => (&bytes[self.at as usize..]).read(buffer)?,
+            Content::Upload(bytes) => (&bytes[self.at as usize..]).read(&mut buffer[..wanted])?,
         };
         if read == 0 && wanted > 0 {
             return Err(io::Error::other("was truncated while it was being read"));

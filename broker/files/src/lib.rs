@@ -4,11 +4,14 @@
 //! several times, in memory that does not grow with it:
 //!
 //! 1. `input` finds the encoding, and `rows` the format, the delimiter and the header.
-//! 2. `survey` counts the spellings in each column, and `schema` derives the types from them.
+//! 2. `survey` counts the spellings in each column. Once all files of a command are surveyed
+//!    (`draft`), `schema` derives the types.
 //! 3. `convert` validates all rows, and finds where the clocks went back (`repeated_hour`).
 //! 4. `convert` writes the records.
 
 mod flags;
+
+mod draft;
 
 mod reader;
 
@@ -36,9 +39,10 @@ mod options;
 mod tests;
 
 pub use convert::Record;
+pub use draft::Draft;
 pub use error::Error;
 pub use flags::ImportOptions;
-pub use input::{Input, Progress};
+pub use input::{Fingerprint, Input, Progress};
 pub use limits::UPLOAD_MEMORY_BYTES;
 pub use options::{Conventions, FileFormat, Options, Type};
 pub use reader::{Reader, Report};

@@ -14,6 +14,9 @@ pub struct Options {
     pub format: Option<FileFormat>,
     #[arg(skip)]
     pub time_zone: Option<String>,
+    /// A statement that reads only the columns that it names. Others need no decision.
+    #[arg(skip)]
+    pub read_by: Option<String>,
     /// The text encoding, such as utf-8, windows-1250 or shift_jis.
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub encoding: Option<&'static Encoding>,
@@ -68,6 +71,20 @@ impl Options {
     pub(crate) fn type_of(&self, column: &str) -> Option<Type> {
         let found = self.types.iter().rfind(|(name, _)| name == column);
         found.map(|(_, it)| *it)
+    }
+
+    /// False only if the statement does not name the column.
+    pub(crate) fn is_read(&self, column: &str) -> bool {
+        let Some(statement) = &self.read_by else {
+            return true;
+        };
+        let words = |text: &str| {
+            let text = text.to_lowercase();
+            let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+            Vec::from_iter(words.filter(|it| !it.is_empty()).map(str::to_owned))
+        };
+        let named = words(statement);
+        words(column).iter().all(|it| named.contains(it))
     }
 
     /// True if the cell is NULL in a column of any type.
@@ -139,8 +156,15 @@ pub struct Conventions {
     pub time: Vec<String>,
     pub time_format: Option<String>,
     pub time_zone: Option<String>,
-    /// The size and the CRC-32 of the latest files.
-    pub files: Vec<(u64, u32)>,
+    /// The columns whose type is imposed on JSON, Parquet and Avro too. Releases that did not
+    /// store this list imposed all types.
+    pub imposed: Option<Vec<String>>,
+}
+
+impl Conventions {
+    pub(crate) fn imposes(&self, column: &str) -> bool {
+        self.imposed.iter().flatten().any(|it| it == column)
+    }
 }
 
 /// The spelling of a flag's value.

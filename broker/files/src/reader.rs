@@ -1,32 +1,23 @@
-//! Runs the passes over one file, and reports its decisions.
+//! Validates one file, reports the decisions on it, and reads its records.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use indexmap::IndexMap;
-use streamgauge_engine::diagnostic::did_you_mean;
 use streamgauge_engine::health::count_text;
 use streamgauge_engine::plan::timestamp_text;
 
-use crate::convert::{Context, Converter, Field, Pass, Record};
-use crate::error::{Error, Place, flag, quoted};
-use crate::event_time;
-use crate::input::Input;
-use crate::options::{Conventions, DateOrder, Options, Type, name_of};
+use crate::convert::{Context, Converter, Pass, Record};
+use crate::error::{Error, Place, quoted};
+use crate::input::Fingerprint;
+use crate::options::{Options, name_of};
 use crate::rows::{Item, Rows, record_bytes};
-use crate::schema::{Column, Conversion, Inference};
-use crate::survey::{Spelling, Survey};
-use crate::time::{DAY_MS, TimeParser};
+use crate::schema::Conversion;
+use crate::time::DAY_MS;
 
 const BAD_ROWS_SHOWN_MAX: usize = 20;
 const RECORDS_SHOWN_MAX: usize = 5;
-const NAMES_SHOWN_MAX: usize = 10;
 /// Times without a year step back by at least this much when a new year begins.
 const NEW_YEAR_STEP_MS: i64 = 180 * DAY_MS;
-const FINGERPRINTS_MAX: usize = 100;
-/// The column that joins a date and a time of day.
-const JOINED: &str = "event_time";
-const NO_TIME: &str = "none";
 
 /// A file whose rows have all been validated.
 pub struct Reader {
@@ -55,58 +46,49 @@ pub struct Report {
 }
 
 impl Reader {
-    /// Makes all decisions, and adds them to those of the `topic`.
-    pub fn new(input: Input, options: &Options, topic: &mut Conventions) -> Result<Reader, Error> {
-        let options = inherit(options, topic);
-        let mut rows = Rows::detect(input, &options)?;
-        let mut warnings = std::mem::take(&mut rows.warnings);
-        rows.nested = event_time::nested(&rows, &options)?;
-        let parser =
-            |pattern| TimeParser::new(pattern, options.time_zone.as_deref(), rows.reference_ms);
-        let (usual, of_event_time) = (parser(None)?, parser(options.time_format.as_deref())?);
-        let survey = Survey::of(&rows, &options, &usual)?;
-        check_names(&survey, &options)?;
-        warnings.extend(on_missing_year(&options));
-        warnings.extend(
-            on_changed_columns(&survey, topic)
-                .into_iter()
-                .chain(on_wrapped_rows(&survey)),
-        );
-        let inference = Inference {
-            survey: &survey,
-            options: &options,
-            topic,
-            has_semicolons: rows.has_semicolons(),
-            warnings: &mut warnings,
+    pub(crate) fn validated(
+        rows: Rows,
+        options: Options,
+        converter: Converter,
+        warnings: Vec<String>,
+    ) -> Result<Reader, Error> {
+        let report = Report {
+            warnings,
+            ..Report::default()
         };
-        let fields = IndexMap::from_iter(inference.columns()?.into_iter().map(|(name, column)| {
-            let mut field = Field::new(&name, column, usual.clone());
-            field.is_hidden = rows.nested.as_ref() == Some(&name);
-            (name, field)
-        }));
-        if options.time.is_empty() {
-            topic.time = event_time::choose(&survey, topic);
-            warnings.extend(event_time::on_unused_clock(&survey, topic));
-        }
-        let fingerprint = rows.input.fingerprint()?;
-        if topic.files.contains(&fingerprint) && survey.rows > 0 {
-            warnings.push("the same file was imported before, so its rows count twice".to_owned());
-        }
-        topic.files.insert(0, fingerprint);
-        topic.files.truncate(FINGERPRINTS_MAX);
         let mut reader = Reader {
-            converter: with_event_time(fields, &topic.time, of_event_time),
-            report: Report {
-                warnings,
-                ..Report::default()
-            },
             rows,
             options,
+            converter,
+            report,
         };
         reader.validate()?;
         reader.describe();
         reader.rows.input.limits.deadline = None;
         Ok(reader)
+    }
+
+    /// The fingerprints of the content's beginnings of these ascending sizes, and last that of the
+    /// whole. A file has the same ones after it has been compressed.
+    pub fn fingerprints(&self, sizes: &[u64]) -> Result<Vec<Fingerprint>, Error> {
+        Ok(Fingerprint::all(self.rows.input.bytes()?, sizes)?)
+    }
+
+    /// The same for the bytes on disk.
+    pub fn raw_fingerprints(&self, sizes: &[u64]) -> Result<Vec<Fingerprint>, Error> {
+        Ok(Fingerprint::all(self.rows.input.raw(), sizes)?)
+    }
+
+    /// The number of records that the file had at this size on disk.
+    pub fn records_within(&mut self, size: u64) -> Result<u64, Error> {
+        let (whole, mut count) = (self.rows.input.size, 0);
+        self.rows.input.size = size.min(whole);
+        let read = self.read(|_| {
+            count += 1;
+            Ok(())
+        });
+        self.rows.input.size = whole;
+        read.map(|()| count)
     }
 
     pub fn name(&self) -> &str {
@@ -221,6 +203,13 @@ impl Reader {
                  out with --skip-bad-rows{bad}"
             )));
         }
+        let is_empty = bad_count == 0 && self.rows.may_have_no_rows(skipped.is_empty());
+        if report.rows == 0 && !is_empty {
+            return Err(Error::Invalid(format!(
+                "has content, but no rows as {format}; help: name its --format, or read whole \
+                 lines with --format text{bad}"
+            )));
+        }
         report
             .warnings
             .extend((bad_count > 0).then(|| format!("{bad_count} of {all} left out{bad}")));
@@ -288,130 +277,4 @@ impl Report {
             self.period_ms = Some(first.min(ms)..=last.max(ms));
         }
     }
-}
-
-/// Completes the flags with those that the topic remembers, and has it remember the result.
-fn inherit(options: &Options, topic: &mut Conventions) -> Options {
-    if !options.time.is_empty() {
-        (topic.time, topic.time_format) = (options.time.clone(), options.time_format.clone());
-    }
-    if !options.nulls.is_empty() {
-        topic.nulls.clone_from(&options.nulls);
-    }
-    topic.time_zone = options.time_zone.clone().or(topic.time_zone.take());
-    Options {
-        time: topic.time.clone(),
-        time_format: topic.time_format.clone(),
-        time_zone: topic.time_zone.clone(),
-        nulls: topic.nulls.clone(),
-        ..options.clone()
-    }
-}
-
-fn with_event_time(
-    mut fields: IndexMap<String, Field>,
-    time: &[String],
-    parser: TimeParser,
-) -> Converter {
-    let mut name = time.first().cloned().unwrap_or_default();
-    let joined = if time.len() > 1 {
-        time.to_vec()
-    } else {
-        Vec::new()
-    };
-    if !joined.is_empty() {
-        let order = match fields.get(&name).map(|it| it.column.conversion) {
-            Some(Conversion::Time { order, .. }) => order,
-            _ => DateOrder::Ymd,
-        };
-        let column = Column {
-            conversion: Conversion::Time {
-                order,
-                is_date: false,
-            },
-            kind: Some(Type::Time),
-            is_valid: false,
-            remarks: vec![format!("added, from {}", time.join(" and "))],
-        };
-        name = JOINED.to_owned();
-        while fields.contains_key(&name) {
-            name.push('_');
-        }
-        fields.insert(name.clone(), Field::new(&name, column, parser.clone()));
-    }
-    if let Some(field) = fields.get_mut(&name).filter(|_| !time.is_empty()) {
-        (field.is_event_time, field.parser) = (true, parser);
-    }
-    Converter { fields, joined }
-}
-
-/// Fails if the file lacks a column of the event time.
-fn check_names(survey: &Survey, options: &Options) -> Result<(), Error> {
-    let is_missing = |name: &&String| *name != NO_TIME && !survey.columns.contains_key(*name);
-    let Some(name) = options
-        .time
-        .iter()
-        .find(is_missing)
-        .filter(|_| survey.rows > 0)
-    else {
-        return Ok(());
-    };
-    let hint = did_you_mean(name, survey.columns.keys().map(String::as_str));
-    let hint = hint.unwrap_or_else(|| format!("it has {}", listed(survey.columns.keys())));
-    Err(Error::Invalid(format!(
-        "has no column {} for the event time ({hint}); help: name one with --time, or use --time {NO_TIME}",
-        quoted(name)
-    )))
-}
-
-fn on_missing_year(options: &Options) -> Option<String> {
-    let pattern = options
-        .time_format
-        .as_ref()
-        .filter(|_| options.year.is_none())?;
-    let warning =
-        "--time-format has no year, so that of the file's last change is used (see --year)";
-    (!pattern.contains(['y', 'Y', 'u'])).then(|| warning.to_owned())
-}
-
-/// A renamed column would be NULL for the topic's jobs.
-fn on_changed_columns(survey: &Survey, topic: &Conventions) -> Option<String> {
-    let missing = listed(
-        topic
-            .types
-            .keys()
-            .filter(|it| !survey.columns.contains_key(*it)),
-    );
-    let new = listed(
-        survey
-            .columns
-            .keys()
-            .filter(|it| !topic.types.contains_key(*it))
-            .filter(|it| survey.columns[*it].count(&[Spelling::Nested]) == 0),
-    );
-    let new = if new.is_empty() {
-        new
-    } else {
-        format!(", and has {new}")
-    };
-    (!missing.is_empty() && survey.rows > 0)
-        .then(|| format!("unlike earlier records, the file lacks {missing}{new}"))
-}
-
-/// APIs wrap their rows in one object.
-fn on_wrapped_rows(survey: &Survey) -> Option<String> {
-    let mut columns = survey.columns.iter().filter(|_| survey.rows == 1);
-    let (name, _) = columns.find(|(_, it)| {
-        it.examples(&[Spelling::Nested])
-            .any(|it| it.text.starts_with('['))
-    })?;
-    Some(format!(
-        "the file is one row; help: for a row of each element of its list, use {}",
-        flag("unnest", name)
-    ))
-}
-
-fn listed<'n>(mut names: impl Iterator<Item = &'n String>) -> String {
-    let shown = Vec::from_iter(names.by_ref().take(NAMES_SHOWN_MAX).map(|it| quoted(it)));
-    shown.join(", ") + names.next().map_or("", |_| ", …")
 }

@@ -1,7 +1,10 @@
 //! Decides the type and the spelling of each column from its survey.
 //!
 //! A flag goes first, then the topic's type. A spelling that the column leaves open comes from the
-//! other columns, and then from the topic. Whatever remains open is an error that names its flag.
+//! other columns, and then from the topic. A spelling that remains open is an error that names its
+//! flag, since a guess would change values. A type that remains open is text.
+//!
+//! A file with types of its own keeps its values, except for the event time.
 
 use indexmap::IndexMap;
 use streamgauge_engine::adhoc::table::{has_word, names_code};
@@ -54,6 +57,18 @@ pub(crate) struct Column {
     pub remarks: Vec<String>,
 }
 
+impl Column {
+    /// A column whose cells are copied.
+    fn plain(conversion: Conversion, kind: Option<Type>) -> Column {
+        Column {
+            conversion,
+            kind,
+            is_valid: true,
+            remarks: Vec::new(),
+        }
+    }
+}
+
 pub(crate) struct Inference<'i> {
     pub survey: &'i Survey,
     pub options: &'i Options,
@@ -67,7 +82,14 @@ impl Inference<'_> {
     pub fn columns(mut self) -> Result<IndexMap<String, Column>, Error> {
         let (mut columns, mut problems) = (IndexMap::new(), Vec::new());
         for (name, profile) in &self.survey.columns {
-            match self.column(name, profile) {
+            let warned = self.warnings.len();
+            let mut decided = self.column(name, profile);
+            let has_remark = decided.is_err() || self.warnings.len() > warned;
+            if has_remark && !self.options.is_read(name) {
+                self.warnings.truncate(warned);
+                decided = decided.or(Ok(Column::plain(Conversion::Text, Some(Type::Text))));
+            }
+            match decided {
                 Ok(column) => drop(columns.insert(name.clone(), column)),
                 Err(problem) => problems.push(format!("column {} {problem}", quoted(name))),
             }
@@ -84,12 +106,76 @@ impl Inference<'_> {
         }
     }
 
+    /// The types from which the event time is chosen: those that the columns would get as the
+    /// event time. The warnings are for the times that cannot be read without a flag.
+    pub fn candidates(mut self) -> IndexMap<String, Type> {
+        let (mut types, mut unreadable) = (IndexMap::new(), Vec::new());
+        for (name, profile) in &self.survey.columns {
+            let is_time = self.is_kept(name, profile) && has_times(name, profile);
+            let kind = match is_time {
+                true => self
+                    .order(name, profile, &mut Vec::new())
+                    .map(|_| Some(Type::Time)),
+                false => self.column(name, profile).map(|it| it.kind),
+            };
+            match kind {
+                Ok(kind) => types.extend(kind.map(|it| (name.clone(), it))),
+                Err(problem) if is_time && self.options.is_read(name) => unreadable.push(format!(
+                    "column {} is not the event time, since it {problem}",
+                    quoted(name)
+                )),
+                Err(_) => {}
+            }
+        }
+        *self.warnings = unreadable;
+        types
+    }
+
+    /// True if the column has types of its own, and nothing overrides them.
+    fn is_kept(&self, name: &str, profile: &Profile) -> bool {
+        !profile.is_untyped
+            && self.options.type_of(name).is_none()
+            && !self.topic.imposes(name)
+            && self.options.time.first().is_none_or(|it| it != name)
+    }
+
+    fn kept(&mut self, name: &str, profile: &Profile) -> Column {
+        let kind = match profile.count(&[Nested]) {
+            _ if profile.values() == 0 => None,
+            1.. => None,
+            0 if has_times(name, profile) && profile.short_date.is_none() => Some(Type::Time),
+            0 => self.of_json(name, profile),
+        };
+        let is_string = |it: Type| matches!(it, Type::Text | Type::Time);
+        match self.topic.types.get(name).copied().zip(kind) {
+            Some((old, new)) if old == new || is_string(old) && is_string(new) => {}
+            Some((old, new)) => self.warnings.push(format!(
+                "column {} has the type {} in earlier records, and here {}; help: convert it with {}",
+                quoted(name),
+                name_of(old),
+                name_of(new),
+                flag("type", &format!("{name}={}", name_of(old)))
+            )),
+            None => self.topic.types.extend(kind.map(|it| (name.to_owned(), it))),
+        }
+        Column::plain(Conversion::None, kind)
+    }
+
     fn column(&mut self, name: &str, profile: &Profile) -> Result<Column, String> {
+        if self.is_kept(name, profile) {
+            return Ok(self.kept(name, profile));
+        }
         let mut remarks = Vec::new();
         let (of_flag, of_topic) = (
             self.options.type_of(name),
             self.topic.types.get(name).copied(),
         );
+        if of_flag.is_some() && !self.topic.imposes(name) {
+            self.topic
+                .imposed
+                .get_or_insert_default()
+                .push(name.to_owned());
+        }
         let is_event_time = self.options.time == [name];
         let has_pattern = is_event_time && self.options.time_format.is_some();
         let is_epoch = profile.count(NUMBERS) > profile.compact_dates;
@@ -104,7 +190,7 @@ impl Inference<'_> {
                 ));
             }
             (_, Some(kind)) => Some(kind),
-            (None, None) => self.infer(name, profile, &mut remarks)?,
+            (None, None) => self.infer(name, profile, &mut remarks),
         };
         if let Some((old, new)) = of_topic.zip(kind).filter(|(old, new)| old != new) {
             let (name, old, new) = (quoted(name), name_of(old), name_of(new));
@@ -152,12 +238,7 @@ impl Inference<'_> {
         })
     }
 
-    fn infer(
-        &mut self,
-        name: &str,
-        profile: &Profile,
-        remarks: &mut Vec<String>,
-    ) -> Result<Option<Type>, String> {
+    fn infer(&mut self, name: &str, profile: &Profile, remarks: &mut Vec<String>) -> Option<Type> {
         let values = profile.values();
         let are_all = |spellings| profile.count(spellings) == values;
         // One text beside numbers, however frequent, may stand for a missing value.
@@ -165,22 +246,20 @@ impl Inference<'_> {
             let count = profile.count(spellings);
             count * 2 > values || count > 0 && profile.examples_except(spellings).count() == 1
         };
-        let mixed = |kind: Type, spellings| {
+        let mixed = |spellings| {
             let odd = || profile.examples_except(spellings).take(1);
             let null = String::from_iter(odd().map(|it| flag("null", &it.text)));
             let both = pair(profile.examples(spellings).take(1).chain(odd()));
-            Err(format!(
-                "has {both}; {}, or with {null} if that is a missing value",
-                either(name, kind)
-            ))
+            format!("{both}; help: if the second is a missing value, use {null}")
         };
+        let as_number = || flag("type", &format!("{name}=number"));
         let kind = match () {
-            () if values == 0 => return Ok(None),
+            () if values == 0 => return None,
             () if may_be_no_dates(name, profile) => Type::Text,
             () if are_all(TIMES) => Type::Time,
             () if profile.times_of_day == values => Type::Text,
-            () if are_most(TIMES) => return mixed(Type::Time, TIMES),
-            () if !profile.is_untyped => return Ok(self.of_json(name, profile)),
+            () if !profile.is_untyped => return self.of_json(name, profile),
+            () if are_most(TIMES) => self.as_text(name, &mixed(TIMES)),
             () if are_all(BOOLEANS) => Type::Boolean,
             () if names_code(name) && profile.count(&[Point, Comma]) == 0 => Type::Text,
             () if has_word(name, "version firmware") && !are_all(&[Whole]) => Type::Text,
@@ -193,21 +272,36 @@ impl Inference<'_> {
                 Type::Text
             }
             () if profile.compact_dates == values && has_word(name, DATE_WORDS) => Type::Time,
-            () if are_all(NUMBERS) => match profile.colliding_versions() {
-                Some((short, long)) => {
-                    return Err(format!(
-                        "has {short} and {long}, which are equal as numbers; {}",
-                        either(name, Type::Number)
-                    ));
-                }
-                None => Type::Number,
+            () if are_all(NUMBERS) => match (profile.colliding_versions(), &profile.units[..]) {
+                (Some((short, long)), _) => self.as_text(
+                    name,
+                    &format!(
+                        "{short} and {long}; help: if they are equal, use {}",
+                        as_number()
+                    ),
+                ),
+                (_, [(_, one), (_, other)]) => self.as_text(
+                    name,
+                    &format!(
+                        "two units, {one} and {other}; help: drop them with {}",
+                        as_number()
+                    ),
+                ),
+                _ => Type::Number,
             },
             () if are_most(NUMBERS) && !has_word(name, IDENTIFIERS) => {
-                return mixed(Type::Number, NUMBERS);
+                self.as_text(name, &mixed(NUMBERS))
             }
             () => Type::Text,
         };
-        Ok(Some(kind))
+        Some(kind)
+    }
+
+    fn as_text(&mut self, name: &str, evidence: &str) -> Type {
+        let name = quoted(name);
+        self.warnings
+            .push(format!("column {name} is text, since it has {evidence}"));
+        Type::Text
     }
 
     /// A file that has types keeps them, with a warning where they would mislead a query.
@@ -396,6 +490,10 @@ impl Inference<'_> {
     }
 }
 
+fn has_times(name: &str, profile: &Profile) -> bool {
+    (1..=profile.count(TIMES)).contains(&profile.values()) && !may_be_no_dates(name, profile)
+}
+
 /// A version such as `10.11.12`, or a code such as `20-11-45`, reads as a date too.
 fn may_be_no_dates(name: &str, profile: &Profile) -> bool {
     let is_short = profile.count(&[Date]) > 0
@@ -405,6 +503,23 @@ fn may_be_no_dates(name: &str, profile: &Profile) -> bool {
     !has_word(name, DATE_WORDS)
         && (is_short && !profile.is_untyped
             || profile.count(&[Date]) > 0 && has_word(name, "version firmware build os code"))
+}
+
+/// The decimal separator and the date order on which the columns that show one agree.
+pub(crate) fn proven_spellings<'p>(
+    profiles: impl Iterator<Item = &'p Profile> + Clone,
+) -> (Option<Decimal>, Option<DateOrder>) {
+    let numbers = profiles
+        .clone()
+        .filter(|it| it.is_untyped && it.count(NUMBERS) == it.values());
+    // A named month or a dot leaves one order, and says nothing about other columns.
+    let is_open = |date: &Example| shape(&date.text).all(|it| "/-".contains(it));
+    let dates = profiles
+        .filter(|it| it.short_date.as_ref().is_some_and(is_open) && it.count(TIMES) == it.values());
+    (
+        unanimous(numbers.filter_map(proven_decimal)),
+        unanimous(dates.filter_map(|it| unanimous(likely_orders(it)))),
+    )
 }
 
 /// The first two signs of a date, other than digits.

@@ -6,12 +6,14 @@ use clap::Parser;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::{Conventions, Input, Options, Reader};
+use crate::{Conventions, Draft, Input, Options};
 
 #[derive(Parser)]
 struct Flags {
     #[arg(long)]
     zone: Option<String>,
+    #[arg(long)]
+    statement: Option<String>,
     #[command(flatten)]
     options: Options,
 }
@@ -21,6 +23,7 @@ struct Outcome {
     records: Vec<Value>,
     times_ms: Vec<i64>,
     warnings: String,
+    event_time: String,
 }
 
 impl Outcome {
@@ -34,17 +37,27 @@ fn import(
     flags: &str,
     topic: &mut Conventions,
 ) -> Result<Outcome, String> {
+    outcome(draft(bytes, flags, topic)?, topic)
+}
+
+fn draft(bytes: impl AsRef<[u8]>, flags: &str, topic: &Conventions) -> Result<Draft, String> {
     let flags = Flags::parse_from(["import"].into_iter().chain(flags.split_whitespace()));
     let options = Options {
         time_zone: flags.zone,
+        read_by: flags.statement,
         ..flags.options
     };
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(bytes.as_ref()).unwrap();
     let input = Input::open(file.path(), Box::new(|_, _| ())).unwrap();
-    let mut reader = Reader::new(input, &options, topic).map_err(|it| it.to_string())?;
+    Draft::new(input, &options, topic).map_err(|it| it.to_string())
+}
+
+fn outcome(draft: Draft, topic: &mut Conventions) -> Result<Outcome, String> {
+    let mut reader = draft.decide(topic).map_err(|it| it.to_string())?;
     let mut outcome = Outcome {
         warnings: reader.report.warnings.join("\n"),
+        event_time: reader.report.event_time.clone(),
         ..Outcome::default()
     };
     let read = reader.read(|record| {
@@ -127,24 +140,6 @@ fn what_is_ambiguous_names_its_place_and_a_flag_that_decides() {
             "--date-order mdy",
             json!(["2025-01-02"]),
         ),
-        (
-            "x,y\n2.1,1\n2.10,1",
-            "'2.10' (line 3)",
-            "--type x=text",
-            json!(["2.1", "2.10"]),
-        ),
-        (
-            "x,y\n$1,1\n2 €,1",
-            "two units",
-            "--type x=number",
-            json!([1, 2]),
-        ),
-        (
-            "x,y\n1,1\noff,1\noff,1",
-            "'off' (line 3)",
-            "--null off",
-            json!([1, null, null]),
-        ),
         ("y,x\na,1\nTotal,1", "line 3", "--totals skip", json!([1])),
         ("x,y\n1,a\n2\n3,b", "line 3", "--pad-rows", json!([1, 2, 3])),
         (
@@ -177,6 +172,107 @@ fn what_is_ambiguous_names_its_place_and_a_flag_that_decides() {
 }
 
 #[test]
+fn a_mixed_column_is_text_with_a_warning_that_names_a_flag() {
+    for (cells, place, flag, expected) in [
+        (
+            ["2.1", "2.10"],
+            "'2.10' (line 3)",
+            "--type x=number",
+            json!([2.1, 2.1]),
+        ),
+        (["$1", "2 €"], "two units", "--type x=number", json!([1, 2])),
+        (
+            ["1", "off"],
+            "'off' (line 3)",
+            "--null off",
+            json!([1, null]),
+        ),
+        (
+            ["2026-02-01", "never"],
+            "'never' (line 3)",
+            "--null never",
+            json!(["2026-02-01", null]),
+        ),
+    ] {
+        let file = format!("x,y\n{},a\n{},b", cells[0], cells[1]);
+        let plain = read(&file, "").unwrap();
+        assert_eq!(plain.column("x"), json!(cells));
+        assert!(
+            plain.warnings.contains(place) && plain.warnings.contains(flag),
+            "{plain:?}"
+        );
+        assert_eq!(read(&file, flag).unwrap().column("x"), expected);
+    }
+}
+
+#[test]
+fn a_statement_needs_no_decision_on_a_column_that_it_does_not_name() {
+    let file = "due,Net price,source,total\n01/02/2026,950,301,5\n01/03/2026,1.200,draft,7";
+    let outcome = read(file, "--statement sum(total)").unwrap();
+    assert_eq!(
+        (outcome.column("total"), &*outcome.warnings),
+        (json!([5, 7]), "")
+    );
+    for (statement, flag) in [("max(DUE)", "--date-order"), ("`Net-price`", "--decimal")] {
+        let error = read(file, &format!("--statement {statement}")).unwrap_err();
+        assert!(error.contains(flag), "{error}");
+    }
+}
+
+#[test]
+fn the_files_of_a_command_are_decided_alike_in_any_order() {
+    let files = [
+        "coupon,day,x\n2026,01/02/2026,1.200\n7,01/02/2026,950",
+        "coupon,day,x\nWINTER,13/02/2026,\"2,5\"",
+    ];
+    for order in [[0, 1], [1, 0]] {
+        let mut topic = Conventions::default();
+        let drafts = order.map(|at| draft(files[at], "", &topic).unwrap());
+        let warnings = Draft::agree(&drafts.each_ref(), &mut topic).concat();
+        assert!(warnings.contains("'coupon' is text"), "{warnings}");
+        let outcomes = drafts.map(|it| outcome(it, &mut topic).unwrap());
+        let expected = json!({ "coupon": "2026", "day": "2026-02-01", "x": 1200 });
+        assert_eq!(outcomes[order[0]].records[0], expected);
+    }
+}
+
+#[test]
+fn only_a_flag_or_an_earlier_release_imposes_a_type_on_json() {
+    let file = r#"{"x":"12"}"#;
+    let mut topic = Conventions::default();
+    import("x,y\n1,2", "", &mut topic).unwrap();
+    let kept = import(file, "", &mut topic).unwrap();
+    assert_eq!(kept.column("x"), json!(["12"]));
+    assert!(kept.warnings.contains("earlier records"), "{kept:?}");
+    for flags in ["--type x=number", ""] {
+        assert_eq!(
+            import(file, flags, &mut topic).unwrap().column("x"),
+            json!([12])
+        );
+    }
+}
+
+#[test]
+fn the_other_candidates_for_the_event_time_are_named() {
+    let file = "BillingStart,ChargeStart,ts,n\n2026-01-01 00:00,2026-01-05 10:00,1768291200,1";
+    let sentence = read(file, "").unwrap().event_time;
+    for name in ["BillingStart", "ChargeStart", "ts"] {
+        assert_eq!(sentence.matches(name).count(), 1, "{sentence}");
+    }
+    let ambiguous = read(r#"{"date":"03/01/09"}"#, "").unwrap();
+    assert_eq!(ambiguous.column("date"), json!(["03/01/09"]));
+    assert!(ambiguous.warnings.contains("--date-order"), "{ambiguous:?}");
+}
+
+#[test]
+fn content_that_gives_no_row_is_an_error() {
+    assert_eq!(read("time,v\n", "").unwrap().records.len(), 0);
+    assert_eq!(read("failed, retrying\n", "").unwrap().records.len(), 1);
+    let error = read("GET / at 10:00:00 (X11; Linux)", "--delimiter ;").unwrap_err();
+    assert!(error.contains("no rows"), "{error}");
+}
+
+#[test]
 fn the_event_time_is_the_start_with_its_time_of_day() {
     for file in [
         "Date,Time,v\n13/01/2026,08:00:00,1",
@@ -205,12 +301,6 @@ fn a_later_file_follows_the_first() {
     assert_eq!(
         second.records,
         [json!({"x": 1200, "k": "42", "at": "2025-02-01T09:00:00.000Z"})]
-    );
-    assert!(
-        import(first, "", &mut topic)
-            .unwrap()
-            .warnings
-            .contains("imported before")
     );
     assert!(second.warnings.contains("read as thousands"));
     let error = import("at;k;x\n01/20/2025 10:00;1;many", "", &mut topic).unwrap_err();
@@ -288,6 +378,38 @@ proptest! {
             json!({ "day": "2026-01-31", "note": note, "amount": *cents as f64 / 100.0 })
         });
         prop_assert_eq!(read(bytes, "").unwrap().records, Vec::from_iter(expected));
+    }
+
+    #[test]
+    fn a_log_gives_a_record_for_each_entry_whatever_its_lines_have(
+        entries in prop::collection::vec(
+            ("[a-z]{1,9}([,;|\t] ?[a-z]{1,9}){0,2}", prop::collection::vec("(\t|  )?[a-z]{2,9}[,;.(] ?[a-z]{1,9}", 0..5)),
+            1..6,
+        ),
+        (head, flags, column) in prop::sample::select(vec![
+            ("2026-01-05 10:00:00.1 INFO ", "", "value"),
+            ("2026-01-05T10:00:00Z ", r"--pattern ^(?<time>\S+)\s(?<text>.*)", "text"),
+            ("Jan  5 10:00:00 web app[7]: ", "--year 2026", "message"),
+        ]),
+    ) {
+        let texts = entries.iter().map(|(first, rest)| [std::slice::from_ref(first), rest].concat().join("\n"));
+        let file = String::from_iter(texts.clone().map(|it| format!("{head}{it}\n")));
+        let expected = texts.map(|it| if column == "value" { format!("{head}{it}") } else { it });
+        let outcome = read(file, flags).unwrap();
+        prop_assert_eq!(outcome.column(column), Value::from_iter(expected));
+        prop_assert_eq!((outcome.times_ms.len(), outcome.warnings), (entries.len(), String::new()));
+    }
+
+    #[test]
+    fn json_keeps_its_values(
+        values in prop::collection::vec(prop::sample::select(vec![
+            json!("03/01/09"), json!("01/13/09"), json!("2026-02-01"), json!("2026-02-01 10:00"),
+            json!("never"), json!("NA"), json!(""), json!("1.200"), json!(7), json!(true), json!(null),
+        ]), 1..4),
+    ) {
+        let rows = Vec::from_iter(values.iter().map(|it| json!({ "time": "2026-01-01T00:00:00Z", "x": it })));
+        let file = String::from_iter(rows.iter().map(|it| format!("{it}\n")));
+        prop_assert_eq!(read(file, "").unwrap().records, rows);
     }
 
     #[test]

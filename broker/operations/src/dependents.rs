@@ -4,6 +4,7 @@ use serde::Deserialize;
 use streamgauge_client::Client;
 use streamgauge_engine::check::{SourceTopic, parse, remove_misfits_over, series_plan};
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::health::unknown_columns;
 use streamgauge_jobs::status::JobSummary;
 
 use crate::ask;
@@ -141,10 +142,10 @@ fn breaks(
         });
         return notes.collect();
     }
-    // Jobs read JSON without a schema, so nothing but their text tells which fields they need.
-    let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
-    let mentions = |column: &&String| reader.text.split(|it| !is_word(it)).any(|it| it == *column);
-    let mentioned = removed.iter().filter(mentions);
+    let unknown = unknown_columns(reader, find);
+    let mentioned = removed
+        .iter()
+        .filter(|name| unknown.iter().any(|it| it.0 == **name));
     let notes = mentioned.map(|it| format!("job {name} mentions the removed column '{it}'"));
     notes.collect()
 }

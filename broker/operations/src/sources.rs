@@ -9,7 +9,7 @@ use streamgauge_engine::check::{
     CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
 };
 use streamgauge_engine::declaration::{Clock, Declaration};
-use streamgauge_engine::health::Warning;
+use streamgauge_engine::health::{Warning, unknown_columns};
 use streamgauge_engine::message::{Message, Severity};
 use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::error::ErrorCode;
@@ -204,7 +204,10 @@ impl Sources {
             |topic| self.find(topic),
             |topic| self.is_compacted(topic),
         ));
-        all.map(Warning::of_declaration).collect()
+        let unknown = unknown_columns(&bound, &|topic| self.find(topic)).into_iter();
+        all.map(Warning::of_declaration)
+            .chain(unknown.map(|it| it.1))
+            .collect()
     }
 }
 

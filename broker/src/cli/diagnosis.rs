@@ -197,7 +197,8 @@ pub(super) async fn after_apply(
     let mut trials = Trials::default();
     let end = Instant::now() + TRIALS_TIME_MAX;
     for job in in_trial_order(declared) {
-        warn(&job.topic, &sources.warnings(job));
+        let certain = sources.warnings(job);
+        warn(&job.topic, &certain);
         let now = Instant::now();
         if now >= end {
             continue;
@@ -206,6 +207,9 @@ pub(super) async fn after_apply(
         // The user may not be allowed to read the source. The job itself warns in any case.
         let tried = timeout_at(end.min(now + TRIAL_TIME_MAX), trial).await;
         let (mut warnings, tried) = tried.ok().and_then(Result::ok).unwrap_or_default();
+        warnings.retain(|it| {
+            it.kind != WarningKind::MissingField || certain.iter().all(|own| own.kind != it.kind)
+        });
         for warning in &mut warnings {
             warning.text = advice.complete(&job.topic, &warning.text, None);
         }

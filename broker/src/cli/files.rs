@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use streamgauge_files::{Conventions, Error, Input, Options, Reader, Record};
+use streamgauge_files::{Conventions, Draft, Error, Input, Options, Reader, Record};
 
 use super::error::CommandError;
-use super::report::warn_about;
+use super::report::{warn, warn_about};
 use super::terminal::{printable, table};
 use super::topic::row;
 
@@ -18,33 +18,30 @@ pub(super) struct OpenFile {
 }
 
 impl OpenFile {
-    pub fn open(
-        path: &Path,
+    /// Surveys all files before it decides on the first. `decided` is called for each.
+    pub fn open_all(
+        paths: &[impl AsRef<Path>],
         options: &Options,
         topic: &mut Conventions,
-    ) -> Result<OpenFile, CommandError> {
-        let name = match path.as_os_str() == "-" {
-            true => "stdin".to_owned(),
-            false => printable(&path.to_string_lossy()),
-        };
-        let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}% of {total_bytes}");
-        let progress = ProgressBar::no_length()
-            .with_style(style.expect("the template is valid"))
-            .with_message(format!("checking {name}"))
-            .with_finish(ProgressFinish::AndClear);
-        let bar = progress.clone();
-        let show = move |position, size| {
-            bar.set_length(size);
-            bar.set_position(position);
-        };
-        let input = Input::open(path, Box::new(show)).map_err(CommandError::io(&name))?;
-        let reader = Reader::new(input, options, topic).map_err(|error| failed(&name, &error))?;
-        progress.finish_and_clear();
-        Ok(OpenFile {
-            name,
-            reader,
-            progress,
-        })
+        decided: impl Fn(&mut OpenFile),
+    ) -> Result<Vec<OpenFile>, CommandError> {
+        let surveyed = paths.iter().map(|it| survey(it.as_ref(), options, topic));
+        let surveyed = Result::<Vec<_>, _>::from_iter(surveyed)?;
+        let drafts = Vec::from_iter(surveyed.iter().map(|(_, draft, _)| draft));
+        Draft::agree(&drafts, topic).into_iter().for_each(warn);
+        let files = surveyed.into_iter().map(|(name, draft, progress)| {
+            progress.reset();
+            let reader = draft.decide(topic).map_err(|error| failed(&name, &error))?;
+            progress.finish_and_clear();
+            let mut file = OpenFile {
+                name,
+                reader,
+                progress,
+            };
+            decided(&mut file);
+            Ok(file)
+        });
+        files.collect()
     }
 
     pub fn read(
@@ -63,7 +60,7 @@ impl OpenFile {
         outcome
     }
 
-    pub fn print_decisions(&self) {
+    pub fn print_decisions(&mut self) {
         let report = &self.reader.report;
         let mut rows = vec![row(["COLUMN", "TYPE", "NOTES"])];
         rows.extend(report.columns.iter().map(|it| it.to_vec()));
@@ -73,8 +70,9 @@ impl OpenFile {
         self.print_warnings();
     }
 
-    pub fn print_warnings(&self) {
-        for warning in &self.reader.report.warnings {
+    /// Prints the warnings that have been added since the last call.
+    pub fn print_warnings(&mut self) {
+        for warning in self.reader.report.warnings.drain(..) {
             let mut lines = warning.lines();
             warn_about(&self.name, lines.next().unwrap_or_default());
             lines.for_each(|line| eprintln!("{}", printable(line)));
@@ -82,6 +80,31 @@ impl OpenFile {
     }
 }
 
-fn failed(name: &str, error: &Error) -> CommandError {
+fn survey(
+    path: &Path,
+    options: &Options,
+    topic: &Conventions,
+) -> Result<(String, Draft, ProgressBar), CommandError> {
+    let name = match path.as_os_str() == "-" {
+        true => "stdin".to_owned(),
+        false => printable(&path.to_string_lossy()),
+    };
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {percent}% of {total_bytes}");
+    let progress = ProgressBar::no_length()
+        .with_style(style.expect("the template is valid"))
+        .with_message(format!("checking {name}"))
+        .with_finish(ProgressFinish::AndClear);
+    let bar = progress.clone();
+    let show = move |position, size| {
+        bar.set_length(size);
+        bar.set_position(position);
+    };
+    let input = Input::open(path, Box::new(show)).map_err(CommandError::io(&name))?;
+    let draft = Draft::new(input, options, topic).map_err(|error| failed(&name, &error))?;
+    progress.finish_and_clear();
+    Ok((name, draft, progress))
+}
+
+pub(super) fn failed(name: &str, error: &Error) -> CommandError {
     CommandError::Refused(format!("{name}: {error}"))
 }

@@ -1,5 +1,6 @@
 //! `import TOPIC FILE…`: writes the rows of files as JSON records, with their event times as
-//! timestamps. All files are validated before the first record is sent.
+//! timestamps. All files are validated before the first record is sent, and rows that the topic
+//! has imported before are left out.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,14 +9,18 @@ use clap::Args;
 use streamgauge_engine::health::count_text;
 use streamgauge_engine::message::not_found_or;
 use streamgauge_files::ImportOptions;
-use streamgauge_operations::import::{Destination, OPERATION_TIME_MAX, Sender};
+use streamgauge_operations::import::{
+    Destination, LateRecords, OPERATION_TIME_MAX, Pending, Sender,
+};
 use tokio::task::block_in_place;
 
 use super::ConnectArgs;
 use super::error::CommandError;
-use super::files::OpenFile;
+use super::files::{OpenFile, failed};
 use super::report;
 use super::terminal::{print, printable, stop_signal};
+
+const IMPORTED_BEFORE: &str = "it was imported before (see --force)";
 
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
@@ -59,35 +64,59 @@ pub(super) async fn run(args: &ImportArgs) -> Result<(), CommandError> {
     };
     print_notes(&mut destination);
     let mut files = block_in_place(|| open(args, &mut destination))?;
+    print_notes(&mut destination);
     if args.dry_run {
         return block_in_place(|| files.iter_mut().try_for_each(print_first_records));
     }
     let client = args.connect.connect(OPERATION_TIME_MAX).await?;
-    let readers = Vec::from_iter(files.iter().map(|it| &it.reader));
+    let readers = files.iter().filter(|(_, pending)| !pending.is_empty());
+    let readers = Vec::from_iter(readers.map(|(file, _)| &file.reader));
     let sender = Sender::new(client, &mut destination, &readers, args.options.key.clone()).await;
     print_notes(&mut destination);
-    let (mut sender, stopped) = (sender?, tokio::spawn(stop_signal()));
-    for file in &mut files {
-        block_in_place(|| file.with_progress(|it| sender.send(it, || stopped.is_finished())))?;
-        let records = count_text(file.reader.report.rows, "record");
-        print(&format!(
-            "imported {records} from {} into {}\n",
-            file.name, args.topic
-        ))?;
+    let (mut sender, mut client) = (sender?, args.connect.connect_briefly().await?);
+    let late = LateRecords::before(&mut client, &args.topic).await;
+    let (stopped, mut total) = (tokio::spawn(stop_signal()), 0);
+    for (mut file, pending) in files {
+        let (rows, is_known) = (file.reader.report.rows, pending.is_empty());
+        let send = |it: &mut _| sender.send(it, pending, || stopped.is_finished());
+        let sent = block_in_place(|| file.with_progress(send))?;
+        file.print_warnings();
+        total += sent;
+        let (name, records) = (&file.name, count_text(sent, "record"));
+        print(&match rows - sent {
+            0 => format!("imported {records} from {name} into {}\n", args.topic),
+            _ if is_known => format!("skipped {name}: {IMPORTED_BEFORE}\n"),
+            known => format!(
+                "imported {records} from {name} into {}, after {known} imported before\n",
+                args.topic
+            ),
+        })?;
+    }
+    tokio::select! {
+        warnings = late.warnings(&mut client, total), if total > 0 => {
+            warnings.into_iter().for_each(report::warn);
+        }
+        _ = stopped, if total > 0 => {}
+        else => {}
     }
     Ok(())
 }
 
-fn open(args: &ImportArgs, destination: &mut Destination) -> Result<Vec<OpenFile>, CommandError> {
-    let (options, mut files) = (args.options.reading(), Vec::new());
-    for path in &args.files {
-        let file = OpenFile::open(path, &options, &mut destination.conventions)?;
-        file.print_decisions();
-        files.push(file);
-    }
+fn open(
+    args: &ImportArgs,
+    destination: &mut Destination,
+) -> Result<Vec<(OpenFile, Pending)>, CommandError> {
+    let (options, topic) = (args.options.reading(), &mut destination.conventions);
+    let files = OpenFile::open_all(&args.files, &options, topic, OpenFile::print_decisions)?;
     args.options
         .check_columns(&Vec::from_iter(files.iter().map(|it| &it.reader.report)))?;
-    Ok(files)
+    let planned = files.into_iter().map(|mut file| {
+        let pending = file.with_progress(|it| destination.plan(it, &args.options));
+        let pending = pending.map_err(|error| failed(&file.name, &error))?;
+        file.print_warnings();
+        Ok((file, pending))
+    });
+    planned.collect()
 }
 
 fn print_notes(destination: &mut Destination) {
@@ -98,7 +127,16 @@ fn print_notes(destination: &mut Destination) {
     destination.warnings.drain(..).for_each(report::warn);
 }
 
-fn print_first_records(file: &mut OpenFile) -> Result<(), CommandError> {
+fn print_first_records((file, pending): &mut (OpenFile, Pending)) -> Result<(), CommandError> {
+    match pending.known {
+        0 => {}
+        _ if pending.is_empty() => eprintln!("{} would be skipped: {IMPORTED_BEFORE}", file.name),
+        known => eprintln!(
+            "{}: {} imported before",
+            file.name,
+            count_text(known, "row")
+        ),
+    }
     let records = file.reader.first_records()?;
     print(&String::from_iter(
         records.iter().map(|it| printable(it) + "\n"),

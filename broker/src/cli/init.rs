@@ -46,7 +46,7 @@ pub(super) fn run(args: &InitArgs) -> Result<(), CommandError> {
          streamgauge serve --set alert.receivers.file={name}/settings/receivers.yaml &\n  \
          streamgauge apply -f {name}\n  {}\n\n\
          The dashboard is then at http://localhost:9644. Alerts go to the webhook in\n\
-         {name}/settings/receivers.yaml. After a change, run: streamgauge test {name}/tests/*.yaml\n",
+         {name}/settings/receivers.yaml. After a change, run: streamgauge test --strict {name}/tests/*.yaml\n",
         starter.files.len(),
         starter.sender,
     ))

@@ -226,9 +226,12 @@ pub(super) async fn dependent_notes(
     }
 }
 
+/// Begins a note that is a warning.
+pub(super) const WARNING: &str = "warning: ";
+
 pub(super) fn print_notes(topic: &str, notes: &[String]) {
     for note in notes {
-        match note.strip_prefix("warning: ") {
+        match note.strip_prefix(WARNING) {
             Some(warning) => warn_about(topic, warning),
             None => eprintln!("{topic}: {}", printable(note)),
         }

@@ -2,9 +2,12 @@
 
 use std::fmt::Display;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use streamgauge_engine::health::count_text;
 use streamgauge_engine::message::{Message, Severity};
 
+use super::error::CommandError;
 use super::terminal::{printable, printable_lines};
 
 /// The most characters of a source line on each side of its caret.
@@ -12,6 +15,28 @@ const CONTEXT_MAX: usize = 100;
 
 /// The options with which this command has reached its cluster. A suggested command needs them too.
 pub(super) static CONNECTION_OPTIONS: OnceLock<String> = OnceLock::new();
+
+static WARNINGS: AtomicU64 = AtomicU64::new(0);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct StrictArgs {
+    /// Fail if there is a warning.
+    #[arg(long)]
+    pub strict: bool,
+}
+
+impl StrictArgs {
+    /// Fails for the warnings since the last check.
+    pub fn check(&self) -> Result<(), CommandError> {
+        match WARNINGS.swap(0, Ordering::Relaxed) {
+            count @ 1.. if self.strict => Err(CommandError::Refused(format!(
+                "{} with --strict",
+                count_text(count, "warning")
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
 
 pub(super) fn report(message: &Message) {
     eprint!("{}", rendered(message));
@@ -31,6 +56,10 @@ pub(super) fn error(line: impl Display) {
 }
 
 pub(super) fn rendered(message: &Message) -> String {
+    WARNINGS.fetch_add(
+        (message.severity == Severity::Warning).into(),
+        Ordering::Relaxed,
+    );
     // Warnings quote records. An error may have several lines by design.
     let mut text = match message.severity {
         Severity::Error => format!(

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use streamgauge_client::ConsumedRecord;
 use streamgauge_engine::binding::with_defaults;
 use streamgauge_engine::check::{compile_over, parse};
-use streamgauge_engine::declaration::{Clock, Declaration};
+use streamgauge_engine::declaration::{Clock, Declaration, ResultKey};
 use streamgauge_engine::flow::{source_id, split_source};
 use streamgauge_engine::health::Fates;
 use streamgauge_engine::plan::{EventTime, Plan};
@@ -103,7 +103,9 @@ impl Simulation {
         let mut results = Vec::from_iter(results);
         // Later jobs get each window once, since their plans may not expect revisions.
         if !plan.writes_records() && !plan.writes_rows() {
-            results = without_replaced(&results).cloned().collect();
+            results = without_replaced(&results, plan.key == ResultKey::Group)
+                .cloned()
+                .collect();
             results.sort_by_key(|it| it.timestamp);
             (0..)
                 .zip(&mut results)
@@ -125,14 +127,16 @@ impl Simulation {
     }
 }
 
-/// The last value of each key.
+/// The last value of each key. With `key: group`, only the timestamp tells the window.
 pub(super) fn without_replaced(
     results: &[ConsumedRecord],
+    by_timestamp: bool,
 ) -> impl Iterator<Item = &ConsumedRecord> {
-    let last = BTreeMap::from_iter(results.iter().map(|it| (&it.key, it.offset)));
+    let id = move |it: &ConsumedRecord| (it.key.clone(), by_timestamp.then_some(it.timestamp));
+    let last = BTreeMap::from_iter(results.iter().map(|it| (id(it), it.offset)));
     results
         .iter()
-        .filter(move |it| it.value.is_some() && last.get(&it.key) == Some(&it.offset))
+        .filter(move |it| it.value.is_some() && last.get(&id(it)) == Some(&it.offset))
 }
 
 fn run(plan: &Plan, mut records: Records, until_ms: i64) -> Result<Outcome, String> {

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_engine::check::{SourceTopic, state_warnings};
-use streamgauge_engine::message::{Message, Severity};
-use streamgauge_jobs::declaration_files::{is_script, skipped_files};
-use streamgauge_jobs::declared::Resources;
+use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::health::message_of;
+use streamgauge_engine::message::Message;
+use streamgauge_operations::sources::Sources;
 use streamgauge_results::panel::{ChartedTopic, Review};
 
-use super::apply::{DepthArgs, Wanted, name_skipped};
+use super::apply::{FolderArgs, Wanted};
 use super::error::CommandError;
-use super::report::{self, rendered};
+use super::report::{self, StrictArgs, rendered};
 use super::terminal::print;
 
 #[derive(Debug, Args)]
@@ -20,19 +20,18 @@ pub(super) struct ValidateArgs {
     #[arg(short, long = "file", required = true, num_args = 1.., value_name = "FILE|DIR")]
     files: Vec<PathBuf>,
     #[command(flatten)]
-    depth: DepthArgs,
+    folders: FolderArgs,
+    #[command(flatten)]
+    strict: StrictArgs,
 }
 
 pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
-    let depth = args.depth.depth();
-    let mut resources = Resources::read(&args.files, depth);
+    let mut resources = args.folders.read(&args.files);
     resources.check_configs();
     let Wanted {
         documents, topics, ..
     } = Wanted::of(resources)?;
-    let mut skipped = skipped_files(&args.files, depth).unwrap_or_default();
-    skipped.retain(|file| !is_script(file));
-    name_skipped(&skipped, depth);
+    let sources = Sources::declared_in(&documents.declarations);
     let mut text = String::from_iter(topics.iter().map(|it| format!("{}: valid\n", it.topic)));
     for declaration in &documents.declarations {
         let (topic, source) = (&declaration.topic, &declaration.from.topic);
@@ -45,12 +44,8 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
             false => String::new(),
         };
         text.push_str(&format!("{topic}: valid{unless}\n"));
-        for warning in declaration
-            .warnings
-            .iter()
-            .chain(&state_warnings(declaration))
-        {
-            text.push_str(&rendered(&Message::located(Severity::Warning, warning, "")));
+        for warning in sources.warnings(declaration) {
+            text.push_str(&rendered(&message_of(&warning)));
         }
     }
     let mut is_refused = false;
@@ -77,5 +72,6 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
     if is_refused {
         return Err(CommandError::Told);
     }
-    print(&text)
+    let printed = print(&text);
+    args.strict.check().and(printed)
 }

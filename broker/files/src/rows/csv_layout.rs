@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_engine::adhoc::table::{Cells, DELIMITERS, cells, is_header, is_typed};
 
+use super::entries::{begins_with_time, has_clock};
 use super::row::trimmed;
 use crate::error::{Error, quoted};
 use crate::number::is_placeholder;
 use crate::options::Options;
+
+/// Most names of a header are no longer than this.
+const NAME_CHARS_MAX: usize = 48;
 
 pub(super) struct CsvLayout {
     pub delimiter: char,
@@ -80,7 +84,8 @@ impl CsvLayout {
             (None, Some(_)) if options.columns.is_empty() => {}
             _ => return layout(Row::default(), vec![String::new(); table.width]),
         }
-        let is_table = table.width > 1 && table.count * 2 > table.rows.len();
+        let is_table =
+            table.width > 1 && table.count * 2 > table.rows.len() && table.begins_with_names(lines);
         match table.header() {
             Some((row, names)) if is_csv || is_table => layout(row.clone(), names),
             None if is_csv || is_table && table.width > 2 => {
@@ -180,6 +185,20 @@ impl Table {
         )
     }
 
+    /// False for a log whose lines happen to have delimiters. Nothing confirms a single line, so
+    /// there a blank means prose.
+    fn begins_with_names(&self, lines: &[String]) -> bool {
+        self.rows
+            .get(self.first_full())
+            .is_some_and(|((first, _), names)| {
+                let is_prose = |line: &String| self.rows.len() == 1 && line.contains(' ');
+                let mut so_far = lines.iter().take(*first as usize);
+                names.iter().filter(|it| !it.is_empty()).count() > 1
+                    && look_like_names(names)
+                    && !so_far.any(|it| begins_with_time(it) || is_prose(it))
+            })
+    }
+
     /// The position of the first row that is no title. A spreadsheet pads titles with delimiters,
     /// and some programs end only the header with one, or only the rows.
     fn first_full(&self) -> usize {
@@ -223,6 +242,13 @@ impl Table {
         (is_plain || !has_typed_cell && is_header(&names.iter().map(Cow::from).collect(), &below))
             .then_some((row, names))
     }
+}
+
+pub(super) fn look_like_names(cells: &[String]) -> bool {
+    let long = cells
+        .iter()
+        .filter(|it| it.chars().count() > NAME_CHARS_MAX);
+    long.count() * 2 < cells.len().max(1) && !cells.iter().any(|it| has_clock(it))
 }
 
 /// True if both have the same names, in any order.

@@ -6,18 +6,16 @@ use streamgauge_engine::decode::{DecodeError, Decoder, Projection, Schemas};
 use streamgauge_engine::plan::read_timestamp;
 use streamgauge_engine::value::write_json_string;
 
+use super::entries::{LEADING_TIME, begins_with_time, each_entry, has_clock};
 use super::json::Members;
-use super::row::{Cell, Item, Visitor, each_line};
-use crate::error::{Error, Place, quoted};
+use super::row::{Cell, Item, Visitor};
+use crate::error::{Error, quoted};
 use crate::input::Lines;
+use crate::number::Number;
 use crate::options::{FileFormat, Options, name_of};
 
-/// A time at the start of a line: in brackets, as a date and a time of day, or as epoch seconds.
-const LEADING_TIME: &str = r"(?x) ^(?:
-    \[ ( [^\]]{6,30} [0-9]:[0-9]{2}:[0-9]{2} [^\]]{0,20} ) \]
-  | ( [0-9]{1,4} [-/.] [0-9A-Za-z]{1,3} [-/.] [0-9]{2,4} [T\ ] [0-9]{1,2}:[0-9]{2}:[0-9]{2}
-      (?:[.,][0-9]+)? (?:\ [AP]M\b)? (?: Z | \ ?[-+][0-9]{2}:?[0-9]{2} | \ UTC )? )
-  | ( 1[0-9]{9} \. [0-9]+ ) \s )";
+/// The column for the further lines of an entry, if no group of `--pattern` can take them.
+const CONTINUATION: &str = "continuation";
 
 pub(super) fn read(
     lines: Lines<'_>,
@@ -32,17 +30,26 @@ pub(super) fn read(
         FileFormat::Cri => LineFormat::Cri,
         FileFormat::Logfmt => LineFormat::Logfmt,
         FileFormat::Influx => LineFormat::Influx,
-        _ => return read_text(lines, options.pattern.as_ref(), visit),
+        _ => match &options.pattern {
+            Some(pattern) => return read_matches(lines, pattern, visit),
+            None => return read_text(lines, visit),
+        },
     };
     let decoder = Decoder::new(
         &Format::Lines(line_format),
         Projection::default(),
         &Schemas::default(),
     );
-    each_line(lines, |number, line| {
-        let (place, line) = match line {
-            Ok(line) => (Place::Line(number), line),
-            Err(bad) => return visit(Place::Line(number), bad),
+    let continues = |first: &str, line: &str| {
+        format == FileFormat::Syslog
+            && lacks_time(line)
+            && !line.starts_with(['<', '#'])
+            && has_clock(first)
+    };
+    each_entry(lines, continues, |place, entry| {
+        let (line, rest) = match entry {
+            Ok(entry) => entry,
+            Err(bad) => return visit(place, bad),
         };
         let json = match decoder.to_json_at(line.as_bytes(), reference_ms) {
             Err(DecodeError::NoData) => return visit(place, Item::Skipped("comment")),
@@ -54,7 +61,13 @@ pub(super) fn read(
                 Item::Bad(format!("is not {}: {}", name_of(format), quoted(line))),
             );
         };
-        let mut cells = members.cells();
+        let (mut cells, mut message) = (members.cells(), String::new());
+        if !rest.is_empty() {
+            let own = cells.iter().position(|(name, _)| *name == "message");
+            let own = own.map(|at| cells.remove(at).1.text()).unwrap_or_default();
+            write_json_string(&format!("{own}{rest}"), &mut message);
+            cells.push(("message", Cell::Json(&message)));
+        }
         // The decoder gives the local time of RFC 3164 as UTC.
         let after_priority =
             line.trim_start_matches(|it: char| it.is_ascii_digit() || "<> ".contains(it));
@@ -69,45 +82,68 @@ pub(super) fn read(
     })
 }
 
-/// Without a pattern, a row has the line as `value`, and the `time` with which it begins.
-fn read_text(
-    lines: Lines<'_>,
-    pattern: Option<&Regex>,
-    visit: &mut Visitor<'_>,
-) -> Result<(), Error> {
-    if pattern.is_some_and(|it| it.capture_names().flatten().next().is_none()) {
+/// An indented line may quote a time.
+fn lacks_time(line: &str) -> bool {
+    line.starts_with([' ', '\t']) || !has_clock(line)
+}
+
+/// A row has the entry as `value`, and the `time` with which it begins.
+fn read_text(lines: Lines<'_>, visit: &mut Visitor<'_>) -> Result<(), Error> {
+    let continues = |first: &str, line: &str| !begins_with_time(line) && begins_with_time(first);
+    let mut value = String::new();
+    each_entry(lines, continues, |place, entry| {
+        let (line, rest) = match entry {
+            Ok(entry) => entry,
+            Err(bad) => return visit(place, bad),
+        };
+        let time = LEADING_TIME.captures(line);
+        let time = time.map(|it| ("time", Cell::Text(it.extract::<1>().1[0])));
+        value.clear();
+        write_json_string(&[line, rest].concat(), &mut value);
+        let cells = Vec::from_iter(time.into_iter().chain([("value", Cell::Json(&value))]));
+        visit(place, Item::Row(&cells))
+    })
+}
+
+/// The further lines of an entry go to the group that ends its first line, unless that is a number.
+fn read_matches(lines: Lines<'_>, pattern: &Regex, visit: &mut Visitor<'_>) -> Result<(), Error> {
+    let names = Vec::from_iter(pattern.capture_names().flatten());
+    if names.is_empty() {
         let reason = r"--pattern needs a named group for each column, as in (?<level>\w+)";
         return Err(Error::Invalid(reason.to_owned()));
     }
-    let leading_time = Regex::new(LEADING_TIME).expect("the pattern is valid");
-    each_line(lines, |number, line| {
-        let (place, line) = match line {
-            Ok(line) => (Place::Line(number), line),
-            Err(bad) => return visit(Place::Line(number), bad),
-        };
-        let Some(pattern) = pattern else {
-            let (time, mut value) = (leading_time.captures(line), String::new());
-            let time = time.map(|it| ("time", Cell::Text(it.extract::<1>().1[0])));
-            write_json_string(line, &mut value);
-            let cells = Vec::from_iter(time.into_iter().chain([("value", Cell::Json(&value))]));
-            return visit(place, Item::Row(&cells));
+    // A loose pattern matches the lines of a stack trace too.
+    let continues = |first: &str, line: &str| {
+        lacks_time(line)
+            && !begins_with_time(line)
+            && (begins_with_time(first) || has_clock(first) && !pattern.is_match(line))
+    };
+    each_entry(lines, continues, |place, entry| {
+        let (line, rest) = match entry {
+            Ok(entry) => entry,
+            Err(bad) => return visit(place, bad),
         };
         let Some(groups) = pattern.captures(line) else {
-            return visit(
-                place,
-                Item::Bad(format!("does not match --pattern: {}", quoted(line))),
-            );
+            let reason = format!("does not match --pattern: {}", quoted(line));
+            return visit(place, Item::Bad(reason));
         };
-        let cell = |name| {
-            (
-                name,
-                Cell::Text(groups.name(name).map_or("", |it| it.as_str())),
-            )
-        };
-        visit(
-            place,
-            Item::Row(&Vec::from_iter(pattern.capture_names().flatten().map(cell))),
-        )
+        let text = |name: &str| groups.name(name).map_or("", |it| it.as_str());
+        let mut cells = Vec::from_iter(names.iter().map(|name| (*name, Cell::Text(text(name)))));
+        let joined;
+        if let Some(further) = rest.strip_prefix('\n') {
+            let ends_line = |name: &&str| {
+                groups.name(name).is_some_and(|it| it.end() == line.len())
+                    && Number::split(text(name)).is_none()
+            };
+            match names.iter().rposition(ends_line) {
+                Some(at) => {
+                    joined = [text(names[at]), rest].concat();
+                    cells[at].1 = Cell::Text(&joined);
+                }
+                None => cells.push((CONTINUATION, Cell::Text(further))),
+            }
+        }
+        visit(place, Item::Row(&cells))
     })
 }
 

@@ -3,6 +3,7 @@
 mod avro;
 mod csv;
 mod csv_layout;
+mod entries;
 mod json;
 mod logs;
 mod parquet;
@@ -18,7 +19,8 @@ use streamgauge_ingest::{Container, detect_archive, detect_container};
 use crate::error::{Error, Place};
 use crate::input::{Input, head};
 use crate::options::{FileFormat, Options, name_of};
-use csv_layout::CsvLayout;
+use csv_layout::{CsvLayout, look_like_names};
+use entries::has_clock;
 use json::{Framing, Objects};
 pub(crate) use row::{Cell, Item, Visitor, record_bytes, trimmed};
 
@@ -126,6 +128,14 @@ impl Rows {
         matches!(self.layout, Layout::Log(FileFormat::Text))
     }
 
+    /// False if a file without rows has been misread, since what it has is no header.
+    pub fn may_have_no_rows(&self, skips_nothing: bool) -> bool {
+        match &self.layout {
+            Layout::Csv(layout) => look_like_names(&layout.header),
+            _ => skips_nothing,
+        }
+    }
+
     /// Spreadsheets write semicolons where the decimal separator is a comma.
     pub fn has_semicolons(&self) -> bool {
         matches!(&self.layout, Layout::Csv(it) if it.delimiter == ';')
@@ -168,17 +178,25 @@ impl Layout {
             bytes += line.map_or(0, str::len);
             sample.push(line.unwrap_or_default().to_owned());
         }
-        let detection = Detection::of(&[sample.iter().map(String::as_bytes).collect()]);
+        let detect = |lines: Vec<&String>| {
+            let detection = Detection::of(&[lines.iter().map(|it| it.as_bytes()).collect()]);
+            FileFormat::from_str(&detection.format, false).ok()
+        };
+        // The further lines of its entries can outnumber the first ones.
+        let of_entries = detect(sample.iter().filter(|it| has_clock(it)).collect())
+            .filter(|it| *it == FileFormat::Syslog);
         let is_csv = format.is_some()
             || [".csv", ".tsv"]
                 .iter()
                 .any(|it| input.name.to_lowercase().contains(it));
-        Ok(match FileFormat::from_str(&detection.format, false) {
-            Ok(log) if !is_csv && !matches!(log, FileFormat::Json | FileFormat::Text) => {
-                Layout::Log(log)
-            }
-            _ => CsvLayout::detect(&sample, options, is_csv)?
-                .map_or(Layout::Log(FileFormat::Text), Layout::Csv),
-        })
+        Ok(
+            match of_entries.or_else(|| detect(sample.iter().collect())) {
+                Some(log) if !is_csv && !matches!(log, FileFormat::Json | FileFormat::Text) => {
+                    Layout::Log(log)
+                }
+                _ => CsvLayout::detect(&sample, options, is_csv)?
+                    .map_or(Layout::Log(FileFormat::Text), Layout::Csv),
+            },
+        )
     }
 }

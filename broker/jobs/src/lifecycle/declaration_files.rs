@@ -21,11 +21,19 @@ pub(super) fn files_of(path: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = files_below(path, depth)?;
-    files.retain(|file| {
-        file.extension()
-            .is_some_and(|it| it == "yaml" || it == "yml")
-    });
+    files.retain(|file| is_yaml(file));
     Ok(files)
+}
+
+/// The YAML and SQL files of a directory, or else the path itself.
+pub fn files_with_scripts(path: &Path, depth: Depth) -> Vec<PathBuf> {
+    let mut files = files_below(path, depth).unwrap_or_default();
+    files.retain(|file| is_script(file) || is_yaml(file));
+    if files.is_empty() {
+        vec![path.to_owned()]
+    } else {
+        files
+    }
 }
 
 /// The YAML and SQL files below these paths that are not read at this depth.
@@ -77,6 +85,11 @@ fn files_below(root: &Path, depth: Depth) -> io::Result<Vec<PathBuf>> {
 /// Equal for all paths of one file.
 pub(super) fn identity(path: &Path) -> PathBuf {
     fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
+}
+
+pub fn is_yaml(file: &Path) -> bool {
+    file.extension()
+        .is_some_and(|it| it == "yaml" || it == "yml")
 }
 
 pub fn is_script(file: &Path) -> bool {

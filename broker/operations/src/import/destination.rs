@@ -1,197 +1,214 @@
-//! The topic of an import: the conventions of its records, and the configs that old times need.
+//! The topic of an import: the conventions of its records, the rows that it has already, and the
+//! configs that old times need.
 
-use std::collections::BTreeMap;
-use std::ops::{ControlFlow, Range};
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use streamgauge_client::Client;
 use streamgauge_client::admin::NewTopic;
-use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset, TopicPartition};
-use streamgauge_engine::plan::{read_timestamp, timestamp_text};
-use streamgauge_files::{Conventions, Reader, Type};
+use streamgauge_engine::health::count_text;
+use streamgauge_engine::plan::timestamp_text;
+use streamgauge_files::{Conventions, Error, Fingerprint, ImportOptions, Reader};
 use streamgauge_process::clock::now_ms;
-use streamgauge_protocol::batch::RecordRef;
 use streamgauge_protocol::error::ErrorCode;
 
-use crate::error::{OperationError, blocking};
+use super::ledger::{Entry, FILES_MAX, Ledger};
+use super::lookup::Found;
+use crate::error::OperationError;
 
-/// The record header that holds a [`LastImport`] as JSON.
-pub(super) const HEADER: &str = "streamgauge.import";
 const RETENTION: &str = "retention.ms";
-/// So many of the newest records of each partition are read.
-const SAMPLE_RECORDS: i64 = 200;
-const SAMPLE_TIME_MAX: Duration = Duration::from_secs(60);
-const TYPES_MAX: usize = 1000;
-const NAME_BYTES_MAX: usize = 1 << 10;
-const PARSED_BYTES_MAX: usize = 1 << 20;
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct LastImport {
-    /// Counts the imports, and so orders those of different partitions.
-    number: u64,
-    #[serde(flatten)]
-    conventions: Conventions,
-}
 
 #[derive(Debug, Default)]
 pub struct Destination {
-    pub(super) topic: String,
+    topic: String,
     pub conventions: Conventions,
     pub warnings: Vec<String>,
     /// The changes that were made to the topic.
     pub changes: Vec<String>,
     exists: bool,
-    has_records: bool,
-    imports: u64,
-    /// The fields of the newest records. `None` for one with several types.
-    sampled: BTreeMap<String, Option<Type>>,
-    has_other_format: bool,
+    pub(super) found: Found,
+    /// The ledger once the files that have been planned are written, and their number.
+    planned: Ledger,
+    planned_files: usize,
+}
+
+/// The rows of a file that the topic lacks.
+#[derive(Debug, Default)]
+pub struct Pending {
+    /// That of an unfinished import, that of the rows after it, or both.
+    pub(super) entries: Vec<Entry>,
+    /// The number and the CRC-32 of the last record that a grown file had.
+    pub(super) last_known: Option<(u64, u32)>,
+    /// The number of leading rows that are written already.
+    pub known: u64,
+}
+
+impl Pending {
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+}
+
+/// What a sender must know of its topic.
+pub(super) struct Topic {
+    pub name: String,
+    pub partitions: i32,
+    pub batch_bytes_max: usize,
+    pub is_compacted: bool,
 }
 
 impl Destination {
     pub async fn look_up(mut client: Client, topic: &str) -> Result<Destination, OperationError> {
-        let mut found = Destination {
+        let mut destination = Destination {
             topic: topic.to_owned(),
             ..Destination::default()
         };
         match client.describe_topic(topic).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                return Ok(found);
+                return Ok(destination);
             }
             described => described?,
         };
-        found.exists = true;
-        let options = ConsumerOptions {
-            reset: Some(StartOffset::Earliest),
-            ..ConsumerOptions::default()
-        };
-        let mut consumer = Consumer::new(client, options);
-        consumer.assign_topic(topic, StartOffset::Earliest).await?;
-        let starts = consumer
-            .assigned()
-            .into_iter()
-            .map(|it| (consumer.position(&it), it));
-        for (start, partition) in Vec::from_iter(starts) {
-            let (start, end) = (start.unwrap_or(0), consumer.end_offset(&partition).await?);
-            let newest = start.max(end - SAMPLE_RECORDS);
-            found.has_records |= end > 0;
-            // Producers may have buried the last import. The first one begins the topic.
-            for offsets in [start..newest.min(start + 1), newest..end] {
-                found
-                    .read(&mut consumer, &partition, offsets, newest)
-                    .await?;
-            }
-        }
-        if found.imports == 0 {
-            let types = found
-                .sampled
-                .iter()
-                .filter_map(|(name, kind)| Some((name.clone(), (*kind)?)));
-            found.conventions.types.extend(types);
+        let found = Found::in_topic(client, topic).await?;
+        let mut conventions = found.last.conventions.clone();
+        if found.last.number == 0 {
+            let types = found.sampled.iter();
+            let types = types.filter_map(|(name, kind)| Some((name.clone(), (*kind)?)));
+            conventions.types.extend(types);
         }
         if found.has_other_format {
-            found.warnings.push(format!(
+            destination.warnings.push(format!(
                 "topic {topic} has records that are not JSON, and a query reads only one format"
             ));
         }
-        Ok(found)
+        Ok(Destination {
+            conventions,
+            exists: true,
+            planned: found.ledger.clone(),
+            found,
+            ..destination
+        })
     }
 
-    /// Looks for headers at these offsets, and for types from the offset `newest` on.
-    async fn read(
-        &mut self,
-        consumer: &mut Consumer,
-        partition: &TopicPartition,
-        offsets: Range<i64>,
-        newest: i64,
-    ) -> Result<(), OperationError> {
-        let began = Instant::now();
-        consumer.unassign_all();
-        consumer
-            .assign(partition.clone(), StartOffset::At(offsets.start))
-            .await?;
-        while consumer.position(partition) < Some(offsets.end) {
-            if began.elapsed() > SAMPLE_TIME_MAX {
-                return Err(OperationError::Refused(format!(
-                    "{partition} returns no records; help: check its brokers"
-                )));
+    /// Finds the rows that the topic lacks once the files planned before are written. Adds its
+    /// warnings to the file's report. Blocks.
+    pub fn plan(&mut self, file: &mut Reader, options: &ImportOptions) -> Result<Pending, Error> {
+        let rows = file.report.rows;
+        if rows == 0 {
+            file.report.warnings.push("has no rows".to_owned());
+            return Ok(Pending::default());
+        }
+        let beginnings = file.fingerprints(&sizes(self.planned.entries().map(|it| it.file)))?;
+        let whole = beginnings.last().copied().unwrap_or_default();
+        let earlier = self.planned.find(&beginnings).cloned();
+        let earlier = earlier.filter(|it| !options.force || it.file == whole && !it.is_done());
+        let mut pending = Pending::default();
+        let covered = match &earlier {
+            Some(earlier) if earlier.is_done() && earlier.file == whole => rows,
+            Some(earlier) if earlier.is_done() => earlier.rows.min(rows),
+            Some(earlier) => {
+                self.check_resumable(earlier, rows, earlier.file == whole, options)?;
+                pending.entries.push(earlier.clone());
+                earlier.rows
             }
-            for fetched in consumer.poll_batches(Duration::from_millis(500)).await? {
-                let mut found = std::mem::take(self);
-                let reading = blocking(move || {
-                    _ = fetched.visit(|_, record| {
-                        found.add_header(record);
-                        if let Some(value) = record.value.filter(|_| record.offset >= newest) {
-                            found.add_types(value);
-                        }
-                        Ok(ControlFlow::Continue(()))
-                    })?;
-                    Ok(found)
-                });
-                *self = reading.await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn add_header(&mut self, record: &RecordRef<'_>) {
-        let header = record
-            .headers
-            .map_while(Result::ok)
-            .find(|it| it.key == HEADER);
-        let json = header
-            .and_then(|it| it.value)
-            .filter(|it| it.len() <= PARSED_BYTES_MAX);
-        let import = json.and_then(|it| serde_json::from_slice::<LastImport>(it).ok());
-        if let Some(import) = import.filter(|it| it.number >= self.imports) {
-            (self.imports, self.conventions) = (import.number, import.conventions);
-        }
-    }
-
-    fn add_types(&mut self, json: &[u8]) {
-        if json.len() > PARSED_BYTES_MAX {
-            return;
-        }
-        let fields = serde_json::from_slice::<BTreeMap<String, &RawValue>>(json);
-        self.has_other_format |= fields.is_err();
-        for (name, value) in fields.unwrap_or_default() {
-            let text = value.get().trim_matches('"');
-            let kind = match value.get().as_bytes() {
-                b"null" => continue,
-                _ if self.sampled.len() >= TYPES_MAX || name.len() > NAME_BYTES_MAX => continue,
-                b"true" | b"false" => Some(Type::Boolean),
-                [b'[' | b'{', ..] => None,
-                [b'"', ..] if text.contains('-') && read_timestamp(text).is_some() => {
-                    Some(Type::Time)
-                }
-                [b'"', ..] => Some(Type::Text),
-                _ => Some(Type::Number),
-            };
-            let known = self.sampled.entry(name).or_insert(kind);
-            *known = known.filter(|_| *known == kind);
-        }
-    }
-
-    pub(super) fn header_value(&self) -> Vec<u8> {
-        let mut import = LastImport {
-            number: self.imports.saturating_add(1),
-            conventions: self.conventions.clone(),
+            None if options.force => 0,
+            None => self.known_without_ledger(file)?,
         };
-        import.conventions.types.truncate(TYPES_MAX);
-        serde_json::to_vec(&import).unwrap_or_default()
+        pending.known = pending.entries.first().map_or(covered, |it| it.written);
+        let grown = earlier.as_ref().filter(|it| it.file != whole);
+        pending.last_known = grown.and_then(|it| Some((it.rows, it.last_crc?)));
+        if covered < rows {
+            let period_ms = file
+                .report
+                .period_ms
+                .as_ref()
+                .map(|it| (*it.start(), *it.end()));
+            let overlap = period_ms
+                .filter(|_| covered == 0)
+                .and_then(|it| self.on_overlap(it));
+            file.report.warnings.extend(overlap);
+            pending.entries.push(Entry {
+                id: self.planned.next_id(),
+                file: whole,
+                rows,
+                period_ms,
+                continues: grown.map(|it| it.id),
+                written: covered,
+                ..Entry::default()
+            });
+        }
+        for entry in &pending.entries {
+            self.planned.add(entry.after(entry.rows));
+        }
+        self.planned_files += 1;
+        if self.planned_files == FILES_MAX + 1 {
+            self.warnings.push(format!(
+                "a topic remembers {FILES_MAX} files, so repeating this command would write some \
+                 of them again"
+            ));
+        }
+        Ok(pending)
     }
 
-    /// Creates the topic if necessary, and fails if it would reject a record. Returns its
-    /// `max.message.bytes`.
+    /// The rest of an import must number and partition the rows as its beginning did.
+    fn check_resumable(
+        &self,
+        earlier: &Entry,
+        rows: u64,
+        is_same: bool,
+        options: &ImportOptions,
+    ) -> Result<(), Error> {
+        let cause = match &earlier.partitioning {
+            _ if rows < earlier.rows || is_same && rows > earlier.rows => format!(
+                "found {}, and this one {rows}; help: repeat its flags",
+                count_text(earlier.rows, "row")
+            ),
+            Some((key, _)) if options.key.as_ref() != Some(key) => {
+                format!("had --key {key}; help: repeat its flags")
+            }
+            Some((_, count)) if *count > self.found.partitions => {
+                format!("wrote to {count} partitions; help: import the file into another topic")
+            }
+            None if options.key.is_some() => "had no --key; help: repeat its flags".to_owned(),
+            _ => return Ok(()),
+        };
+        Err(Error::Invalid(format!("its unfinished import {cause}")))
+    }
+
+    /// The number of rows that a release without a ledger has imported.
+    fn known_without_ledger(&self, file: &mut Reader) -> Result<u64, Error> {
+        let files = &self.found.last.files;
+        if files.is_empty() {
+            return Ok(0);
+        }
+        let beginnings = file.raw_fingerprints(&sizes(files.iter().copied()))?;
+        let longest = beginnings.iter().filter(|it| files.contains(it)).max();
+        longest.map_or(Ok(0), |it| file.records_within(it.0))
+    }
+
+    fn on_overlap(&self, (first, last): (i64, i64)) -> Option<String> {
+        let periods = self.planned.entries().filter_map(|it| it.period_ms);
+        let shared = periods.map(|(from, to)| (from.max(first), to.min(last)));
+        let shared = shared.filter(|(from, to)| from <= to);
+        let (from, to) = shared.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
+        let [from, to] = [from, to].map(|it| timestamp_text(it).replace(".000", ""));
+        Some(format!(
+            "its times overlap those of another imported file, from {from} to {to}; rows that \
+             both have count twice"
+        ))
+    }
+
+    /// Creates the topic if necessary, and fails if it would reject a record.
     pub(super) async fn prepare(
         &mut self,
         client: &mut Client,
         files: &[&Reader],
         has_keys: bool,
-    ) -> Result<usize, OperationError> {
+    ) -> Result<Topic, OperationError> {
         let topic = &self.topic.clone();
-        if self.has_records && self.imports == 0 && files.iter().any(|it| it.report.assumes_utc) {
+        if self.found.has_records
+            && self.found.last.number == 0
+            && files.iter().any(|it| it.report.assumes_utc)
+        {
             self.warnings.push(format!(
                 "the time zone of the earlier records in {topic} is unknown, and these times are \
                  read in UTC (see --time-zone)"
@@ -205,7 +222,7 @@ impl Destination {
                 ..NewTopic::default()
             };
             client.create_topic(&new, false).await?;
-            client.partitions_of(topic).await?;
+            self.found.partitions = client.partitions_of(topic).await?.len() as i32;
             self.changes
                 .push(format!("created topic {topic}, with unlimited retention"));
         }
@@ -275,7 +292,8 @@ impl Destination {
         } else if now_ms.saturating_sub(oldest_ms) > limit(RETENTION)
             && text("cleanup.policy").contains("delete")
         {
-            let is_unused = !self.has_records && config(RETENTION).is_some_and(|it| !it.is_own);
+            let is_unused =
+                !self.found.has_records && config(RETENTION).is_some_and(|it| !it.is_own);
             let change = [(RETENTION.to_owned(), Some("-1".to_owned()))];
             match is_unused
                 && client
@@ -295,6 +313,15 @@ impl Destination {
                 )),
             }
         }
-        Ok(limit("max.message.bytes") as usize)
+        Ok(Topic {
+            name: topic.clone(),
+            partitions: self.found.partitions,
+            batch_bytes_max: limit("max.message.bytes") as usize,
+            is_compacted: text("cleanup.policy").contains("compact"),
+        })
     }
+}
+
+fn sizes(files: impl Iterator<Item = Fingerprint>) -> Vec<u64> {
+    Vec::from_iter(BTreeSet::from_iter(files.map(|it| it.0)))
 }

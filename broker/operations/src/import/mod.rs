@@ -1,8 +1,15 @@
-//! Writes the rows of validated files as JSON records, with their event times as timestamps.
+//! Writes the rows of validated files as JSON records, with their event times as timestamps, so
+//! that an interrupted or repeated import writes each row once.
 
+mod late;
 mod sender;
 
 mod destination;
 
-pub use destination::Destination;
+mod lookup;
+
+mod ledger;
+
+pub use destination::{Destination, Pending};
+pub use late::LateRecords;
 pub use sender::{OPERATION_TIME_MAX, Sender};

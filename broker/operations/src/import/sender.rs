@@ -1,8 +1,7 @@
-//! Sends the records of files, and reports how far a failed import has come.
+//! Sends the rows that a topic lacks, in the rounds that [`super::ledger`] describes.
 
-use std::collections::HashMap;
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
@@ -10,23 +9,53 @@ use streamgauge_client::{Client, ClientError, Producer, ProducerOptions, Produce
 use streamgauge_files::{Error, Reader, Record};
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::batch::Header;
+use streamgauge_protocol::partitioner::partition_for_key;
 use tokio::runtime::Handle;
 
-use super::destination::{Destination, HEADER};
+use super::destination::{Destination, Pending, Topic};
+use super::ledger::{Entry, Ledger};
+use super::lookup::{HEADER, LastImport, PROGRESS_HEADER, TYPES_MAX};
 use crate::OperationError;
 
 pub const OPERATION_TIME_MAX: Duration = Duration::from_secs(30);
-const BATCH_BYTES_MAX: usize = 512 << 10;
+/// With its headers, a round stays below what the producer buffers, so that no batch is split.
+const ROUND_BYTES_MAX: usize = 512 << 10;
+const ROUND_PARTITIONS_MAX: usize = 256;
+const CHECKPOINT_BYTES_MAX: usize = 200 << 10;
+/// The most that a batch adds to the key and the value of a record.
+const RECORD_OVERHEAD_BYTES: usize = 32;
+/// A checkpoint is due after so many rounds, or after a lookup that has read so much.
+const CHECKPOINT_ROUNDS: u64 = 32;
+const CHECKPOINT_LOOKUP_BYTES: usize = 32 << 20;
 
 pub struct Sender {
-    topic: String,
+    topic: Topic,
     /// The column with the record key.
     key: Option<String>,
     producer: Producer,
-    batch_bytes_max: usize,
-    /// The value of the [`HEADER`] of each file's first and last record.
-    conventions: Vec<u8>,
+    import: LastImport,
+    ledger: Ledger,
+    is_checkpoint_due: bool,
+    has_sent: bool,
     began_ms: i64,
+}
+
+/// Consecutive rows of a file, without those that are written already.
+#[derive(Default)]
+struct Round {
+    text: String,
+    rows: Vec<Row>,
+    /// By partition, the position of its last row.
+    last: BTreeMap<i32, usize>,
+}
+
+struct Row {
+    number: u64,
+    partition: i32,
+    timestamp: i64,
+    key: Option<String>,
+    /// In the round's text.
+    value: Range<usize>,
 }
 
 impl Sender {
@@ -37,97 +66,206 @@ impl Sender {
         files: &[&Reader],
         key: Option<String>,
     ) -> Result<Sender, OperationError> {
-        let bytes_max = destination
+        let topic = destination
             .prepare(&mut client, files, key.is_some())
             .await?;
         let options = ProducerOptions {
-            // A batch is sent once it has passed this size, by at most as much again.
-            batch_bytes_max: BATCH_BYTES_MAX.min(bytes_max / 4),
+            batch_bytes_max: usize::MAX,
             delivery_timeout: OPERATION_TIME_MAX,
             ..ProducerOptions::default()
         };
+        let (found, mut conventions) = (&destination.found, destination.conventions.clone());
+        conventions.types.truncate(TYPES_MAX);
+        conventions
+            .imposed
+            .get_or_insert_default()
+            .truncate(TYPES_MAX);
         Ok(Sender {
-            topic: destination.topic.clone(),
+            topic,
             key,
-            conventions: destination.header_value(),
-            batch_bytes_max: options.batch_bytes_max,
             producer: Producer::new(client, options),
+            import: LastImport {
+                number: 0,
+                conventions,
+                files: found.last.files.clone(),
+            },
+            ledger: found.ledger.clone(),
+            is_checkpoint_due: found.ledger.checkpoint == 0
+                || found.bytes_read > CHECKPOINT_LOOKUP_BYTES,
+            has_sent: false,
             began_ms: now_ms(),
         })
     }
 
-    /// Blocks until the file is written. An error says how much of it is.
+    /// Blocks until the rows are written, and returns their number. Adds its warnings to the
+    /// file's report.
     pub fn send(
         &mut self,
         file: &mut Reader,
+        pending: Pending,
         is_stopped: impl Fn() -> bool,
-    ) -> Result<(), OperationError> {
-        let (runtime, rows) = (Handle::current(), file.report.rows);
-        let (mut sent, mut written) = (0, None);
-        let outcome = file.read(|record| {
-            sent += 1;
-            let is_last = sent == rows || is_stopped();
-            let sending = block_on(&runtime, self.send_record(record, sent == 1 || is_last));
-            sending.map_err(|error| {
-                Error::Invalid(format!("the batch up to {}: {error}", record.place))
-            })?;
-            written = self
-                .producer
-                .is_flushed()
-                .then_some(record.place)
-                .or(written);
-            if is_last { Err(Error::Stopped) } else { Ok(()) }
+    ) -> Result<u64, OperationError> {
+        if pending.is_empty() && pending.last_known.is_none() {
+            return Ok(0);
+        }
+        let partitioning = self
+            .key
+            .clone()
+            .map(|it| (it, self.topic.partitions.max(1)));
+        let mut entries = pending.entries.into_iter().map(|it| Entry {
+            partitioning: it.partitioning.clone().or(partitioning.clone()),
+            ..it
         });
+        let (mut current, mut round) = (entries.next(), Round::default());
+        let (mut number, mut sent, mut changed) = (0, 0, None);
+        let bytes_max = ROUND_BYTES_MAX.min(self.topic.batch_bytes_max / 2);
+        let mut bytes = 0;
+        let outcome = file.read(|record| {
+            number += 1;
+            let crc = || crc32fast::hash(record.json.as_bytes());
+            if pending
+                .last_known
+                .is_some_and(|it| it.0 == number && it.1 != crc())
+            {
+                changed = Some(record.place);
+            }
+            let Some(entry) = current.as_mut().filter(|it| number > it.written) else {
+                return Ok(());
+            };
+            let row = self.row(number, record, entry);
+            if entry.has_written(number, row.partition) {
+                return Ok(());
+            }
+            let size =
+                record.json.len() + row.key.as_ref().map_or(0, String::len) + RECORD_OVERHEAD_BYTES;
+            // No other batch may be missing once the last row is stored.
+            let is_last = number == entry.rows;
+            if bytes + size > bytes_max || is_last || round.last.len() >= ROUND_PARTITIONS_MAX {
+                sent += self.flush(&mut round, entry)?;
+                bytes = 0;
+            }
+            round.push(row, record.json);
+            bytes += size;
+            if is_last {
+                entry.last_crc = Some(crc());
+            }
+            let is_stopped = is_stopped();
+            if is_last || is_stopped || !self.has_sent {
+                sent += self.flush(&mut round, entry)?;
+                bytes = 0;
+            }
+            if is_last {
+                current = entries.next();
+            }
+            if is_stopped {
+                Err(Error::Stopped)
+            } else {
+                Ok(())
+            }
+        });
+        file.report.warnings.extend(changed.map(|place| {
+            format!(
+                "{place} has changed since it was imported, and the topic keeps its earlier form"
+            )
+        }));
         let cause = match outcome {
-            Ok(()) if sent == rows => return Ok(()),
-            Ok(()) => format!("{}: stopped", file.name()),
-            Err(error) => format!("{}: {error}", file.name()),
+            Ok(()) if current.is_none() => return Ok(sent),
+            Ok(()) => "stopped".to_owned(),
+            Err(error) => error.to_string(),
         };
-        Err(OperationError::Refused(match written {
-            Some(place) => format!("{cause}; the rows up to {place} are written"),
-            None => format!("{cause}; no row of this file was acknowledged"),
-        }))
+        Err(OperationError::Refused(format!(
+            "{}: {cause}, with {} of {} rows written; help: repeat the import to write the rest",
+            file.name(),
+            current.map_or(file.report.rows, |it| it.written),
+            file.report.rows
+        )))
     }
 
-    /// A record at either end of its file gets the header, and is flushed.
-    async fn send_record(
-        &mut self,
-        record: Record<'_>,
-        is_at_end: bool,
-    ) -> Result<(), ClientError> {
-        let header = [Header {
-            key: HEADER,
-            value: Some(&self.conventions),
-        }];
+    fn row(&self, number: u64, record: Record<'_>, entry: &Entry) -> Row {
         let key = self.key.as_ref().and_then(|it| key_of(record.json, it));
-        let next = ProducerRecord {
-            topic: &self.topic,
-            partition: key.is_none().then_some(0),
+        let keyed = key.as_ref().zip(entry.partitioning.as_ref());
+        Row {
+            number,
+            partition: keyed.map_or(0, |(key, (_, count))| {
+                partition_for_key(key.as_bytes(), (*count).max(1))
+            }),
             timestamp: record.time_ms.map_or(self.began_ms, |it| it.max(0)),
-            key: key.as_deref().map(str::as_bytes),
-            value: Some(record.json.as_bytes()),
-            headers: if is_at_end { &header } else { &[] },
+            key,
+            value: 0..0,
+        }
+    }
+
+    /// Returns the number of rows.
+    fn flush(&mut self, round: &mut Round, entry: &mut Entry) -> Result<u64, Error> {
+        let Some(end) = round.rows.last().map(|it| it.number) else {
+            return Ok(0);
         };
-        if record.json.len() >= self.batch_bytes_max {
-            self.producer.flush().await?;
+        let sending = Handle::current().block_on(self.send_round(round, entry, end));
+        sending.map_err(|error| Error::Invalid(error.to_string()))?;
+        *entry = entry.after(end);
+        let count = round.rows.len() as u64;
+        round.text.clear();
+        round.rows.clear();
+        round.last.clear();
+        Ok(count)
+    }
+
+    async fn send_round(
+        &mut self,
+        round: &Round,
+        entry: &Entry,
+        end: u64,
+    ) -> Result<(), ClientError> {
+        self.import.number = self.ledger.round.saturating_add(1);
+        // Compaction may remove any record but the newest, with its headers.
+        let is_due = self.is_checkpoint_due
+            || self.topic.is_compacted
+            || self.import.number - self.ledger.checkpoint >= CHECKPOINT_ROUNDS;
+        // A row that fills a batch leaves no room.
+        let mut checkpoint_bytes = (is_due && round.text.len() <= self.topic.batch_bytes_max / 2)
+            .then_some(CHECKPOINT_BYTES_MAX.min(self.topic.batch_bytes_max / 4));
+        let has_conventions = !self.has_sent || end == entry.rows;
+        let mut stored = self.ledger.progress(entry.after(end), None);
+        stored.is_checkpoint = checkpoint_bytes.is_some();
+        for (at, row) in round.rows.iter().enumerate() {
+            let mut values = Vec::new();
+            if round.last.get(&row.partition) == Some(&at) {
+                let after = entry.header(end, row.partition, round.last.len());
+                let progress = self.ledger.progress(after, checkpoint_bytes.take());
+                values.push((PROGRESS_HEADER, serde_json::to_vec(&progress)));
+                values.extend(has_conventions.then(|| (HEADER, serde_json::to_vec(&self.import))));
+            }
+            let headers = Vec::from_iter(values.iter().map(|(key, value)| Header {
+                key,
+                value: value.as_deref().ok(),
+            }));
+            let record = ProducerRecord {
+                topic: &self.topic.name,
+                partition: Some(row.partition),
+                timestamp: row.timestamp,
+                key: row.key.as_deref().map(str::as_bytes),
+                value: Some(round.text[row.value.clone()].as_bytes()),
+                headers: &headers,
+            };
+            self.producer.send(&record).await?;
         }
-        self.producer.send(&next).await?;
-        if is_at_end {
-            self.producer.flush().await?;
-        }
+        self.producer.flush().await?;
+        self.is_checkpoint_due &= !stored.is_checkpoint;
+        self.ledger.merge(stored);
+        self.has_sent = true;
         Ok(())
     }
 }
 
-/// Most records are only buffered, which costs less than entering the runtime.
-fn block_on<T>(runtime: &Handle, future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    match future
-        .as_mut()
-        .poll(&mut Context::from_waker(Waker::noop()))
-    {
-        Poll::Ready(output) => output,
-        Poll::Pending => runtime.block_on(future),
+impl Round {
+    fn push(&mut self, row: Row, json: &str) {
+        let start = self.text.len();
+        self.text.push_str(json);
+        self.last.insert(row.partition, self.rows.len());
+        self.rows.push(Row {
+            value: start..self.text.len(),
+            ..row
+        });
     }
 }
 

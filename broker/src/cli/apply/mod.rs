@@ -6,6 +6,7 @@
 //! the derived topic's other settings.
 
 mod execute;
+mod folders;
 mod foreign;
 mod plan;
 mod prune;
@@ -26,12 +27,13 @@ use super::recompute::Advice;
 use super::statement::StatementArgs;
 use super::terminal::{print, printable};
 use super::{ConnectArgs, diagnosis, late, life, notes};
-use crate::cli::report::{report, warn_about};
+use crate::cli::report::{StrictArgs, report, warn_about};
+pub(super) use folders::FolderArgs;
 pub(super) use plan::post_dashboard;
 use plan::{Action, Step};
-pub(super) use prune::name_skipped;
 
 #[derive(Debug, Args)]
+#[command(mut_arg("strict", |it| it.requires("dry_run")))]
 pub(super) struct ApplyArgs {
     #[command(flatten)]
     wanted: DiffArgs,
@@ -55,7 +57,7 @@ pub(super) struct DiffArgs {
     #[command(flatten)]
     statement: StatementArgs,
     #[command(flatten)]
-    depth: DepthArgs,
+    folders: FolderArgs,
     /// Also recompute the results from this position: earliest, latest, a time, a duration such as
     /// 2h, an offset, or per-partition offsets such as 0:120,1:90. Alerts are not recomputed.
     /// With several declarations, a job that can keep its state is not recomputed if its source has
@@ -73,22 +75,8 @@ pub(super) struct DiffArgs {
     prune: bool,
     #[command(flatten)]
     connect: ConnectArgs,
-}
-
-#[derive(Debug, Args)]
-pub(super) struct DepthArgs {
-    /// Also read the subdirectories of a directory, except hidden ones.
-    #[arg(short = 'R', long)]
-    recursive: bool,
-}
-
-impl DepthArgs {
-    pub fn depth(&self) -> Depth {
-        match self.recursive {
-            true => Depth::Recursive,
-            false => Depth::Top,
-        }
-    }
+    #[command(flatten)]
+    strict: StrictArgs,
 }
 
 /// What the files or the statement declare.
@@ -132,7 +120,7 @@ pub(super) fn read_documents(paths: &[PathBuf]) -> Result<Documents, CommandErro
 impl DiffArgs {
     fn read(&self) -> Result<Wanted, CommandError> {
         let Some(declaration) = self.statement.declaration()? else {
-            return Wanted::of(Resources::read(&self.files, self.depth.depth()));
+            return Wanted::of(self.folders.read(&self.files));
         };
         let mut wanted = Wanted::default();
         wanted.documents.declarations.push(declaration);
@@ -146,14 +134,28 @@ pub(super) async fn run(
         dry_run,
     }: &ApplyArgs,
 ) -> Result<(), CommandError> {
-    let (wanted, connect) = (args.read()?, &args.connect);
-    let declarations = &wanted.documents.declarations;
-    let mut client = connect.connect_briefly().await?;
-    let unheard = receivers::warnings(connect.unconnected()?, declarations).await;
+    let wanted = args.read()?;
+    let mut client = args.connect.connect_briefly().await?;
     let steps = plan::steps(&mut client, args, &wanted).await?;
-    let mut jobs = late::Jobs::new(*dry_run);
+    if *dry_run {
+        steps.iter().try_for_each(print_dry_run)?;
+    }
+    carry_out(client, args, &wanted, &steps, *dry_run).await
+}
+
+/// Makes the changes, unless this is a dry run, and prints the warnings about the declarations.
+async fn carry_out(
+    mut client: Client,
+    args: &DiffArgs,
+    wanted: &Wanted,
+    steps: &[Step<'_>],
+    dry_run: bool,
+) -> Result<(), CommandError> {
+    let (connect, declarations) = (&args.connect, &wanted.documents.declarations);
+    let unheard = receivers::warnings(connect.unconnected()?, declarations).await;
+    let mut jobs = late::Jobs::new(dry_run);
     let mut new_versions = Vec::new();
-    for step in &steps {
+    for step in steps {
         if let Action::Job {
             ref change,
             job,
@@ -165,9 +167,8 @@ pub(super) async fn run(
             new_versions.extend((change.is_new || is_recomputed).then_some(job));
         }
     }
-    match dry_run {
-        true => steps.iter().try_for_each(print_dry_run)?,
-        false => execute::run(&mut client, &steps).await?,
+    if !dry_run {
+        execute::run(&mut client, steps).await?;
     }
     for (topic, warning) in unheard {
         warn_about(&topic, warning);
@@ -175,7 +176,7 @@ pub(super) async fn run(
     // Last, since one declaration's topic may be another's source.
     for job in declarations {
         match dry_run {
-            true => note_missing_sources(&mut client, job, &wanted).await?,
+            true => note_missing_sources(&mut client, job, wanted).await?,
             false => notes::tell(&mut client, &job.topic).await,
         }
     }
@@ -185,7 +186,7 @@ pub(super) async fn run(
     late::tell_of_dropping(&mut client, declarations, &new_versions).await;
     notes::tell_of_planner(&mut client, declarations).await;
     diagnosis::after_apply(connect, &mut client, declarations, &wanted.advice, &jobs).await;
-    Ok(())
+    args.strict.check()
 }
 
 /// As without a dry run, stdout has one line for each step.
@@ -233,6 +234,14 @@ pub(super) async fn diff(args: &DiffArgs) -> Result<bool, CommandError> {
         } else {
             life::print_notes(&step.subject, &step.drift);
         }
+    }
+    if args.strict.strict {
+        for step in &steps {
+            let mut warnings = step.effects.clone();
+            warnings.retain(|it| it.starts_with(life::WARNING));
+            life::print_notes(&step.subject, &warnings);
+        }
+        carry_out(client, args, &wanted, &steps, true).await?;
     }
     Ok(steps.iter().any(Step::is_change))
 }

@@ -186,7 +186,12 @@ async fn job_step<'w>(
     if let Some(consequence) = &mut planned.consequence {
         *consequence = wanted.advice.complete(&job.topic, consequence, from);
         let notes = life::dependent_notes(client, &job.topic, |dependents| {
-            dependents.on_change(job, all, hands_over || is_recomputed)
+            let mut notes = dependents.on_change(job, all, hands_over || is_recomputed);
+            let breaks = dependents.on_change(job, all, false);
+            for note in notes.iter_mut().filter(|it| breaks.contains(it)) {
+                note.insert_str(0, life::WARNING);
+            }
+            notes
         });
         planned.effects.extend(notes.await);
     }
@@ -229,7 +234,11 @@ pub struct Posted {
 
 impl Posted {
     pub fn notes(&self) -> Vec<String> {
-        Vec::from_iter(self.warnings.iter().map(|it| format!("warning: {it}")))
+        Vec::from_iter(
+            self.warnings
+                .iter()
+                .map(|it| format!("{}{it}", life::WARNING)),
+        )
     }
 }
 

@@ -2,11 +2,11 @@
 //! also if that file is not applied.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use streamgauge_client::Client;
 use streamgauge_engine::declaration::Declaration;
-use streamgauge_jobs::declaration_files::{Depth, is_script, read_text, skipped_files};
+use streamgauge_jobs::declaration_files::{Depth, read_text};
 use streamgauge_jobs::declared::{Resources, scripts_in_directories};
 use streamgauge_operations::ask::names;
 use streamgauge_operations::dependents::Dependents;
@@ -19,12 +19,10 @@ use super::plan::{Action, Step};
 use super::{DiffArgs, Wanted, foreign};
 use crate::cli::error::CommandError;
 use crate::cli::life;
-use crate::cli::terminal::printable;
 
 /// Later versions of Metadata lack the operations that are authorized on the cluster.
 const METADATA_VERSION_MAX: i16 = 10;
 
-/// Names the files that are not applied, also without `--prune`.
 pub(super) async fn steps<'w>(
     client: &mut Client,
     args: &DiffArgs,
@@ -32,8 +30,6 @@ pub(super) async fn steps<'w>(
 ) -> Result<Vec<Step<'w>>, CommandError> {
     let (jobs, dashboards) = (&wanted.documents.declarations, &wanted.documents.dashboards);
     let is_declared = |topic: &String| jobs.iter().any(|job| job.topic == *topic);
-    let skipped = skipped_files(&args.files, args.depth.depth());
-    name_skipped(skipped.as_deref().unwrap_or_default(), args.depth.depth());
     if !args.prune {
         return Ok(Vec::new());
     }
@@ -48,7 +44,11 @@ pub(super) async fn steps<'w>(
         )));
     }
     let mut spared = Vec::new();
-    for file in skipped.map_err(CommandError::io("a subdirectory cannot be read"))? {
+    for file in args
+        .folders
+        .skipped(&args.files)
+        .map_err(CommandError::io("a subdirectory cannot be read"))?
+    {
         spared.extend(spare(&file, &mut topics, &mut boards)?);
     }
     for job in jobs.iter().chain(&spared) {
@@ -69,46 +69,6 @@ pub(super) async fn steps<'w>(
     }
     check_rights(client, &steps).await?;
     Ok(steps)
-}
-
-pub fn name_skipped(files: &[PathBuf], depth: Depth) {
-    let mut lines = BTreeSet::new();
-    for file in files {
-        let (name, directory) = (file.display(), file.parent().unwrap_or(file).display());
-        if is_script(file) {
-            // A directory may hold SQL for other programs.
-            let read = Resources::read(std::slice::from_ref(file), depth);
-            lines.extend(read.declared.declarations.iter().map(|(_, job)| {
-                format!(
-                    "{}: not applied: only the YAML files of a directory are read; add -f {name}",
-                    job.topic
-                )
-            }));
-        } else if file
-            .extension()
-            .is_some_and(|it| it == "yaml" || it == "yml")
-        {
-            // Tests and settings are YAML too.
-            let declares = |line: &str| {
-                ["topic:", "dashboard:"]
-                    .iter()
-                    .any(|it| line.starts_with(it))
-            };
-            let read = Resources::read(std::slice::from_ref(file), depth);
-            if read.declared.mistakes.is_empty()
-                || read_text(file).map_or(true, |it| it.lines().any(declares))
-            {
-                lines.insert(format!("{directory}: not read: add -R for subdirectories"));
-            }
-        } else {
-            lines.insert(format!(
-                "{name}: not read: its extension is not in lower case"
-            ));
-        }
-    }
-    for line in lines {
-        eprintln!("{}", printable(&line));
-    }
 }
 
 /// Takes what a file declares out of both lists, and returns the jobs among that. An invalid file

@@ -178,7 +178,11 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
         }
         Some(files) => {
             let format = args.source.format.as_deref();
-            block_in_place(|| tables::load(files, &args.reading, format, &args.time_zone))?
+            let mut reading = args.reading.clone();
+            let has_period = args.since.is_some() || args.until.is_some();
+            reading.read_by =
+                (!has_period && tables::names_its_columns(sql)).then(|| sql.to_owned());
+            block_in_place(|| tables::load(files, &reading, format, &args.time_zone))?
         }
         None => Vec::new(),
     };

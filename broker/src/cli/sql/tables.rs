@@ -18,6 +18,14 @@ pub(super) fn files_of(sql: &str) -> Option<FileTables> {
     (!is_topic).then_some(found)
 }
 
+/// False if a statement may read columns that it does not name, such as the event time.
+pub(super) fn names_its_columns(sql: &str) -> bool {
+    let sql = String::from_iter(sql.to_lowercase().split_whitespace());
+    let others = ["*", "_timestamp", "$rowtime", "natural"];
+    (sql.starts_with("select") || sql.starts_with("with"))
+        && !others.iter().any(|it| sql.replace("(*)", "").contains(it))
+}
+
 /// Blocks. `format` and `zone` are those of the query.
 pub(super) fn load(
     found: &FileTables,
@@ -30,14 +38,15 @@ pub(super) fn load(
         time_zone: (zone != "UTC").then(|| zone.to_owned()),
         ..options.clone()
     };
-    let open = |(_, path): &(_, String)| {
-        OpenFile::open(Path::new(path), &options, &mut Conventions::default())
-    };
-    let mut files = found
-        .files
-        .iter()
-        .map(open)
-        .collect::<Result<Vec<_>, _>>()?;
+    let mut files = Vec::new();
+    for (_, path) in &found.files {
+        files.extend(OpenFile::open_all(
+            &[path],
+            &options,
+            &mut Conventions::default(),
+            |_| (),
+        )?);
+    }
     options.check_columns(&Vec::from_iter(files.iter().map(|it| &it.reader.report)))?;
     let (mut tables, now_ms) = (Vec::new(), now_ms());
     let scratch = || CommandError::io("a scratch file in TMPDIR");

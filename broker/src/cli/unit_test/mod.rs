@@ -18,9 +18,10 @@ use streamgauge_engine::plan::{Plan, timestamp_text};
 use streamgauge_operations::backtest::Report;
 use streamgauge_operations::sources::Sources;
 
-use super::apply::read_documents;
+use super::apply::{FolderArgs, Wanted};
 use super::diagnosis::warn;
 use super::error::CommandError;
+use super::report::StrictArgs;
 use super::simulation::{Simulation, without_replaced};
 use super::terminal::{print, printable_lines};
 use compare::differences;
@@ -31,6 +32,10 @@ pub(super) struct UnitTestArgs {
     /// The YAML files with the tests.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
+    #[command(flatten)]
+    folders: FolderArgs,
+    #[command(flatten)]
+    strict: StrictArgs,
 }
 
 pub(super) fn run(args: &UnitTestArgs) -> Result<(), CommandError> {
@@ -40,9 +45,24 @@ pub(super) fn run(args: &UnitTestArgs) -> Result<(), CommandError> {
         let suite =
             Suite::read(path).map_err(|it| CommandError::Refused(format!("{file}: {it}")))?;
         let paths = Vec::from_iter(suite.files.iter().map(|it| directory.join(it)));
-        let jobs = read_documents(&paths)?.declarations;
+        let jobs = Wanted::of(args.folders.read(&paths))?
+            .documents
+            .declarations;
+        let sources = Sources::declared_in(&jobs);
+        jobs.iter()
+            .for_each(|job| warn(&job.topic, &sources.warnings(job)));
+        // The warnings about the declarations fail each case.
+        let of_files = args.strict.check().err().map(|it| it.to_string());
         for case in &suite.tests {
-            let lines = run_case(case, &jobs, directory).unwrap_or_else(|it| vec![it.to_string()]);
+            let mut lines =
+                run_case(case, &jobs, directory).unwrap_or_else(|it| vec![it.to_string()]);
+            lines.extend(
+                args.strict
+                    .check()
+                    .err()
+                    .map(|it| it.to_string())
+                    .or(of_files.clone()),
+            );
             has_failed |= !lines.is_empty();
             let verdict = if lines.is_empty() { "ok" } else { "FAILED" };
             let lines = String::from_iter(lines.iter().map(|it| format!("  {it}\n")));
@@ -145,7 +165,7 @@ fn is_table(plan: &Plan, sources: &Sources) -> bool {
 /// The results that no later one has replaced or deleted.
 fn current_rows(plan: &Plan, results: &[ConsumedRecord]) -> Result<Vec<Value>, CommandError> {
     let current = match plan.writes_rows() {
-        true => Vec::from_iter(without_replaced(results)),
+        true => Vec::from_iter(without_replaced(results, false)),
         false => Vec::from_iter(results),
     };
     let rows = current

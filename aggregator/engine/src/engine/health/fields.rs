@@ -18,9 +18,9 @@ const LISTED_MAX: usize = 12;
 const OUTER_NAME: &str = "a subquery takes an unqualified name as its own field";
 
 /// A field that no record has.
-struct Missing {
+pub(super) struct Missing {
     /// As the declaration has it.
-    text: String,
+    pub text: String,
     /// Without the positions of elements.
     names: Vec<String>,
     has_elements: bool,
@@ -134,7 +134,7 @@ fn on_outer_name(
     })
 }
 
-fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
+pub(super) fn missing_in(plan: &Plan, observed: &Observed, input: usize) -> Vec<Missing> {
     let decoders = plan.decoders();
     let (Some(decoder), Some(seen)) = (decoders.get(input), observed.seen.get(input)) else {
         return Vec::new();

@@ -5,6 +5,7 @@
 //! *blind*: most of its recent records are unreadable or late.
 
 mod bounds;
+mod columns;
 mod conditions;
 mod counters;
 mod counts;
@@ -37,6 +38,7 @@ use sites::{Sampler, sample_values, sites};
 
 pub use bounds::aggregates_window_bounds;
 pub(crate) use bounds::misused as misused_bound;
+pub use columns::unknown_columns;
 pub use conditions::Conditions;
 pub use counters::of_mixed_series;
 pub use counts::{

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 use streamgauge_cluster::controller::decide::check_topic_name;
-use streamgauge_files::{Error, ImportOptions, Input, Reader, UPLOAD_MEMORY_BYTES};
-use streamgauge_operations::import::{Destination, Sender};
+use streamgauge_files::{Draft, Error, ImportOptions, Input, UPLOAD_MEMORY_BYTES};
+use streamgauge_operations::import::{Destination, LateRecords, Sender};
 use streamgauge_protocol::memory::BUDGET;
 use tokio::sync::Mutex;
 
@@ -36,26 +36,48 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
     let input = Input::of_upload(&name, question.body.clone(), time_max);
     let opened = blocking(move || -> Result<_, Error> {
         let options = ImportOptions::of_upload(arguments)?;
-        let mut file = Reader::new(input?, &options.reading(), &mut destination.conventions)?;
+        let topic = &mut destination.conventions;
+        let mut file = Draft::new(input?, &options.reading(), topic)?.decide(topic)?;
         options.check_columns(&[&file.report])?;
-        Ok((file.first_records()?, file, options.key, destination))
+        let pending = destination.plan(&mut file, &options)?;
+        Ok((
+            file.first_records()?,
+            file,
+            pending,
+            options.key,
+            destination,
+        ))
     });
-    let (records, mut file, key, mut destination) = opened
+    let (records, mut file, pending, key, mut destination) = opened
         .await?
         .map_err(|error| Problem::bad_request(format!("{name}: {error}")))?;
 
-    let report = file.report.clone();
+    let (mut report, mut imported) = (file.report.clone(), file.report.rows - pending.known);
     if question.parameter("dry_run") != Some("true") {
-        let mut sender = Sender::new(call.client().await?, &mut destination, &[&file], key).await?;
+        let files = Vec::from_iter((!pending.is_empty()).then_some(&file));
+        let mut sender = Sender::new(call.client().await?, &mut destination, &files, key).await?;
+        let mut client = call.client().await?;
+        let late = LateRecords::before(&mut client, topic).await;
         // Readers of the audit need not be allowed to read the topic.
         audit(&call.broker, &call.caller, question, &[]);
-        blocking(move || sender.send(&mut file, || false)).await??;
+        let sending = move || {
+            sender
+                .send(&mut file, pending, || false)
+                .map(|it| (it, file.report))
+        };
+        (imported, report) = blocking(sending).await??;
+        if imported > 0 {
+            report
+                .warnings
+                .extend(late.warnings(&mut client, imported).await);
+        }
     }
     let columns = report.columns.iter();
     let columns =
         columns.map(|[name, kind, notes]| json!({ "name": name, "type": kind, "notes": notes }));
     Ok(json(&json!({
         "rows": report.rows,
+        "imported": imported,
         "summary": report.summary,
         "columns": Vec::from_iter(columns),
         "event_time": report.event_time,

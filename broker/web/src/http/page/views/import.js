@@ -10,6 +10,7 @@ import { link } from '../state.js';
 /**
  * @typedef {object} Report
  * @property {number} rows
+ * @property {number} imported The rows that the topic did not have.
  * @property {string} summary
  * @property {{ name: string, type: string, notes: string }[]} columns
  * @property {string} event_time
@@ -98,19 +99,19 @@ export function importFile(shownTopic, dropped) {
     const report = await post(route(true), file, { signal: form.closed });
     if (checked !== version) return false;
     outcome.prepend(...decisions(report));
-    form.label(`Import ${plural(report.rows, 'record')}`);
+    form.label(`Import ${plural(report.imported, 'record')}`);
     step = write;
     return false;
   }
 
   async function write() {
     const name = topic.value.trim();
-    // After a failure, a new check warns of the rows that are written already.
+    // After a failure, a new check counts the rows that are still missing.
     forget();
     form.label('Importing…');
     /** @type {Report} */
     const report = await send('POST', route(false), picker.files[0]).finally(forget);
-    const done = [`Imported ${plural(report.rows, 'record')} into ${name}`, ...report.changes];
+    const done = [`Imported ${plural(report.imported, 'record')} into ${name}`, ...report.changes];
     outcome.replaceChildren(h('p', {}, `${done.join('; ')}.`), ...warnings(report));
     form.label('Open the topic');
     step = async () => {
@@ -146,9 +147,11 @@ function decisions(report) {
   /** @type {(tag: string, cells: string[]) => HTMLElement} */
   const row = (tag, cells) => h('tr', {}, cells.map((cell) => h(tag, {}, cell)));
   const rows = report.columns.map(({ name, type, notes }) => row('td', [name, type, notes]));
+  const known = report.rows - report.imported;
+  const skipped = known ? ` Skips ${plural(known, 'row')} imported before (see --force).` : '';
   const head = h('thead', {}, row('th', ['Column', 'Type', 'Notes']));
   return [
-    h('p', {}, `${report.summary}. ${report.event_time}`),
+    h('p', {}, `${report.summary}. ${report.event_time}${skipped}`),
     ...warnings(report),
     h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Columns' }, h('table', { class: 'facts' }, head, h('tbody', {}, rows))),
     h('pre', { class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'Records' }, report.records.join('\n')),

@@ -1,0 +1,271 @@
+//! Surveys the files of a command, and then decides their columns and their event time.
+
+use indexmap::IndexMap;
+use streamgauge_engine::diagnostic::did_you_mean;
+
+use crate::convert::{Converter, Field};
+use crate::error::{Error, flag, quoted};
+use crate::event_time;
+use crate::input::Input;
+use crate::options::{Conventions, DateOrder, Options, Type};
+use crate::reader::Reader;
+use crate::rows::Rows;
+use crate::schema::{Column, Conversion, Inference, proven_spellings};
+use crate::survey::{Spelling, Survey};
+use crate::time::TimeParser;
+
+const NAMES_SHOWN_MAX: usize = 10;
+/// The column that joins a date and a time of day.
+const JOINED: &str = "event_time";
+const NO_TIME: &str = "none";
+
+/// A file that has been surveyed.
+pub struct Draft {
+    rows: Rows,
+    survey: Survey,
+    /// As the user gave them.
+    flags: Options,
+}
+
+impl Draft {
+    pub fn new(input: Input, flags: &Options, topic: &Conventions) -> Result<Draft, Error> {
+        let options = inherit(flags, &mut topic.clone());
+        let mut rows = Rows::detect(input, &options)?;
+        rows.nested = event_time::nested(&rows, &options)?;
+        let survey = Survey::of(&rows, &options, &parser(&rows, &options, None)?)?;
+        Ok(Draft {
+            rows,
+            survey,
+            flags: flags.clone(),
+        })
+    }
+
+    /// Settles what the files decide together, so that their order does not matter. Returns
+    /// warnings.
+    pub fn agree(files: &[&Draft], topic: &mut Conventions) -> Vec<String> {
+        if files.len() < 2 {
+            return Vec::new();
+        }
+        let (decimal, order) =
+            proven_spellings(files.iter().flat_map(|it| it.survey.columns.values()));
+        topic.decimal = topic.decimal.or(decimal);
+        topic.date_order = topic.date_order.or(order);
+        let (mut first, mut mixed) = (IndexMap::new(), IndexMap::new());
+        for file in files {
+            for (name, kind) in file.candidates(topic).0 {
+                let is_open = file.survey.columns[&name].is_untyped;
+                if is_open && *first.entry(name.clone()).or_insert(kind) != kind {
+                    mixed.entry(name).or_insert(&file.rows.input.name);
+                }
+            }
+        }
+        let warnings = mixed.into_iter().map(|(name, file)| {
+            let warning = format!(
+                "column {} is text, since {file} has another type than the files before it",
+                quoted(&name)
+            );
+            topic.types.insert(name, Type::Text);
+            warning
+        });
+        warnings.collect()
+    }
+
+    /// Makes all decisions, adds them to those of the `topic`, and validates the rows.
+    pub fn decide(mut self, topic: &mut Conventions) -> Result<Reader, Error> {
+        let mut options = inherit(&self.flags, topic);
+        // An earlier file of the command may have chosen the event time since the survey.
+        if !options.time.is_empty() {
+            let nested = event_time::nested(&self.rows, &options)?;
+            if nested != self.rows.nested {
+                self.rows.nested = nested;
+                self.survey =
+                    Survey::of(&self.rows, &options, &parser(&self.rows, &options, None)?)?;
+            }
+        }
+        let mut warnings = std::mem::take(&mut self.rows.warnings);
+        let (rows, survey) = (&self.rows, &self.survey);
+        check_names(survey, &options)?;
+        warnings.extend(on_missing_year(&options));
+        warnings.extend(on_changed_columns(survey, topic));
+        warnings.extend(on_wrapped_rows(survey));
+        let (types, unreadable) = self.candidates(topic);
+        let is_chosen = options.time.is_empty();
+        if is_chosen {
+            topic.time = event_time::choose(survey, &types);
+            options.time.clone_from(&topic.time);
+            warnings.extend(unreadable.into_iter().filter(|_| topic.time.is_empty()));
+        }
+        let columns = self.inference(&options, topic, &mut warnings).columns()?;
+        warnings.extend(event_time::on_unused_clock(survey, topic).filter(|_| is_chosen));
+        let usual = parser(rows, &options, None)?;
+        let fields = IndexMap::from_iter(columns.into_iter().map(|(name, column)| {
+            let mut field = Field::new(&name, column, usual.clone());
+            field.is_hidden = rows.nested.as_ref() == Some(&name);
+            (name, field)
+        }));
+        let of_event_time = parser(rows, &options, options.time_format.as_deref())?;
+        let converter = with_event_time(fields, &topic.time, of_event_time);
+        let others = event_time::candidates(survey, &types);
+        let others = listed(others.filter(|it| is_chosen && !topic.time.contains(it)));
+        let mut reader = Reader::validated(self.rows, options, converter, warnings)?;
+        if !others.is_empty() {
+            reader.report.event_time += &format!(" Other candidates for --time: {others}.");
+        }
+        Ok(reader)
+    }
+
+    /// See [`Inference::candidates`].
+    fn candidates(&self, topic: &Conventions) -> (IndexMap<String, Type>, Vec<String>) {
+        let (mut topic, mut warnings) = (topic.clone(), Vec::new());
+        let options = inherit(&self.flags, &mut topic);
+        let types = self
+            .inference(&options, &mut topic, &mut warnings)
+            .candidates();
+        (types, warnings)
+    }
+
+    fn inference<'i>(
+        &'i self,
+        options: &'i Options,
+        topic: &'i mut Conventions,
+        warnings: &'i mut Vec<String>,
+    ) -> Inference<'i> {
+        Inference {
+            survey: &self.survey,
+            options,
+            topic,
+            has_semicolons: self.rows.has_semicolons(),
+            warnings,
+        }
+    }
+}
+
+fn parser(rows: &Rows, options: &Options, pattern: Option<&str>) -> Result<TimeParser, Error> {
+    TimeParser::new(pattern, options.time_zone.as_deref(), rows.reference_ms)
+}
+
+/// Completes the flags with those that the topic remembers, and has it remember the result.
+fn inherit(options: &Options, topic: &mut Conventions) -> Options {
+    if !options.time.is_empty() {
+        (topic.time, topic.time_format) = (options.time.clone(), options.time_format.clone());
+    }
+    if !options.nulls.is_empty() {
+        topic.nulls.clone_from(&options.nulls);
+    }
+    topic.time_zone = options.time_zone.clone().or(topic.time_zone.take());
+    Options {
+        time: topic.time.clone(),
+        time_format: topic.time_format.clone(),
+        time_zone: topic.time_zone.clone(),
+        nulls: topic.nulls.clone(),
+        ..options.clone()
+    }
+}
+
+fn with_event_time(
+    mut fields: IndexMap<String, Field>,
+    time: &[String],
+    parser: TimeParser,
+) -> Converter {
+    let mut name = time.first().cloned().unwrap_or_default();
+    let joined = if time.len() > 1 {
+        time.to_vec()
+    } else {
+        Vec::new()
+    };
+    if !joined.is_empty() {
+        let order = match fields.get(&name).map(|it| it.column.conversion) {
+            Some(Conversion::Time { order, .. }) => order,
+            _ => DateOrder::Ymd,
+        };
+        let column = Column {
+            conversion: Conversion::Time {
+                order,
+                is_date: false,
+            },
+            kind: Some(Type::Time),
+            is_valid: false,
+            remarks: vec![format!("added, from {}", time.join(" and "))],
+        };
+        name = JOINED.to_owned();
+        while fields.contains_key(&name) {
+            name.push('_');
+        }
+        fields.insert(name.clone(), Field::new(&name, column, parser.clone()));
+    }
+    if let Some(field) = fields.get_mut(&name).filter(|_| !time.is_empty()) {
+        (field.is_event_time, field.parser) = (true, parser);
+    }
+    Converter { fields, joined }
+}
+
+/// Fails if the file lacks a column of the event time.
+fn check_names(survey: &Survey, options: &Options) -> Result<(), Error> {
+    let is_missing = |name: &&String| *name != NO_TIME && !survey.columns.contains_key(*name);
+    let Some(name) = options
+        .time
+        .iter()
+        .find(is_missing)
+        .filter(|_| survey.rows > 0)
+    else {
+        return Ok(());
+    };
+    let hint = did_you_mean(name, survey.columns.keys().map(String::as_str));
+    let hint = hint.unwrap_or_else(|| format!("it has {}", listed(survey.columns.keys())));
+    Err(Error::Invalid(format!(
+        "has no column {} for the event time ({hint}); help: name one with --time, or use --time {NO_TIME}",
+        quoted(name)
+    )))
+}
+
+fn on_missing_year(options: &Options) -> Option<String> {
+    let pattern = options
+        .time_format
+        .as_ref()
+        .filter(|_| options.year.is_none())?;
+    let warning =
+        "--time-format has no year, so that of the file's last change is used (see --year)";
+    (!pattern.contains(['y', 'Y', 'u'])).then(|| warning.to_owned())
+}
+
+/// A renamed column would be NULL for the topic's jobs.
+fn on_changed_columns(survey: &Survey, topic: &Conventions) -> Option<String> {
+    let missing = listed(
+        topic
+            .types
+            .keys()
+            .filter(|it| !survey.columns.contains_key(*it)),
+    );
+    let new = listed(
+        survey
+            .columns
+            .keys()
+            .filter(|it| !topic.types.contains_key(*it))
+            .filter(|it| survey.columns[*it].count(&[Spelling::Nested]) == 0),
+    );
+    let new = if new.is_empty() {
+        new
+    } else {
+        format!(", and has {new}")
+    };
+    (!missing.is_empty() && survey.rows > 0)
+        .then(|| format!("unlike earlier records, the file lacks {missing}{new}"))
+}
+
+/// APIs wrap their rows in one object.
+fn on_wrapped_rows(survey: &Survey) -> Option<String> {
+    let mut columns = survey.columns.iter().filter(|_| survey.rows == 1);
+    let (name, _) = columns.find(|(_, it)| {
+        it.examples(&[Spelling::Nested])
+            .any(|it| it.text.starts_with('['))
+    })?;
+    Some(format!(
+        "the file is one row; help: for a row of each element of its list, use {}",
+        flag("unnest", name)
+    ))
+}
+
+fn listed<'n>(mut names: impl Iterator<Item = &'n String>) -> String {
+    let shown = Vec::from_iter(names.by_ref().take(NAMES_SHOWN_MAX).map(|it| quoted(it)));
+    shown.join(", ") + names.next().map_or("", |_| ", …")
+}

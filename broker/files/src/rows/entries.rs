@@ -1,0 +1,79 @@
+//! Joins the lines of a log entry, such as a message and its stack trace.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::row::{Item, each_line};
+use crate::error::{Error, Place};
+use crate::input::Lines;
+
+/// Lines beyond this size of an entry are read by themselves.
+const ENTRY_BYTES_MAX: usize = 256 << 10;
+
+/// A time at the start of a line: in brackets, as a date and a time of day, or as epoch seconds.
+pub(super) static LEADING_TIME: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r"(?x) ^(?:
+        \[ ( [^\]]{6,30} [0-9]:[0-9]{2}:[0-9]{2} [^\]]{0,20} ) \]
+      | ( [0-9]{1,4} [-/.] [0-9A-Za-z]{1,3} [-/.] [0-9]{2,4} [T\ ] [0-9]{1,2}:[0-9]{2}:[0-9]{2}
+          (?:[.,][0-9]+)? (?:\ [AP]M\b)? (?: Z | \ ?[-+][0-9]{2}:?[0-9]{2} | \ UTC )? )
+      | ( 1[0-9]{9} \. [0-9]+ ) \s )";
+    Regex::new(pattern).expect("the pattern is valid")
+});
+
+pub(super) fn begins_with_time(line: &str) -> bool {
+    LEADING_TIME.is_match(line)
+}
+
+/// True if the text has a time of day with seconds.
+pub(super) fn has_clock(text: &str) -> bool {
+    let is_clock = |it: &[u8]| {
+        matches!(
+            it,
+            [
+                b'0'..=b'9',
+                b':',
+                b'0'..=b'5',
+                b'0'..=b'9',
+                b':',
+                b'0'..=b'5',
+                b'0'..=b'9'
+            ]
+        )
+    };
+    text.as_bytes().windows(7).any(is_clock)
+}
+
+/// The first line of an entry, and the others, each after a line break.
+pub(super) type Entry<'e> = (&'e str, &'e str);
+
+/// Visits the entries. `continues` gets the first line of an entry and a later line.
+pub(super) fn each_entry(
+    lines: Lines<'_>,
+    continues: impl Fn(&str, &str) -> bool,
+    mut visit: impl FnMut(Place, Result<Entry<'_>, Item<'static>>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let bytes_max = ENTRY_BYTES_MAX.min(lines.limits.row_bytes);
+    let (mut open, mut first, mut rest) = (None, String::new(), String::new());
+    each_line(lines, |number, line| {
+        if let Ok(line) = line
+            && open.is_some()
+            && first.len() + rest.len() + line.len() < bytes_max
+            && continues(&first, line)
+        {
+            rest.extend(["\n", line]);
+            return Ok(());
+        }
+        if let Some(place) = open.take() {
+            visit(place, Ok((&first, &rest)))?;
+        }
+        match line {
+            Ok(line) => line.clone_into(&mut first),
+            Err(bad) => return visit(Place::Line(number), Err(bad)),
+        }
+        open = Some(Place::Line(number));
+        rest.clear();
+        Ok(())
+    })?;
+    open.map_or(Ok(()), |place| visit(place, Ok((&first, &rest))))
+}
