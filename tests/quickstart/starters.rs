@@ -56,7 +56,11 @@ fn each_starter_is_written_once_passes_its_tests_and_applies_without_a_warning()
         let written = files(&folder);
         assert_eq!(written, files(&original.join(name)));
         let tests = written.keys().filter(|it| it.starts_with("tests/"));
-        let test = Vec::from_iter(["test", "--strict"].into_iter().chain(tests.map(String::as_str)));
+        let test = Vec::from_iter(
+            ["test", "--strict"]
+                .into_iter()
+                .chain(tests.map(String::as_str)),
+        );
         in_directory(&folder, &test).expect_success(name);
         let applied = here(&["apply", "-f", name, "-b", &broker.bootstrap()]);
         assert_eq!(applied.stderr, "", "{name}");

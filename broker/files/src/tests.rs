@@ -341,6 +341,18 @@ fn an_avro_container_is_read_whole_or_not_at_all() {
     }
 }
 
+#[test]
+fn a_log_names_its_zone_after_the_time() {
+    for (word, hours) in [("PDT", 7), ("MSK", -3), ("UTC", 0), ("GET", 0), ("POST", 0)] {
+        let outcome = read(format!("2026-01-01 00:00:00.000 {word} [7] ready\n"), "").unwrap();
+        assert_eq!(
+            outcome.times_ms,
+            [1_767_225_600_000 + hours * 3_600_000],
+            "{word}"
+        );
+    }
+}
+
 proptest! {
     #![proptest_config(test_scale::cases(1024))]
 

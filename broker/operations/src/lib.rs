@@ -3,9 +3,9 @@
 
 pub mod dependents;
 pub mod export;
+pub mod import;
 
 pub mod backtest;
-pub mod import;
 pub mod jobs;
 pub mod offsets;
 pub mod query;

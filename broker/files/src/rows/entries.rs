@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
+use streamgauge_engine::plan::read_timestamp;
 
 use super::row::{Item, each_line};
 use crate::error::{Error, Place};
@@ -12,17 +13,30 @@ use crate::input::Lines;
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 
 /// A time at the start of a line: in brackets, as a date and a time of day, or as epoch seconds.
-pub(super) static LEADING_TIME: LazyLock<Regex> = LazyLock::new(|| {
+static LEADING_TIME: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r"(?x) ^(?:
         \[ ( [^\]]{6,30} [0-9]:[0-9]{2}:[0-9]{2} [^\]]{0,20} ) \]
       | ( [0-9]{1,4} [-/.] [0-9A-Za-z]{1,3} [-/.] [0-9]{2,4} [T\ ] [0-9]{1,2}:[0-9]{2}:[0-9]{2}
-          (?:[.,][0-9]+)? (?:\ [AP]M\b)? (?: Z | \ ?[-+][0-9]{2}:?[0-9]{2} | \ UTC )? )
+          (?:[.,][0-9]+)? (?:\ [AP]M\b)?
+          (?: Z | \ ?[-+][0-9]{2}:?[0-9]{2} | \ UTC | \ [A-Z]{2,3}[KT]\b )? )
       | ( 1[0-9]{9} \. [0-9]+ ) \s )";
     Regex::new(pattern).expect("the pattern is valid")
 });
 
 pub(super) fn begins_with_time(line: &str) -> bool {
     LEADING_TIME.is_match(line)
+}
+
+/// The time with which a line begins, with the abbreviation of its zone if that has one meaning.
+pub(super) fn leading_time(line: &str) -> Option<&str> {
+    let time = LEADING_TIME.captures(line)?.extract::<1>().1[0];
+    let is_no_zone = |word: &str| {
+        word.ends_with(['K', 'T'])
+            && !line.starts_with('[')
+            && read_timestamp(&format!("2026-01-01 00:00:00 {word}")).is_none()
+    };
+    let other_word = time.rsplit_once(' ').filter(|(_, word)| is_no_zone(word));
+    Some(other_word.map_or(time, |(time, _)| time))
 }
 
 /// True if the text has a time of day with seconds.

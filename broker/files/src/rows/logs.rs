@@ -6,7 +6,7 @@ use streamgauge_engine::decode::{DecodeError, Decoder, Projection, Schemas};
 use streamgauge_engine::plan::read_timestamp;
 use streamgauge_engine::value::write_json_string;
 
-use super::entries::{LEADING_TIME, begins_with_time, each_entry, has_clock};
+use super::entries::{begins_with_time, each_entry, has_clock, leading_time};
 use super::json::Members;
 use super::row::{Cell, Item, Visitor};
 use crate::error::{Error, quoted};
@@ -96,8 +96,7 @@ fn read_text(lines: Lines<'_>, visit: &mut Visitor<'_>) -> Result<(), Error> {
             Ok(entry) => entry,
             Err(bad) => return visit(place, bad),
         };
-        let time = LEADING_TIME.captures(line);
-        let time = time.map(|it| ("time", Cell::Text(it.extract::<1>().1[0])));
+        let time = leading_time(line).map(|it| ("time", Cell::Text(it)));
         value.clear();
         write_json_string(&[line, rest].concat(), &mut value);
         let cells = Vec::from_iter(time.into_iter().chain([("value", Cell::Json(&value))]));
