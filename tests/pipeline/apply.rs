@@ -268,6 +268,18 @@ fn a_broken_folder_fails_with_strict() {
     desk.write("g/m.yaml", &minutes("m"));
     desk.write("g/r.yaml", rollup);
     desk.expect("apply -f g", 0, &[]);
+    desk.run_with(
+        &["import", "pay", "-"],
+        "time,shop\n2026-01-05 10:00,a\n2026-01-05 10:30,a\n",
+    )
+    .expect_success("import");
+    let has_result = || {
+        desk.run_with(&["sql", "SELECT n FROM m"], "")
+            .stdout
+            .contains('1')
+            .then_some(())
+    };
+    poll(TIME_MAX, has_result).expect("the job has a result");
     let check = |flags: &str, codes: [i32; 3], part: &str| {
         for (command, code) in ["validate", "apply --dry-run", "diff"].iter().zip(codes) {
             desk.expect(&format!("{command} -f g{flags}"), code, &[part]);
@@ -288,6 +300,7 @@ fn a_broken_folder_fails_with_strict() {
     desk.write("g/shops.sql", "SELEC nonsense");
     check("", [0, 0, 1], "warning: g/shops.sql is not read");
     check(" --strict", [1, 1, 2], "--include-sql");
+    desk.expect("job test -f g", 0, &["g/shops.sql is not read"]);
     check(" --include-sql", [1, 1, 2], "g/shops.sql:1");
     desk.write("g/shops.sql", SHOPS);
     check(" --include-sql --strict", [0, 0, 1], "shops: ");

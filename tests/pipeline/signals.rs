@@ -337,6 +337,18 @@ fn a_common_slip_gets_one_message_with_its_remedy() {
             "topic: x\nsql: SELECT Order Date FROM s".to_owned(),
             "if it is a column",
         ),
+        (
+            job("x", &format!("where: a == 1 && b > 2\n{COUNT}")),
+            "write AND instead of &&",
+        ),
+        (
+            "topic: x\nsql: SELECT a FROM web-shop-2".to_owned(),
+            "write \"web-shop-2\"",
+        ),
+        (
+            format!("topic: x\nfrom: {{ topic: s }}\nwindow: {{ tumbling: 1m }}\n{COUNT}"),
+            "add `time: ",
+        ),
     ] {
         let said = error_of(&user, &APPLY, &text);
         assert!(
@@ -359,6 +371,17 @@ fn a_common_slip_gets_one_message_with_its_remedy() {
         said.matches("warning: ").count() == 1 && said.contains("write 'amber'"),
         "{said}"
     );
+}
+
+#[test]
+fn a_closed_stderr_ends_no_command() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut command = streamgauge();
+    command
+        .args(["validate", "-f", "missing.yaml"])
+        .stderr(writer);
+    assert_eq!(command.status().unwrap().code(), Some(1));
 }
 
 #[test]

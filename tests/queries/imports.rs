@@ -46,6 +46,7 @@ fn a_known_file_is_skipped_and_a_grown_one_continues() {
         (&["--dry-run"], file(5), "2 rows imported before", "2,2"),
         (&[], file(5), "3 records from stdin into t, after 2", "5,5"),
         (&[], file(2), "skipped stdin", "5,5"),
+        (&["--dry-run"], file(4), "overlap", "5,5"),
         (&[], file(6).trim_end().to_owned(), "1 record", "6,6"),
         (
             &[],
@@ -93,6 +94,32 @@ fn a_known_file_is_skipped_and_a_grown_one_continues() {
             answer.body
         );
     }
+}
+
+#[test]
+fn a_compacted_topic_gets_no_row_of_a_file_that_lacks_a_key() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "imports-keys", &[]);
+    on(
+        &broker.bootstrap(),
+        &["topic", "create", "t", "--config", "cleanup.policy=compact"],
+        "",
+    );
+    let said = try_on(
+        &broker.bootstrap(),
+        &["import", "t", "-", "--key=k"],
+        "k,n\na,1\n,2\nb,3\n",
+    )
+    .stderr;
+    assert!(said.contains("line 3 has no 'k'"), "{said}");
+    assert_eq!(
+        on(
+            &broker.bootstrap(),
+            &["sql", "-o", "json", "SELECT n FROM t"],
+            ""
+        )
+        .trim(),
+        ""
+    );
 }
 
 #[test]

@@ -197,7 +197,10 @@ impl State {
                 "the rule has no notify, and a route with only a receiver serves only built-in \
                  and posted alerts; add `routes: []` to it"
             }
-            false => "the alert has no notify, and the receivers file has no route; add one",
+            false => {
+                "the alert has no notify, and the receivers file has no route; add \
+                 `route: { receiver: NAME, routes: [] }`"
+            }
         };
         Recipients {
             no_receiver: receivers.is_empty().then_some(no_receiver),

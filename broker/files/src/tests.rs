@@ -342,6 +342,23 @@ fn an_avro_container_is_read_whole_or_not_at_all() {
 }
 
 #[test]
+fn a_line_with_a_time_begins_an_entry() {
+    for (line, times) in [
+        ("\x1b[31m2026-01-05 10:00:01 ERROR x\x1b[0m", 3),
+        ("2026-01-05 10:01 ERROR failed, retrying", 3),
+        ("I0105 10:00:01.000000 7 main.go:12] started", 1),
+    ] {
+        let file = format!("2026-01-05 10:00 INFO start, version 1\n{line}\n{line}\n");
+        let outcome = read(file, "").unwrap();
+        assert_eq!(
+            (outcome.records.len(), outcome.times_ms.len()),
+            (3, times),
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn a_log_names_its_zone_after_the_time() {
     for (word, hours) in [("PDT", 7), ("MSK", -3), ("UTC", 0), ("GET", 0), ("POST", 0)] {
         let outcome = read(format!("2026-01-01 00:00:00.000 {word} [7] ready\n"), "").unwrap();

@@ -185,11 +185,13 @@ pub(super) fn in_trial_order<'d>(
     ordered
 }
 
-/// Prints the warnings about the declarations of an `apply`.
+/// Prints the warnings about the declarations of an `apply`. The stored results of the `changed`
+/// jobs do not show what their readers will get.
 pub(super) async fn after_apply(
     connect: &ConnectArgs,
     client: &mut Client,
     declared: &[Declaration],
+    changed: &[&str],
     advice: &Advice,
     jobs: &Jobs,
 ) {
@@ -200,7 +202,8 @@ pub(super) async fn after_apply(
         let certain = sources.warnings(job);
         warn(&job.topic, &certain);
         let now = Instant::now();
-        if now >= end {
+        let is_tried = !job.rules.is_empty() && trials.results.contains_key(&job.from.topic);
+        if now >= end || changed.contains(&job.from.topic.as_str()) && !is_tried {
             continue;
         }
         let trial = trials.try_quickly(connect, &sources, job);

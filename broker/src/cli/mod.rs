@@ -5,6 +5,17 @@
 //! broker that has lost a part of itself and must be restarted. It is no failure if the reader of
 //! our stdout closes it, as `head` does, or if Ctrl-C ends a command.
 
+/// The macros of `std` panic if stderr is closed, which would end a command halfway.
+macro_rules! eprint {
+    ($($argument:tt)*) => {{
+        _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($argument)*));
+    }};
+}
+
+macro_rules! eprintln {
+    ($($argument:tt)*) => { eprint!("{}\n", format_args!($($argument)*)) };
+}
+
 mod acl;
 mod alert;
 mod alert_route;

@@ -39,7 +39,7 @@ pub(super) struct AddArgs {
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
     /// The duration of the silence, such as 30m, 4h or 2d.
-    #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = super::usage::duration)]
     duration: Duration,
     /// The end, written like --from, instead of a duration.
     #[arg(long, value_name = "TIME", conflicts_with = "duration")]

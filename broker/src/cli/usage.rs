@@ -98,7 +98,8 @@ fn usage_of(command: &Command, typed: &str, words: &[OsString]) -> String {
                 format!("write -f {typed}")
             }
             _ if typed.starts_with('-') => all,
-            _ => "if an argument has spaces, put it in quotes".to_owned(),
+            _ => "the command takes no more arguments; if one has spaces, put it in quotes"
+                .to_owned(),
         };
     };
     let mentions = |text: &str| {
@@ -120,6 +121,11 @@ fn usage_of(command: &Command, typed: &str, words: &[OsString]) -> String {
     });
     let described = described.or(Some(about).filter(|it| mentions(it)));
     described.unwrap_or(all)
+}
+
+pub(super) fn duration(text: &str) -> Result<std::time::Duration, String> {
+    humantime::parse_duration(text)
+        .map_err(|_| "write a number and its unit as one word, such as 30s, 15m or 2h".to_owned())
 }
 
 #[cfg(test)]

@@ -83,8 +83,15 @@ pub(super) async fn run(command: UserCommand) -> Result<(), CommandError> {
                     &Vec::from_iter(users.keys()),
                 )));
             };
+            let locks_out = users.is_empty() && asks_for_login(&mut client).await == Some(true);
             for hash in hashes {
                 client.set_password(&user, hash, None).await?;
+            }
+            if locks_out {
+                warn(with_help(
+                    format!("{user} was the last user, so no SCRAM login works any more"),
+                    "restart a broker with `--listen 127.0.0.1:9092`, and create a user there",
+                ));
             }
             print(&format!("deleted {user}\n"))
         }

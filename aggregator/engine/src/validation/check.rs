@@ -300,7 +300,7 @@ fn compile_parsed(
         SourceTopic::Plain => {
             return Err(CompileFailure::NoSource(format!(
                 "no job writes topic '{source}', and rules are evaluated only on a job's results; \
-                 help: name a derived topic in from.topic"
+                 help: declare a job that aggregates '{source}', and name its topic in from.topic"
             )));
         }
         SourceTopic::Missing => {

@@ -12,12 +12,13 @@ use crate::input::Lines;
 /// Lines beyond this size of an entry are read by themselves.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 
-/// A time at the start of a line: in brackets, as a date and a time of day, or as epoch seconds.
+/// A time at the start of a line, after any colour codes: in brackets, as a date and a time of day,
+/// or as epoch seconds.
 static LEADING_TIME: LazyLock<Regex> = LazyLock::new(|| {
-    let pattern = r"(?x) ^(?:
+    let pattern = r"(?x) ^ (?: \x1b \[ [0-9;]* m )* (?:
         \[ ( [^\]]{6,30} [0-9]:[0-9]{2}:[0-9]{2} [^\]]{0,20} ) \]
-      | ( [0-9]{1,4} [-/.] [0-9A-Za-z]{1,3} [-/.] [0-9]{2,4} [T\ ] [0-9]{1,2}:[0-9]{2}:[0-9]{2}
-          (?:[.,][0-9]+)? (?:\ [AP]M\b)?
+      | ( [0-9]{1,4} [-/.] [0-9A-Za-z]{1,3} [-/.] [0-9]{2,4} [T\ ] [0-9]{1,2}:[0-9]{2}
+          (?: :[0-9]{2} (?:[.,][0-9]+)? )? (?:\ [AP]M\b)?
           (?: Z | \ ?[-+][0-9]{2}:?[0-9]{2} | \ UTC | \ [A-Z]{2,3}[KT]\b )? )
       | ( 1[0-9]{9} \. [0-9]+ ) \s )";
     Regex::new(pattern).expect("the pattern is valid")

@@ -84,12 +84,12 @@ pub(super) fn read(
 
 /// An indented line may quote a time.
 fn lacks_time(line: &str) -> bool {
-    line.starts_with([' ', '\t']) || !has_clock(line)
+    line.starts_with([' ', '\t']) || !has_clock(line) && !begins_with_time(line)
 }
 
 /// A row has the entry as `value`, and the `time` with which it begins.
 fn read_text(lines: Lines<'_>, visit: &mut Visitor<'_>) -> Result<(), Error> {
-    let continues = |first: &str, line: &str| !begins_with_time(line) && begins_with_time(first);
+    let continues = |first: &str, line: &str| lacks_time(line) && begins_with_time(first);
     let mut value = String::new();
     each_entry(lines, continues, |place, entry| {
         let (line, rest) = match entry {
@@ -113,9 +113,7 @@ fn read_matches(lines: Lines<'_>, pattern: &Regex, visit: &mut Visitor<'_>) -> R
     }
     // A loose pattern matches the lines of a stack trace too.
     let continues = |first: &str, line: &str| {
-        lacks_time(line)
-            && !begins_with_time(line)
-            && (begins_with_time(first) || has_clock(first) && !pattern.is_match(line))
+        lacks_time(line) && (begins_with_time(first) || has_clock(first) && !pattern.is_match(line))
     };
     each_entry(lines, continues, |place, entry| {
         let (line, rest) = match entry {

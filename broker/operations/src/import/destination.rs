@@ -122,9 +122,7 @@ impl Destination {
                 .period_ms
                 .as_ref()
                 .map(|it| (*it.start(), *it.end()));
-            let overlap = period_ms
-                .filter(|_| covered == 0)
-                .and_then(|it| self.on_overlap(it));
+            let overlap = period_ms.and_then(|it| self.on_overlap(it, &beginnings));
             file.report.warnings.extend(overlap);
             pending.entries.push(Entry {
                 id: self.planned.next_id(),
@@ -185,8 +183,9 @@ impl Destination {
         longest.map_or(Ok(0), |it| file.records_within(it.0))
     }
 
-    fn on_overlap(&self, (first, last): (i64, i64)) -> Option<String> {
-        let periods = self.planned.entries().filter_map(|it| it.period_ms);
+    fn on_overlap(&self, (first, last): (i64, i64), own: &[Fingerprint]) -> Option<String> {
+        let others = self.planned.entries().filter(|it| !own.contains(&it.file));
+        let periods = others.filter_map(|it| it.period_ms);
         let shared = periods.map(|(from, to)| (from.max(first), to.min(last)));
         let shared = shared.filter(|(from, to)| from <= to);
         let (from, to) = shared.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;

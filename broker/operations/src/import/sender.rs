@@ -108,6 +108,9 @@ impl Sender {
         if pending.is_empty() && pending.last_known.is_none() {
             return Ok(0);
         }
+        if let Some(key) = self.key.as_ref().filter(|_| self.topic.is_compacted) {
+            check_keys(file, key)?;
+        }
         let partitioning = self
             .key
             .clone()
@@ -165,7 +168,8 @@ impl Sender {
         });
         file.report.warnings.extend(changed.map(|place| {
             format!(
-                "{place} has changed since it was imported, and the topic keeps its earlier form"
+                "{place} has changed since it was imported, or is read with other flags; the topic \
+                 keeps its earlier rows"
             )
         }));
         let cause = match outcome {
@@ -267,6 +271,18 @@ impl Round {
             ..row
         });
     }
+}
+
+/// A compacted topic rejects a record without a key.
+fn check_keys(file: &mut Reader, column: &str) -> Result<(), OperationError> {
+    let checked = file.read(|record| match key_of(record.json, column) {
+        Some(_) => Ok(()),
+        None => Err(Error::Invalid(format!(
+            "{} has no '{column}', and a compacted topic needs keys; help: fill it in, or remove the row",
+            record.place
+        ))),
+    });
+    checked.map_err(|error| OperationError::Refused(format!("{}: {error}", file.name())))
 }
 
 /// A text without its quotes, or any other value as JSON.

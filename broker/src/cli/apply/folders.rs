@@ -77,3 +77,14 @@ impl FolderArgs {
         may_declare.then(|| format!("{directory} is not read; help: add -R for subdirectories"))
     }
 }
+
+/// The warnings of a command that has no [`FolderArgs`].
+pub(super) fn warn_of_scripts(paths: &[PathBuf]) {
+    let skipped = skipped_files(paths, Depth::Top).unwrap_or_default();
+    for file in skipped.iter().filter(|it| is_script(it)) {
+        warn(format!(
+            "{} is not read; help: name it with -f",
+            file.display()
+        ));
+    }
+}

@@ -114,6 +114,7 @@ impl Wanted {
 
 /// The jobs and dashboards that the files at `paths` declare.
 pub(super) fn read_documents(paths: &[PathBuf]) -> Result<Documents, CommandError> {
+    folders::warn_of_scripts(paths);
     Ok(Wanted::of(Resources::read(paths, Depth::Top))?.documents)
 }
 
@@ -154,7 +155,7 @@ async fn carry_out(
     let (connect, declarations) = (&args.connect, &wanted.documents.declarations);
     let unheard = receivers::warnings(connect.unconnected()?, declarations).await;
     let mut jobs = late::Jobs::new(dry_run);
-    let mut new_versions = Vec::new();
+    let (mut new_versions, mut changed) = (Vec::new(), Vec::new());
     for step in steps {
         if let Action::Job {
             ref change,
@@ -165,6 +166,7 @@ async fn carry_out(
         {
             jobs.look_up(&mut client, job, is_recomputed).await;
             new_versions.extend((change.is_new || is_recomputed).then_some(job));
+            changed.extend((!step.differences.is_empty()).then_some(job.topic.as_str()));
         }
     }
     if !dry_run {
@@ -185,7 +187,15 @@ async fn carry_out(
     }
     late::tell_of_dropping(&mut client, declarations, &new_versions).await;
     notes::tell_of_planner(&mut client, declarations).await;
-    diagnosis::after_apply(connect, &mut client, declarations, &wanted.advice, &jobs).await;
+    diagnosis::after_apply(
+        connect,
+        &mut client,
+        declarations,
+        &changed,
+        &wanted.advice,
+        &jobs,
+    )
+    .await;
     args.strict.check()
 }
 

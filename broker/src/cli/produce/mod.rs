@@ -54,7 +54,7 @@ pub(super) struct ProduceArgs {
     #[arg(long, value_parser = compression, default_value = "none", value_name = "none|gzip|snappy|lz4|zstd")]
     compression: Compression,
     /// The delivery timeout of a record, including retries.
-    #[arg(long, value_parser = humantime::parse_duration, default_value = "30s")]
+    #[arg(long, value_parser = super::usage::duration, default_value = "30s")]
     timeout: Duration,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -141,7 +141,10 @@ fn advise(file: &str, first_line: &[u8], is_by_line: bool) {
         report::warn(format!("{file}{doubt}"));
     } else if !is_by_line && lines::is_table(first_line) {
         let text = format!("{file}the lines of this table are sent as they are");
-        let note = with_help(text, "for named and typed columns, use streamgauge import");
+        let note = with_help(
+            text,
+            "for named and typed columns, use streamgauge import with a new topic",
+        );
         report::report(&Message::new(Severity::Note, note));
     }
 }

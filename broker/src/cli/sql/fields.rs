@@ -1,6 +1,7 @@
 //! `topic fields`.
 
 use clap::Args;
+use streamgauge_engine::message::Message;
 use streamgauge_operations::query::{inspect, preview};
 
 use super::super::error::CommandError;
@@ -30,7 +31,19 @@ pub(in crate::cli) async fn fields(args: &FieldsArgs) -> Result<(), CommandError
     rows.extend(fields.map(|field| inspect::field_cells(field, sample.records).into()));
     print(&table(&rows))?;
     for warning in sample.warnings {
-        report::warn(warning);
+        let mut message = Message::warning(warning);
+        // This command is the usual remedy for records of another format.
+        if let Some(help) = message
+            .help
+            .as_mut()
+            .filter(|it| it.contains("topic fields"))
+        {
+            *help = match args.source.format {
+                Some(_) => "leave out --format, so that it is detected".to_owned(),
+                None => "if the topic mixes formats, give each its own topic".to_owned(),
+            };
+        }
+        report::report(&message);
     }
     for remark in remarks {
         eprintln!("{}", printable(&remark));

@@ -180,8 +180,7 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
             let format = args.source.format.as_deref();
             let mut reading = args.reading.clone();
             let has_period = args.since.is_some() || args.until.is_some();
-            reading.read_by =
-                (!has_period && tables::names_its_columns(sql)).then(|| sql.to_owned());
+            reading.read_by = tables::naming_its_columns(sql, files).filter(|_| !has_period);
             block_in_place(|| tables::load(files, &reading, format, &args.time_zone))?
         }
         None => Vec::new(),

@@ -18,12 +18,16 @@ pub(super) fn files_of(sql: &str) -> Option<FileTables> {
     (!is_topic).then_some(found)
 }
 
-/// False if a statement may read columns that it does not name, such as the event time.
-pub(super) fn names_its_columns(sql: &str) -> bool {
-    let sql = String::from_iter(sql.to_lowercase().split_whitespace());
-    let others = ["*", "_timestamp", "$rowtime", "natural"];
-    (sql.starts_with("select") || sql.starts_with("with"))
-        && !others.iter().any(|it| sql.replace("(*)", "").contains(it))
+/// The statement without its paths, unless it may read columns that it does not name, such as the
+/// event time.
+pub(super) fn naming_its_columns(sql: &str, found: &FileTables) -> Option<String> {
+    let text = String::from_iter(sql.to_lowercase().split_whitespace());
+    let stars = ["select*", "distinct*", "all*", ",*", ".*", "*/"];
+    let mut others = stars.iter().chain(&["_timestamp", "$rowtime", "natural"]);
+    let names_them = (text.starts_with("select") || text.starts_with("with"))
+        && !others.any(|it| text.contains(it));
+    let paths = found.files.iter().map(|(_, path)| format!("'{path}'"));
+    names_them.then(|| paths.fold(sql.to_owned(), |sql, path| sql.replace(&path, "")))
 }
 
 /// Blocks. `format` and `zone` are those of the query.
@@ -61,4 +65,21 @@ pub(super) fn load(
         tables.push((name.clone(), table));
     }
     Ok(tables)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_and_a_product_name_no_column() {
+        let named = |sql| naming_its_columns(sql, &FileTables::find(sql).unwrap());
+        assert_eq!(
+            named("SELECT v * 2 FROM 'date.csv'").unwrap(),
+            "SELECT v * 2 FROM "
+        );
+        for sql in ["SELECT * FROM 'a.csv'", "SELECT v, a.* FROM 'a.csv'"] {
+            assert_eq!(named(sql), None);
+        }
+    }
 }

@@ -112,7 +112,9 @@ fn count_if_none_kept(plan: &Plan, counters: &CombinerCounters, place: Place) ->
     // A record that is unreadable for another reason may have met the condition.
     let bad = counters.bad.iter().filter(|it| it.0.starts_with("where"));
     let bad: u64 = bad.map(|(_, records)| records.count).sum();
-    (counters.rows_out == 0 && left_out + bad >= decoded.iter().sum()).then_some(left_out)
+    // One that is filtered and has no time counts as skipped.
+    let kept_none = counters.rows_out == 0 && counters.filtered + bad >= decoded.iter().sum();
+    kept_none.then_some(left_out)
 }
 
 /// Such as `status is 'PAID' or 'OPEN'`, for the fields of the conditions.

@@ -629,7 +629,16 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
     fn required<'n>(&mut self, mapping: &Mapping<'n>, field: &str) -> Option<&'n Node> {
         let found = self.find(mapping, field);
         if found.is_none() {
-            self.mistake(mapping.place, &mapping.path(field), "is missing", None);
+            let path = mapping.path(field);
+            let advice = match path.as_str() {
+                "topic" => "name the topic of the results, as in `topic: revenue`",
+                "from" => "name the source, as in `from: { topic: orders }`",
+                "time" => "add `time: { field: NAME }`, or `time: record` for Kafka's timestamp",
+                "window" => "add one, such as `window: { tumbling: 1m }`",
+                _ => "",
+            };
+            let advice = (!advice.is_empty()).then(|| advice.to_owned());
+            self.mistake(mapping.place, &path, "is missing", advice);
         }
         found
     }

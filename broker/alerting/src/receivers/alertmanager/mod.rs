@@ -95,7 +95,10 @@ pub(super) fn read<'f>(
         notes.refuse(Mistake { line, reason });
     }
     if file.written("route").is_none() {
-        let reason = "an alertmanager.yml needs `route: { receiver: NAME }`".to_owned();
+        let reason = "a list of receivers makes this an alertmanager.yml, which needs \
+                      `route: { receiver: NAME }`; otherwise write a mapping, as in \
+                      `receivers: { ops: { webhook: URL } }`";
+        let reason = reason.to_owned();
         notes.refuse(Mistake { line: 1, reason });
     }
     let mut reader = Reader {

@@ -239,6 +239,11 @@ fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
     let filter = "topic: t\nfrom: { topic: s }\nwhere: status = 'paid'\n";
     check_text(filter, &[&[upper, upper]], &[expected]);
     check_text(filter, &[&[upper, lower]], &[]);
+    let timed = format!(
+        "topic: t\nfrom: {{ topic: s }}\ntime: {{ field: at }}\nwindow: {{ tumbling: 1m }}\n{body}"
+    );
+    let upper = r#"{"status":"PAID","at":"2026-01-01T12:00:00Z"}"#;
+    check_text(&timed, &[&[upper, "{}", upper]], &[expected]);
 }
 
 #[test]

@@ -66,6 +66,21 @@ impl<'t> Cursor<'t> {
         self.tokens.get(self.at)
     }
 
+    /// Fails at a '-' that follows a name.
+    pub(super) fn check_no_hyphen(&self) -> Result<(), Refusal> {
+        let Some(minus) = self.peek().filter(|token| token.kind == TokenKind::Minus) else {
+            return Ok(());
+        };
+        let is_part = |it: &&Token| !it.is_spaced && !it.text().starts_with([',', ';', '(', ')']);
+        let before = self.tokens.get(self.at.saturating_sub(1));
+        let parts = before
+            .into_iter()
+            .chain(self.tokens.iter().skip(self.at).take_while(is_part));
+        let name = String::from_iter(parts.map(Token::text));
+        let refusal = minus.refuse("a name with '-' needs quotes");
+        Err(refusal.suggest(format!("write \"{name}\"")))
+    }
+
     /// True if these keywords or signs come next. Spaces separate them.
     pub(super) fn is_at(&self, phrase: &str) -> bool {
         (self.at..).zip(phrase.split(' ')).all(|(at, word)| {

@@ -150,10 +150,7 @@ impl Parser {
         if let Some(alias) = cursor.alias()? {
             (table.alias, table.columns) = (alias, cursor.names()?);
         }
-        if let Some(minus) = cursor.peek().filter(|token| token.kind == TokenKind::Minus) {
-            let refusal = minus.refuse("a topic name with '-' needs quotes");
-            return Err(refusal.suggest("such as `shop-orders`"));
-        }
+        cursor.check_no_hyphen()?;
         Ok(table)
     }
 

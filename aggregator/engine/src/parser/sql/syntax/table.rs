@@ -295,11 +295,7 @@ pub(super) fn name(cursor: &mut Cursor<'_>) -> Result<Text, Refusal> {
         .peek()
         .ok_or_else(|| cursor.refuse_end("expected a name"))?;
     let tokens = cursor.path();
-    if let Some(minus) = cursor.peek().filter(|token| token.kind == TokenKind::Minus) {
-        return Err(minus
-            .refuse("a name with '-' needs quotes")
-            .suggest("such as `shop-orders`"));
-    }
+    cursor.check_no_hyphen()?;
     is_path(tokens)
         .then(|| text_of_topic(tokens))
         .ok_or_else(|| unsupported(first))

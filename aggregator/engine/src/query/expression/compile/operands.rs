@@ -120,8 +120,11 @@ impl Compiler<'_, '_> {
                 let reason =
                     format!("cannot compare '{first}' ({left_type}) with '{other}' ({right_type})");
                 let mut error = refuse(first, reason);
-                error.suggestion = is_chained
-                    .then(|| "join two comparisons with AND, as in 1 < x AND x < 9".to_owned());
+                let advice = match first.to_string().contains(" && ") {
+                    true => "write AND instead of &&",
+                    false => "join two comparisons with AND, as in 1 < x AND x < 9",
+                };
+                error.suggestion = is_chained.then(|| advice.to_owned());
                 error
             };
             let text = match (left_type, right_type) {
