@@ -254,6 +254,21 @@ fn a_truncated_time_becomes_a_window_if_that_gives_the_same_rows() {
 }
 
 #[test]
+fn a_proposed_rollup_declares_no_bound() {
+    let Some(user) = User::of_new_broker("signals-rollup") else {
+        return;
+    };
+    user.create("sums-in", "");
+    user.run(&APPLY, &job("sums", COUNT));
+    let sql = "SELECT sum(n) AS n FROM sums GROUP BY TUMBLE(window_time, INTERVAL '1' HOUR)";
+    let declaration = user.run(&["sql", sql, "--job", "hours"], "").stdout;
+    assert!(
+        declaration.starts_with("topic: hours\nsql: "),
+        "{declaration}"
+    );
+}
+
+#[test]
 fn a_broker_that_is_down_is_reported_while_the_command_waits() {
     let address = format!("127.0.0.1:{}", free_port());
     let mut command = streamgauge();

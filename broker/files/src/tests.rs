@@ -350,11 +350,8 @@ fn a_line_with_a_time_begins_an_entry() {
     ] {
         let file = format!("2026-01-05 10:00 INFO start, version 1\n{line}\n{line}\n");
         let outcome = read(file, "").unwrap();
-        assert_eq!(
-            (outcome.records.len(), outcome.times_ms.len()),
-            (3, times),
-            "{line}"
-        );
+        let timed = outcome.records.iter().filter(|it| it.get("time").is_some());
+        assert_eq!((outcome.records.len(), timed.count()), (3, times), "{line}");
     }
 }
 

@@ -126,7 +126,10 @@ impl Prepared {
         }
         let mut declaration = declare(&statement, &settings).await?;
         let mut plan = sources.plan(&declaration)?;
-        let waits = may_wait && !statement.is_script() && plan.waits_for_event_time();
+        // A bound would keep a rollup from following the revisions of its source.
+        let is_derived = |topic: &String| matches!(sources.find(topic), SourceTopic::Derived(_));
+        let is_rollup = plan.latest.is_some() && logs.keys().all(is_derived);
+        let waits = may_wait && !is_rollup && !statement.is_script() && plan.waits_for_event_time();
         if waits {
             settings.max_out_of_orderness = Some(MAX_OUT_OF_ORDERNESS);
             declaration = declare(&statement, &settings).await?;
