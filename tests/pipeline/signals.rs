@@ -353,6 +353,10 @@ fn a_common_slip_gets_one_message_with_its_remedy() {
             "if it is a column",
         ),
         (
+            "topic: x\nsql: SELECT a AS order FROM s".to_owned(),
+            "order is a reserved word",
+        ),
+        (
             job("x", &format!("where: a == 1 && b > 2\n{COUNT}")),
             "write AND instead of &&",
         ),
@@ -378,6 +382,9 @@ fn a_common_slip_gets_one_message_with_its_remedy() {
         said.ends_with("help: write retention.ms=3600000\n"),
         "{said}"
     );
+    user.run(&["topic", "create", "wide", "-p", "4"], "");
+    let said = error_of(&user, &["topic", "alter", "wide", "--partitions", "2"], "");
+    assert!(said.contains("help: create a new topic"), "{said}");
     user.create("s", "{\"shop\":\"amber\"}\n");
     let said = user
         .run(&["sql", "SELECT shop FROM s WHERE shop = amber"], "")

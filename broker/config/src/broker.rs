@@ -800,7 +800,7 @@ impl Listener {
         }
         let (host, port) = address
             .rsplit_once(':')
-            .ok_or("expected a port, NAME://host:port")?;
+            .ok_or("expected a host and a port, such as 127.0.0.1:9092")?;
         let port = port
             .parse()
             .map_err(|_| format!("{port:?} is not a port"))?;

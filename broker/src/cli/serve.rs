@@ -58,7 +58,8 @@ pub(super) struct ServeArgs {
     /// streamgauge.mirror.
     #[arg(long, value_name = "HOST:PORT/TOPIC,…")]
     mirror: Option<String>,
-    /// A broker setting, such as num.partitions=4. Can be repeated.
+    /// A broker setting, such as num.partitions=4, or http.listeners=127.0.0.1:9644 for the web UI.
+    /// Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
     /// The log format. Default: text.

@@ -289,6 +289,19 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
         }
     }
     if let Some(partitions) = args.partitions {
+        let present = client
+            .partitions_of(&args.topic)
+            .await
+            .map_or(0, |it| it.len());
+        if usize::try_from(partitions).is_ok_and(|it| it < present) {
+            return Err(CommandError::Refused(with_help(
+                format!(
+                    "topic {} has {present} partitions, and none can be removed",
+                    args.topic
+                ),
+                format!("create a new topic with --partitions {partitions}"),
+            )));
+        }
         client.create_partitions(&args.topic, partitions).await?;
     }
     eprintln!("altered topic {}", args.topic);

@@ -104,7 +104,7 @@ fn usage_of(command: &Command, typed: &str, words: &[OsString]) -> String {
     };
     let mentions = |text: &str| {
         text.split(|it: char| !it.is_alphanumeric())
-            .any(|it| it == word)
+            .any(|it| it == word.strip_suffix("-port").unwrap_or(word))
     };
     let described = command.get_arguments().find_map(|argument| {
         let help = argument

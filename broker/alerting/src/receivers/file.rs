@@ -271,7 +271,10 @@ struct Written {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "an address, or settings such as { url: … }"
+)]
 struct WrittenEndpoint {
     url: Option<Address>,
     url_file: Option<String>,
@@ -284,7 +287,10 @@ struct WrittenEndpoint {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "an address, or settings such as { url: … }"
+)]
 struct WrittenSlack {
     url: Option<Address>,
     url_file: Option<String>,
@@ -296,7 +302,7 @@ struct WrittenSlack {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "settings such as { routing_key: … }")]
 struct WrittenPagerDuty {
     routing_key: Option<String>,
     routing_key_file: Option<String>,
@@ -308,7 +314,10 @@ struct WrittenPagerDuty {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "settings such as { server: smtp.example.com:587, from: …, to: … }"
+)]
 struct WrittenEmail {
     server: String,
     from: Mailbox,

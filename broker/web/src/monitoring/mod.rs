@@ -227,6 +227,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET" | "POST", ["api", "v1", rest @ ..]) => {
             return prometheus::answer(broker, rest, question).await;
         }
+        ("POST", ["api", "topics", topic]) => Err(Problem::not_found(format!(
+            "there is no POST /api/topics/{topic}; send records to /topics/{topic}"
+        ))),
         (method, _) => Err(Problem::not_found(format!(
             "there is no {method} /{}",
             path.join("/")

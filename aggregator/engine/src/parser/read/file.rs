@@ -194,6 +194,8 @@ impl File {
         for mistake in &mut self.mistakes {
             let line = mistake.line.checked_sub(1).and_then(|at| lines.get(at));
             let advice = line.and_then(|it| typing::advice_on_characters(it, "the line"));
+            let on_alias = line.and_then(|it| typing::advice_on_alias(it, mistake.column));
+            mistake.suggestion = on_alias.or(mistake.suggestion.take());
             let on_sql = self
                 .advice_on_sql
                 .iter()

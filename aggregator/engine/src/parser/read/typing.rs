@@ -150,6 +150,23 @@ pub(super) fn advice_on_sql(line: &str) -> Option<String> {
     Some((*advice).to_owned())
 }
 
+/// Advice for an error at a keyword that follows AS. Columns count from 1.
+pub(super) fn advice_on_alias(line: &str, column: usize) -> Option<String> {
+    const RESERVED: [&str; 8] = [
+        "where", "order", "from", "group", "having", "by", "join", "on",
+    ];
+    let (before, rest) = line.split_at(line.char_indices().nth(column.checked_sub(1)?)?.0);
+    let word = rest
+        .split(|it: char| !it.is_alphanumeric() && it != '_')
+        .next()?;
+    let is_alias = before
+        .split_whitespace()
+        .next_back()?
+        .eq_ignore_ascii_case("as");
+    (is_alias && RESERVED.contains(&word.to_lowercase().as_str()))
+        .then(|| format!("{word} is a reserved word; as a name, write \"{word}\""))
+}
+
 /// Advice for any error in or after this line, which the advice calls `subject`.
 pub(super) fn advice_on_characters(line: &str, subject: &str) -> Option<String> {
     line.chars().find_map(|letter| {

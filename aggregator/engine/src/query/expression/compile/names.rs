@@ -123,9 +123,13 @@ impl Compiler<'_, '_> {
                 used,
                 inner: Some(inner),
             } => (columns, used, inner),
-            Scope::Result { inner: None, .. } | Scope::AnyResult => {
-                let reason =
+            scope @ (Scope::Result { inner: None, .. } | Scope::AnyResult) => {
+                let mut reason =
                     format!("'{expr}' is not computed here; help: name a column of the results");
+                if let Scope::Result { columns, .. } = scope {
+                    let names = Vec::from_iter(columns.iter().map(|it| it.name));
+                    reason += &format!(": {}", names.join(", "));
+                }
                 return Err(refuse(expr, reason));
             }
         };
