@@ -190,6 +190,11 @@ fn an_unknown_name_gets_the_similar_one() {
             format!("error: {kind} 'revenu' does not exist\nhelp: did you mean 'revenue'?\n")
         );
     }
+    let said = error_of(&user, &["group", "describe", "revenue"], "");
+    assert!(
+        said.starts_with("error: group 'revenue' does not exist\nhelp: "),
+        "{said}"
+    );
     let rules = "rules: [{ alert: A, expr: m > 1 }]";
     let said = error_of(
         &user,
@@ -354,7 +359,16 @@ fn a_common_slip_gets_one_message_with_its_remedy() {
         ),
         (
             "topic: x\nsql: SELECT a AS order FROM s".to_owned(),
-            "order is a reserved word",
+            "as a name, write \"order\"",
+        ),
+        (job("x", &format!("where: a =< 1\n{COUNT}")), "write <="),
+        (
+            job("x", &format!("description: Orders: all\n{COUNT}")),
+            "put a value that contains",
+        ),
+        (
+            job("x", &format!("severity: critical\n{COUNT}")),
+            "move it into a rule",
         ),
         (
             job("x", &format!("where: a == 1 && b > 2\n{COUNT}")),

@@ -88,7 +88,12 @@ async fn describe(args: &GroupArgs) -> Result<(), CommandError> {
     if let Some(group) = client.describe_share_group(&args.group).await? {
         return describe_share_group(client, &group).await;
     }
-    let group = client.describe_group(&args.group).await?;
+    let group = match client.describe_group(&args.group).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+            return Err(unknown(&mut client, &args.group).await);
+        }
+        described => described?,
+    };
     let committed = client.committed_offsets(&args.group).await?;
     if group.state == "Dead" && committed.is_empty() {
         return Err(unknown(&mut client, &args.group).await);

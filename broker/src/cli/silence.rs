@@ -69,6 +69,7 @@ pub(super) struct ListArgs {
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
     /// The id of the silence, as shown by `silence list`.
+    #[arg(value_parser = |it: &str| it.parse::<u64>().or(Err("give the id from `alert silence list`")))]
     id: u64,
     #[command(flatten)]
     connect: ConnectArgs,

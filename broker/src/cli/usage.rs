@@ -97,6 +97,13 @@ fn usage_of(command: &Command, typed: &str, words: &[OsString]) -> String {
             _ if typed.contains(['.', '/']) && options().any(|it| it == "file") => {
                 format!("write -f {typed}")
             }
+            _ if typed == "-f"
+                && command
+                    .get_positionals()
+                    .any(|it| ["file", "files"].contains(&it.get_id().as_str())) =>
+            {
+                "give the path without -f".to_owned()
+            }
             _ if typed.starts_with('-') => all,
             _ => "the command takes no more arguments; if one has spaces, put it in quotes"
                 .to_owned(),

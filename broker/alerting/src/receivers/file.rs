@@ -631,7 +631,10 @@ struct Address(Uri);
 
 pub(super) fn address(text: &str) -> Result<Uri, String> {
     // The text may be a secret, so it is not repeated.
-    let expected = "a url must have the form https://host/path or http://host/path";
+    let expected = match text.starts_with('$') {
+        true => "environment variables are not expanded; put the url into a file, and set url_file",
+        false => "a url must have the form https://host/path or http://host/path",
+    };
     let url: Uri = text.parse().map_err(|_| expected.to_owned())?;
     let is_web = matches!(url.scheme_str(), Some("http" | "https"));
     match url.authority() {

@@ -183,6 +183,11 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
             reading.read_by = tables::naming_its_columns(sql, files).filter(|_| !has_period);
             block_in_place(|| tables::load(files, &reading, format, &args.time_zone))?
         }
+        None if args.source.format.as_deref() == Some("csv") => {
+            let reason = "--format describes the records, and CSV needs its columns, as in \
+                          '{ csv: [shop, amount: number] }'; help: to print CSV, use -o csv";
+            return Err(CommandError::Refused(reason.to_owned()));
+        }
         None => Vec::new(),
     };
     session.set_tables(local);

@@ -68,8 +68,13 @@ impl Suite {
         let [document] = &documents[..] else {
             return Err("must be one YAML document, with files and tests".to_owned());
         };
-        let suite =
-            Suite::deserialize(document.root.to_json()).map_err(|error| error.to_string())?;
+        let json = document.root.to_json();
+        if json.get("topic").is_some() {
+            let reason = "is a declaration; help: name a test file, with the `files` to test and \
+                          its `tests`; `streamgauge init shop` writes examples";
+            return Err(reason.to_owned());
+        }
+        let suite = Suite::deserialize(json).map_err(|error| error.to_string())?;
         match suite.tests.is_empty() || suite.tests.iter().any(|it| it.expect.is_empty()) {
             true => Err("needs a test, and each test needs a topic in expect".to_owned()),
             false => Ok(suite),

@@ -95,6 +95,18 @@ pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> O
                       cast(… as string)";
         return Some(Warning::new(WarningKind::Other, summary, advice));
     }
+    let literal = operands.iter().find_map(|it| match it {
+        Node::Literal(Value::String(text)) if needs_format(text) => Some(text),
+        _ => None,
+    });
+    if let Some(literal) = literal.filter(|_| order.all().any(|it| it.instant().is_some())) {
+        let summary = format!("`{place}` compared times as texts");
+        let advice = format!(
+            "write '{}' with its year first, as in '2026-01-31'",
+            shortened(literal)
+        );
+        return Some(Warning::new(WarningKind::NumbersAsTexts, summary, &advice));
+    }
     order.warning()
 }
 

@@ -63,6 +63,10 @@ impl File {
                 let advice = advice.or_else(|| {
                     let (line, before) = lines.get(..error.place.line)?.split_last()?;
                     typing::advice_on_indentation(before, line)
+                        .or_else(|| {
+                            let advice = "put a value that contains ': ' in quotes";
+                            (line.matches(": ").count() > 1).then(|| advice.to_owned())
+                        })
                         .filter(|_| error.reason.contains("mapping"))
                 });
                 reader.mistake(&error.place, "", error.reason, advice);
@@ -194,8 +198,6 @@ impl File {
         for mistake in &mut self.mistakes {
             let line = mistake.line.checked_sub(1).and_then(|at| lines.get(at));
             let advice = line.and_then(|it| typing::advice_on_characters(it, "the line"));
-            let on_alias = line.and_then(|it| typing::advice_on_alias(it, mistake.column));
-            mistake.suggestion = on_alias.or(mistake.suggestion.take());
             let on_sql = self
                 .advice_on_sql
                 .iter()

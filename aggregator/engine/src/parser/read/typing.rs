@@ -99,6 +99,9 @@ pub(super) fn advice_on_field(field: &str, known: &[&str]) -> Option<String> {
     if let Some((first, _)) = field.split_once(' ').filter(|it| known.contains(&it.0)) {
         return Some(format!("put a colon after {first}"));
     }
+    if field == "severity" && known.contains(&"rules") {
+        return Some("move it into a rule, as in labels: { severity: … }".to_owned());
+    }
     let home = match field {
         "severity" | "team" => "labels",
         "summary" | "description" | "message" => "annotations",
@@ -133,7 +136,8 @@ pub(super) fn advice_on_brackets(lines: &[&str]) -> Option<String> {
 
 /// Advice for an error without a remedy, in a line with the syntax of another language.
 pub(super) fn advice_on_sql(line: &str) -> Option<String> {
-    const SLIPS: [(&str, &str); 5] = [
+    const SLIPS: [(&str, &str); 6] = [
+        ("=<", "write <= instead of =<"),
         ("&&", "write AND instead of &&"),
         (" form ", "did you mean 'FROM'?"),
         ("select top ", "instead of TOP, end the query with LIMIT"),
@@ -148,23 +152,6 @@ pub(super) fn advice_on_sql(line: &str) -> Option<String> {
         .to_lowercase();
     let (_, advice) = SLIPS.iter().find(|(slip, _)| unquoted.contains(slip))?;
     Some((*advice).to_owned())
-}
-
-/// Advice for an error at a keyword that follows AS. Columns count from 1.
-pub(super) fn advice_on_alias(line: &str, column: usize) -> Option<String> {
-    const RESERVED: [&str; 8] = [
-        "where", "order", "from", "group", "having", "by", "join", "on",
-    ];
-    let (before, rest) = line.split_at(line.char_indices().nth(column.checked_sub(1)?)?.0);
-    let word = rest
-        .split(|it: char| !it.is_alphanumeric() && it != '_')
-        .next()?;
-    let is_alias = before
-        .split_whitespace()
-        .next_back()?
-        .eq_ignore_ascii_case("as");
-    (is_alias && RESERVED.contains(&word.to_lowercase().as_str()))
-        .then(|| format!("{word} is a reserved word; as a name, write \"{word}\""))
 }
 
 /// Advice for any error in or after this line, which the advice calls `subject`.

@@ -247,6 +247,13 @@ fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
 }
 
 #[test]
+fn a_literal_that_is_no_iso_time_is_blamed_instead_of_the_field() {
+    let body = "where: at > '04/01/2026'\naggregate: { n: count(*) }";
+    let advice = "write '04/01/2026' with its year first";
+    check(body, &[r#"{"at":"2026-01-01T12:00:00Z"}"#], &[advice]);
+}
+
+#[test]
 fn having_that_leaves_out_everything_is_named() {
     let body = "group_by: [k]\naggregate: { n: count(*) }\nhaving: n >= 2";
     let (a, b) = (r#"{"k":"a"}"#, r#"{"k":"b"}"#);

@@ -200,6 +200,16 @@ impl<'t> Cursor<'t> {
                     && before(2).is_some_and(|token| token.is_any(&["IS", "NOT"]));
                 let is_function = is_called && token.is_any(&["LEFT", "RIGHT"]);
                 let is_end = self.is_at_any(ends) && !is_distinct_from && !is_function;
+                let is_alias = before(1).is_some_and(|it| it.is("AS")) && before(2).is_some();
+                if is_end
+                    && is_alias
+                    && token.is_any(&["ORDER", "GROUP"])
+                    && !next.is_some_and(|it| it.is("BY"))
+                {
+                    let word = token.text();
+                    let refusal = token.refuse(format!("'{word}' is a keyword"));
+                    return Err(refusal.suggest(format!("as a name, write \"{word}\"")));
+                }
                 if token.kind == TokenKind::SemiColon || is_end {
                     break;
                 }
