@@ -262,8 +262,7 @@ fn a_broken_folder_fails_with_strict() {
     let Some(desk) = Desk::open("apply-strict", &[]) else {
         return;
     };
-    let rollup =
-        "topic: r\nfrom: { topic: m }\nwindow: { tumbling: 1h }\naggregate: { all: sum(n) }\n";
+    let rollup = "topic: r\nfrom: { topic: m }\ntime: record\nwindow: { tumbling: 1h }\naggregate: { all: sum(n) }\n";
     desk.write("g/pay.yaml", "topic: pay\npartitions: 1\n");
     desk.write("g/m.yaml", &minutes("m"));
     desk.write("g/r.yaml", rollup);

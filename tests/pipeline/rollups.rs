@@ -303,7 +303,10 @@ fn a_row_that_moves_out_of_a_closed_window_revises_it_or_marks_it() {
         Some(1_772_445_600_000)
     );
     let described = on(&broker, "job describe strict", "").stdout;
-    assert!(described.contains("have missed 1 change"), "{described}");
+    assert!(
+        described.contains("1 change came after the results"),
+        "{described}"
+    );
 }
 
 #[test]

@@ -151,13 +151,15 @@ fn a_top_n_that_hits_a_limit_keeps_its_newest_rows() {
 }
 
 #[test]
-fn the_warning_of_an_end_time_names_the_query_that_finds_late_records() {
+fn an_end_time_finds_late_records() {
     let broker = Broker::start_peer(Peer::Streamgauge, "queries-late", &[]);
     let end = fill_with_times(&broker.bootstrap(), 100, (0..20_000).chain(0..5)) + 10;
     let (address, sql) = (broker.http_address(), "SELECT count(*) FROM big");
     let answer = ok(address, "/api/queries", &json!({ "sql": sql, "to": end }));
-    let warnings = answer["warnings"].to_string();
-    assert!(warnings.contains("`_timestamp` in WHERE"), "{answer}");
+    assert_eq!(
+        (&answer["rows"], &answer["warnings"]),
+        (&json!([[15]]), &json!([]))
+    );
     check(
         address,
         &format!("{sql} WHERE _timestamp < {end}"),

@@ -134,8 +134,8 @@ fn exemplars(point: &Message<'_>, field: u32, out: &mut Writer<'_>) -> Result {
         out.object(|out| {
             out.time("time", time_ns);
             out.field("value", value);
-            out.field("trace_id", trace_id);
-            span_id.iter().for_each(|id| out.field("span_id", id));
+            out.hex("trace_id", &trace_id);
+            span_id.iter().for_each(|id| out.hex("span_id", id));
             Ok(())
         })
     })

@@ -4,7 +4,7 @@
 //! event time, the slowest spans would be the late records.
 
 use super::wire::Message;
-use super::writer::{Origin, Writer, hex_id};
+use super::writer::{Hex, Origin, Writer, hex_id};
 use crate::error::Fault;
 
 pub(super) const KINDS: [&str; 6] = [
@@ -59,5 +59,5 @@ pub(super) fn read(
         })?;
     }
     let key = hex_id(span.bytes(1)?)?;
-    out.finish(origin, timestamp, key.as_deref().map(str::as_bytes))
+    out.finish(origin, timestamp, key.as_ref().map(Hex::as_bytes))
 }

@@ -37,7 +37,12 @@ pub enum Value<'b> {
 }
 
 impl<'b> Fields<'b> {
+    #[inline(always)]
     pub(crate) fn varint(&mut self) -> Result<u64> {
+        if let [byte @ ..0x80, rest @ ..] = self.0 {
+            self.0 = rest;
+            return Ok((*byte).into());
+        }
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let (byte, rest) = self.0.split_first().ok_or(Malformed)?;
@@ -56,6 +61,7 @@ impl<'b> Fields<'b> {
         Ok(*bytes)
     }
 
+    #[inline(always)]
     fn value(&mut self, wire_type: u8) -> Result<Value<'b>> {
         Ok(match wire_type {
             VARINT => Value::Number(self.varint()?),
@@ -71,6 +77,7 @@ impl<'b> Fields<'b> {
         })
     }
 
+    #[inline(always)]
     fn field(&mut self) -> Result<(u32, Value<'b>)> {
         let tag = self.varint()?;
         let number = u32::try_from(tag >> 3).ok().filter(|number| *number > 0);
@@ -95,17 +102,25 @@ impl<'b> Iterator for Fields<'b> {
 }
 
 /// A message whose fields are well-formed. A field that is absent has protobuf's default.
-pub(crate) struct Message<'b> {
+pub(crate) struct Message<'b, const FIELDS: usize = 18> {
     bytes: &'b [u8],
     /// The last value of each field, by number. Higher numbers are not read.
-    last: [Option<Value<'b>>; 18],
+    last: [Option<Value<'b>>; FIELDS],
 }
 
 impl<'b> Message<'b> {
     pub fn parse(bytes: &'b [u8]) -> Result<Message<'b>> {
-        let mut last = [None; 18];
-        for field in Fields(bytes) {
-            let (number, value) = field?;
+        Message::parse_below(bytes)
+    }
+}
+
+impl<'b, const FIELDS: usize> Message<'b, FIELDS> {
+    /// Most messages are attributes, for which a short table is faster.
+    #[inline(always)]
+    pub fn parse_below(bytes: &'b [u8]) -> Result<Self> {
+        let (mut last, mut fields) = ([None; FIELDS], Fields(bytes));
+        while !fields.0.is_empty() {
+            let (number, value) = fields.field()?;
             if let Some(last) = last.get_mut(number as usize) {
                 *last = Some(value);
             }
@@ -146,14 +161,24 @@ impl<'b> Message<'b> {
         Message::parse(self.bytes(field)?)
     }
 
-    fn repeated(&self, field: u32) -> impl Iterator<Item = Value<'b>> + use<'b> {
+    fn repeated(&self, field: u32) -> impl Iterator<Item = Value<'b>> + use<'b, FIELDS> {
         let fields = Fields(self.get(field).map_or(&[], |_| self.bytes)).flatten();
         fields.filter_map(move |(number, value)| (number == field).then_some(value))
     }
 
-    pub fn messages(&self, field: u32) -> impl Iterator<Item = Result<Message<'b>>> + use<'b> {
+    pub fn messages(
+        &self,
+        field: u32,
+    ) -> impl Iterator<Item = Result<Message<'b>>> + use<'b, FIELDS> {
+        self.messages_below(field)
+    }
+
+    pub fn messages_below<const BELOW: usize>(
+        &self,
+        field: u32,
+    ) -> impl Iterator<Item = Result<Message<'b, BELOW>>> + use<'b, FIELDS, BELOW> {
         self.repeated(field).map(|value| match value {
-            Value::Bytes(bytes) => Message::parse(bytes),
+            Value::Bytes(bytes) => Message::parse_below(bytes),
             Value::Number(_) => Err(Malformed),
         })
     }

@@ -154,6 +154,7 @@ impl<'w> Writer<'w> {
         Ok(())
     }
 
+    #[inline]
     pub fn name(&mut self, name: &'static str) {
         for part in ["\"", name, "\":"] {
             self.out.extend_from_slice(part.as_bytes());
@@ -174,8 +175,19 @@ impl<'w> Writer<'w> {
 
     fn string(&mut self, bytes: &[u8]) -> Result {
         self.sink.check_size(self.out.len() + bytes.len())?;
-        self.scalar(String::from_utf8_lossy(bytes));
+        let is_plain = |byte: &u8| (b' '..0x7f).contains(byte) & (*byte != b'"') & (*byte != b'\\');
+        match bytes.iter().fold(true, |all, it| all & is_plain(it)) {
+            true => self.quoted(bytes),
+            false => self.scalar(String::from_utf8_lossy(bytes)),
+        }
         Ok(())
+    }
+
+    /// Writes a string that needs no escapes.
+    fn quoted(&mut self, bytes: &[u8]) {
+        self.out.push(b'"');
+        self.out.extend_from_slice(bytes);
+        self.out.extend_from_slice(b"\",");
     }
 
     /// Writes a string field unless it is empty.
@@ -200,9 +212,14 @@ impl<'w> Writer<'w> {
     /// Writes a trace or span id unless it is empty or all zeros, which means that there is none.
     pub fn id(&mut self, name: &'static str, id: &[u8]) -> Result {
         if let Some(hex) = hex_id(id)? {
-            self.field(name, hex);
+            self.hex(name, &hex);
         }
         Ok(())
+    }
+
+    pub fn hex(&mut self, name: &'static str, hex: &Hex) {
+        self.name(name);
+        self.quoted(hex.as_bytes());
     }
 
     /// Writes the attributes in a field of a message. For a metric, returns a hash that ignores their
@@ -241,12 +258,12 @@ impl<'w> Writer<'w> {
     fn map(&mut self, message: &Message<'_>, field: u32, depth: usize) -> Result<u64> {
         let mut hash = 0u64;
         self.object(|writer| {
-            for pair in message.messages(field) {
+            for pair in message.messages_below::<3>(field) {
                 let (pair, start) = (pair?, writer.out.len());
                 writer.string(pair.bytes(1)?)?;
                 writer.out.pop();
                 writer.out.push(b':');
-                writer.any(&pair.message(2)?, depth)?;
+                writer.any(&Message::<8>::parse_below(pair.bytes(2)?)?, depth)?;
                 if depth == 0 && writer.signal == Signal::Metrics {
                     hash = hash.wrapping_add(hash_of(&writer.out[start..]));
                 }
@@ -257,7 +274,11 @@ impl<'w> Writer<'w> {
     }
 
     /// Writes an `AnyValue`. Bytes become base64.
-    pub fn any(&mut self, value: &Message<'_>, depth: usize) -> Result {
+    pub fn any<const FIELDS: usize>(
+        &mut self,
+        value: &Message<'_, FIELDS>,
+        depth: usize,
+    ) -> Result {
         if depth > DEPTH_MAX {
             return Err(Fault::invalid_item(format!(
                 "has a value that is nested more than {DEPTH_MAX} levels deep; flatten it, or \
@@ -294,12 +315,26 @@ pub(crate) fn hash_of(bytes: &[u8]) -> u64 {
     hash ^ hash >> 31
 }
 
-pub(super) fn hex_id(id: &[u8]) -> Result<Option<String>> {
+/// The digits of an id, and their number.
+pub(super) struct Hex([u8; 32], usize);
+
+impl Hex {
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0[..self.1]
+    }
+}
+
+pub(super) fn hex_id(id: &[u8]) -> Result<Option<Hex>> {
     if id.len() > 16 {
         return Err(Fault::invalid_item(
             "has an id of more than 16 bytes; send 16 bytes as a trace id, and 8 as a span id",
         ));
     }
-    let number = (id.iter()).fold(0u128, |number, byte| number << 8 | u128::from(*byte));
-    Ok((number != 0).then(|| format!("{number:0digits$x}", digits = 2 * id.len())))
+    let mut hex = Hex([0; 32], 2 * id.len());
+    for (digits, byte) in hex.0.chunks_exact_mut(2).zip(id) {
+        digits.copy_from_slice(
+            &[byte >> 4, byte & 15].map(|it| b"0123456789abcdef"[usize::from(it)]),
+        );
+    }
+    Ok(id.iter().any(|it| *it != 0).then_some(hex))
 }

@@ -227,13 +227,18 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET" | "POST", ["api", "v1", rest @ ..]) => {
             return prometheus::answer(broker, rest, question).await;
         }
-        ("POST", ["api", "topics", topic]) => Err(Problem::not_found(format!(
-            "there is no POST /api/topics/{topic}; send records to /topics/{topic}"
-        ))),
-        (method, _) => Err(Problem::not_found(format!(
-            "there is no {method} /{}",
-            path.join("/")
-        ))),
+        (method, _) => {
+            let hint = match path[..] {
+                ["api", "topics", topic] if method == "POST" => {
+                    format!("; send records to /topics/{topic}")
+                }
+                _ => String::new(),
+            };
+            Err(Problem::not_found(format!(
+                "there is no {method} /{}{hint}",
+                path.join("/")
+            )))
+        }
     };
     answered.map_or_else(Reply::from, Reply::Whole)
 }
