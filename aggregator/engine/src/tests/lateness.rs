@@ -51,8 +51,10 @@ fn a_new_job_revises_its_results_or_waits_for_records_to_sort() {
     for (query, has_auto, bound_ms) in [
         (MINUTES, true, 0),
         (&limited, true, 0),
-        (JOIN, true, 0),
-        (DISTINCT, true, 0),
+        (JOIN, false, 0),
+        (DISTINCT, false, 0),
+        (&format!("{JOIN}\nallowed_lateness: auto"), true, 0),
+        (&format!("{DISTINCT}\nallowed_lateness: auto"), true, 0),
         (TOTAL, true, 0),
         (MOVING, true, 0),
         (&MOVING.replace("rev", "s"), false, 5_000),
@@ -103,6 +105,8 @@ fn a_job_that_drops_late_records_says_which_and_why() {
             Some("writes a table; to count them, set allowed_lateness: auto"),
         ),
         (OVER, Some("because the results of OVER are final")),
+        (JOIN, Some("a week of records on disk; to count them")),
+        (DISTINCT, Some("a week of records on disk; to count them")),
         (
             SESSIONS,
             Some("late records, because revised sessions need tombstones"),

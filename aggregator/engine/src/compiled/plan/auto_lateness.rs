@@ -83,6 +83,17 @@ impl Plan {
             && !self.has_sessions()
             // Its rows would become a table; but see `binding::with_defaults`.
             && !self.has_over_on_windows
+            && !self.stores_records_to_floor()
+    }
+
+    /// True if `auto` would write an entry for each record to disk, which costs too much CPU for a
+    /// default. The bench `jobs` measures it.
+    pub(crate) fn stores_records_to_floor(&self) -> bool {
+        self.kinds().any(|kind| match kind {
+            Kind::Join(it) => matches!(it.bound, JoinBound::Interval { .. }) && it.lookup.is_none(),
+            Kind::FirstSeen(it) => it.within_ms.is_some(),
+            _ => false,
+        })
     }
 
     /// True if a new version waits for [`DEFAULT_BOUND_MS`]. The results of a job are in order.

@@ -61,6 +61,10 @@ pub fn on_dropping(plan: &Plan) -> Option<String> {
         None if plan.has_sessions() && !plan.declares_bound() => format!(
             "drops {records}, because revised sessions need tombstones; to count them, set {auto}"
         ),
+        None if plan.stores_records_to_floor() && !plan.declares_bound() => format!(
+            "drops {records}, because it would have to keep a week of records on disk; to count \
+             them, set {auto}"
+        ),
         None => format!("drops {records}, as declared; to count them, set {auto}"),
     })
 }
