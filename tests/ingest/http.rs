@@ -82,7 +82,11 @@ fn a_rejected_request_names_the_cause_and_writes_nothing() {
     if only_streamgauge("HTTP") {
         return;
     }
-    let settings = [SMALL_LIMITS, &["auto.create.topics.enable=false"]].concat();
+    let off = [
+        "auto.create.topics.enable=false",
+        "streamgauge.ingest.otlp.logs.topic=",
+    ];
+    let settings = [SMALL_LIMITS, &off].concat();
     let broker = Broker::start_with("ingest-rejected", &settings);
     let (address, bootstrap) = (broker.http_address(), broker.bootstrap());
     cli(&bootstrap, "topic create t --partitions 1");

@@ -166,6 +166,7 @@ fn grpc_calls_end_with_the_status_codes_of_the_specification() {
         &setting,
         "streamgauge.ingest.otlp.logs.topic=logs",
         "streamgauge.ingest.otlp.metrics.topic=metrics",
+        "streamgauge.ingest.otlp.traces.topic=",
         "streamgauge.ingest.body.max.bytes=2000000",
         "streamgauge.ingest.decompressed.max.bytes=4000000",
         "auto.create.topics.enable=false",

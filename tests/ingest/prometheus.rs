@@ -409,7 +409,10 @@ fn responses_have_the_status_and_the_counts_of_the_specification() {
 
 #[test]
 fn without_a_topic_the_route_names_its_setting() {
-    let Some(broker) = start("remote-write-off", &[]) else {
+    let Some(broker) = start(
+        "remote-write-off",
+        &["streamgauge.ingest.prometheus.topic="],
+    ) else {
         return;
     };
     let (status, reason) = post(broker.http_address(), "/api/v1/write", &[V1], [0]);

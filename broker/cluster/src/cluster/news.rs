@@ -95,6 +95,9 @@ pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
                     if let Some(page) = page {
                         clock::current().hear(other, page.clock_ms);
                         cluster.write_copies(|copies| copies.take(other, page));
+                    } else if controller.read(|it| it.voters().is_some_and(|it| *it == [config.node_id])) {
+                        // After `recover`, the lost brokers are still registered.
+                        clock::current().stop_waiting();
                     }
                     answers.push(ask(&cluster, other));
                 }

@@ -68,6 +68,11 @@ impl Agreement {
         self.others.retain(|broker, _| others.contains(broker));
     }
 
+    /// Ends the wait for the first answer of another broker.
+    pub fn stop_waiting(&mut self) {
+        self.others_since_ms = self.others_since_ms.and(Some(i64::MIN));
+    }
+
     pub fn hear(&mut self, broker: i32, lead_ms: Option<i64>) {
         self.others.insert(broker, lead_ms);
     }
@@ -222,6 +227,17 @@ mod tests {
             assert_eq!((agreement.lead_ms, agreement.behind_ms()), (-by_ms, 0));
             assert_eq!(agreement.expires_from_ms(), SETTLE_MS);
         }
+    }
+
+    #[test]
+    fn a_broker_that_waits_for_no_answer_expires_at_once() {
+        let mut agreement = Agreement::new();
+        agreement.compare_with(&[2, 3].into(), 0);
+        agreement.stop_waiting();
+        agreement.compare_with(&[2, 3].into(), 1);
+        assert!(agreement.expires_from_ms() < 0);
+        agreement.observe(HOUR, 10);
+        assert_eq!(agreement.expires_from_ms(), 10 + PROBATION_MS);
     }
 
     #[test]

@@ -115,6 +115,10 @@ impl Clock {
         self.update(|agreement, steady_ms| agreement.compare_with(others, steady_ms));
     }
 
+    pub fn stop_waiting(&self) {
+        self.update(|agreement, _| agreement.stop_waiting());
+    }
+
     /// Takes another broker's [`system_ms`] of this moment. Earlier releases tell none.
     pub fn hear(&self, broker: i32, system_ms: Option<i64>) {
         self.update(|agreement, steady_ms| {
