@@ -142,8 +142,8 @@ impl<J: Job> Merger<J> {
         (left.max(limit / 8)).min(self.spill.cache_bytes_max.unwrap_or(usize::MAX))
     }
 
-    /// The size of the changed cells, and of the unchanged ones, that is worth caching.
-    /// Only late records read closed state.
+    /// The size of the unchanged cells that are worth caching. Only late records read closed state.
+    /// Flushing changed cells at this size too would triple the CPU of a join, in compactions.
     fn working_set_bytes(&self) -> usize {
         let closed = self.operator.closed_state();
         if closed.bytes == 0 || closed.has_table {
@@ -183,9 +183,7 @@ impl<J: Job> Merger<J> {
         }
         let bytes_max = self.cache_bytes_max();
         let is_full = self.spill.has_overflowed || cached.hot_bytes > bytes_max;
-        cached.changed_cells >= FLUSH_CELLS_MAX
-            || is_full && cached.changed_bytes > bytes_max / 2
-            || cached.changed_bytes > self.working_set_bytes()
+        cached.changed_cells >= FLUSH_CELLS_MAX || is_full && cached.changed_bytes > bytes_max / 2
     }
 
     /// Writes changed cells as one run of bounded size, which is in memory until it is
