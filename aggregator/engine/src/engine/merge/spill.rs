@@ -20,7 +20,6 @@ const FLUSH_BYTES_MAX: usize = 32 << 20;
 /// Within these bounds, a portion of work loads cells for an eighth of the cache.
 const LOADED_BYTES_MIN: usize = 256 << 10;
 const LOADED_BYTES_MAX: usize = 4 << 20;
-const CLOSED_CACHE_BYTES: usize = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Spill {
@@ -142,17 +141,6 @@ impl<J: Job> Merger<J> {
         (left.max(limit / 8)).min(self.spill.cache_bytes_max.unwrap_or(usize::MAX))
     }
 
-    /// The size of the unchanged cells that are worth caching. Only late records read closed state.
-    /// Flushing changed cells at this size too would triple the CPU of a join, in compactions.
-    fn working_set_bytes(&self) -> usize {
-        let closed = self.operator.closed_state();
-        if closed.bytes == 0 || closed.has_table {
-            return usize::MAX;
-        }
-        let open = self.operator.size().bytes.saturating_sub(closed.bytes);
-        open.saturating_mul(2).saturating_add(CLOSED_CACHE_BYTES)
-    }
-
     /// Drops unchanged cells until the cache has its size. Each store gives the same share of them.
     pub fn evict(&mut self) {
         // This only counts the cells that were read through shared references.
@@ -161,8 +149,7 @@ impl<J: Job> Merger<J> {
         let unchanged = all.hot_bytes - all.changed_bytes;
         let excess = all.hot_bytes.saturating_sub(self.cache_bytes_max());
         self.spill.has_overflowed |= excess > 0;
-        let idle = unchanged.saturating_sub(self.working_set_bytes());
-        let excess = excess.min(unchanged).max(idle);
+        let excess = excess.min(unchanged);
         if excess == 0 {
             return;
         }
