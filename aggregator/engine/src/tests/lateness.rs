@@ -106,7 +106,7 @@ fn a_job_that_drops_late_records_says_which_and_why() {
         ),
         (OVER, Some("because the results of OVER are final")),
         (JOIN, Some("a week of records on disk; to count them")),
-        (DISTINCT, Some("a week of records on disk; to count them")),
+        (DISTINCT, Some("late duplicates on; to catch them")),
         (
             SESSIONS,
             Some("late records, because revised sessions need tombstones"),

@@ -42,7 +42,8 @@ pub fn on_dropping(plan: &Plan) -> Option<String> {
     // A rollup waits for the watermark of its source's job.
     let is_exact =
         plan.keeps_closed_windows() || plan.event_time.follows_clock() || plan.latest.is_some();
-    if !drops || is_exact || plan.late_topic.is_some() || plan.rules.is_some() {
+    let is_opt_in = plan.stores_records_to_floor() && !plan.declares_bound();
+    if !(drops || is_opt_in) || is_exact || plan.late_topic.is_some() || plan.rules.is_some() {
         return None;
     }
     let records = match (plan.max_out_of_orderness_ms).saturating_add(plan.allowed_lateness_ms) {
@@ -54,6 +55,7 @@ pub fn on_dropping(plan: &Plan) -> Option<String> {
         false => "allowed_lateness: auto in a YAML file",
     };
     Some(match plan.final_operator() {
+        Some(_) if !drops => return None,
         Some(_) if plan.has_over_on_windows => format!(
             "drops {records}, because a revised OVER writes a table; to count them, set {auto}"
         ),
@@ -61,7 +63,8 @@ pub fn on_dropping(plan: &Plan) -> Option<String> {
         None if plan.has_sessions() && !plan.declares_bound() => format!(
             "drops {records}, because revised sessions need tombstones; to count them, set {auto}"
         ),
-        None if plan.stores_records_to_floor() && !plan.declares_bound() => format!(
+        None if !drops => format!("may pass late duplicates on; to catch them, set {auto}"),
+        None if is_opt_in => format!(
             "drops {records}, because it would have to keep a week of records on disk; to count \
              them, set {auto}"
         ),
