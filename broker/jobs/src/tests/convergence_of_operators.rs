@@ -381,6 +381,26 @@ fn event(at_ms: i64, k: u8) -> Value {
 }
 
 #[test]
+fn a_copy_whose_key_is_forgotten_is_marked() {
+    let query =
+        "distinct: { by: [id], within: 1s }\nwindow: { tumbling: 10s }\naggregate: { n: count(*) }";
+    let jobs = vec![("out", declaration("out", query, "").replace("400ms", "1h"))];
+    let is_marked = |again_ms| {
+        let world = world(1, 1, &jobs);
+        world.live(|_, _, _| async {
+            for at_ms in [100, 4_500, 5_000, again_ms, 60_000] {
+                send(&world.cluster, 0, &[event(at_ms, 0)]);
+                sleep(Duration::from_secs(3)).await;
+            }
+        });
+        !marks(&world.cluster, &jobs)
+            .within(FIRST_MS + 9_999, FIRST_MS + 10_000)
+            .is_empty()
+    };
+    assert_eq!([100, 4_500, 4_600].map(is_marked), [true, false, false]);
+}
+
+#[test]
 fn a_row_behind_the_watermark_is_marked_only_if_it_meets_a_closed_session() {
     let first = [event(100, 0), event(1_000, 1)];
     assert_eq!(marks_after(SESSIONS, &[&first, &[event(700, 2)]]), []);

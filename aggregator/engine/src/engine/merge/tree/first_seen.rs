@@ -64,19 +64,22 @@ impl FirstSeenStage {
     fn pass_if_first(&mut self, key: &[u8], head: Head, row: &[u8], context: &mut Context<'_>) {
         let (within_ms, time) = (self.distinct.within_ms, head.time());
         let until = within_ms.map_or(i64::MAX, |it| time.saturating_add(it - 1));
-        let Some(within_ms) = within_ms.filter(|_| self.has_floor) else {
-            let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| it.last < time);
-            if (self.seen).update_if(key, is_first, |seen| seen.last = until) {
-                context.out.push(head, &[row]);
-            }
-            return;
-        };
         // The first row of its period may be forgotten.
         let mut is_doubtful = time <= context.clock.closed_at;
-        let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| !it.has(time, within_ms));
-        if (self.seen).update_if(key, is_first, |seen| is_doubtful |= !seen.add(until)) {
+        let has_passed = match within_ms.filter(|_| self.has_floor) {
+            None => {
+                let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| it.last < time);
+                is_doubtful = until <= context.clock.closed_at;
+                (self.seen).update_if(key, is_first, |seen| seen.last = until)
+            }
+            Some(within_ms) => {
+                let is_first = |seen: Option<&Seen>| seen.is_none_or(|it| !it.has(time, within_ms));
+                (self.seen).update_if(key, is_first, |seen| is_doubtful |= !seen.add(until))
+            }
+        };
+        if has_passed {
             context.out.push(head, &[row]);
-            if is_doubtful && until <= context.clock.over_at {
+            if is_doubtful && until <= context.clock.over_at && within_ms.is_some() {
                 (context.reporter).mark(Loss::Indirect, time..time + 1, 0);
             }
         }
