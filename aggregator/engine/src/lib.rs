@@ -31,7 +31,7 @@ pub use formats::{decode, encode, schema};
 pub use query::expression;
 pub use tools::{adhoc, explain, export, remedy, source_query, trial};
 pub use types::{codec, decimal, diagnostic, levels, message, regexp, share, value};
-pub use validation::{binding, change, changelog, check, cycle, in_place, parallelism};
+pub use validation::{binding, catalogue, change, changelog, check, cycle, in_place, parallelism};
 pub use windowing::{accumulator, incomplete, partial, watermark, window};
 
 /// The YAML that declares a derived topic, and its parser.

@@ -15,9 +15,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_engine::check::parse;
 use streamgauge_engine::combine::partitioner::partition_for_key;
-use streamgauge_engine::declaration::Declaration;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
 use streamgauge_process::{clock, logging};
@@ -32,7 +30,7 @@ use super::reader::{Resigned, request};
 use super::records::Place;
 use super::refresh::Refresher;
 use super::state::Event;
-use super::topics::{AlertTopic, AlertTopics};
+use super::topics::{AlertTopic, with_rules};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a partition of an alert topic may take to answer.
@@ -63,10 +61,6 @@ struct Writer {
     mailbox: Mailbox,
     refresher: Arc<Refresher>,
     monitor: Monitor,
-    plans: Plans,
-    topics: AlertTopics,
-    /// The declarations of the alert topics, by name.
-    declarations: BTreeMap<String, Arc<Declaration>>,
     /// What the last poll asked for: since when, and the offset that the notifier is to reach.
     wished: BTreeMap<Wish, (i64, Option<i64>)>,
     written: BTreeMap<Wish, i64>,
@@ -86,9 +80,6 @@ pub(super) async fn run(
         mailbox,
         refresher,
         monitor: Monitor::default(),
-        plans: Plans::default(),
-        topics: AlertTopics::default(),
-        declarations: BTreeMap::new(),
         wished: BTreeMap::new(),
         written: BTreeMap::new(),
     };
@@ -100,7 +91,7 @@ pub(super) async fn run(
 impl Writer {
     async fn poll(&mut self) -> Result<(), Resigned> {
         let wished = std::mem::take(&mut self.wished);
-        let topics = self.declared_topics();
+        let topics: Vec<_> = self.node.controller.read(|it| with_rules(it).collect());
         if topics.is_empty() {
             return Ok(());
         }
@@ -115,10 +106,10 @@ impl Writer {
             let config = self.node.topics.by_name(&job.topic)?.config();
             Some((job.topic.clone(), config.aggregation.as_deref()?.to_owned()))
         });
-        self.monitor.misfits = self.plans.misfits(declarations.collect());
+        let plans = Plans::of(declarations);
+        self.monitor.misfits = plans.misfits();
         let needed = topics.iter().flat_map(|(topic, rules)| {
-            self.plans
-                .needed_fields(rules, &blind::chain(&topic.name, &jobs))
+            plans.needed_fields(rules, &blind::chain(&topic.name, &jobs))
         });
         self.monitor.needed_fields = needed.collect();
         self.written
@@ -162,24 +153,6 @@ impl Writer {
             self.written.insert(wish, now_ms);
         }
         writes.into_iter().collect()
-    }
-
-    /// The topics with rules. A declaration is parsed only when it has changed.
-    fn declared_topics(&mut self) -> Vec<(AlertTopic, Arc<Declaration>)> {
-        let mut known = std::mem::take(&mut self.declarations);
-        let topics = self.topics.list(&self.node, &[]).into_iter();
-        let declared = topics.filter_map(|topic| {
-            let config = self.node.topics.by_name(&topic.name)?.config();
-            let text = config.aggregation.as_deref()?;
-            let declaration = match known.remove(&topic.name) {
-                Some(known) if known.text == text => known,
-                _ => Arc::new(parse(text).ok()?),
-            };
-            self.declarations
-                .insert(topic.name.clone(), Arc::clone(&declaration));
-            Some((topic, declaration))
-        });
-        declared.collect()
     }
 
     /// `None` if the partition cannot be reached, or is empty: the notifier then has no position.

@@ -26,7 +26,7 @@ use super::machine::{NotifierMachine, Reply, Request};
 use super::receivers::Receivers;
 use super::records::Place;
 use super::state::Event;
-use super::topics::{AlertTopic, AlertTopics};
+use super::topics::{AlertTopic, alert_topics};
 
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Bounds the records of one read after decompression. The rest is read again.
@@ -112,7 +112,6 @@ pub(crate) async fn read_into<M: Serving>(
         positions,
         sources: BTreeMap::new(),
         topics: None,
-        declared: AlertTopics::default(),
     };
     let changed = Arc::new(Notify::new());
     let mut has_caught_up = false;
@@ -146,15 +145,14 @@ struct Reader<M: Serving> {
     sources: BTreeMap<Place, Source>,
     /// The topics that the notifier was told of.
     topics: Option<BTreeSet<Uuid>>,
-    declared: AlertTopics,
 }
 
 impl<M: Serving> Reader<M> {
-    fn alert_topics(&mut self) -> Vec<AlertTopic> {
+    fn alert_topics(&self) -> Vec<AlertTopic> {
         let Surroundings {
             node, receivers, ..
         } = &self.surroundings;
-        self.declared.list(node, &receivers.borrow().topics)
+        alert_topics(node, &receivers.borrow().topics)
     }
 
     /// Opens the partitions of new alert topics, and closes those of deleted ones. Returns whether

@@ -1,11 +1,10 @@
 //! Finds the alert topics of the cluster, and reads the names of their rules.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_config::AGGREGATION;
-use streamgauge_engine::declaration::yaml::{self, Kind, Node as Yaml};
+use streamgauge_cluster::controller::image::{DeclaredJobs, Image, Topic};
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;
 
@@ -21,85 +20,63 @@ pub struct AlertTopic {
 
 /// The topics that declare alert rules, that of links, and those of `others` that exist.
 pub fn alert_topics(node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
-    AlertTopics::default().list(node, others)
+    node.controller.read(|image| {
+        let mut all = Vec::from_iter(with_rules(image).map(|(topic, _)| topic));
+        for name in others.iter().map(String::as_str).chain([LINK_ALERTS_TOPIC]) {
+            let topic = image
+                .topic(name)
+                .filter(|_| all.iter().all(|it| it.name != name));
+            all.extend(topic.map(|topic| AlertTopic::of(topic, Vec::new())));
+        }
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    })
 }
 
-/// For a caller that asks repeatedly: parses only the declarations that have changed.
-#[derive(Default)]
-pub(crate) struct AlertTopics {
-    /// The declaration of each job at the last call, with its rules.
-    parsed: BTreeMap<Uuid, (String, Option<Vec<String>>)>,
+/// The topics that declare alert rules, each with its declaration.
+pub(crate) fn with_rules(image: &Image) -> impl Iterator<Item = (AlertTopic, Arc<Declaration>)> {
+    let jobs = image.jobs().filter(|(_, job)| !job.rules.is_empty());
+    jobs.filter_map(|(topic_id, job)| {
+        let rules = job.rules.iter().map(|rule| rule.alert.text.clone());
+        let topic = AlertTopic::of(image.topic_by_id(topic_id)?, rules.collect());
+        Some((topic, Arc::clone(job)))
+    })
 }
 
-impl AlertTopics {
-    /// See [`alert_topics`].
-    pub fn list(&mut self, node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
-        let mut before = std::mem::take(&mut self.parsed);
-        node.controller.read(|image| {
-            let topics = image.topics().filter_map(|topic| {
-                let declaration = topic.configs.get(AGGREGATION);
-                let rules = declaration.and_then(|text| {
-                    let known = before
-                        .remove(&topic.topic_id)
-                        .filter(|(known, _)| known == text);
-                    let parsed = known.unwrap_or_else(|| (text.clone(), rules(text)));
-                    self.parsed
-                        .entry(topic.topic_id)
-                        .or_insert(parsed)
-                        .1
-                        .clone()
-                });
-                let rules = match rules {
-                    Some(rules) => rules,
-                    None if others.contains(&topic.name) || topic.name == LINK_ALERTS_TOPIC => {
-                        Vec::new()
-                    }
-                    None => return None,
-                };
-                Some(AlertTopic {
-                    name: topic.name.clone(),
-                    topic_id: topic.topic_id,
-                    partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-                    rules,
-                })
-            });
-            topics.collect()
-        })
+impl AlertTopic {
+    fn of(topic: &Topic, rules: Vec<String>) -> AlertTopic {
+        AlertTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            rules,
+        }
     }
-}
-
-/// The names of a declaration's alerts; `None` if it declares no rules.
-fn rules(declaration: &str) -> Option<Vec<String>> {
-    // Most declarations are of aggregations, and need not be parsed.
-    if !declaration.contains("rules") {
-        return None;
-    }
-    let documents = yaml::documents(declaration).ok()?;
-    let rules = entry(&documents.first()?.root, "rules")?;
-    let Kind::List(rules) = &rules.kind else {
-        return None;
-    };
-    let names = rules.iter().filter_map(|rule| entry(rule, "alert"));
-    Some(names.map(|name| name.place.text.clone()).collect())
-}
-
-fn entry<'y>(node: &'y Yaml, name: &str) -> Option<&'y Yaml> {
-    let Kind::Map(entries) = &node.kind else {
-        return None;
-    };
-    let found = entries.iter().find(|(key, _)| key.text == name);
-    found.map(|(_, value)| value)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::rules;
+    use streamgauge_cluster::controller::record::MetadataRecord;
+    use streamgauge_config::AGGREGATION;
+
+    use super::*;
 
     #[test]
     fn only_declarations_with_rules_make_alerts() {
+        let rules = |text: &str| {
+            let mut image = Image::default();
+            image.apply(MetadataRecord::Topic {
+                name: "a".to_owned(),
+                topic_id: Uuid::nil(),
+                partitions: vec![vec![1]],
+                witnesses: Vec::new(),
+                configs: [(AGGREGATION.to_owned(), text.to_owned())].into(),
+            });
+            with_rules(&image).next().map(|(topic, _)| topic.rules)
+        };
         let alerts = "topic: a\nfrom: { topic: b }\nrules:\n  - alert: Low\n    expr: n < 1\n";
         assert_eq!(rules(alerts), Some(vec!["Low".to_owned()]));
-        for other in ["topic: rules\naggregate: { n: count(*) }\n", "", "rules: 5"] {
+        for other in ["topic: a\nfrom: { topic: rules }\n", "", "rules: 5"] {
             assert_eq!(rules(other), None, "{other}");
         }
     }

@@ -132,8 +132,6 @@ pub enum NoSeries {
 /// See the file's head.
 pub struct Results {
     cluster: Arc<dyn JobCluster>,
-    /// The topics that were asked for, by name.
-    topics: Mutex<HashMap<String, Arc<Compiled>>>,
     tables: Arc<Mutex<Tables>>,
     histories: history::Histories,
     revisions: Arc<revisions::RevisionIndex>,
@@ -201,7 +199,6 @@ impl Results {
         Results {
             revisions: Arc::default(),
             cluster,
-            topics: Mutex::default(),
             tables: Arc::default(),
             histories: history::Histories::default(),
             listings: Semaphore::new(LISTINGS_MAX),
@@ -245,33 +242,20 @@ impl Results {
 
     fn compiled(&self, name: &str) -> Result<Arc<Compiled>, ResultsError> {
         let Some(derived) = self.cluster.derived_topic(name) else {
-            lock(&self.topics).remove(name);
             return Err(match self.cluster.topic(name) {
                 Some(_) => ResultsError::NotDerived(name.to_owned()),
                 None => ResultsError::NoTopic(name.to_owned()),
             });
         };
-        let known = lock(&self.topics).get(name).cloned();
-        if let Some(known) = known.filter(|known| known.is_current(&derived, &*self.cluster)) {
-            return Ok(known);
-        }
-        let compiled = Arc::new(Compiled::new(derived, &*self.cluster));
-        let mut topics = lock(&self.topics);
-        if topics.len() == topics.capacity() {
-            topics.retain(|name, _| self.cluster.derived_topic(name).is_some());
-        }
-        topics.insert(name.to_owned(), Arc::clone(&compiled));
-        Ok(compiled)
+        Ok(Compiled::of(&derived, &*self.cluster))
     }
 
     /// Every topic with results, in the order of their names. Each is that of [`Results::charted`]
     /// if it has one.
     pub fn topics(&self) -> Vec<Arc<ResultTopic>> {
-        let names = self.cluster.derived_topics().into_iter();
-        let mut names: Vec<String> = names.map(|derived| derived.name).collect();
-        names.sort_unstable();
-        lock(&self.topics).retain(|name, _| names.binary_search(name).is_ok());
-        let compiled = names.iter().filter_map(|name| self.compiled(name).ok());
+        let mut all = self.cluster.derived_topics();
+        all.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        let compiled = all.iter().map(|it| Compiled::of(it, &*self.cluster));
         let topics = compiled.filter_map(|it| it.series.clone().or(it.topic.clone()).ok());
         topics.collect()
     }

@@ -6,9 +6,11 @@
 //! [`crate::compiled::plan::Latest`]. Other jobs, and all readers of tables, get a
 //! [binding](super::binding) that makes their scans take upserts.
 
-use super::check::{CHAIN_JOBS_MAX, SourceTopic, parse};
+use std::sync::Arc;
+
+use super::catalogue::{SourceTopic, writer_of};
 use crate::compiled::plan::Plan;
-use crate::query::declaration::{Declaration, ResultKey};
+use crate::query::declaration::{CHAIN_JOBS_MAX, Declaration, ResultKey};
 use crate::query::event_time::EventTime;
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::windowing::emission::Emission;
@@ -31,15 +33,12 @@ pub struct Changelog {
 impl Changelog {
     /// `None` if the records of the topic are appended, or are the rows of a table.
     pub fn of(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<Changelog> {
-        let mut filters = Vec::new();
+        let mut filters = Vec::<Arc<Plan>>::new();
         let mut topic = topic.to_owned();
         for _ in 0..CHAIN_JOBS_MAX {
-            let SourceTopic::Derived(text) = find(&topic) else {
-                return None;
-            };
-            let job = parse(&text).ok()?;
-            let plan = Plan::compile(&job).ok()?;
-            if makes_table(&job, &plan) {
+            let writer = writer_of(&find(&topic))?;
+            let plan = writer.plan()?;
+            if makes_table(writer.job()?, plan) {
                 return None;
             }
             // Without reports by the clock, nothing revises these results.
@@ -47,11 +46,11 @@ impl Changelog {
                 return None;
             }
             if !plan.writes_records() || plan.writes_upserts() {
-                let origin = Changelog::of_aggregation(&plan);
-                return filters.iter().rev().try_fold(origin, Changelog::after);
+                let origin = Changelog::of_aggregation(plan);
+                return (filters.iter().rev()).try_fold(origin, |it, filter| it.after(filter));
             }
             topic.clone_from(&plan.source.topic);
-            filters.push(plan);
+            filters.push(Arc::clone(plan));
         }
         None
     }
@@ -123,10 +122,12 @@ pub fn lag_of_appended_revisions(
 
 /// True if a job makes the topic, and each record replaces the row of its key for good.
 pub(super) fn is_table(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> bool {
-    let SourceTopic::Derived(text) = find(topic) else {
-        return false;
-    };
-    parse(&text).is_ok_and(|job| Plan::compile(&job).is_ok_and(|plan| makes_table(&job, &plan)))
+    let writer = writer_of(&find(topic));
+    writer.is_some_and(|it| {
+        it.job()
+            .zip(it.plan())
+            .is_some_and(|(job, plan)| makes_table(job, plan))
+    })
 }
 
 /// Under a declared key, the rows of one window may replace those of another.

@@ -4,12 +4,15 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use super::catalogue::SourceTopic;
+use super::catalogue::{self, Definition, writer_of};
 use super::change::{Change, check_change};
 pub use super::changelog::source_warnings;
 use super::changelog::upserts_of;
+pub use super::documents::CompileFailure;
+use super::documents::{FILE_NAME, in_lines};
 pub use super::growth::state_warnings;
 use super::parallelism::fits_layout_of;
-use super::parsed::Parsed;
 use crate::compiled::alert::rule_title;
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules_over;
@@ -17,43 +20,8 @@ pub use crate::compiled::plan::alerts::{check_rules_among, compile_rules};
 use crate::query::declaration::{Declaration, bindings, legacy, planner};
 use crate::types::diagnostic::Diagnostic;
 
-/// Stands for the file name in the mistakes of a declaration:
-/// `aggregation:line:column: field: reason`.
-const FILE_NAME: &str = "aggregation";
-
 /// The most jobs of a chain that are looked at. Earlier releases accepted cycles of jobs.
 pub const CHAIN_JOBS_MAX: u32 = crate::query::declaration::CHAIN_JOBS_MAX;
-
-/// What is known of the topic that alert rules are judged on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SourceTopic {
-    Missing,
-    /// No aggregation makes it.
-    Plain,
-    /// This is its declaration.
-    Derived(String),
-}
-
-impl SourceTopic {
-    /// A topic that exists, with its config `aggregation`.
-    pub fn of(declaration: Option<&str>) -> SourceTopic {
-        match declaration.filter(|text| !text.trim().is_empty()) {
-            None => SourceTopic::Plain,
-            Some(text) => SourceTopic::Derived(text.to_owned()),
-        }
-    }
-}
-
-/// Why a declaration cannot be compiled.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CompileFailure {
-    /// One line for each mistake.
-    #[error("{0}")]
-    Mistakes(String),
-    /// The rules cannot be judged before there is an aggregation that makes the source topic.
-    #[error("{0}")]
-    NoSource(String),
-}
 
 /// Checks whether the declaration of `topic` may change from `old` to `new`. `partitions` is the
 /// number of partitions that the topic has or will have. Empty text counts as no declaration.
@@ -89,7 +57,7 @@ pub fn check_aggregation(
     }
     // The controller chooses the planner, whatever the text says.
     let new = planner::unmarked(&new);
-    let has_rules = |text: &str| parse(text).ok().map(|declared| !declared.rules.is_empty());
+    let has_rules = |text: &str| catalogue::declaration(text).map(|job| !job.rules.is_empty());
     if old
         .as_deref()
         .and_then(has_rules)
@@ -110,9 +78,9 @@ pub fn check_aggregation(
     let new = match compile_over(topic, &new, &find) {
         Ok(new) => new,
         Err(CompileFailure::NoSource(reason)) => {
-            return match parse(&new) {
+            return match catalogue::declaration(&new) {
                 // The topic may still be created, like the source of any aggregation.
-                Ok(new) if find(&new.from.topic) == SourceTopic::Missing => {
+                Some(new) if find(&new.from.topic) == SourceTopic::Missing => {
                     check_partitions(new.partitions)
                 }
                 _ => Err(reason),
@@ -148,7 +116,7 @@ pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32)
     if parts.is_empty() && !fits_layout_of(old, new) {
         parts.push("the stages".to_owned());
     }
-    if parse(new).is_ok_and(|new| new.partitions > Some(partitions)) {
+    if catalogue::declaration(new).is_some_and(|new| new.partitions > Some(partitions)) {
         parts.push("partitions".to_owned());
     }
     parts
@@ -220,7 +188,17 @@ pub fn compile_over(
     text: &str,
     find: impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
-    compile_parsed(topic, &parse(text)?, &find)
+    let definition = Definition::of(text);
+    let job = definition.declaration()?;
+    if job.topic != topic {
+        return Err(CompileFailure::Mistakes(format!(
+            "{FILE_NAME}: topic: the declaration is of '{}', but this topic is '{topic}'",
+            job.topic
+        )));
+    }
+    definition
+        .own_plan()
+        .map_or_else(|| rules_over_source(job, &find), Ok)
 }
 
 /// Like [`compile_over`], for stored rules whose source may have changed. Rules and annotations
@@ -230,11 +208,14 @@ pub fn compile_skipping_rules(
     text: &str,
     find: impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
-    let mut declaration = parse(text)?;
-    let failure = match compile_parsed(topic, &declaration, &find) {
-        Err(failure @ CompileFailure::Mistakes(_)) if !declaration.rules.is_empty() => failure,
+    let failure = match compile_over(topic, text, &find) {
+        Err(failure @ CompileFailure::Mistakes(_)) => failure,
         compiled => return compiled,
     };
+    let mut declaration = parse(text)?;
+    if declaration.rules.is_empty() || declaration.topic != topic {
+        return Err(failure);
+    }
     let SourceTopic::Derived(source) = find(&declaration.from.topic) else {
         return Err(failure);
     };
@@ -242,7 +223,7 @@ pub fn compile_skipping_rules(
     if declaration.rules.is_empty() {
         return Err(failure);
     }
-    let mut plan = compile_parsed(topic, &declaration, &find)?;
+    let mut plan = rules_over_source(&declaration, &find)?;
     if let Some(rules) = &mut plan.rules {
         Arc::make_mut(rules).skipped = skipped;
     }
@@ -280,20 +261,10 @@ pub fn remove_misfits_over(
     removed
 }
 
-fn compile_parsed(
-    topic: &str,
+fn rules_over_source(
     declaration: &Declaration,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
-    if declaration.topic != topic {
-        return Err(CompileFailure::Mistakes(format!(
-            "{FILE_NAME}: topic: the declaration is of '{}', but this topic is '{topic}'",
-            declaration.topic
-        )));
-    }
-    if declaration.rules.is_empty() {
-        return Plan::compile(declaration).map_err(|mistakes| in_lines(&mistakes));
-    }
     let source = &declaration.from.topic;
     let text = match find(source) {
         SourceTopic::Derived(text) => text,
@@ -315,16 +286,16 @@ fn compile_parsed(
             "the declaration of source topic '{source}' has errors: {failure}"
         ))
     };
-    let made_by = parse(&text).map_err(of_source)?;
+    let writer = Definition::of(&text);
+    let made_by = writer.declaration().map_err(of_source)?;
     let exists = |topic: &str| find(topic) != SourceTopic::Missing;
-    let plan = Plan::compile(&made_by).ok();
-    if let Some(missing) = plan.as_ref().and_then(|it| it.unknown_results(exists)) {
+    if let Some(missing) = writer.plan().and_then(|it| it.unknown_results(exists)) {
         return Err(CompileFailure::NoSource(format!(
             "'{source}' reads the results in '{missing}', which does not exist; help: apply the \
              declaration that creates it"
         )));
     }
-    rules_plan(declaration, &made_by, find).map_err(|mistakes| in_lines(&mistakes))
+    rules_plan(declaration, made_by, find).map_err(|mistakes| in_lines(&mistakes))
 }
 
 /// Compiles alert rules over the results of `source`. `find` looks up the topics that lead to it.
@@ -355,10 +326,7 @@ fn with_stored_layout(plan: Plan, job: &Declaration) -> Plan {
 }
 
 fn job_of(topic: SourceTopic) -> Option<Declaration> {
-    match topic {
-        SourceTopic::Derived(text) => parse(&text).ok(),
-        SourceTopic::Missing | SourceTopic::Plain => None,
-    }
+    writer_of(&topic)?.job().map(|job| Declaration::clone(job))
 }
 
 /// Compiles a job without rules so that it takes the revisions of its source, if that has any.
@@ -378,11 +346,9 @@ fn source_disorder_ms(
     jobs_left: &Cell<u32>,
 ) -> i64 {
     let of_source = |source: &str| {
-        let SourceTopic::Derived(text) = find(source) else {
-            return None;
-        };
-        let made_by = compile(source, &text).ok()?;
-        Some(made_by.result_disorder_ms(source_disorder_ms(&made_by, find, jobs_left)))
+        let writer = writer_of(&find(source))?;
+        let made_by = writer.plan()?;
+        Some(made_by.result_disorder_ms(source_disorder_ms(made_by, find, jobs_left)))
     };
     // Joins make a tree of the chain, so all branches share the bound.
     let take_job = |_: &&str| jobs_left.replace(jobs_left.get().saturating_sub(1)) > 0;
@@ -395,30 +361,12 @@ fn source_disorder_ms(
 
 /// The topic that a declaration reads; `None` if the declaration has mistakes.
 pub fn source_topic(text: &str) -> Option<String> {
-    Some(parse(text).ok()?.from.topic)
+    Some(catalogue::declaration(text)?.from.topic.clone())
 }
 
 /// Reads the config `aggregation`.
 pub fn parse(text: &str) -> Result<Declaration, CompileFailure> {
-    static PARSED: Parsed = Parsed::new();
-    PARSED.get_or_parse(text, || parse_one(text))
-}
-
-fn parse_one(text: &str) -> Result<Declaration, CompileFailure> {
-    let mut declarations =
-        Declaration::parse_all(text, FILE_NAME).map_err(|mistakes| in_lines(&mistakes))?;
-    match (declarations.pop(), declarations.len()) {
-        (Some(declaration), 0) => Ok(declaration),
-        (_, others) => Err(CompileFailure::Mistakes(format!(
-            "{FILE_NAME}: one declaration is needed, not {}",
-            others + 1
-        ))),
-    }
-}
-
-pub(super) fn in_lines(mistakes: &[Diagnostic]) -> CompileFailure {
-    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-    CompileFailure::Mistakes(lines.join("\n"))
+    Ok(Declaration::clone(Definition::of(text).declaration()?))
 }
 
 #[cfg(test)]

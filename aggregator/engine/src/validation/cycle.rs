@@ -2,13 +2,19 @@
 //! enters such a cycle is processed for ever.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
-use super::check::parse;
+use super::catalogue;
 use crate::query::declaration::Declaration;
 
 /// Fails if an output of `job` leads back to one of its sources. `others` has the topic and the
 /// declaration of each job that exists; an earlier declaration of `job` is ignored.
 pub fn check_cycles(job: &Declaration, others: &[(&str, &str)]) -> Result<(), String> {
+    check_cycles_among(job, &declared(others))
+}
+
+/// [`check_cycles`] for declarations that the caller has from the catalogue.
+pub fn check_cycles_among(job: &Declaration, others: &[Arc<Declaration>]) -> Result<(), String> {
     let mut paths = paths_from(job, others).into_iter();
     let Some((_, path)) = paths.find(|(topic, _)| reads(job, topic)) else {
         return Ok(());
@@ -22,29 +28,25 @@ pub fn check_cycles(job: &Declaration, others: &[(&str, &str)]) -> Result<(), St
 
 /// The topics that the outputs of `job` lead to, and which it therefore must not read.
 pub fn fed_by(job: &Declaration, others: &[(&str, &str)]) -> BTreeSet<String> {
-    let paths = paths_from(job, others).into_iter();
+    let paths = paths_from(job, &declared(others)).into_iter();
     paths.map(|(topic, _)| topic).collect()
 }
 
+fn declared(jobs: &[(&str, &str)]) -> Vec<Arc<Declaration>> {
+    Vec::from_iter(jobs.iter().filter_map(|it| catalogue::declaration(it.1)))
+}
+
 /// Each topic that an output of `job` leads to, with its path. The shortest come first.
-fn paths_from(job: &Declaration, others: &[(&str, &str)]) -> Vec<(String, String)> {
+fn paths_from(job: &Declaration, others: &[Arc<Declaration>]) -> Vec<(String, String)> {
     let mut open: VecDeque<(String, String)> = outputs(job).collect();
     let (mut paths, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some((topic, path)) = open.pop_front() {
         if !seen.insert(topic.clone()) {
             continue;
         }
-        // Parsing is slow. A text names a topic literally, unless it has escapes.
-        let candidates = others.iter().filter(|(name, text)| {
-            *name != job.topic && (text.contains(&topic) || text.contains('\\'))
-        });
-        for reader in candidates.filter_map(|(_, text)| parse(text).ok()) {
-            if reads(&reader, &topic) {
-                open.extend(
-                    outputs(&reader).map(|(next, name)| (next, format!("{path} -> {name}"))),
-                );
-            }
-        }
+        let readers = (others.iter()).filter(|it| it.topic != job.topic && reads(it, &topic));
+        let outputs = readers.flat_map(|reader| outputs(reader));
+        open.extend(outputs.map(|(next, name)| (next, format!("{path} -> {name}"))));
         paths.push((topic, path));
     }
     paths

@@ -13,6 +13,26 @@ use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 
+/// Stands for the file name in the mistakes of a declaration:
+/// `aggregation:line:column: field: reason`.
+pub(super) const FILE_NAME: &str = "aggregation";
+
+/// Why a declaration cannot be compiled.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CompileFailure {
+    /// One line for each mistake.
+    #[error("{0}")]
+    Mistakes(String),
+    /// The rules cannot be judged before there is an aggregation that makes the source topic.
+    #[error("{0}")]
+    NoSource(String),
+}
+
+pub(super) fn in_lines(mistakes: &[Diagnostic]) -> CompileFailure {
+    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+    CompileFailure::Mistakes(lines.join("\n"))
+}
+
 /// Everything that a file declares.
 #[derive(Clone, Debug, Default)]
 pub struct Documents {
@@ -114,7 +134,25 @@ impl Redeclare for AdHocJob {
     }
 }
 
-fn validated(mut file: File, text: &str) -> Result<Documents, Vec<Diagnostic>> {
+/// The jobs in a stored text, each with the plan that its validation has compiled. Rules have none.
+pub(super) fn parse_with_plans(
+    text: &str,
+) -> Result<Vec<(Declaration, Option<Plan>)>, Vec<Diagnostic>> {
+    let mut plans = Vec::new();
+    let file = File::read(text, FILE_NAME, None)?;
+    let jobs = validated_by(file, text, |plan| plans.push(plan))?.declarations;
+    Ok(jobs.into_iter().zip(plans).collect())
+}
+
+fn validated(file: File, text: &str) -> Result<Documents, Vec<Diagnostic>> {
+    validated_by(file, text, drop)
+}
+
+fn validated_by(
+    mut file: File,
+    text: &str,
+    mut take_plan: impl FnMut(Option<Plan>),
+) -> Result<Documents, Vec<Diagnostic>> {
     let mut declarations = Vec::new();
     for Draft {
         mut declaration,
@@ -122,7 +160,10 @@ fn validated(mut file: File, text: &str) -> Result<Documents, Vec<Diagnostic>> {
     } in file.jobs.drain(..)
     {
         match required_by_expressions(&declaration) {
-            Ok(required) => declaration.required.raise(required),
+            Ok((required, plan)) => {
+                declaration.required.raise(required);
+                take_plan(plan);
+            }
             Err(mut errors) => {
                 if declaration.sql.is_some() {
                     name_statement(&mut errors);
@@ -149,10 +190,10 @@ fn validated(mut file: File, text: &str) -> Result<Documents, Vec<Diagnostic>> {
     }
 }
 
-/// Compiles the expressions of a job, and returns the level that they need.
-fn required_by_expressions(job: &Declaration) -> Result<Required, Vec<Diagnostic>> {
+/// Compiles the expressions of a job, and returns the level that they need, and its plan.
+fn required_by_expressions(job: &Declaration) -> Result<(Required, Option<Plan>), Vec<Diagnostic>> {
     if job.rules.is_empty() {
-        return Plan::compile(job).map(|plan| plan.required());
+        return Plan::compile(job).map(|plan| (plan.required(), Some(plan)));
     }
     check_alone(job)?;
     let compilation = Compilation::begin();
@@ -163,5 +204,8 @@ fn required_by_expressions(job: &Declaration) -> Result<Required, Vec<Diagnostic
     let compiled = of_rules
         .flatten()
         .flat_map(|it| over_any_results(&it.text, &compilation));
-    Ok(compiled.map(|it| it.required).max().unwrap_or_default())
+    Ok((
+        compiled.map(|it| it.required).max().unwrap_or_default(),
+        None,
+    ))
 }

@@ -7,7 +7,6 @@
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Aggregate, Edge, Kind, Over, OverCall, Tree};
 use crate::parser::Truncation;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, Limits, Text};
 use crate::query::logical::{Firing, JoinBound};
 use crate::types::diagnostic::Diagnostic;
@@ -94,7 +93,7 @@ fn on_time_key(job: &Declaration, plan: &Plan) -> Option<Diagnostic> {
 fn growths<'p>(job: &'p Declaration, plan: &'p Plan) -> Vec<(Growth<'p>, Option<&'p Text>)> {
     let mut found = Vec::new();
     // The job that makes a table answers for its size.
-    let tables = Bindings::of(&job.text).tables;
+    let tables = &job.bindings.tables;
     for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
         let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
         let growth = match (time, scan) {

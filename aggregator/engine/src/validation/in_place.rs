@@ -5,7 +5,8 @@
 //! its log, and compiles earlier declarations for the batches before that.
 
 use super::binding::with_retention;
-use super::check::{check_handover, compile, parse};
+use super::catalogue::{self, Definition};
+use super::check::{check_handover, compile};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind, Node, Tree};
 use crate::query::declaration::bindings::Bindings;
@@ -32,17 +33,18 @@ fn change(
 ) -> Option<Result<String, &'static str>> {
     let bindings = Bindings {
         changed: true,
-        ..Bindings::of(old)
+        ..catalogue::bindings(old)
     };
     let text = with_retention(bindings.apply_to(new));
-    let (old_job, new_job) = (parse(old).ok()?, parse(&text).ok()?);
-    let (before, after) = (Plan::compile(&old_job).ok()?, Plan::compile(&new_job).ok()?);
+    let (was, is) = (Definition::of(old), Definition::of(&text));
+    let (old_job, new_job) = (was.job()?, is.job()?);
+    let (before, after) = (was.own_plan()?, is.own_plan()?);
     let (old_tree, new_tree) = (before.tree.as_ref()?, after.tree.as_ref()?);
     let is_possible = !legacy::is_marked(old)
         && check_handover(topic, old, &text).is_err()
         && new_job.partitions <= Some(partitions)
         && old_job.topic_patterns() == new_job.topic_patterns()
-        && before.fixed_text(&old_job, &after)? == after.fixed_text(&new_job, &before)?;
+        && before.fixed_text(old_job, &after)? == after.fixed_text(new_job, &before)?;
     if !is_possible {
         return None;
     }
@@ -76,7 +78,7 @@ fn keeps_exchanges(old: &Plan, new: &Plan) -> bool {
 
 /// The text `new`, which was bound anew, for the version that goes on from `old`.
 pub fn continuing(old: &str, new: &str) -> String {
-    let (old, own) = (Bindings::of(old), Bindings::of(new));
+    let (old, own) = (catalogue::bindings(old), catalogue::bindings(new));
     if (own.changed, own.retention) == (old.changed, old.retention) {
         return new.to_owned();
     }
@@ -90,18 +92,18 @@ pub fn continuing(old: &str, new: &str) -> String {
 
 /// True for the text of a version that has been changed in place.
 pub fn is_changed(text: &str) -> bool {
-    Bindings::of(text).changed
+    catalogue::bindings(text).changed
 }
 
 /// The plan of an earlier declaration of the version whose text is now `current`. It reads the
 /// topics that patterns have discovered since.
 pub fn earlier_plan(topic: &str, earlier: &str, current: &str) -> Result<Plan, String> {
-    let own = Bindings::of(earlier);
+    let own = catalogue::bindings(earlier);
     let bindings = Bindings {
         changed: own.changed,
         retention: own.retention,
         planner: own.planner,
-        ..Bindings::of(current)
+        ..catalogue::bindings(current)
     };
     let text = bindings.apply_to(earlier);
     compile(topic, &text)?.laid_out(&text)
@@ -133,7 +135,7 @@ fn ttl_changes<'t>(
 /// Says what a change in place does to the state and the results; `None` for any other change.
 pub fn describe(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
     let text = changed_text(topic, old, new, partitions)?;
-    let (before, after) = (compile(topic, old).ok()?, compile(topic, &text).ok()?);
+    let (before, after) = (catalogue::plan(old)?, catalogue::plan(&text)?);
     let (old, new) = (before.tree.as_deref()?, after.tree.as_deref()?);
     let mut notes = vec!["the job continues with its state".to_owned()];
     if let Some((before, after)) = old.running_total().zip(new.running_total()) {

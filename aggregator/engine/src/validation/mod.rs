@@ -1,6 +1,7 @@
 //! Validates a declaration against its source topics and against the job that it replaces.
 
 pub mod binding;
+pub mod catalogue;
 pub mod change;
 pub mod changelog;
 pub mod check;
@@ -9,4 +10,3 @@ pub(crate) mod documents;
 mod growth;
 pub mod in_place;
 pub mod parallelism;
-mod parsed;

@@ -2,7 +2,7 @@
 //! [bindings](crate::query::declaration::bindings). The state of each key lies in one partition of
 //! that layout, so a version keeps it whatever becomes of its topics and its declaration.
 
-use super::check::parse;
+use super::catalogue::{self, Definition};
 use crate::compiled::layout::Layout;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
@@ -25,7 +25,7 @@ pub fn lay_out_over(
     partitions_of: impl Fn(&str) -> Option<i32>,
 ) -> String {
     // So every broker arrives at the layout that the controller has chosen.
-    let cores = Bindings::of(text).layout.and_then(|it| it.cores);
+    let cores = catalogue::bindings(text).layout.and_then(|it| it.cores);
     lay_out_on(cores, text, upserts, targets, partitions_of)
 }
 
@@ -71,9 +71,9 @@ fn choose(
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
 ) -> Option<Layout> {
-    let job = parse(text).ok().filter(|job| job.rules.is_empty())?;
-    let plan = Plan::compile(&job).ok()?.with_upserts(upserts);
-    if let Some(declared) = job.parallelism {
+    let definition = Definition::of(text);
+    let plan = Plan::clone(definition.plan()?).with_upserts(upserts);
+    if let Some(declared) = definition.job()?.parallelism {
         return plan.layout_for(declared, true, targets);
     }
     let sources = plan.source_topics().into_iter().filter_map(partitions_of);
@@ -89,33 +89,24 @@ fn choose(
 
 /// `new` with the layout of `old`, or without one if that has none.
 pub fn with_layout_of(old: &str, new: &str) -> String {
-    with(Bindings::of(old).layout, new)
+    with(catalogue::bindings(old).layout, new)
 }
 
 /// False if the plan of `new` cannot run in the stages that `old` has.
 pub(super) fn fits_layout_of(old: &str, new: &str) -> bool {
-    let fits = |layout| {
-        Some(
-            Plan::compile(&parse(new).ok()?)
-                .ok()?
-                .with_layout(&layout)
-                .is_ok(),
-        )
-    };
+    let fits = |layout| Some(Definition::of(new).own_plan()?.with_layout(&layout).is_ok());
     layout_of(old).and_then(fits).unwrap_or(true)
 }
 
 /// [`Plan::shares_derived_partitions`] of the version with this text.
 pub(crate) fn shares_partitions(text: &str) -> bool {
-    let plan = layout_of(text).and_then(|layout| {
-        let plan = Plan::compile(&parse(text).ok()?).ok()?;
-        plan.with_layout(&layout).ok()
-    });
+    let laid_out = |layout| Definition::of(text).own_plan()?.with_layout(&layout).ok();
+    let plan = layout_of(text).and_then(laid_out);
     plan.is_some_and(|plan| plan.shares_derived_partitions())
 }
 
 fn with(layout: Option<BoundLayout>, text: &str) -> String {
-    let bindings = Bindings::of(text);
+    let bindings = catalogue::bindings(text);
     match bindings.layout == layout {
         true => text.to_owned(),
         false => Bindings { layout, ..bindings }.apply_to(text),
@@ -124,7 +115,7 @@ fn with(layout: Option<BoundLayout>, text: &str) -> String {
 
 /// The layout among the bindings of a text.
 pub fn layout_of(text: &str) -> Option<Layout> {
-    let bound = Bindings::of(text).layout?;
+    let bound = catalogue::bindings(text).layout?;
     Some(Layout {
         parallelism: bound.parallelism,
         is_declared: bound.is_declared,
@@ -147,7 +138,7 @@ impl Plan {
     /// The parallelism that `text` declares, if a new version would have other stages by it than
     /// this plan, which is [laid out](Plan::laid_out) and has that many internal partitions.
     pub fn pending_parallelism(&self, text: &str, targets: i32, partitions: i32) -> Option<i32> {
-        let declared = parse(text).ok()?.parallelism?;
+        let declared = catalogue::declaration(text)?.parallelism?;
         let wanted = self.next_layout(text, targets, None)?.stages;
         let is_met = match self.layout() {
             Some(layout) => layout.stages == wanted,
@@ -183,6 +174,7 @@ impl Plan {
 mod tests {
     use super::*;
     use crate::query::declaration::planner;
+    use crate::validation::check::parse;
     use crate::validation::check::{as_written, compile};
 
     const TOTALS: &str = "topic: t\nfrom: { topic: s }\ntime: record\ngroup_by: [k]\n\

@@ -5,9 +5,10 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use streamgauge_engine::alert::Rules;
-use streamgauge_engine::check::compile;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::decode::PathStep;
 use streamgauge_engine::health::Sight;
@@ -18,20 +19,18 @@ use streamgauge_jobs::status::progress::Progress;
 /// By job. A rule may need any field of a job that is not listed.
 pub(crate) type NeededFields = BTreeMap<String, BTreeSet<String>>;
 
-/// The plans of jobs, each compiled only when its declaration has changed.
-#[derive(Default)]
-pub(crate) struct Plans(BTreeMap<String, (String, Option<Plan>)>);
+/// The plans of some jobs, by topic.
+pub(crate) struct Plans(BTreeMap<String, Arc<Plan>>);
 
 impl Plans {
-    /// Takes topics with their declarations. Returns the reasons of the jobs that lack a column.
-    pub fn misfits(&mut self, declarations: BTreeMap<String, String>) -> BTreeMap<String, String> {
-        (self.0).retain(|topic, (text, _)| declarations.get(topic) == Some(text));
-        for (topic, text) in declarations {
-            self.0.entry(topic).or_insert_with_key(|topic| {
-                let plan = compile(topic, &text).ok();
-                (text, plan)
-            });
-        }
+    /// Takes topics with their declarations.
+    pub fn of(jobs: impl IntoIterator<Item = (String, String)>) -> Plans {
+        let planned = |(topic, text): (String, String)| Some((topic, catalogue::plan(&text)?));
+        Plans(jobs.into_iter().filter_map(planned).collect())
+    }
+
+    /// The reasons of the jobs that lack a column.
+    pub fn misfits(&self) -> BTreeMap<String, String> {
         let topics = self.0.keys();
         let misfits = topics.filter_map(|topic| Some((topic.clone(), self.misfit(topic)?)));
         misfits.collect()
@@ -68,7 +67,7 @@ impl Plans {
     }
 
     fn plan(&self, topic: &str) -> Option<&Plan> {
-        self.0.get(topic)?.1.as_ref()
+        self.0.get(topic).map(Arc::as_ref)
     }
 
     fn misfit(&self, topic: &str) -> Option<String> {

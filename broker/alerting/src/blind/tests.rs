@@ -165,14 +165,11 @@ fn a_vanished_field_makes_only_the_rules_blind_that_depend_on_it() {
             format!("{text}time: record\naggregate: {{ {columns} }}"),
         )
     };
-    let (mut plans, rules) = (
-        Plans::default(),
-        parse(&RULES.replace("n < 1", "c < 1")).unwrap(),
-    );
-    plans.misfits(BTreeMap::from([
+    let rules = parse(&RULES.replace("n < 1", "c < 1")).unwrap();
+    let plans = Plans::of([
         job("minutes", "access", "a: sum(v), b: 2 * count(coupon)"),
         job("hours", "minutes", "n: sum(a), c: sum(b)"),
-    ]));
+    ]);
     for (field, rule) in [("v", "Many"), ("coupon", "Few")] {
         let progress = json!({ "blind_causes": [format!("missing field `{field}`")] });
         let (jobs, mut monitor) = (

@@ -2,7 +2,7 @@
 //! `time: append` depend on.
 
 use streamgauge_config::{BrokerConfig, BrokerLayers, TimestampType, TopicConfig};
-use streamgauge_engine::check::compile;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::plan::EventTime;
 
 use crate::controller::image::Image;
@@ -42,7 +42,7 @@ pub fn check_source_times(
     topic: &str,
     declaration: &str,
 ) -> Result<(), String> {
-    let Ok(plan) = compile(topic, declaration) else {
+    let Some(plan) = catalogue::plan(declaration).filter(|it| it.topic == topic) else {
         return Ok(());
     };
     for (source, time) in plan.inputs() {

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
-use streamgauge_engine::check::{check_aggregation, parse};
-use streamgauge_engine::cycle::check_cycles;
+use streamgauge_engine::catalogue;
+use streamgauge_engine::check::check_aggregation;
+use streamgauge_engine::cycle::check_cycles_among;
 use streamgauge_engine::version::Offsets;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::topic_id_for;
@@ -23,7 +24,7 @@ use super::job_versions::with_versions;
 use super::node::Node;
 use super::tiered_topics::check_tiering;
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
-use crate::controller::image::{Image, Topic};
+use crate::controller::image::{DeclaredJobs, Image, Topic};
 pub use crate::controller::job_steps::declaration_of;
 use crate::controller::namesakes::check_directories;
 use crate::controller::record::MetadataRecord;
@@ -152,16 +153,12 @@ pub fn check_job_cycles(
     changed: &BTreeMap<String, String>,
     declaration: &str,
 ) -> Result<(), String> {
-    let Ok(job) = parse(declaration) else {
+    let Some(job) = catalogue::declaration(declaration) else {
         return Ok(());
     };
-    let others = image.topics().filter_map(|topic| {
-        let text = changed
-            .get(&topic.name)
-            .or(topic.configs.get(AGGREGATION))?;
-        Some((topic.name.as_str(), text.as_str()))
-    });
-    check_cycles(&job, &others.collect::<Vec<_>>())
+    let kept = (image.jobs().map(|it| it.1)).filter(|it| !changed.contains_key(&it.topic));
+    let changed = changed.values().filter_map(|it| catalogue::declaration(it));
+    check_cycles_among(&job, &Vec::from_iter(kept.cloned().chain(changed)))
 }
 
 /// A derived topic is created only if its declaration can run.

@@ -4,8 +4,8 @@ use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_RESUME_BLOCKED, ConfigMap, RETENTION_CLOCK,
 };
+use streamgauge_engine::catalogue;
 use streamgauge_engine::check::compile_over;
-use streamgauge_engine::declaration::Declaration;
 
 use super::create_topics::declaration_of;
 use crate::controller::features::{Feature, Supports};
@@ -26,8 +26,8 @@ pub fn check_job_level(image: &Image, configs: &ConfigMap) -> Result<(), String>
     }
     let declared = configs
         .get(AGGREGATION)
-        .and_then(|text| Declaration::parse_all(text, AGGREGATION).ok());
-    let of_jobs = declared.iter().flatten().map(|job| {
+        .and_then(|text| catalogue::declaration(text));
+    let of_jobs = declared.iter().map(|job| {
         let find = |source: &str| declaration_of(image, source);
         let plan = compile_over(&job.topic, &job.text, find);
         let of_plan = plan.map_or(FIRST, |plan| plan.required_level());

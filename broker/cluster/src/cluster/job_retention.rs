@@ -1,8 +1,8 @@
 //! The default retention of new derived topics.
 
 use streamgauge_config::{AGGREGATION, BrokerLayers, ConfigMap, topic_definition};
-use streamgauge_engine::check::{SourceTopic, parse, series_plan};
-use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::catalogue::Definition;
+use streamgauge_engine::check::{SourceTopic, series_plan};
 use streamgauge_engine::plan::Plan;
 
 const RETENTION_MS: &str = "retention.ms";
@@ -22,7 +22,7 @@ pub fn default_retention(
     if configs.contains_key(RETENTION_MS) || !of_broker.is_empty() {
         return;
     }
-    let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
+    let job = configs.get(AGGREGATION).map(|text| Definition::of(text));
     if job.is_some_and(|job| writes_history(&job, find)) {
         configs.insert(RETENTION_MS.to_owned(), HISTORY_MS.to_string());
     }
@@ -30,20 +30,25 @@ pub fn default_retention(
 
 /// False for tables, which do not expire, and for single records, which may be as many as the
 /// source's.
-fn writes_history(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> bool {
+fn writes_history(definition: &Definition, find: &impl Fn(&str) -> SourceTopic) -> bool {
+    let Some(job) = definition.job() else {
+        return false;
+    };
     let is_per_window = || series_plan(job, find).is_ok_and(|it| !it.has_simultaneous_rows());
-    let is_windowed = |plan: Plan| {
+    let is_windowed = |plan: &Plan| {
         !plan.maintains_table()
             && (job.window.is_some()
                 || !plan.writes_records()
                 || plan.writes_upserts()
                 || is_per_window())
     };
-    !job.rules.is_empty() || Plan::compile(job).is_ok_and(is_windowed)
+    definition.plan().is_none_or(|plan| is_windowed(plan))
 }
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_engine::check::parse;
+
     use streamgauge_config::StaticSettings;
 
     use super::*;

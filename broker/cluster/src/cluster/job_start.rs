@@ -4,7 +4,7 @@
 //! All records that are produced after the declaration count nevertheless.
 
 use streamgauge_config::{AGGREGATION, ConfigMap};
-use streamgauge_engine::check::parse;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::Start;
 use streamgauge_engine::version::{Begin, Offsets, Position, Versions};
 
@@ -18,7 +18,7 @@ pub const UNKNOWN_END: i64 = i64::MAX;
 
 /// The source topics that a version with this declaration reads from their ends.
 pub fn latest_sources(declaration: &str, reset: Option<&Position>) -> Vec<String> {
-    let Ok(declared) = parse(declaration) else {
+    let Some(declared) = catalogue::declaration(declaration) else {
         return Vec::new();
     };
     let sources = declared.sources().filter(|source| match reset {

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
 use streamgauge_engine::binding::{self, bind, with_bindings_of, with_retention};
+use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::check::{
-    check_handover, compile, parse, parts_for_new_version, reset_clears, text_to_store,
+    check_handover, parts_for_new_version, reset_clears, text_to_store,
 };
 use streamgauge_engine::declaration::{Clock, Declaration, legacy, planner};
 use streamgauge_engine::in_place;
@@ -23,7 +24,7 @@ use super::job_detach::detach;
 use super::restored_jobs::{check_resume, unblock_for_reset};
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::features::{Feature, Supports};
-use crate::controller::image::{Image, Topic};
+use crate::controller::image::{DeclaredJobs, Image, Topic};
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
 use crate::controller::levels::{METADATA_VERSION, with_newest_planner};
@@ -34,7 +35,7 @@ pub const FORCE: &str = "force ";
 
 /// The number of partitions that a declaration adds to its topic, if any.
 pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
-    let declared = usize::try_from(parse(declaration).ok()?.partitions?).ok()?;
+    let declared = usize::try_from(catalogue::declaration(declaration)?.partitions?).ok()?;
     declared
         .checked_sub(topic.partitions.len())
         .filter(|added| *added > 0)
@@ -141,7 +142,8 @@ pub fn with_versions(
             "{METADATA_VERSION} is too low for a new version of a job; raise it with kafka-features"
         ));
     }
-    let declared = parse(new).map_err(|mistakes| mistakes.to_string())?;
+    let definition = Definition::of(new);
+    let declared = definition.declaration().map_err(|it| it.to_string())?;
     // The change would begin the reset again, which nobody has asked for.
     if let (None, [_, .., newest]) = (&reset, versions.all())
         && let Begin::Reset(from) = &newest.begin
@@ -180,7 +182,7 @@ pub fn with_versions(
     let changes_keys = changed
         .iter()
         .any(|part| matches!(&**part, "group_by" | "window" | "key"));
-    let plan = compile(name, new).ok();
+    let plan = definition.plan();
     // In an adopted topic, other producers' records may look like stale results.
     let may_delete = is_forced
         || !is_true(configs, AGGREGATION_ADOPTED)
@@ -191,7 +193,7 @@ pub fn with_versions(
         may_delete && image.supports(Feature::ResetTombstones) && !it.writes_records()
     });
     if let Some(position) = &reset {
-        check_position(image, &declared, position)?;
+        check_position(image, declared, position)?;
         let keeps_results = !clears_topic && *position != Position::Earliest;
         unblock_for_reset(configs, is_forced || keeps_results)?;
         if !is_forced && topic.is_some() && *position != Position::Latest {
@@ -201,7 +203,7 @@ pub fn with_versions(
             // The tombstone of a key without a window deletes only its last window for a rollup.
             let is_by_group = [old, new]
                 .iter()
-                .any(|it| compile(name, it).is_ok_and(|it| it.keeps_latest_only()));
+                .any(|it| catalogue::plan(it).is_some_and(|it| it.keeps_latest_only()));
             let has_other_keys = !clears_topic
                 && (replacing.is_none() || interrupts || is_by_group)
                 && (changes_keys || versions.has_changed_keys);
@@ -231,7 +233,7 @@ pub fn with_versions(
     if let Some(plan) = replacing {
         version.replace_results(plan, is_forced);
     }
-    versions.add(version, plan.as_ref())?;
+    versions.add(version, plan.map(Arc::as_ref))?;
     if image.supports(Feature::Upserts) {
         versions.note_reset();
         versions.has_changed_keys = !clears_topic && (versions.has_changed_keys || changes_keys);
@@ -284,8 +286,9 @@ pub fn text_for(
     let changed = kept.filter(|_| may_change_in_place(image, name));
     let changed = changed.and_then(|old| in_place::changed_text(name, old, &text, partitions));
     // The bindings may give the job a floor, beside which a TTL needs a higher level.
-    let is_known =
-        |text: &String| compile(name, text).is_ok_and(|it| it.required_level() <= image.level());
+    let is_known = |text: &String| {
+        catalogue::plan(text).is_some_and(|it| it.required_level() <= image.level())
+    };
     if let Some(changed) = changed.filter(is_known) {
         return Ok(changed);
     }
@@ -315,7 +318,7 @@ pub fn text_for(
     {
         return Ok(in_place::continuing(old, &with_layout_of(old, &bound)));
     }
-    let declared = parse(&bound).ok().and_then(|job| job.partitions);
+    let declared = catalogue::declaration(&bound).and_then(|job| job.partitions);
     let targets = declared.unwrap_or(partitions);
     let bound = match image.supports(Feature::RetentionClock) {
         true => with_retention(bound),
@@ -393,7 +396,7 @@ pub(super) fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Opt
     if !image.supports(Feature::Upserts) {
         return None;
     }
-    let plan = compile(topic, declaration).ok()?;
+    let plan = catalogue::plan(declaration).filter(|it| it.topic == topic)?;
     let changelog = Changelog::of(&plan.source.topic, &|source| declaration_of(image, source))?;
     let origin = image.topic(changelog.chain.first()?)?;
     let versions = image.versions_of(origin.topic_id);
@@ -415,21 +418,15 @@ pub(super) fn check_readers(
     let mut next = 0;
     while let Some(source) = rewritten.get(next).cloned() {
         next += 1;
-        let texts = image
-            .topics()
-            .filter_map(|other| other.configs.get(AGGREGATION));
-        let jobs = texts
-            .filter(|text| text.contains(&source))
-            .filter_map(|text| parse(text).ok());
-        for job in jobs.filter(|job| job.rules.is_empty()) {
+        for (_, job) in image.jobs().filter(|it| it.1.rules.is_empty()) {
             if job.sources().all(|read| read.topic != source) || rewritten.contains(&job.topic) {
                 continue;
             }
             // By a clock, a recomputed result falls into another window than the one before it.
             let takes_revisions = revisions_of(image, &job.topic, &job.text).is_some()
                 && (job.select.is_some() || job.time.clock.is_none())
-                || compile(&job.topic, &job.text)
-                    .is_ok_and(|plan| plan.maintains_table() && plan.reads_as_table(&source));
+                || catalogue::plan(&job.text)
+                    .is_some_and(|plan| plan.maintains_table() && plan.reads_as_table(&source));
             if has_other_keys || !takes_revisions {
                 let why = match has_other_keys {
                     true => ", since those of earlier groups or windows stay",
@@ -441,7 +438,7 @@ pub(super) fn check_readers(
                     job.topic
                 ));
             }
-            rewritten.push(job.topic);
+            rewritten.push(job.topic.clone());
         }
     }
     Ok(())

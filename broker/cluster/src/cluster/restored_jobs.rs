@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use std::sync::Arc;
+
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{
     AGGREGATION_ADOPTED, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESUME_BLOCKED,
     ConfigMap,
 };
-use streamgauge_engine::check::{compile, parse};
+use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::{Clock, Declaration, Start};
 use streamgauge_engine::in_place;
 use streamgauge_engine::plan::Plan;
@@ -41,14 +43,14 @@ pub fn guard(
     configs: &mut ConfigMap,
 ) -> Option<String> {
     let text = job_in(&topic.configs)?;
-    let (job, plan) = (parse(text).ok()?, compile(&topic.name, text).ok());
+    let (job, plan) = (catalogue::declaration(text)?, catalogue::plan(text));
     let review = Review {
         lost,
         topic,
         restored,
         job,
     };
-    let repeated = review.repeated_output(plan.as_ref());
+    let repeated = review.repeated_output(plan.as_deref());
     let is_harmful = repeated.is_some() || restored.contains_key(&topic.name);
     let harm = repeated.or_else(|| {
         let cause = review.other_input(text, plan.as_ref()?)?;
@@ -104,7 +106,7 @@ struct Review<'a> {
     lost: &'a Image,
     topic: &'a Topic,
     restored: &'a RestoredTopics,
-    job: Declaration,
+    job: Arc<Declaration>,
 }
 
 impl Review<'_> {

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap, is_dynamic_only,
 };
-use streamgauge_engine::check::{parse, reset_clears};
+use streamgauge_engine::catalogue;
+use streamgauge_engine::check::reset_clears;
 use streamgauge_engine::declaration::Clock;
 use streamgauge_engine::version::{Begin, Position, Version, Versions};
 use streamgauge_replica::topics::job_of;
@@ -219,7 +220,7 @@ fn pause_job(
     configs.insert(AGGREGATION_PAUSED.to_owned(), "true".to_owned());
     configs.insert(AGGREGATION_PAUSED_REASON.to_owned(), reason);
     default_cleanup_policy(Some(&topic.configs), configs);
-    let declared = parse(&text).ok().filter(|job| job.rules.is_empty())?;
+    let declared = catalogue::declaration(&text).filter(|job| job.rules.is_empty())?;
     let from = match declared.time.clock {
         Some(Clock::Processing) => Position::Latest,
         _ => Position::Earliest,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED};
-use streamgauge_engine::check::parse;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::version::Versions;
 use streamgauge_replica::topics::job_of;
 
@@ -87,7 +87,10 @@ impl SavedJob {
         texts.dedup();
         let mut topics = JobTopics::default();
         topics.outputs.push(self.topic.name.clone());
-        for job in texts.into_iter().flat_map(|it| parse(it)) {
+        for job in texts
+            .into_iter()
+            .filter_map(|it| catalogue::declaration(it))
+        {
             topics
                 .sources
                 .extend(job.sources().map(|it| it.topic.clone()));

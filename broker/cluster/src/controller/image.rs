@@ -8,6 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{ConfigImage, ConfigMap};
+use streamgauge_engine::catalogue::Definition;
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::version::Versions;
 use streamgauge_process::ids::base64;
 use streamgauge_security::policy::Change;
@@ -140,6 +142,9 @@ pub struct Image {
     owners: BTreeMap<Uuid, Arc<Caller>>,
     /// By derived topic. A job that has only ever had one version has no entry.
     job_versions: BTreeMap<Uuid, Arc<Versions>>,
+    /// Keeps this broker's jobs in the catalogue: by derived topic, the definition in its configs,
+    /// and then those of its versions.
+    definitions: BTreeMap<Uuid, Arc<[Arc<Definition>]>>,
     /// By derived topic.
     job_gaps: BTreeMap<Uuid, Arc<JobGaps>>,
     /// By topic and partition. A partition without gaps has no entry.
@@ -301,9 +306,8 @@ impl Image {
                 witnesses,
                 configs,
             } => {
-                self.names.insert(topic_id, name.clone());
                 let topic = Topic {
-                    name: name.clone(),
+                    name,
                     topic_id,
                     partitions,
                     founding_witnesses: witnesses,
@@ -311,7 +315,7 @@ impl Image {
                     aggregation_producer_id: None,
                     moved: BTreeMap::new(),
                 };
-                self.topics.insert(name, Arc::new(topic));
+                self.add(Piece::Topic(topic));
             }
             MetadataRecord::PartitionsAdded {
                 topic_id,
@@ -399,6 +403,7 @@ impl Image {
                     topic.aggregation_producer_id = None;
                     self.forget_job(topic_id);
                 }
+                self.define(topic_id);
             }
             MetadataRecord::BrokerConfigs { broker_id, configs } => {
                 self.broker_configs.insert(broker_id, configs);
@@ -428,6 +433,7 @@ impl Image {
                     && let Some(topic) = self.topic_mut(topic_id)
                 {
                     topic.configs = configs;
+                    self.define(topic_id);
                 }
                 if let Some(topic) = self.topic_mut(topic_id) {
                     topic.aggregation_producer_id = Some(producer_id);
@@ -444,6 +450,20 @@ impl Image {
         self.owners.remove(&topic_id);
         self.job_versions.remove(&topic_id);
         self.job_gaps.remove(&topic_id);
+        self.definitions.remove(&topic_id);
+    }
+
+    /// Call this after a change of the topic's configs or versions.
+    fn define(&mut self, topic_id: Uuid) {
+        if let Some(text) = self
+            .topic_by_id(topic_id)
+            .and_then(|it| job_in(&it.configs))
+        {
+            let versions = self.versions_of(topic_id).map_or(&[][..], |it| it.all());
+            let texts = std::iter::once(text).chain(versions.iter().map(|it| &it.declaration));
+            let all = texts.map(|text| Definition::of(text)).collect();
+            self.definitions.insert(topic_id, all);
+        }
     }
 
     /// All pieces of the image. [`Self::add`] puts them together again.
@@ -455,6 +475,7 @@ impl Image {
             store_claim,
             topics,
             names: _,
+            definitions: _,
             own_cores: _,
             brokers,
             former,
@@ -591,8 +612,10 @@ impl Image {
                 self.broker_configs.insert(broker_id, configs);
             }
             Piece::Topic(topic) => {
-                self.names.insert(topic.topic_id, topic.name.clone());
+                let topic_id = topic.topic_id;
+                self.names.insert(topic_id, topic.name.clone());
                 self.topics.insert(topic.name.clone(), Arc::new(topic));
+                self.define(topic_id);
             }
             Piece::Dashboard { name, declaration } => {
                 self.dashboards.insert(name, declaration.into());
@@ -607,7 +630,8 @@ impl Image {
                 drop(self.job_gaps.insert(topic_id, Arc::new(gaps)))
             }
             Piece::JobVersions { topic_id, versions } => {
-                drop(self.job_versions.insert(topic_id, Arc::new(versions)))
+                self.job_versions.insert(topic_id, Arc::new(versions));
+                self.define(topic_id);
             }
             Piece::Owner { topic_id, owner } => drop(self.owners.insert(topic_id, Arc::new(owner))),
             Piece::Mirror { topic_id, mirror } => {
@@ -800,6 +824,19 @@ impl ConfigImage for Image {
 
     fn has_share_groups(&self) -> bool {
         self.supports(Feature::ShareGroups)
+    }
+}
+
+/// The jobs of an [`Image`], from the catalogue.
+pub trait DeclaredJobs {
+    /// The newest declaration of each job that has no validation errors, with the id of its topic.
+    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)>;
+}
+
+impl DeclaredJobs for Image {
+    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)> {
+        let all = self.definitions.iter();
+        all.filter_map(|(topic_id, definitions)| Some((*topic_id, definitions.first()?.job()?)))
     }
 }
 

@@ -2,8 +2,7 @@
 
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, ConfigMap, RETENTION_CLOCK};
-use streamgauge_engine::check::parse;
-use streamgauge_engine::plan::Plan;
+use streamgauge_engine::catalogue;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACT_AND_DELETE: &str = "compact,delete";
@@ -17,7 +16,9 @@ const SEGMENT_MS_MAX: i64 = 7 * 24 * 3_600_000;
 /// Gives a topic the configs that its query implies, unless it has others. Those that it has got in
 /// this way, by its configs `before`, go with the query.
 pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMap) {
-    let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
+    let job = configs
+        .get(AGGREGATION)
+        .and_then(|text| catalogue::declaration(text));
     let is_declared = |name: &str| job.as_ref().is_some_and(|it| it.configs.contains_key(name));
     if let Some(before) = before.filter(|_| !is_true(configs, AGGREGATION_ADOPTED)) {
         for (name, value) in implied(before) {
@@ -39,10 +40,12 @@ fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
     if is_true(configs, AGGREGATION_ADOPTED) {
         return Vec::new();
     }
-    let job = configs.get(AGGREGATION).and_then(|text| parse(text).ok());
+    let job = configs
+        .get(AGGREGATION)
+        .and_then(|text| catalogue::declaration(text));
     let job = job.filter(|job| !job.configs.contains_key(CLEANUP_POLICY));
-    let plan = job.as_ref().and_then(|job| Plan::compile(job).ok());
-    let Some((job, plan)) = job.zip(plan.filter(Plan::writes_upserts)) else {
+    let plan = job.as_ref().and_then(|job| catalogue::plan(&job.text));
+    let Some((job, plan)) = job.zip(plan.filter(|it| it.writes_upserts())) else {
         return Vec::new();
     };
     let allows = |name: &str, value: &str| configs.get(name).is_none_or(|own| own == value);
@@ -76,6 +79,7 @@ fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use streamgauge_engine::binding::with_retention;
+    use streamgauge_engine::check::parse;
 
     use super::*;
 

@@ -3,8 +3,9 @@
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED};
 use streamgauge_engine::binding;
+use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::changelog::Upserts;
-use streamgauge_engine::check::{SourceTopic, compile, parse};
+use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::cycle::fed_by;
 use streamgauge_engine::parallelism::{lay_out_in_order, lay_out_on, layout_of, with_layout_of};
 use streamgauge_engine::version::{Begin, Migration, Position, Revisions, Step, Version, Versions};
@@ -167,16 +168,17 @@ fn discover(
     if versions.is_some_and(|it| it.all().last().map(|newest| newest.number) != Some(number)) {
         return Ok(Vec::new());
     }
-    let job = parse(old).map_err(|mistakes| mistakes.to_string())?;
+    let definition = Definition::of(old);
+    let job = definition.declaration().map_err(|it| it.to_string())?;
     let jobs = image.topics().filter_map(|topic| {
         Some((
             topic.name.as_str(),
             topic.configs.get(AGGREGATION)?.as_str(),
         ))
     });
-    let fed = fed_by(&job, &Vec::from_iter(jobs));
+    let fed = fed_by(job, &Vec::from_iter(jobs));
     topics.retain(|topic| image.topic(topic).is_some() && !fed.contains(topic));
-    let new = binding::discover(&job, &topics, &|source| declaration_of(image, source))?;
+    let new = binding::discover(job, &topics, &|source| declaration_of(image, source))?;
     Ok(amend(image, topic, new))
 }
 
@@ -243,7 +245,7 @@ fn replan(
         false => old.begin,
     };
     let producer_id = image.next_producer_id();
-    let plan = compile(&topic.name, &old.declaration).ok();
+    let plan = catalogue::plan(&old.declaration);
     let upserts = Some(revisions.upserts);
     let text = with_new_layout(image, &old.declaration, upserts, old.partitions);
     let count = producer_ids_of(&text, old.partitions);
@@ -257,7 +259,7 @@ fn replan(
     if let Some(plan) = plan.as_ref().filter(|_| may_delete) {
         new.replace_results(plan, false);
     }
-    versions.add(new, plan.as_ref())?;
+    versions.add(new, plan.as_deref())?;
     versions.note_reset();
     if !has_begun {
         versions.forget_earlier();

@@ -1,6 +1,7 @@
 //! Passes lost groups from upstream jobs to the combiner, and from there to downstream jobs.
 
-use streamgauge_engine::check::{CHAIN_JOBS_MAX, compile};
+use streamgauge_engine::catalogue;
+use streamgauge_engine::check::CHAIN_JOBS_MAX;
 use streamgauge_engine::health::has_conditional_values;
 use streamgauge_engine::plan::Plan;
 
@@ -57,8 +58,8 @@ pub(super) fn expects_values(plan: &Plan, cluster: &dyn JobCluster) -> bool {
         let Some(job) = earlier.pop() else {
             return !has_conditional_values(source, false);
         };
-        match compile(&job.name, &job.declaration) {
-            Ok(plan) if !has_conditional_values(&plan, true) => earlier.extend(sources(&plan)),
+        match catalogue::plan(&job.declaration) {
+            Some(plan) if !has_conditional_values(&plan, true) => earlier.extend(sources(&plan)),
             _ => break,
         }
     }

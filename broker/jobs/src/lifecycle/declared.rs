@@ -6,7 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use streamgauge_config::{AGGREGATION, ConfigMap, TOPIC_DEFINITIONS, topic_definition};
-use streamgauge_engine::check::{check_rules_among, parse};
+use streamgauge_engine::catalogue;
+use streamgauge_engine::check::check_rules_among;
 use streamgauge_engine::cycle::check_cycles;
 use streamgauge_engine::declaration::{Dashboard, Declaration, Documents, PlainTopic};
 use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
@@ -267,7 +268,7 @@ pub fn changes_to(
 pub fn differing(mut wanted: ConfigMap, in_force: &ConfigMap) -> ConfigMap {
     wanted.retain(|name, new| {
         let value = |text: &str| match name.as_str() {
-            AGGREGATION => Some(parse(text).ok()?.text.trim_end().to_owned()),
+            AGGREGATION => Some(catalogue::declaration(text)?.text.trim_end().to_owned()),
             _ => Some(
                 topic_definition(name)?
                     .definition

@@ -2,7 +2,7 @@
 //! bindings, and the supervisor then restarts the job with its state.
 
 use streamgauge_engine::binding::{discover, has_patterns, unmatched_pattern, unread_topics};
-use streamgauge_engine::check::parse;
+use streamgauge_engine::catalogue::Definition;
 use streamgauge_engine::version::{Step, Version};
 
 use super::prepare::present_and_next;
@@ -22,16 +22,17 @@ pub async fn report_new_topics(
     if !is_next || !has_patterns(text) {
         return Ok(());
     }
-    let job = parse(text).map_err(|mistakes| mistakes.to_string())?;
+    let definition = Definition::of(text);
+    let job = definition.declaration().map_err(|it| it.to_string())?;
     let find = |source: &str| {
         let [_, next] = present_and_next(cluster, source);
         next
     };
     let all = cluster.topics_with_prefix("");
-    let unread = unread_topics(&job, all.iter().map(|(name, _)| name.as_str()), &find);
+    let unread = unread_topics(job, all.iter().map(|(name, _)| name.as_str()), &find);
     let mut topics = Vec::from_iter(unread);
     topics.retain(|source| cluster.may_read(topic.topic_id, source));
-    if topics.is_empty() || discover(&job, &topics, &find)? == *text {
+    if topics.is_empty() || discover(job, &topics, &find)? == *text {
         return Ok(());
     }
     let step = Step::Discover(topics);

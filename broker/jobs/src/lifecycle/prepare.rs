@@ -7,9 +7,10 @@ use std::sync::{Arc, OnceLock};
 use streamgauge_cluster::cluster::job_versions::producer_ids;
 use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::binding::{appended_table, rebind};
+use streamgauge_engine::catalogue;
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::check::{
-    CompileFailure, SourceTopic, as_written, compile_over, compile_skipping_rules, parse,
+    CompileFailure, SourceTopic, as_written, compile_over, compile_skipping_rules,
     parts_for_new_version,
 };
 use streamgauge_engine::declaration::Limits;
@@ -289,8 +290,8 @@ pub async fn prepare(
 /// The limits of each internal partition of a version.
 fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
     let is_outdated = as_written(&version.declaration) != as_written(&topic.declaration);
-    let limits = match is_outdated.then(|| parse(&topic.declaration)) {
-        Some(Ok(newest)) => plan.limits.max(newest.limits),
+    let limits = match is_outdated.then(|| catalogue::declaration(&topic.declaration)) {
+        Some(Some(newest)) => plan.limits.max(newest.limits),
         _ => plan.limits,
     };
     // The one internal partition of a rollup has the groups of all partitions of its topic.

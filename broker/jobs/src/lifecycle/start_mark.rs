@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use streamgauge_engine::alert::Rules;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::change::{Change, check_change};
-use streamgauge_engine::check::{SourceTopic, compile_over};
 use streamgauge_engine::declaration::Start;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::in_place::is_changed;
@@ -265,8 +265,8 @@ fn check_kind_of_source(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result
             begin_anew(spec, plan)
         )));
     }
-    match compile_over(topic, source, |_| SourceTopic::Missing) {
-        Ok(earlier) if earlier.writes_table() != rules.are_over_table() => {
+    match catalogue::plan(source) {
+        Some(earlier) if earlier.writes_table() != rules.are_over_table() => {
             Err(JobError::Permanent(format!(
                 "source topic '{topic}' has changed between windows and a table; {}",
                 begin_anew(spec, plan)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use streamgauge_engine::check::compile;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::flow::{source_id, split_source};
 use streamgauge_engine::job::Job;
 use streamgauge_engine::version::{
@@ -283,7 +283,7 @@ impl Steward {
     fn cut(&self, next: &str, states: &[MergeState]) -> Cut {
         let old = &*self.job.plan;
         // Alert rules do not compile alone. Their cut does not depend on them.
-        let new = compile(&self.spec.name, next).unwrap_or_else(|_| old.clone());
+        let new = catalogue::plan(next).unwrap_or_else(|| Arc::clone(&self.job.plan));
         let mut offsets = self.offsets(states);
         if let (Begin::Cut(own), 1..) = (&self.spec.version.begin, old.look_back_ms()) {
             // The version may still be reading the records before its own cut.

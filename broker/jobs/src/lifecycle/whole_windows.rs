@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_engine::check::compile;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::combine::survey::{Stretch, Survey};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::version::{Begin, Position, Version};
@@ -97,10 +97,10 @@ pub async fn replaced(
             .min()
             .max(reset.and_then(|it| it.missing_to_ms))
     });
-    let old = compile(&spec.name, &earlier.declaration);
+    let old = catalogue::plan(&earlier.declaration);
     let missing_to_ms = missing_to.max();
     let whole_from_ms = missing_to_ms.and_then(|time_ms| {
-        Version::first_whole_window(old.as_ref().unwrap_or(plan), plan, time_ms)
+        Version::first_whole_window(old.as_deref().unwrap_or(plan), plan, time_ms)
     });
     Ok(Replaced {
         first_ms,

@@ -1,10 +1,8 @@
-//! The declarations of derived topics, compiled. Whoever describes them needs them each second, and
-//! compiling takes longer than everything else about such a description.
+//! The jobs of the catalogue, as the routes that describe derived topics need them.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::check::{SourceTopic, compile_skipping_rules, series_plan};
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::plan::Plan;
@@ -25,74 +23,34 @@ impl Derived {
     }
 }
 
-/// The declarations that somebody has asked for, by topic.
+/// Holds nothing, and remains as the type of a released field. The catalogue has the plans.
 #[derive(Debug, Default)]
-pub struct Plans(Mutex<HashMap<String, Compiled>>);
+pub struct Plans(());
 
-#[derive(Debug)]
-struct Compiled {
-    text: String,
-    /// The topics on whose declarations the plans depend, as they were found.
-    sources: BTreeMap<String, SourceTopic>,
-    known: Known,
-}
-
-#[derive(Debug, Clone)]
+/// The plans of a job that depend on its sources.
 struct Known {
-    /// `None` if it cannot be read.
-    declaration: Option<Arc<Declaration>>,
     /// `None` if the declaration has mistakes. Its job says which.
     derived: Option<Arc<Derived>>,
     /// Set for a job that is no aggregation, if its rows are time series.
     series: Option<Arc<Derived>>,
 }
 
-impl Plans {
-    fn get(&self, topic: &str, text: &str, find: impl Fn(&str) -> SourceTopic) -> Known {
-        let mut plans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(compiled) = plans.get(topic)
-            && compiled.text == text
-            && (compiled.sources.iter()).all(|(source, found)| find(source) == *found)
-        {
-            return compiled.known.clone();
-        }
-        let sources = RefCell::new(BTreeMap::new());
-        let find = |source: &str| {
-            let mut sources = sources.borrow_mut();
-            let found = sources.entry(source.to_owned());
-            found.or_insert_with(|| find(source)).clone()
-        };
-        let plan = compile_skipping_rules(topic, text, find).ok();
-        let declared = Declaration::parse_all(text, topic).unwrap_or_default();
-        let declaration = declared.into_iter().next();
+impl Known {
+    fn new(topic: &str, definition: &Definition, find: &impl Fn(&str) -> SourceTopic) -> Known {
+        let (job, plan) = (definition.job(), definition.plan());
         let described = |plan| {
-            let declaration = declaration.as_ref();
-            Arc::new(Derived {
-                description: declaration.and_then(|declared| declared.description.clone()),
-                plan,
-            })
+            let description = job.and_then(|job| job.description.clone());
+            Arc::new(Derived { description, plan })
         };
-        let series = (declaration.as_ref())
-            .filter(|_| plan.as_ref().is_some_and(Plan::writes_records))
-            .and_then(|job| series_plan(job, &find).ok());
-        let known = Known {
-            derived: plan.map(described),
-            series: series.map(described),
-            declaration: declaration.map(Arc::new),
-        };
-        let compiled = Compiled {
-            text: text.to_owned(),
-            sources: sources.into_inner(),
-            known: known.clone(),
-        };
-        plans.insert(topic.to_owned(), compiled);
-        known
-    }
-
-    /// Forgets topics that are gone.
-    fn keep(&self, exists: impl Fn(&str) -> bool) {
-        let mut plans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        plans.retain(|topic, _| exists(topic));
+        let of_records = job.filter(|_| plan.is_some_and(|it| it.writes_records()));
+        Known {
+            derived: compile_skipping_rules(topic, definition.text(), find)
+                .ok()
+                .map(described),
+            series: of_records
+                .and_then(|job| series_plan(job, find).ok())
+                .map(described),
+        }
     }
 }
 
@@ -100,29 +58,34 @@ impl Broker {
     /// The declaration of a derived topic; `None` if the topic is not one, or if its declaration
     /// has mistakes.
     pub fn derived(&self, topic: &str) -> Option<Arc<Derived>> {
-        self.known(topic)?.derived
+        self.known(topic)?.derived.clone()
     }
 
     /// Like [`Broker::derived`], with the plan by which charts read the topic: see [`series_plan`].
     pub fn charted(&self, topic: &str) -> Option<Arc<Derived>> {
         let known = self.known(topic)?;
-        known.series.or(known.derived)
+        known.series.as_ref().or(known.derived.as_ref()).cloned()
     }
 
     /// The declaration of a derived topic as it was written, whether it can be compiled or not.
     pub fn declaration(&self, topic: &str) -> Option<Arc<Declaration>> {
-        self.known(topic)?.declaration
+        let config = self.node.topics.by_name(topic)?.config();
+        catalogue::declaration(config.aggregation.as_deref()?)
     }
 
-    fn known(&self, topic: &str) -> Option<Known> {
+    fn known(&self, topic: &str) -> Option<Arc<Known>> {
         let topics = &self.node.topics;
         let config = topics.by_name(topic)?.config();
         let find = |source: &str| match topics.by_name(source) {
             None => SourceTopic::Missing,
             Some(source) => SourceTopic::of(source.config().aggregation.as_deref()),
         };
-        let text = config.aggregation.as_deref()?;
-        Some(self.plans.get(topic, text, find))
+        let definition = Definition::of(config.aggregation.as_deref()?);
+        Some(definition.view(
+            &find,
+            |_| true,
+            |find| Known::new(topic, &definition, &find),
+        ))
     }
 
     /// The names of all topics with time series or alerts, each in order.
@@ -131,10 +94,6 @@ impl Broker {
         let mut topics = self.node.topics.all();
         topics.retain(|topic| topic.config().aggregation.is_some());
         topics.sort_by(|one, other| one.name.cmp(&other.name));
-        self.plans.keep(|known| {
-            let found = topics.binary_search_by(|topic| (*topic.name).cmp(known));
-            found.is_ok()
-        });
         for topic in topics {
             match self.charted(&topic.name) {
                 Some(derived) if derived.has_alerts() => found.alerts.push(Arc::clone(&topic.name)),

@@ -10,7 +10,7 @@ use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_coordinators::group::coordinator::RequestInfo;
 use streamgauge_engine::binding::unmatched_pattern;
-use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::version::Offsets;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::source_ends::source_ends;
@@ -137,7 +137,7 @@ impl Context {
         let text = node
             .controller
             .read(|image| text_as_bound(image, topic, text, is_reset));
-        for declared in Declaration::parse_all(&text, name).unwrap_or_default() {
+        if let Some(declared) = catalogue::declaration(&text) {
             let side_topics = declared.late.iter().chain(&declared.dead_letter);
             let written: Vec<&str> = [topic]
                 .into_iter()

@@ -13,7 +13,7 @@ use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
 use streamgauge_config::AGGREGATION_RESET;
 use streamgauge_config::topic::job_in;
-use streamgauge_engine::check::parse;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::{Dashboard, Declaration};
 use streamgauge_jobs::declaration_files::{Depth, skipped_files};
 use streamgauge_jobs::declared::{HAS_JOB, Resources, configs_of, differing};
@@ -263,7 +263,7 @@ async fn restart_of(broker: &Arc<Broker>, text: &str) -> Option<(String, String)
     let mut client = Client::connect_through(transport, ClientOptions::new(""))
         .await
         .ok()?;
-    let mut planned = jobs::plan(&mut client, &parse(text).ok()?, None, false)
+    let mut planned = jobs::plan(&mut client, &*catalogue::declaration(text)?, None, false)
         .await
         .ok()?;
     planned.change.configs.remove_entry(AGGREGATION_RESET)

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
-use streamgauge_engine::check::parse;
+use streamgauge_engine::catalogue;
 use streamgauge_node::services::Broker;
 use streamgauge_replica::topics::ALERT_STATE_TOPIC;
 use streamgauge_security::Operation::{Alter, Describe, Read};
@@ -149,7 +149,9 @@ pub fn authorize(
             let earlier = versions
                 .iter()
                 .flat_map(|versions| versions.all().iter().rev().skip(1));
-            for declared in earlier.filter_map(|version| parse(&version.declaration).ok()) {
+            for declared in
+                earlier.filter_map(|version| catalogue::declaration(&version.declaration))
+            {
                 declared
                     .sources()
                     .try_for_each(|source| need(Read, Resource::Topic(&source.topic)))?;

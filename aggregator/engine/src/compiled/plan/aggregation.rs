@@ -3,7 +3,6 @@
 use super::result::note_overflows;
 use super::{Aggregate, Arguments, GroupColumn, ResultColumns, ResultSource};
 use crate::formats::decode::Projection;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{COLUMNS_MAX, Declaration, Text};
 use crate::query::expression::{CompileError, InnerAggregates, Scalar, is_integer_average};
 use crate::query::logical;
@@ -131,7 +130,7 @@ impl Aggregation {
             aggregates,
             aggregate_texts,
             results,
-            is_changed: Bindings::of(&declaration.text).changed,
+            is_changed: declaration.bindings.changed,
             ..Aggregation::default()
         };
         aggregation.arrange();

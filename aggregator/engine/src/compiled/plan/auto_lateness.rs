@@ -3,7 +3,6 @@
 
 use super::Plan;
 use crate::compiled::tree::{Elements, Kind, Node, OVERLAP_MAX, Tree};
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, DeclaredLateness, Limits};
 use crate::query::logical::{Firing, JoinBound, Operator};
 use crate::types::required::Required;
@@ -25,7 +24,7 @@ pub(crate) enum AutoLateness {
 impl Plan {
     /// Sets [`Plan::auto_lateness`] once the plan has its tree. An error is a validation error.
     pub(super) fn choose_lateness(&mut self, declaration: &Declaration) -> Result<(), String> {
-        let (obstacle, bindings) = (self.final_operator(), Bindings::of(&declaration.text));
+        let (obstacle, bindings) = (self.final_operator(), &declaration.bindings);
         self.auto_lateness = match (declaration.lateness, obstacle) {
             // By a clock, no record is late.
             _ if self.event_time.follows_clock() => None,

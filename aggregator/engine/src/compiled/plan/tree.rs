@@ -7,7 +7,6 @@ use super::{Plan, formats, pacing_line};
 use crate::compiled::tree::{Scan, Tree};
 use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::declaration::planner::Semantics;
 use crate::query::logical::{Firing, LogicalPlan, Operator, Relation};
@@ -122,7 +121,7 @@ impl Plan {
         if tree.nodes.iter().any(|it| it.has_exact_times()) {
             lines.push("planner 4".to_owned());
         }
-        if Bindings::of(&declaration.text).changed {
+        if declaration.bindings.changed {
             lines.push("changed in place".to_owned());
         }
         lines.extend(tree.rewrite_ms.map(|_| "forget_after rewrites".to_owned()));

@@ -13,7 +13,6 @@ use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{FlowColumn, Naming, Origin, TimeField};
 use crate::formats::decode::{Projection, Schemas, path_text};
 use crate::formats::source::BadValues;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{Declaration, Text, Window};
 use crate::query::expression::{CompileError, Expression};
@@ -102,7 +101,7 @@ impl Tree {
             tree.find_broadcasts();
             tree.shuffle = tree.find_shuffle();
         }
-        if Bindings::of(&declaration.text).retention {
+        if declaration.bindings.retention {
             tree.rewrite_ms = tree.undeleted_rows_ms();
         }
         let mut scans = plan.root.scans();

@@ -10,7 +10,6 @@ use crate::formats::decode::naming::{Metadata, Naming, Origin};
 use crate::formats::decode::{Decoder, PathStep, Projection};
 use crate::formats::format::{Format, LineFormat};
 use crate::formats::source::Source;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::event_time::EventTime;
 use crate::query::event_time::TimeSource;
 use crate::query::expression::Expression;
@@ -255,7 +254,7 @@ impl Compiler<'_> {
 
     /// See [`Scan::keys`]. Another job's results have one spelling for each key.
     fn decodes_keys(&self, scan: &logical::Scan, source: &Source) -> bool {
-        let (bindings, topic) = (Bindings::of(&self.declaration.text), &source.topic);
+        let (bindings, topic) = (&self.declaration.bindings, &source.topic);
         let is_derived = bindings.tables.contains(topic) || bindings.results.contains(topic);
         let is_raw = scan.key_format.as_deref() == Some("raw");
         !self.tree.has_legacy_planner

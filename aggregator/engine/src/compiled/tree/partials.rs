@@ -10,7 +10,6 @@ use crate::compiled::flow::split_source;
 use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::Origin;
 use crate::formats::decode::{PathStep, Projection};
-use crate::query::declaration::bindings::Bindings;
 use crate::query::logical::{self, ChangelogMode, Firing, Operator, Relation};
 use crate::windowing::window::WindowAssigner;
 
@@ -74,7 +73,7 @@ impl Compiler<'_> {
         };
         let forgets = windows.is_none() && self.declaration.forget_after_ms.is_some();
         // A total that has got a TTL in place needs partials to reach its partitions.
-        let is_changed_total = is_root && forgets && Bindings::of(&self.declaration.text).changed;
+        let is_changed_total = is_root && forgets && self.declaration.bindings.changed;
         if self.tree.has_legacy_planner && !self.tree.is_flat && !is_changed_total
             || scan.changelog != ChangelogMode::Append
             || scan.sources.is_empty()

@@ -8,7 +8,7 @@ use crate::formats::decode::PathStep;
 use crate::query::declaration::Declaration;
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::diagnostic::did_you_mean;
-use crate::validation::check::{SourceTopic, parse};
+use crate::validation::catalogue::{SourceTopic, writer_of};
 
 /// Each such field, with its warning. It needs no records.
 pub fn unknown_columns(
@@ -49,11 +49,7 @@ pub fn unknown_columns(
 
 /// `None` unless a job makes the topic, and names all its columns.
 fn columns_of(topic: SourceTopic) -> Option<Vec<String>> {
-    let SourceTopic::Derived(text) = topic else {
-        return None;
-    };
-    let job = parse(&text).ok().filter(|it| it.rules.is_empty())?;
-    let plan = Plan::compile(&job).ok()?;
+    let plan = writer_of(&topic)?.plan()?.clone();
     if let Some(logical) = plan.tree.as_ref().and_then(|it| it.logical.as_ref()) {
         let schema = logical.root.scope().into_iter().next()?.schema;
         return schema.is_closed.then_some(schema.columns);

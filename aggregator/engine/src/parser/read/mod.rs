@@ -28,6 +28,7 @@ use indexmap::IndexMap;
 
 use super::sql::Meaning;
 use super::yaml::{Kind, Node, documents};
+use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::wording::{Form, Wording};
 use crate::query::declaration::{
     COLUMNS_MAX, Column, Declaration, PARALLELISM_MAX, SideTopic, Text, WindowKind, is_column_name,
@@ -298,6 +299,7 @@ impl Reader<'_> {
             notify: Vec::new(),
             blind_alert: true,
             configs,
+            bindings: Bindings::of(&text),
             text,
             file: self.file.to_string(),
             warnings: Vec::new(),

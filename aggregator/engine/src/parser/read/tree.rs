@@ -3,7 +3,6 @@
 use super::{Kind, Mapping, Node, Query, Reader, SOURCE_FIELDS};
 use crate::formats::source::Source;
 use crate::parser::sql::Settings;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{
     Clock, Declaration, DeclaredLateness, INPUTS_MAX, RANK_MAX, Text, Time, Within,
 };
@@ -280,7 +279,7 @@ impl Reader<'_> {
         query: Query,
     ) -> bool {
         job.parse_fields();
-        let bindings = Bindings::of(&job.text);
+        let bindings = job.bindings.clone();
         let is_bound = |input: usize, source: &Source| {
             let is_declared = query.additions.changelogs.iter().any(|it| it.0 == input);
             let topic = &source.topic;

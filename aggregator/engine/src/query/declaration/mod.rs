@@ -241,6 +241,9 @@ pub struct Declaration {
     /// The lines and columns that `text` puts before SQL that was written without YAML.
     #[schemars(skip)]
     pub(crate) margin: Option<(usize, usize)>,
+    /// What the last comment of the text says.
+    #[schemars(skip)]
+    pub(crate) bindings: bindings::Bindings,
 }
 
 /// A query that has been lowered already.

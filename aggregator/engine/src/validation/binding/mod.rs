@@ -3,8 +3,12 @@
 
 mod patterns;
 
+use std::sync::Arc;
+
+use super::catalogue::{self, Definition, writer_of};
 use super::changelog::{Changelog, is_table};
-use super::check::{CompileFailure, SourceTopic, compile, in_lines, parse, parts_for_new_version};
+use super::check::{CompileFailure, SourceTopic, parts_for_new_version};
+use super::documents::in_lines;
 use crate::compiled::plan::Plan;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, DeclaredLateness, INPUTS_MAX, planner};
@@ -12,8 +16,18 @@ use crate::types::required::Required;
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
-/// Makes the declaration of a text that differs from a known one only in its bindings.
-type Declare<'d> = &'d dyn Fn(&str) -> Result<Declaration, CompileFailure>;
+/// Declares a text that differs from a known one only in its bindings.
+type Declare<'d> = &'d dyn Fn(&str) -> Result<Declared, CompileFailure>;
+/// Alert rules have no plan.
+type Declared = (Arc<Declaration>, Option<Arc<Plan>>);
+
+fn from_catalogue(text: &str) -> Result<Declared, CompileFailure> {
+    let definition = Definition::of(text);
+    Ok((
+        definition.declaration()?.clone(),
+        definition.plan().cloned(),
+    ))
+}
 
 /// The declaration as a broker would [`bind`] it now, or without `topics` [`rebind`] it. This also
 /// takes that of an ad hoc query.
@@ -23,8 +37,12 @@ pub fn bound(
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<Declaration, String> {
     let declare = |text: &str| match job.ad_hoc.clone() {
-        Some(query) => query.declare(text.to_owned()).map_err(|it| in_lines(&it)),
-        None => parse(text),
+        Some(query) => {
+            let job = query.declare(text.to_owned()).map_err(|it| in_lines(&it))?;
+            let plan = Plan::compile(&job).ok();
+            Ok((Arc::new(job), plan.map(Arc::new)))
+        }
+        None => from_catalogue(text),
     };
     let text = match topics {
         Some(topics) => bind_by(&declare, &job.text, topics.iter().map(String::as_str), find)?,
@@ -32,7 +50,9 @@ pub fn bound(
     };
     match text == job.text {
         true => Ok(job.clone()),
-        false => declare(&text).map_err(|mistakes| mistakes.to_string()),
+        false => Ok(Arc::unwrap_or_clone(
+            declare(&text).map_err(|it| it.to_string())?.0,
+        )),
     }
 }
 
@@ -44,7 +64,7 @@ pub fn bind<'t>(
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<String, String> {
     Ok(with_inherited_lateness(
-        bind_by(&parse, text, topics, find)?,
+        bind_by(&from_catalogue, text, topics, find)?,
         find,
     ))
 }
@@ -56,11 +76,11 @@ fn bind_by<'t>(
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<String, String> {
     let mut bindings = Bindings {
-        planner: Bindings::of(text).planner,
+        planner: catalogue::bindings(text).planner,
         ..Bindings::default()
     };
     let written = bindings.apply_to(text);
-    let Ok(job) = declare(&written) else {
+    let Ok((job, _)) = declare(&written) else {
         return Ok(written);
     };
     for pattern in job.topic_patterns() {
@@ -79,7 +99,7 @@ fn bind_by<'t>(
 
 /// `new` with the bindings of `old`, if the job then continues with its state.
 pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
-    let mut bound = Bindings::of(old).apply_to(new);
+    let mut bound = catalogue::bindings(old).apply_to(new);
     // A job of the first release has the legacy planner without a binding that says so.
     if planner::is_legacy(old) {
         bound = planner::marked(&bound);
@@ -87,16 +107,15 @@ pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> O
     let keeps_state =
         old == bound || parts_for_new_version(topic, old, &bound, partitions).is_empty();
     // A pattern that is written differently has no binding yet.
-    let patterns = |text| parse(text).ok().map(|job| job.topic_patterns().join("\n"));
+    let patterns = |text| catalogue::declaration(text).map(|job| job.topic_patterns().join("\n"));
     (keeps_state && patterns(old) == patterns(&bound)).then_some(bound)
 }
 
 /// The text of a version whose expired rows retention may delete, if no tombstone deletes them.
 /// See [`Plan::result_retention_ms`].
 pub fn with_retention(text: String) -> String {
-    let plan = parse(&text).ok().and_then(|job| Plan::compile(&job).ok());
-    let tree = plan.and_then(|plan| plan.tree);
-    let mut bindings = Bindings::of(&text);
+    let tree = catalogue::plan(&text).and_then(|plan| plan.tree.clone());
+    let mut bindings = catalogue::bindings(&text);
     let retention = tree.is_some_and(|tree| tree.undeleted_rows_ms().is_some());
     match std::mem::replace(&mut bindings.retention, retention) == retention {
         true => text,
@@ -110,14 +129,13 @@ fn with_inherited_lateness(text: String, find: &impl Fn(&str) -> SourceTopic) ->
     let revises = |topic: &str| {
         let changelog = crate::changelog::Changelog::of(topic, find);
         let origin = changelog.as_ref().and_then(|it| it.chain.first());
-        match find(origin.map_or(topic, String::as_str)) {
-            SourceTopic::Derived(text) => parse(&text).is_ok_and(|job| {
-                job.lateness == DeclaredLateness::Auto || Bindings::of(&text).auto_lateness
-            }),
-            _ => false,
-        }
+        let writer = writer_of(&find(origin.map_or(topic, String::as_str)));
+        let job = writer.as_ref().and_then(|it| it.job());
+        job.is_some_and(|job| job.lateness == DeclaredLateness::Auto || job.bindings.auto_lateness)
     };
-    match parse(&text).is_ok_and(|job| job.sources().any(|source| revises(&source.topic))) {
+    match catalogue::declaration(&text)
+        .is_some_and(|job| job.sources().any(|source| revises(&source.topic)))
+    {
         true => with_default_lateness(text),
         false => text,
     }
@@ -137,15 +155,15 @@ pub fn with_defaults(text: String, find: &impl Fn(&str) -> SourceTopic) -> Strin
 
 /// An OVER on another job's results gets `auto`, if it would otherwise count their revisions twice.
 fn with_revising_over(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<String> {
-    let plan = |text: &str| Plan::compile(&parse(text).ok()?).ok();
-    let mut bindings = Bindings::of(text);
-    if !bindings.results.is_empty() || !plan(text)?.has_over_on_windows {
+    let mut bindings = catalogue::bindings(text);
+    if !bindings.results.is_empty() || !catalogue::plan(text)?.has_over_on_windows {
         return None;
     }
     bindings.auto_lateness = true;
     let revising = rebind(&bindings.apply_to(text), find).ok()?;
-    let is_default = plan(&revising)?.defaults_to_auto_lateness(&parse(&revising).ok()?);
-    (is_default && !Bindings::of(&revising).results.is_empty()).then_some(revising)
+    let bound = Definition::of(&revising);
+    let is_default = bound.plan()?.defaults_to_auto_lateness(bound.job()?);
+    (is_default && !bound.bindings.results.is_empty()).then_some(revising)
 }
 
 /// The `metadata.version` from which a job that supports `allowed_lateness: auto` can have it.
@@ -154,17 +172,15 @@ pub fn level_of_auto_lateness(plan: &Plan) -> i16 {
 }
 
 fn with_defaults_of(level: Required, text: String) -> String {
-    let Some((plan, job)) = parse(&text)
-        .ok()
-        .and_then(|job| Some((Plan::compile(&job).ok()?, job)))
-    else {
+    let definition = Definition::of(&text);
+    let Some((plan, job)) = definition.plan().zip(definition.job()) else {
         return text;
     };
-    let (before, mut bindings) = (Bindings::of(&text), Bindings::of(&text));
+    let mut bindings = definition.bindings.clone();
     bindings.auto_lateness |=
-        plan.defaults_to_auto_lateness(&job) && plan.level_of_default_lateness() <= level;
+        plan.defaults_to_auto_lateness(job) && plan.level_of_default_lateness() <= level;
     bindings.default_bound |= plan.defaults_to_bound() && level >= Required::Level34;
-    match bindings == before {
+    match bindings == definition.bindings {
         true => text,
         false => bindings.apply_to(&text),
     }
@@ -173,7 +189,7 @@ fn with_defaults_of(level: Required, text: String) -> String {
 /// Decides anew which sources have upserts. Patterns keep their topics.
 pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String, String> {
     Ok(with_inherited_lateness(
-        rebind_by(&parse, text, find)?,
+        rebind_by(&from_catalogue, text, find)?,
         find,
     ))
 }
@@ -183,15 +199,14 @@ fn rebind_by(
     text: &str,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<String, String> {
-    let compile = |text: &str| Plan::compile(&declare(text)?).map_err(|it| in_lines(&it));
-    let mut bindings = Bindings::of(text);
+    let mut bindings = catalogue::bindings(text);
     bindings.tables.clear();
     bindings.results.clear();
     let appending = bindings.apply_to(text);
-    let job = declare(&appending).map_err(|mistakes| mistakes.to_string())?;
-    let Ok(before) = Plan::compile(&job) else {
+    let (job, Some(before)) = declare(&appending).map_err(|it| it.to_string())? else {
         return Ok(appending);
     };
+    let compile = |text: &str| declare(text).map(|it| it.1.unwrap_or_else(|| before.clone()));
     let sources = || job.sources().map(|source| source.topic.clone());
     bindings.tables = sources().filter(|topic| is_table(topic, find)).collect();
     let with_tables = bindings.apply_to(text);
@@ -239,7 +254,7 @@ pub fn appended_table(
     text: &str,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Option<String> {
-    let mut bindings = Bindings::of(text);
+    let mut bindings = catalogue::bindings(text);
     let sources = plan.source_topics().into_iter();
     let unbound =
         sources.filter(|topic| !bindings.tables.contains(*topic) && is_table(topic, find));
@@ -247,14 +262,14 @@ pub fn appended_table(
     let first = unbound.first()?.clone();
     bindings.results.retain(|topic| !unbound.contains(topic));
     bindings.tables.extend(unbound);
-    let bound = compile(&plan.topic, &bindings.apply_to(text));
-    let is_same = bound.is_ok_and(|bound| bound.state_text() == plan.state_text());
+    let bound = catalogue::plan(&bindings.apply_to(text));
+    let is_same = bound.is_some_and(|bound| bound.state_text() == plan.state_text());
     (!is_same).then_some(first)
 }
 
 /// True if the text reads a derived topic as a table.
 pub fn has_tables(text: &str) -> bool {
-    !Bindings::of(text).tables.is_empty()
+    !catalogue::bindings(text).tables.is_empty()
 }
 
 #[cfg(test)]

@@ -3,21 +3,20 @@
 use std::collections::BTreeSet;
 
 use super::rebind;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, INPUTS_MAX};
 use crate::query::logical::{ChangelogMode, Scan};
 use crate::types::regexp::RegexBudget;
+use crate::validation::catalogue::{self, Definition, SourceTopic, writer_of};
 use crate::validation::changelog::{Changelog, is_table};
-use crate::validation::check::{SourceTopic, parse};
 
-/// True if a bound text has a topic pattern. Cheaper than parsing it.
+/// True if a bound text has a topic pattern.
 pub fn has_patterns(text: &str) -> bool {
-    !Bindings::of(text).patterns.is_empty()
+    !catalogue::bindings(text).patterns.is_empty()
 }
 
 /// Says what a bound text waits for, if one of its patterns has no topic yet.
 pub fn unmatched_pattern(text: &str) -> Option<String> {
-    let mut patterns = Bindings::of(text).patterns.into_iter();
+    let mut patterns = catalogue::bindings(text).patterns.into_iter();
     let (pattern, _) = patterns.find(|(_, topics)| topics.is_empty())?;
     Some(format!(
         "the pattern '{pattern}' matches no topic yet; it must match a whole name"
@@ -40,7 +39,7 @@ pub fn discover(
     topics: &[String],
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<String, String> {
-    let mut bindings = Bindings::of(&job.text);
+    let mut bindings = job.bindings.clone();
     let (mut inputs, mut has_first_match) = (job.sources().count(), false);
     for (pattern, mut unread) in unread_by_pattern(job, topics.iter().map(String::as_str), find) {
         let scans = scans_of(job, &pattern);
@@ -63,7 +62,10 @@ pub fn discover(
     if has_first_match {
         text = rebind(&text, find)?;
     }
-    parse(&text).map_err(|it| it.to_string())?.check_length()?;
+    (Definition::of(&text)
+        .declaration()
+        .map_err(|it| it.to_string())?)
+    .check_length()?;
     Ok(text)
 }
 
@@ -102,7 +104,7 @@ fn unread_by_pattern<'t>(
     topics: impl Iterator<Item = &'t str> + Clone,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Vec<(String, Vec<String>)> {
-    let bindings = Bindings::of(&job.text);
+    let bindings = &job.bindings;
     let unread = bindings.patterns.keys().filter_map(|pattern| {
         let mut matched = matching(job, pattern, topics.clone(), find).ok()?;
         matched.retain(|topic| !bindings.has_topic(pattern, topic));
@@ -156,9 +158,9 @@ fn is_made_from(
         if outputs(&topic) {
             return true;
         }
-        if let SourceTopic::Derived(text) = find(&topic)
+        if let Some(writer) = writer_of(&find(&topic))
             && seen.insert(topic)
-            && let Ok(job) = parse(&text)
+            && let Some(job) = writer.job()
         {
             open.extend(job.sources().map(|source| source.topic.clone()));
         }

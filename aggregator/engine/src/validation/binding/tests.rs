@@ -1,5 +1,6 @@
 use super::*;
 use crate::query::declaration::bindings::unbound;
+use crate::validation::check::{compile, parse};
 
 const MINUTES: &str = "topic: minutes\nfrom: { topic: sales }\ntime: record\ngroup_by: [shop]\n\
                        window: { tumbling: 1m }\naggregate: { n: count(*) }\n";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use streamgauge_config::{AGGREGATION, ConfigMap};
-use streamgauge_engine::check::parse;
+use streamgauge_engine::catalogue;
 use uuid::Uuid;
 
 use crate::controller::image::Image;
@@ -29,11 +29,11 @@ impl SideTopics {
     /// and has.
     pub fn update(&mut self, topic_id: Uuid, configs: Option<&ConfigMap>) -> Vec<String> {
         let text = configs.and_then(|configs| configs.get(AGGREGATION));
-        // Most declarations have no side topic, and need not be parsed.
-        let text = text.filter(|text| text.contains("late") || text.contains("dead"));
-        let job = text.and_then(|text| parse(text).ok());
-        let sides = job.into_iter().flat_map(|job| [job.late, job.dead_letter]);
-        let names = Vec::from_iter(sides.flatten().map(|side| side.topic));
+        let job = text.and_then(|text| catalogue::declaration(text));
+        let sides = job
+            .iter()
+            .flat_map(|job| job.late.iter().chain(&job.dead_letter));
+        let names = Vec::from_iter(sides.map(|side| side.topic.clone()));
         let before = match names.is_empty() {
             true => self.0.remove(&topic_id),
             false => self.0.insert(topic_id, names.clone()),

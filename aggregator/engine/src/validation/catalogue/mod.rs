@@ -1,0 +1,217 @@
+//! The catalogue of jobs: one [`Definition`] for each stored text, which is parsed and compiled at
+//! most once.
+//!
+//! A definition depends on nothing but its text, so that is the key, and an entry is never stale.
+//! It lives as long as somebody holds it. A broker's metadata image holds those of all versions of
+//! its jobs. The catalogue itself holds only the newest few, for texts that are being validated.
+
+use std::any::{Any, TypeId};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use super::documents::{CompileFailure, FILE_NAME, in_lines, parse_with_plans};
+use crate::compiled::plan::Plan;
+use crate::query::declaration::bindings::Bindings;
+use crate::query::declaration::{Declaration, Format, Source};
+
+/// Bounds of the definitions that nobody holds. A definition is many times as large as its text.
+const NEWEST_MAX: usize = 48;
+const NEWEST_TEXT_BYTES_MAX: usize = 48 << 10;
+
+static CATALOGUE: LazyLock<Mutex<Catalogue>> = LazyLock::new(Mutex::default);
+
+/// What is known of the topic that alert rules are judged on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SourceTopic {
+    Missing,
+    /// No aggregation makes it.
+    Plain,
+    /// This is its declaration.
+    Derived(String),
+}
+
+impl SourceTopic {
+    /// A topic that exists, with its config `aggregation`.
+    pub fn of(declaration: Option<&str>) -> SourceTopic {
+        match declaration.filter(|text| !text.trim().is_empty()) {
+            None => SourceTopic::Plain,
+            Some(text) => SourceTopic::Derived(text.to_owned()),
+        }
+    }
+}
+
+/// The declaration in a stored text; `None` if it has validation errors.
+pub fn declaration(text: &str) -> Option<Arc<Declaration>> {
+    Definition::of(text).job().cloned()
+}
+
+/// See [`Definition::plan`].
+pub fn plan(text: &str) -> Option<Arc<Plan>> {
+    Definition::of(text).plan().cloned()
+}
+
+pub(super) fn bindings(text: &str) -> Bindings {
+    Definition::of(text).bindings.clone()
+}
+
+/// The definition of the job that writes a topic.
+pub fn writer_of(topic: &SourceTopic) -> Option<Arc<Definition>> {
+    match topic {
+        SourceTopic::Derived(text) => Some(Definition::of(text)),
+        SourceTopic::Missing | SourceTopic::Plain => None,
+    }
+}
+
+/// A version of a job: its stored text, and all that follows from it.
+pub struct Definition {
+    text: Arc<str>,
+    pub(crate) bindings: Bindings,
+    compiled: OnceLock<Result<Compiled, CompileFailure>>,
+    views: Mutex<BTreeMap<TypeId, Arc<View>>>,
+}
+
+struct Compiled {
+    declaration: Arc<Declaration>,
+    plan: Option<Arc<Plan>>,
+}
+
+/// See [`Definition::view`].
+struct View {
+    value: Arc<dyn Any + Send + Sync>,
+    /// The topics that were looked up for the value, as they were then.
+    sources: BTreeMap<String, SourceTopic>,
+}
+
+impl Definition {
+    /// Parses nothing yet, so it is cheap enough to call under a lock.
+    pub fn of(text: &str) -> Arc<Definition> {
+        lock(&CATALOGUE).get_or_insert(text)
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The error has a line for each validation error.
+    pub fn declaration(&self) -> Result<&Arc<Declaration>, CompileFailure> {
+        let compiled = self.compiled().as_ref();
+        compiled.map(|it| &it.declaration).map_err(Clone::clone)
+    }
+
+    /// [`Definition::declaration`] without the error.
+    pub fn job(&self) -> Option<&Arc<Declaration>> {
+        Some(&self.compiled().as_ref().ok()?.declaration)
+    }
+
+    /// The shared plan, which is only for inspection. `None` after validation errors, and for alert
+    /// rules, whose plan depends on their source.
+    pub fn plan(&self) -> Option<&Arc<Plan>> {
+        self.compiled().as_ref().ok()?.plan.as_ref()
+    }
+
+    /// A plan to run. One that caches the schemas of a registry is compiled anew, since the brokers
+    /// of one process may have different registries.
+    pub(super) fn own_plan(&self) -> Option<Plan> {
+        let has_schemas = |source: &Source| {
+            let mut formats = source.key_format.iter().chain([&source.format]);
+            formats.any(|it| matches!(it, Format::Avro | Format::Protobuf))
+        };
+        match self.job().filter(|job| job.sources().any(has_schemas)) {
+            Some(job) => Plan::compile(job).ok(),
+            None => self.plan().map(|plan| Plan::clone(plan)),
+        }
+    }
+
+    /// A value that depends on this job and on the topics that `make` looks up, such as the plan of
+    /// alert rules. It is made again when one of these topics has changed, or if `fits` rejects it.
+    pub fn view<T: Any + Send + Sync>(
+        &self,
+        find: &dyn Fn(&str) -> SourceTopic,
+        fits: impl Fn(&T) -> bool,
+        make: impl FnOnce(&dyn Fn(&str) -> SourceTopic) -> T,
+    ) -> Arc<T> {
+        let known = lock(&self.views).get(&TypeId::of::<T>()).cloned();
+        let known = known.filter(|it| it.sources.iter().all(|(name, was)| find(name) == *was));
+        let known = known.and_then(|it| Arc::clone(&it.value).downcast::<T>().ok());
+        if let Some(known) = known.filter(|it| fits(it)) {
+            return known;
+        }
+        let sources = RefCell::new(BTreeMap::new());
+        let made = Arc::new(make(&|name| {
+            let mut sources = sources.borrow_mut();
+            let found = sources.entry(name.to_owned());
+            found.or_insert_with(|| find(name)).clone()
+        }));
+        let (value, sources) = (made.clone(), sources.into_inner());
+        lock(&self.views).insert(TypeId::of::<T>(), Arc::new(View { value, sources }));
+        made
+    }
+
+    fn compiled(&self) -> &Result<Compiled, CompileFailure> {
+        self.compiled.get_or_init(|| {
+            let mut all = parse_with_plans(&self.text).map_err(|errors| in_lines(&errors))?;
+            match (all.pop(), all.len()) {
+                (Some((declaration, plan)), 0) => Ok(Compiled {
+                    declaration: Arc::new(declaration),
+                    plan: plan.map(Arc::new),
+                }),
+                (_, others) => Err(CompileFailure::Mistakes(format!(
+                    "{FILE_NAME}: one declaration is needed, not {}",
+                    others + 1
+                ))),
+            }
+        })
+    }
+}
+
+impl PartialEq for Definition {
+    fn eq(&self, other: &Definition) -> bool {
+        self.text == other.text
+    }
+}
+
+impl std::fmt::Debug for Definition {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.text.fmt(out)
+    }
+}
+
+#[derive(Default)]
+struct Catalogue {
+    by_text: HashMap<Arc<str>, Weak<Definition>>,
+    newest: VecDeque<Arc<Definition>>,
+}
+
+impl Catalogue {
+    fn get_or_insert(&mut self, text: &str) -> Arc<Definition> {
+        if let Some(known) = self.by_text.get(text).and_then(Weak::upgrade) {
+            return known;
+        }
+        if self.by_text.len() == self.by_text.capacity() {
+            self.by_text.retain(|_, it| it.strong_count() > 0);
+            self.by_text.reserve(self.by_text.len());
+        }
+        let new = Arc::new(Definition {
+            text: text.into(),
+            bindings: Bindings::of(text),
+            compiled: OnceLock::new(),
+            views: Mutex::default(),
+        });
+        let key = Arc::clone(&new.text);
+        self.by_text.insert(key, Arc::downgrade(&new));
+        let bytes = |all: &VecDeque<Arc<Definition>>| all.iter().map(|it| it.text.len()).sum();
+        while self.newest.len() >= NEWEST_MAX || NEWEST_TEXT_BYTES_MAX < bytes(&self.newest) {
+            self.newest.pop_front();
+        }
+        self.newest.push_back(Arc::clone(&new));
+        new
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;
