@@ -55,23 +55,18 @@ impl Brokers {
     }
 
     pub fn apply(&self, jobs: &[String]) {
-        for some in jobs.chunks(100) {
+        if !jobs.is_empty() {
             run(
                 self.addresses()[0],
                 &["apply", "-f", "-"],
-                &some.join("---\n"),
+                &jobs.join("---\n"),
             );
         }
         self.wait_for_jobs(jobs.len());
     }
 
     pub fn wait_for_jobs(&self, count: usize) {
-        let are_running = || {
-            std::thread::sleep(Duration::from_millis(500));
-            let listed = run(self.addresses()[0], &["job", "list"], "");
-            (listed.lines().filter(|it| it.contains("running")).count() == count).then_some(())
-        };
-        poll(TIME_MAX, are_running).expect("all jobs run");
+        wait_for_jobs(self.addresses()[0], count);
     }
 
     /// The size of the internal logs, with all their replicas.
@@ -130,6 +125,17 @@ pub fn create(brokers: &[SocketAddr], topic: &str, partitions: i32) -> Vec<Socke
         brokers[poll(TIME_MAX, find).expect("a leader")]
     });
     leaders.collect()
+}
+
+/// Waits until so many jobs run. A list costs the broker CPU for each job, so the waits grow.
+pub fn wait_for_jobs(broker: SocketAddr, count: usize) {
+    let began = Instant::now();
+    let are_running = || {
+        std::thread::sleep(Duration::from_millis(500).max(began.elapsed() / 2));
+        let listed = run(broker, &["job", "list"], "");
+        (listed.lines().filter(|it| it.contains("running")).count() == count).then_some(())
+    };
+    poll(TIME_MAX, are_running).expect("all jobs run");
 }
 
 /// Runs a command of the program.

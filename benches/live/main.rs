@@ -1,6 +1,7 @@
 //! Measures many jobs on a trickle of records, and a month of results.
 //! `README.md` has the parts and the variables.
 
+mod apply;
 mod brokers;
 mod flink;
 mod month;
@@ -16,7 +17,7 @@ use streamgauge_benches::variables::number;
 use brokers::Brokers;
 use trickle::{Load, Trickle, Usage};
 
-const PARTS: &str = "rules,many,wide,partitions,latency,thousand,flink,month";
+const PARTS: &str = "rules,many,wide,partitions,latency,thousand,apply,flink,month";
 const TIME_MAX: Duration = Duration::from_secs(600);
 const USUAL: Load = Load {
     partitions: 6,
@@ -107,6 +108,7 @@ impl Bench {
             "rules" => self.compare([("no job", USUAL, &[]), ("40 jobs", USUAL, &jobs(40, "1m"))]),
             "many" => _ = self.measure("200 jobs", SLOW, &jobs(200, "1m")),
             "thousand" => _ = self.measure("1,000 jobs", SLOW, &jobs(1_000, "1m")),
+            "apply" => apply::compare(self, number("BENCH_JOBS", 1_000)),
             "wide" => {
                 let wide = Load {
                     fields: 100,

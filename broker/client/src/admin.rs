@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use streamgauge_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use streamgauge_protocol::messages::{
-    ApiVersionsRequest, ConsumerGroupDescribeRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteTopicsRequest, DescribeConfigsRequest, DescribeGroupsRequest, GroupId,
-    IncrementalAlterConfigsRequest, ListGroupsRequest, OffsetFetchRequest,
+    ApiVersionsRequest, ConsumerGroupDescribeRequest, CreatePartitionsRequest, DeleteTopicsRequest,
+    DescribeGroupsRequest, GroupId, IncrementalAlterConfigsRequest, ListGroupsRequest,
+    OffsetFetchRequest,
 };
 
-use super::cluster::{ANY_VERSION, Client, name_of, text};
+use super::bulk::Bulk;
+use super::cluster::{ANY_VERSION, Client, name_of, text, unknown};
 use super::error::{ClientError, check};
 use super::range_assignor::decode_assignment;
 use super::{CommittedOffset, TopicPartition};
@@ -80,30 +79,10 @@ impl Client {
         topic: &NewTopic,
         validate_only: bool,
     ) -> Result<(), ClientError> {
-        let configs = topic.configs.iter().map(|(name, value)| {
-            CreatableTopicConfig::default()
-                .with_name(text(name))
-                .with_value(Some(text(value)))
-        });
-        let creatable = CreatableTopic::default()
-            .with_name(name_of(&topic.name))
-            .with_num_partitions(topic.partitions.unwrap_or(-1))
-            .with_replication_factor(topic.replication_factor.unwrap_or(-1))
-            .with_configs(configs.collect());
-        let request = CreateTopicsRequest::default()
-            .with_topics(vec![creatable])
-            .with_timeout_ms(self.timeout_ms())
-            .with_validate_only(validate_only);
-        let response = self.call_controller(&request, ANY_VERSION).await?;
-        for result in response.topics {
-            let message = result.error_message.map(|message| message.to_string());
-            check(
-                result.error_code,
-                || format!("topic {}", topic.name),
-                message,
-            )?;
-        }
-        Ok(())
+        let mut all = self
+            .create_topics(std::slice::from_ref(topic), validate_only)
+            .await?;
+        all.remove(&topic.name).unwrap_or(Ok(()))
     }
 
     pub async fn delete_topic(&mut self, topic: &str) -> Result<(), ClientError> {
@@ -175,23 +154,11 @@ impl Client {
         &mut self,
         topic: &str,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(RESOURCE_TOPIC)
-            .with_resource_name(text(topic))
-            .with_configuration_keys(None);
-        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-        let response = self.call_any(&request, ANY_VERSION).await?;
-        let mut entries = Vec::new();
-        for result in response.results {
-            let message = result.error_message.map(|message| message.to_string());
-            check(result.error_code, || format!("topic {topic}"), message)?;
-            entries.extend(result.configs.into_iter().map(|config| ConfigEntry {
-                name: config.name.to_string(),
-                value: config.value.map(|value| value.to_string()),
-                is_own: config.config_source == SOURCE_TOPIC,
-            }));
+        if let Some(known) = self.prefetched.get(topic) {
+            return Ok(known.as_ref().ok_or_else(|| unknown(topic))?.1.clone());
         }
-        Ok(entries)
+        let mut all = self.request_configs(&[topic]).await?;
+        all.remove(topic).unwrap_or(Ok(Vec::new()))
     }
 
     /// Changes settings of a topic; `None` puts a setting back to its default.
@@ -402,7 +369,7 @@ impl Client {
         Ok(offsets)
     }
 
-    fn timeout_ms(&self) -> i32 {
+    pub(super) fn timeout_ms(&self) -> i32 {
         i32::try_from(self.options.request_timeout.as_millis()).unwrap_or(i32::MAX)
     }
 }

@@ -1,15 +1,19 @@
-//! Describes many topics in few requests, so that round trips do not grow with their number.
+//! Describes and creates many topics in few requests, to save round trips.
 
 use std::collections::{BTreeMap, HashMap};
 
+use streamgauge_protocol::error::ErrorCode::UnknownTopicOrPartition;
+use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use streamgauge_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
-use streamgauge_protocol::messages::{BrokerId, DescribeConfigsRequest, ListOffsetsRequest};
+use streamgauge_protocol::messages::{
+    BrokerId, CreateTopicsRequest, DescribeConfigsRequest, ListOffsetsRequest,
+};
 
-use super::admin::{ConfigEntry, RESOURCE_TOPIC, SOURCE_TOPIC};
-use super::cluster::{ANY_VERSION, Client, name_of, text};
+use super::admin::{ConfigEntry, NewTopic, RESOURCE_TOPIC, SOURCE_TOPIC};
+use super::cluster::{ANY_VERSION, Client, TopicMetadata, name_of, text};
 use super::error::{ClientError, check};
 
 /// The configs of a topic take about 2 KiB in a response.
@@ -19,6 +23,84 @@ const LEFT_OUT: &str = "it is missing from the broker's response";
 /// The outcome for each topic that was asked for.
 pub type ByTopic<T> = BTreeMap<String, Result<T, ClientError>>;
 
+/// `None` for a topic that does not exist.
+pub(super) type Described = Option<(TopicMetadata, Vec<ConfigEntry>)>;
+
+/// The methods of [`Client`] that are no part of its released API.
+#[allow(async_fn_in_trait, reason = "only `Client` implements it")]
+pub trait Bulk {
+    /// Describes these topics now. [`Client::describe_topic`] and
+    /// [`Client::describe_topic_configs`] answer from that until the next call. A topic that cannot
+    /// be described is left out, so that they report its error.
+    async fn prefetch(&mut self, topics: &[&str]);
+
+    /// Like [`Client::create_topic`], for several topics in one request.
+    async fn create_topics(
+        &mut self,
+        topics: &[NewTopic],
+        validate_only: bool,
+    ) -> Result<ByTopic<()>, ClientError>;
+}
+
+impl Bulk for Client {
+    async fn prefetch(&mut self, topics: &[&str]) {
+        self.prefetched.clear();
+        for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
+            let (Ok(metadata), Ok(mut configs)) = (
+                self.metadata(Some(chunk)).await,
+                self.request_configs(chunk).await,
+            ) else {
+                return;
+            };
+            for topic in metadata.topics {
+                let name = topic
+                    .name
+                    .as_ref()
+                    .map(|it| it.to_string())
+                    .unwrap_or_default();
+                let is_unknown = |it: &ClientError| it.code() == Some(UnknownTopicOrPartition);
+                let described = match (self.learn_topic(topic), configs.remove(&name)) {
+                    (Ok(topic), Some(Ok(configs))) => Some((topic, configs)),
+                    (Err(one), Some(Err(other))) if is_unknown(&one) && is_unknown(&other) => None,
+                    _ => continue,
+                };
+                self.prefetched.insert(name, described);
+            }
+        }
+    }
+
+    async fn create_topics(
+        &mut self,
+        topics: &[NewTopic],
+        validate_only: bool,
+    ) -> Result<ByTopic<()>, ClientError> {
+        let creatable = topics.iter().map(|topic| {
+            let configs = topic.configs.iter().map(|(name, value)| {
+                CreatableTopicConfig::default()
+                    .with_name(text(name))
+                    .with_value(Some(text(value)))
+            });
+            CreatableTopic::default()
+                .with_name(name_of(&topic.name))
+                .with_num_partitions(topic.partitions.unwrap_or(-1))
+                .with_replication_factor(topic.replication_factor.unwrap_or(-1))
+                .with_configs(configs.collect())
+        });
+        let request = CreateTopicsRequest::default()
+            .with_topics(creatable.collect())
+            .with_timeout_ms(self.timeout_ms())
+            .with_validate_only(validate_only);
+        let results = self.call_controller(&request, ANY_VERSION).await?.topics;
+        let all = results.into_iter().map(|result| {
+            let topic = result.name.to_string();
+            let message = result.error_message.map(|message| message.to_string());
+            let checked = check(result.error_code, || format!("topic {topic}"), message);
+            (topic, checked)
+        });
+        Ok(all.collect())
+    }
+}
+
 impl Client {
     /// Like [`Client::describe_topic_configs`], for many topics.
     pub async fn describe_configs_of(
@@ -27,33 +109,41 @@ impl Client {
     ) -> Result<ByTopic<Vec<ConfigEntry>>, ClientError> {
         let mut all = ByTopic::new();
         for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
-            let resources = chunk.iter().map(|topic| {
-                DescribeConfigsResource::default()
-                    .with_resource_type(RESOURCE_TOPIC)
-                    .with_resource_name(text(topic))
-                    .with_configuration_keys(None)
-            });
-            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            let response = match self.call_any(&request, ANY_VERSION).await {
+            match self.request_configs(chunk).await {
                 // Some services speak only a part of Kafka's protocol.
                 Err(error @ ClientError::Unsupported { .. }) => {
                     return Ok(complete(topics, all, &error.to_string()));
                 }
-                response => response?,
-            };
-            for result in response.results {
-                let topic = result.resource_name.to_string();
-                let message = result.error_message.map(|message| message.to_string());
-                let entries = result.configs.into_iter().map(|config| ConfigEntry {
-                    name: config.name.to_string(),
-                    value: config.value.map(|value| value.to_string()),
-                    is_own: config.config_source == SOURCE_TOPIC,
-                });
-                let checked = check(result.error_code, || format!("topic {topic}"), message);
-                all.insert(topic, checked.map(|()| entries.collect()));
+                described => all.extend(described?),
             }
         }
         Ok(complete(topics, all, LEFT_OUT))
+    }
+
+    pub(super) async fn request_configs(
+        &mut self,
+        topics: &[&str],
+    ) -> Result<ByTopic<Vec<ConfigEntry>>, ClientError> {
+        let resources = topics.iter().map(|topic| {
+            DescribeConfigsResource::default()
+                .with_resource_type(RESOURCE_TOPIC)
+                .with_resource_name(text(topic))
+                .with_configuration_keys(None)
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let results = self.call_any(&request, ANY_VERSION).await?.results;
+        let all = results.into_iter().map(|result| {
+            let topic = result.resource_name.to_string();
+            let message = result.error_message.map(|message| message.to_string());
+            let entries = result.configs.into_iter().map(|config| ConfigEntry {
+                name: config.name.to_string(),
+                value: config.value.map(|value| value.to_string()),
+                is_own: config.config_source == SOURCE_TOPIC,
+            });
+            let checked = check(result.error_code, || format!("topic {topic}"), message);
+            (topic, checked.map(|()| entries.collect()))
+        });
+        Ok(all.collect())
     }
 
     /// Like [`Client::list_offsets`] with `read_uncommitted`, for all partitions of many topics.

@@ -12,10 +12,12 @@ use futures_util::stream::FuturesUnordered;
 use streamgauge_protocol::codec::{Request, StrBytes};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::metadata_request::MetadataRequestTopic;
+use streamgauge_protocol::messages::metadata_response::MetadataResponseTopic;
 use streamgauge_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
 use tokio::time::{sleep, timeout};
 
 use super::TopicPartition;
+use super::bulk::Described;
 use super::connection::Connection;
 use super::error::{ClientError, check};
 use super::retry::Retry;
@@ -85,6 +87,7 @@ pub struct Client {
     brokers: HashMap<i32, String>,
     controller: i32,
     topics: HashMap<String, TopicMetadata>,
+    pub(super) prefetched: HashMap<String, Described>,
 }
 
 impl Client {
@@ -112,6 +115,7 @@ impl Client {
             brokers: HashMap::new(),
             controller: -1,
             topics: HashMap::new(),
+            prefetched: HashMap::new(),
         }
     }
 
@@ -138,6 +142,7 @@ impl Client {
             brokers: self.brokers.clone(),
             controller: self.controller,
             topics: self.topics.clone(),
+            prefetched: HashMap::new(),
         }
     }
 
@@ -168,6 +173,9 @@ impl Client {
 
     /// Asks the cluster about a topic. Returns an error if the topic is unknown.
     pub async fn describe_topic(&mut self, topic: &str) -> Result<TopicMetadata, ClientError> {
+        if let Some(known) = self.prefetched.get(topic) {
+            return Ok(known.as_ref().ok_or_else(|| unknown(topic))?.0.clone());
+        }
         let mut retry = self.retry();
         loop {
             match self.refresh(Some(&[topic])).await {
@@ -460,33 +468,41 @@ impl Client {
         topics: Option<&[&str]>,
     ) -> Result<Vec<TopicMetadata>, ClientError> {
         let response = self.metadata(topics).await?;
-        let mut found = Vec::with_capacity(response.topics.len());
-        for topic in response.topics {
-            let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
-            if topic.error_code != 0 {
-                self.topics.remove(&name);
-            }
-            check(topic.error_code, || format!("topic {name}"), None)?;
-            let partitions = topic.partitions.into_iter().map(|partition| {
-                let ids = |nodes: Vec<streamgauge_protocol::messages::BrokerId>| {
-                    nodes.into_iter().map(|node| node.0).collect()
-                };
-                let metadata = PartitionMetadata {
-                    leader: partition.leader_id.0,
-                    replicas: ids(partition.replica_nodes),
-                    in_sync: ids(partition.isr_nodes),
-                };
-                (partition.partition_index, metadata)
-            });
-            let metadata = TopicMetadata {
-                name: name.clone(),
-                is_internal: topic.is_internal,
-                partitions: partitions.collect(),
-            };
-            self.topics.insert(name, metadata.clone());
-            found.push(metadata);
+        response
+            .topics
+            .into_iter()
+            .map(|it| self.learn_topic(it))
+            .collect()
+    }
+
+    pub(super) fn learn_topic(
+        &mut self,
+        topic: MetadataResponseTopic,
+    ) -> Result<TopicMetadata, ClientError> {
+        let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
+        self.prefetched.remove(&name);
+        if topic.error_code != 0 {
+            self.topics.remove(&name);
         }
-        Ok(found)
+        check(topic.error_code, || format!("topic {name}"), None)?;
+        let partitions = topic.partitions.into_iter().map(|partition| {
+            let ids = |nodes: Vec<streamgauge_protocol::messages::BrokerId>| {
+                nodes.into_iter().map(|node| node.0).collect()
+            };
+            let metadata = PartitionMetadata {
+                leader: partition.leader_id.0,
+                replicas: ids(partition.replica_nodes),
+                in_sync: ids(partition.isr_nodes),
+            };
+            (partition.partition_index, metadata)
+        });
+        let metadata = TopicMetadata {
+            name: name.clone(),
+            is_internal: topic.is_internal,
+            partitions: partitions.collect(),
+        };
+        self.topics.insert(name, metadata.clone());
+        Ok(metadata)
     }
 
     /// The ids of all brokers, in order.
@@ -512,7 +528,7 @@ pub(super) fn name_of(topic: &str) -> TopicName {
     TopicName(text(topic))
 }
 
-fn unknown(topic: &str) -> ClientError {
+pub(super) fn unknown(topic: &str) -> ClientError {
     ClientError::Refused {
         what: format!("topic {topic}"),
         code: ErrorCode::UnknownTopicOrPartition,

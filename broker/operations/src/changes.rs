@@ -1,18 +1,24 @@
 //! The change that makes a topic match its declaration: its description, validation and execution.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::admin::NewTopic;
+use streamgauge_client::bulk::Bulk;
 use streamgauge_client::{Client, ClientError};
 pub use streamgauge_cluster::cluster::topic_changes::TopicChange;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, ConfigMap, is_job_setting};
-use streamgauge_engine::check::parse;
+use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::{Declaration, PlainTopic, Rule};
 use streamgauge_jobs::declared::{HAS_JOB, differing};
 
 use crate::ask;
 use crate::diff::{differences, fields_of};
 use crate::topics::{StoredTopic, losses};
+
+/// Bounds the time that the brokers take for one request, since they open each partition.
+const BATCH_PARTITIONS_MAX: i64 = 100;
 
 /// The result of applying a declaration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +66,7 @@ impl Planned {
             (planned.change.is_new, planned.change.configs) = (true, configs);
             return Ok(planned);
         };
-        let old_job = before.job().and_then(|text| parse(text).ok());
+        let old_job = before.job().and_then(|text| catalogue::declaration(text));
         let was_declared = |name: &str| {
             old_job
                 .as_ref()
@@ -85,7 +91,7 @@ impl Planned {
             .change
             .configs
             .get(AGGREGATION)
-            .and_then(|text| parse(text).ok());
+            .and_then(|text| catalogue::declaration(text));
         if let Some((old, new)) = old_job.zip(new_job) {
             planned.effects.extend(ended_rules(&old, &new));
         }
@@ -218,13 +224,7 @@ pub async fn submit(
 ) -> Result<(), ClientError> {
     let (topic, configs) = (&change.topic, change.configs.clone().into_iter());
     if change.is_new {
-        let new = NewTopic {
-            name: topic.clone(),
-            partitions: change.partitions,
-            replication_factor: change.replication_factor,
-            configs: configs.collect(),
-        };
-        return client.create_topic(&new, validate_only).await;
+        return client.create_topic(&new_topic(change), validate_only).await;
     }
     match change.partitions {
         Some(count) if validate_only => client.validate_partitions(topic, count).await?,
@@ -240,6 +240,85 @@ pub async fn submit(
                 .await
         }
     }
+}
+
+fn new_topic(change: &TopicChange) -> NewTopic {
+    NewTopic {
+        name: change.topic.clone(),
+        partitions: change.partitions,
+        replication_factor: change.replication_factor,
+        configs: change.configs.clone().into_iter().collect(),
+    }
+}
+
+/// Creates the new topics with which `changes` begin, up to [`BATCH_PARTITIONS_MAX`], and adds them
+/// to `created`. Returns how many changes it has looked at, which is at least one. The caller
+/// [submits](submit) those that remain singly, which gives their errors and waits for quotas.
+pub async fn create_batch(
+    client: &mut Client,
+    changes: &[&TopicChange],
+    validate_only: bool,
+    created: &mut BTreeSet<String>,
+) -> Result<usize, ClientError> {
+    let (mut partitions, mut rounds) = (0, BTreeMap::<&str, usize>::new());
+    let mut requests = Vec::<Vec<NewTopic>>::new();
+    for change in changes {
+        partitions += i64::from(change.partitions.unwrap_or(1).max(1));
+        if !change.is_new
+            || partitions > BATCH_PARTITIONS_MAX
+            || rounds.contains_key(&*change.topic)
+        {
+            break;
+        }
+        // The controller binds a job to the topics that existed before the request.
+        let job = change
+            .configs
+            .get(AGGREGATION)
+            .and_then(|it| catalogue::declaration(it));
+        let round = job.map_or(0, |job| match job.topic_patterns().is_empty() {
+            true => {
+                (job.sources().filter_map(|it| rounds.get(&*it.topic)).max()).map_or(0, |it| it + 1)
+            }
+            false => requests.len(),
+        });
+        rounds.insert(&change.topic, round);
+        match requests.get_mut(round) {
+            Some(request) => request.push(new_topic(change)),
+            None => requests.push(vec![new_topic(change)]),
+        }
+    }
+    for request in requests.iter().filter(|_| rounds.len() > 1) {
+        let outcomes = client.create_topics(request, validate_only).await?;
+        let before = created.len();
+        created.extend(
+            outcomes
+                .into_iter()
+                .filter_map(|(topic, it)| it.ok().map(|()| topic)),
+        );
+        if !validate_only && created.len() - before < request.len() {
+            break;
+        }
+    }
+    Ok(rounds.len().max(1))
+}
+
+/// For each change, why it would be refused if it were the only one.
+pub async fn validate_each(
+    client: &mut Client,
+    changes: &[&TopicChange],
+) -> Vec<Option<ClientError>> {
+    let (mut errors, mut valid, mut batched_to) = (Vec::new(), BTreeSet::new(), 0);
+    for (at, change) in changes.iter().enumerate() {
+        if at >= batched_to {
+            let batch = create_batch(client, &changes[at..], true, &mut valid).await;
+            batched_to = at + batch.unwrap_or(changes.len());
+        }
+        errors.push(match valid.remove(&change.topic) {
+            true => None,
+            false => submit(client, change, true).await.err(),
+        });
+    }
+    errors
 }
 
 /// For each change, why it would be refused after those before it. A broker without the route for
@@ -258,21 +337,19 @@ pub async fn validate(client: &mut Client, changes: &[&TopicChange]) -> Vec<Opti
             return errors;
         }
     }
-    let mut errors = Vec::new();
-    for change in changes {
-        errors.push(
-            submit(client, change, true)
-                .await
-                .err()
-                .map(|it| streamgauge_client::without_code(&it)),
-        );
-    }
-    errors
+    let errors = validate_each(client, changes).await.into_iter();
+    Vec::from_iter(errors.map(|error| error.map(|it| streamgauge_client::without_code(&it))))
 }
 
 /// The jobs in their order, except that alert rules follow the jobs whose columns they name.
 pub fn in_apply_order(jobs: &[Declaration]) -> Vec<&Declaration> {
-    let position = |topic: &str| jobs.iter().position(|job| job.topic == topic);
+    let positions = BTreeMap::from_iter(
+        jobs.iter()
+            .enumerate()
+            .rev()
+            .map(|(at, it)| (&*it.topic, at)),
+    );
+    let position = |topic: &str| positions.get(topic).copied();
     let mut ordered = Vec::from_iter(jobs);
     ordered.sort_by_cached_key(|job| {
         let depth = if job.rules.is_empty() { 1 } else { jobs.len() };

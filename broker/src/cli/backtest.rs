@@ -138,7 +138,9 @@ async fn simulate(
             plan.topic
         );
         let is_stored = |topic: &str| jobs.iter().all(|job| job.topic != topic);
-        let sample = sample::read_topics(connect, &plan, WHOLE_TOPIC, is_stored).await?;
+        let sample = sample::Sampler::default()
+            .read(connect, &plan, WHOLE_TOPIC, is_stored)
+            .await?;
         let mut inputs = BTreeMap::<usize, Vec<_>>::new();
         for (source, records) in sample.records {
             inputs

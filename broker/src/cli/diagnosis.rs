@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_client::Client;
-use streamgauge_engine::check::{SourceTopic, compile, compile_over};
+use streamgauge_engine::catalogue;
+use streamgauge_engine::check::{SourceTopic, compile_over};
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::health::{self, Warning, WarningKind};
 use streamgauge_engine::plan::Plan;
@@ -20,7 +21,7 @@ use super::error::CommandError;
 use super::late::{self, Jobs, Tried};
 use super::recompute::Advice;
 use super::report::report;
-use super::sample::{self, Bounds};
+use super::sample::{self, Bounds, Sampler};
 
 /// What `apply` reads of each source.
 const QUICK: Bounds = Bounds {
@@ -36,6 +37,7 @@ const TRIALS_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Trials {
     results: BTreeMap<String, Vec<Vec<u8>>>,
+    sampler: Sampler,
 }
 
 impl Trials {
@@ -49,7 +51,7 @@ impl Trials {
 
     /// Evaluates rules on the results of their source's trial, or else on its newest results.
     pub async fn try_rules(
-        &self,
+        &mut self,
         connect: &ConnectArgs,
         sources: &Sources,
         job: &Declaration,
@@ -64,7 +66,11 @@ impl Trials {
         if !sources.exist_for(job) {
             return Ok(Vec::new());
         }
-        let records = sample::read(connect, &plan, QUICK).await?.records;
+        let records = self
+            .sampler
+            .read(connect, &plan, QUICK, |_| true)
+            .await?
+            .records;
         let values = records.values().flatten();
         let results = values.filter_map(|it| plan.decoder.to_json(it.value.as_deref()?).ok());
         Ok(health::of_results(&plan, results))
@@ -84,7 +90,7 @@ impl Trials {
             return Ok((Vec::new(), None));
         }
         let plan = sources.plan(job)?;
-        let sample = sample::read(connect, &plan, QUICK).await?;
+        let sample = self.sampler.read(connect, &plan, QUICK, |_| true).await?;
         let outcome = sample::run(&plan, sample.records).map_err(CommandError::Refused)?;
         self.note_results(&job.topic, &outcome);
         let mut warnings = of_trial(&plan, &outcome);
@@ -146,10 +152,8 @@ pub(super) async fn before_apply(
     declared: &[Declaration],
     job: &Declaration,
 ) -> Result<(), CommandError> {
-    let has_bounds = |text: &str| {
-        let plan = text.contains("window_").then(|| compile(&job.topic, text));
-        plan.is_some_and(|plan| plan.is_ok_and(|it| health::aggregates_window_bounds(&it)))
-    };
+    let has_bounds =
+        |text: &str| catalogue::plan(text).is_some_and(|it| health::aggregates_window_bounds(&it));
     if !has_bounds(&job.text)
         || (declaration_of(client, &job.topic).await).is_ok_and(|old| has_bounds(&old))
     {

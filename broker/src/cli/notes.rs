@@ -9,6 +9,7 @@ use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::{AGGREGATION, ConfigMap, advice};
 use streamgauge_engine::binding::{bind, unmatched_pattern};
+use streamgauge_engine::catalogue;
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::{Clock, Declaration, Within, planner};
 use streamgauge_engine::message::not_found_or;
@@ -44,8 +45,7 @@ pub(super) async fn tell_of(
     }
     let declared = configs.iter().find(|config| config.name == AGGREGATION);
     let text = declared.and_then(|config| config.value.as_deref());
-    let declarations = Declaration::parse_all(text.unwrap_or_default(), AGGREGATION);
-    for declaration in declarations.unwrap_or_default() {
+    if let Some(declaration) = text.and_then(catalogue::declaration) {
         for source in declaration.sources() {
             tell_of_source(client, name, &declaration, &source.topic).await?;
         }

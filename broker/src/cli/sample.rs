@@ -44,47 +44,72 @@ pub(super) async fn read(
     plan: &Plan,
     bounds: Bounds,
 ) -> Result<Sample, CommandError> {
-    read_topics(connect, plan, bounds, |_| true).await
+    Sampler::default()
+        .read(connect, plan, bounds, |_| true)
+        .await
 }
 
-/// Like [`read`], for some of the sources.
-pub(super) async fn read_topics(
-    connect: &ConnectArgs,
-    plan: &Plan,
-    bounds: Bounds,
-    is_wanted: impl Fn(&str) -> bool,
-) -> Result<Sample, CommandError> {
-    let mut sample = Sample::default();
-    for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
-        if !is_wanted(&source.topic) {
-            continue;
-        }
-        let is_table = time.is_none();
-        let last = match is_table {
-            true => bounds.table_records_max,
-            false => bounds.records,
-        };
-        let (mut records, is_whole) = ends(connect, &source.topic, last, bounds.bytes_max).await?;
-        match is_table {
-            true => sample.has_partial_table |= !is_whole,
-            false => keep_newest(&mut records, last as usize),
-        }
-        // The keys of a changelog may have the format of its values.
-        let of_values = Some(&source.format).filter(|_| plan.reads_as_changelog(&source.topic));
-        let key_format = source.key_format.as_ref().or(of_values);
-        for (partition, records) in records {
-            for record in &records {
-                if needs_schemas(&source.format) {
-                    decoding::fetch_schema(record, &plan.schemas, connect).await?;
-                }
-                if key_format.is_some_and(needs_schemas) {
-                    fetch_key_schema(record, &plan.schemas, connect).await?;
-                }
+/// Reads each topic once for all the jobs that are tried on it.
+#[derive(Debug, Default)]
+pub(super) struct Sampler {
+    /// By topic and the number of records. It keeps up to `Bounds::bytes_max` of them.
+    ends: BTreeMap<(String, u32), (Records, bool)>,
+    bytes: usize,
+}
+
+impl Sampler {
+    /// Like [`read`], for some of the sources.
+    pub async fn read(
+        &mut self,
+        connect: &ConnectArgs,
+        plan: &Plan,
+        bounds: Bounds,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Sample, CommandError> {
+        let mut sample = Sample::default();
+        for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
+            if !is_wanted(&source.topic) {
+                continue;
             }
-            sample.records.insert(source_id(input, partition), records);
+            let is_table = time.is_none();
+            let last = match is_table {
+                true => bounds.table_records_max,
+                false => bounds.records,
+            };
+            let key = (source.topic.clone(), last);
+            let (mut records, is_whole) = match self.ends.get(&key) {
+                Some(known) => known.clone(),
+                None => {
+                    let (read, bytes) =
+                        ends(connect, &source.topic, last, bounds.bytes_max).await?;
+                    if self.bytes + bytes <= bounds.bytes_max {
+                        self.bytes += bytes;
+                        self.ends.insert(key, read.clone());
+                    }
+                    read
+                }
+            };
+            match is_table {
+                true => sample.has_partial_table |= !is_whole,
+                false => keep_newest(&mut records, last as usize),
+            }
+            // The keys of a changelog may have the format of its values.
+            let of_values = Some(&source.format).filter(|_| plan.reads_as_changelog(&source.topic));
+            let key_format = source.key_format.as_ref().or(of_values);
+            for (partition, records) in records {
+                for record in &records {
+                    if needs_schemas(&source.format) {
+                        decoding::fetch_schema(record, &plan.schemas, connect).await?;
+                    }
+                    if key_format.is_some_and(needs_schemas) {
+                        fetch_key_schema(record, &plan.schemas, connect).await?;
+                    }
+                }
+                sample.records.insert(source_id(input, partition), records);
+            }
         }
+        Ok(sample)
     }
-    Ok(sample)
 }
 
 fn needs_schemas(format: &Format) -> bool {
@@ -113,13 +138,13 @@ async fn fetch_key_schema(
     Ok(())
 }
 
-/// The `last` records of each partition of a topic, and whether these are all.
+/// The `last` records of each partition of a topic, and whether these are all. Then their size.
 async fn ends(
     connect: &ConnectArgs,
     topic: &str,
     last: u32,
     bytes_max: usize,
-) -> Result<(Records, bool), CommandError> {
+) -> Result<((Records, bool), usize), CommandError> {
     let options = ConsumerOptions {
         reset: Some(StartOffset::Earliest),
         reads_committed: true,
@@ -160,7 +185,7 @@ async fn ends(
             }
         }
     }
-    Ok((records, is_whole))
+    Ok(((records, is_whole), bytes))
 }
 
 fn keep_newest(records: &mut Records, wanted: usize) {

@@ -137,6 +137,13 @@ pub(super) async fn stop_signal() -> io::Result<()> {
     }
 }
 
+/// Shows a spinner with this text until it is dropped, if stderr is a terminal.
+pub(super) fn busy(text: String) -> indicatif::ProgressBar {
+    let spinner = indicatif::ProgressBar::new_spinner().with_message(text);
+    spinner.enable_steady_tick(std::time::Duration::from_millis(200));
+    spinner
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

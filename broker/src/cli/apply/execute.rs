@@ -1,8 +1,11 @@
 //! Takes the validated steps of an `apply`, up to the first that fails.
 
+use std::collections::BTreeSet;
+
 use streamgauge_client::Client;
+use streamgauge_client::bulk::Bulk;
 use streamgauge_engine::message::Message;
-use streamgauge_operations::changes::submit;
+use streamgauge_operations::changes::{create_batch, submit};
 use streamgauge_operations::jobs;
 
 use super::plan::{Action, Step, post_dashboard};
@@ -12,14 +15,26 @@ use crate::cli::report::report;
 use crate::cli::{ask, life};
 
 pub(super) async fn run(client: &mut Client, steps: &[Step<'_>]) -> Result<(), CommandError> {
+    // From here on, what was described for the plan is out of date.
+    client.prefetch(&[]).await;
+    let changes = Vec::from_iter(steps.iter().map_while(Step::change));
+    let (mut created, mut batched_to) = (BTreeSet::new(), 0);
     for (at, step) in steps.iter().enumerate() {
-        if let Err(error) = take(client, step).await {
-            let (done, left) = steps.split_at(at);
+        let taken = async {
+            if let Some(next) = changes.get(at..).filter(|_| at >= batched_to) {
+                batched_to = at + create_batch(client, next, false, &mut created).await?;
+            }
+            take(client, step, created.contains(&step.subject)).await
+        };
+        if let Err(error) = taken.await {
+            let changed = steps.iter().enumerate().filter(|it| it.1.is_change());
+            let (done, left): (Vec<_>, _) =
+                changed.partition(|(index, step)| *index < at || created.contains(&step.subject));
             report(&Message::error(error).about(&step.subject));
-            eprintln!("applied: {}", subjects(done));
+            eprintln!("applied: {}", subjects(&done));
             eprintln!(
                 "not applied: {}; run the command again to finish",
-                subjects(left)
+                subjects(&left)
             );
             return Err(CommandError::Told);
         }
@@ -28,15 +43,14 @@ pub(super) async fn run(client: &mut Client, steps: &[Step<'_>]) -> Result<(), C
     Ok(())
 }
 
-fn subjects(steps: &[Step<'_>]) -> String {
-    let changes = steps.iter().filter(|step| step.is_change());
-    match Vec::from_iter(changes.map(|step| step.subject.as_str())).as_slice() {
+fn subjects(steps: &[(usize, &Step<'_>)]) -> String {
+    match Vec::from_iter(steps.iter().map(|it| it.1.subject.as_str())).as_slice() {
         [] => "nothing".to_owned(),
         subjects => subjects.join(", "),
     }
 }
 
-async fn take(client: &mut Client, step: &Step<'_>) -> Result<(), CommandError> {
+async fn take(client: &mut Client, step: &Step<'_>, is_created: bool) -> Result<(), CommandError> {
     let (subject, mut effects) = (&step.subject, step.effects.clone());
     let before = match step.action {
         Action::Job {
@@ -45,6 +59,7 @@ async fn take(client: &mut Client, step: &Step<'_>) -> Result<(), CommandError> 
         _ => None,
     };
     match &step.action {
+        _ if is_created => {}
         Action::Topic(change) | Action::Job { change, .. } => submit(client, change, false).await?,
         // The warnings of the validation were about the jobs as they were then.
         Action::Dashboard(dashboard, jobs) => {

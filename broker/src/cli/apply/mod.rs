@@ -16,6 +16,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use streamgauge_client::Client;
+use streamgauge_client::bulk::Bulk;
 use streamgauge_engine::declaration::{Declaration, Documents, PlainTopic};
 use streamgauge_engine::version::Position;
 use streamgauge_jobs::declaration_files::Depth;
@@ -88,6 +89,21 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
+    /// Describes the declared topics and their sources together, for all the lookups that follow.
+    async fn describe_topics(&self, client: &mut Client) {
+        let jobs = &self.documents.declarations;
+        let sources = jobs
+            .iter()
+            .flat_map(|job| job.sources().map(|it| &*it.topic));
+        let declared =
+            (jobs.iter().map(|it| &*it.topic)).chain(self.topics.iter().map(|it| &*it.topic));
+        client
+            .prefetch(&Vec::from_iter(BTreeSet::from_iter(
+                declared.chain(sources),
+            )))
+            .await;
+    }
+
     /// Every validation error of every file goes to stderr.
     pub fn of(resources: Resources) -> Result<Wanted, CommandError> {
         resources.errors().iter().for_each(report);
@@ -164,13 +180,16 @@ async fn carry_out(
             ..
         } = step.action
         {
-            jobs.look_up(&mut client, job, is_recomputed).await;
+            if !change.is_new {
+                jobs.look_up(&mut client, job, is_recomputed).await;
+            }
             new_versions.extend((change.is_new || is_recomputed).then_some(job));
             changed.extend((!step.differences.is_empty()).then_some(job.topic.as_str()));
         }
     }
     if !dry_run {
         execute::run(&mut client, steps).await?;
+        wanted.describe_topics(&mut client).await;
     }
     for (topic, warning) in unheard {
         warn_about(&topic, warning);

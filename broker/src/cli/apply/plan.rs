@@ -19,6 +19,7 @@ use super::{DiffArgs, Wanted, prune};
 use crate::cli::error::CommandError;
 use crate::cli::recompute::{Spared, spared_jobs};
 use crate::cli::report::report;
+use crate::cli::terminal::busy;
 use crate::cli::{ask, diagnosis, life};
 
 pub(super) struct Step<'w> {
@@ -75,6 +76,13 @@ impl<'w> Step<'w> {
         }
     }
 
+    pub fn change(&self) -> Option<&TopicChange> {
+        match &self.action {
+            Action::Topic(change) | Action::Job { change, .. } => Some(change),
+            _ => None,
+        }
+    }
+
     pub fn is_change(&self) -> bool {
         self.outcome != Applied::Unchanged.as_str()
     }
@@ -86,6 +94,7 @@ pub(super) async fn steps<'w>(
     args: &DiffArgs,
     wanted: &'w Wanted,
 ) -> Result<Vec<Step<'w>>, CommandError> {
+    wanted.describe_topics(client).await;
     let (mut steps, mut errors) = (Vec::new(), Vec::new());
     let mut add = |subject: &str, step: Result<Step<'w>, CommandError>| match step {
         Ok(step) => steps.push(step),
@@ -120,14 +129,11 @@ pub(super) async fn steps<'w>(
             dashboard_step(client, subject.clone(), dashboard, jobs).await,
         );
     }
-    let changes = Vec::from_iter(steps.iter().filter_map(|step| match &step.action {
-        Action::Topic(change) | Action::Job { change, .. } => Some(change),
-        _ => None,
-    }));
-    for (change, error) in changes
-        .iter()
-        .zip(changes::validate(client, &changes).await)
-    {
+    let changes = Vec::from_iter(steps.iter().filter_map(Step::change));
+    let validating = busy(format!("validating {} declarations", changes.len()));
+    let refusals = changes::validate(client, &changes).await;
+    drop(validating);
+    for (change, error) in changes.iter().zip(refusals) {
         let topic = &change.topic;
         let error = error.map(|it| wanted.advice.complete(topic, &it, args.from.as_ref()));
         errors.extend(

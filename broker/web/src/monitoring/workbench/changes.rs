@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::ClientError;
 use streamgauge_cluster::controller::image::Image;
-use streamgauge_operations::changes::{TopicChange, submit};
+use streamgauge_operations::changes::{TopicChange, validate_each};
 use streamgauge_process::blocking;
 use streamgauge_protocol::error::ErrorCode;
 
@@ -34,10 +34,7 @@ pub(super) async fn errors_of(
     changes: Vec<TopicChange>,
 ) -> Result<Vec<Option<ClientError>>, Failure> {
     // Kafka's requests check the caller's rights, before anything else.
-    let (mut client, mut errors) = (call.client().await?, Vec::new());
-    for change in &changes {
-        errors.push(submit(&mut client, change, true).await.err());
-    }
+    let mut errors = validate_each(&mut call.client().await?, &Vec::from_iter(&changes)).await;
     let node = Arc::clone(&call.broker.node);
     node.catch_up()
         .await
