@@ -10,11 +10,14 @@ use crate::query::declaration::Declaration;
 /// Fails if an output of `job` leads back to one of its sources. `others` has the topic and the
 /// declaration of each job that exists; an earlier declaration of `job` is ignored.
 pub fn check_cycles(job: &Declaration, others: &[(&str, &str)]) -> Result<(), String> {
-    check_cycles_among(job, &declared(others))
+    check_cycles_among(job, declared(others).iter().map(Arc::as_ref))
 }
 
-/// [`check_cycles`] for declarations that the caller has from the catalogue.
-pub fn check_cycles_among(job: &Declaration, others: &[Arc<Declaration>]) -> Result<(), String> {
+/// [`check_cycles`] for declarations that the caller has parsed.
+pub fn check_cycles_among<'j>(
+    job: &Declaration,
+    others: impl Iterator<Item = &'j Declaration> + Clone,
+) -> Result<(), String> {
     let mut paths = paths_from(job, others).into_iter();
     let Some((_, path)) = paths.find(|(topic, _)| reads(job, topic)) else {
         return Ok(());
@@ -28,7 +31,7 @@ pub fn check_cycles_among(job: &Declaration, others: &[Arc<Declaration>]) -> Res
 
 /// The topics that the outputs of `job` lead to, and which it therefore must not read.
 pub fn fed_by(job: &Declaration, others: &[(&str, &str)]) -> BTreeSet<String> {
-    let paths = paths_from(job, &declared(others)).into_iter();
+    let paths = paths_from(job, declared(others).iter().map(Arc::as_ref)).into_iter();
     paths.map(|(topic, _)| topic).collect()
 }
 
@@ -37,15 +40,18 @@ fn declared(jobs: &[(&str, &str)]) -> Vec<Arc<Declaration>> {
 }
 
 /// Each topic that an output of `job` leads to, with its path. The shortest come first.
-fn paths_from(job: &Declaration, others: &[Arc<Declaration>]) -> Vec<(String, String)> {
+fn paths_from<'j>(
+    job: &Declaration,
+    others: impl Iterator<Item = &'j Declaration> + Clone,
+) -> Vec<(String, String)> {
     let mut open: VecDeque<(String, String)> = outputs(job).collect();
     let (mut paths, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some((topic, path)) = open.pop_front() {
         if !seen.insert(topic.clone()) {
             continue;
         }
-        let readers = (others.iter()).filter(|it| it.topic != job.topic && reads(it, &topic));
-        let outputs = readers.flat_map(|reader| outputs(reader));
+        let readers = (others.clone()).filter(|it| reads(it, &topic) && it.topic != job.topic);
+        let outputs = readers.flat_map(outputs);
         open.extend(outputs.map(|(next, name)| (next, format!("{path} -> {name}"))));
         paths.push((topic, path));
     }

@@ -157,8 +157,8 @@ pub fn check_job_cycles(
         return Ok(());
     };
     let kept = (image.jobs().map(|it| it.1)).filter(|it| !changed.contains_key(&it.topic));
-    let changed = changed.values().filter_map(|it| catalogue::declaration(it));
-    check_cycles_among(&job, &Vec::from_iter(kept.cloned().chain(changed)))
+    let changed = Vec::from_iter(changed.values().filter_map(|it| catalogue::declaration(it)));
+    check_cycles_among(&job, kept.chain(&changed).map(Arc::as_ref))
 }
 
 /// A derived topic is created only if its declaration can run.

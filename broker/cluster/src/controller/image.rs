@@ -830,11 +830,11 @@ impl ConfigImage for Image {
 /// The jobs of an [`Image`], from the catalogue.
 pub trait DeclaredJobs {
     /// The newest declaration of each job that has no validation errors, with the id of its topic.
-    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)>;
+    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)> + Clone;
 }
 
 impl DeclaredJobs for Image {
-    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)> {
+    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)> + Clone {
         let all = self.definitions.iter();
         all.filter_map(|(topic_id, definitions)| Some((*topic_id, definitions.first()?.job()?)))
     }

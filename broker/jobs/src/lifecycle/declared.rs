@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use streamgauge_config::{AGGREGATION, ConfigMap, TOPIC_DEFINITIONS, topic_definition};
 use streamgauge_engine::catalogue;
 use streamgauge_engine::check::check_rules_among;
-use streamgauge_engine::cycle::check_cycles;
+use streamgauge_engine::cycle::check_cycles_among;
 use streamgauge_engine::declaration::{Dashboard, Declaration, Documents, PlainTopic};
 use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
 use streamgauge_engine::message::{Message, Severity};
@@ -214,14 +214,9 @@ impl Declared {
     }
 
     fn add(&mut self, file: &str, declaration: Declaration) {
-        let known = self
-            .declarations
-            .iter()
-            .map(|(_, known)| (&*known.topic, &*known.text));
+        let known = self.declarations.iter().map(|(_, known)| known);
         let checked = declaration.check_length();
-        if let Err(reason) =
-            checked.and_then(|()| check_cycles(&declaration, &known.collect::<Vec<_>>()))
-        {
+        if let Err(reason) = checked.and_then(|()| check_cycles_among(&declaration, known)) {
             return self.mistakes.push(format!("{file}: {reason}"));
         }
         let topic = &declaration.topic;

@@ -13,10 +13,12 @@ mod prune;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use streamgauge_client::Client;
 use streamgauge_client::bulk::Bulk;
+use streamgauge_engine::catalogue::Definition;
 use streamgauge_engine::declaration::{Declaration, Documents, PlainTopic};
 use streamgauge_engine::version::Position;
 use streamgauge_jobs::declaration_files::Depth;
@@ -86,6 +88,8 @@ pub(super) struct Wanted {
     pub documents: Documents,
     pub topics: Vec<PlainTopic>,
     advice: Advice,
+    /// Keeps the jobs in the catalogue while the command runs.
+    _definitions: Vec<Arc<Definition>>,
 }
 
 impl Wanted {
@@ -114,6 +118,12 @@ impl Wanted {
             0 => {
                 return Ok(Wanted {
                     advice: Advice::new(&declared.declarations),
+                    _definitions: Vec::from_iter(
+                        declared
+                            .declarations
+                            .iter()
+                            .map(|it| Definition::of(&it.1.text)),
+                    ),
                     documents: Documents {
                         declarations: declared.declarations.into_iter().map(|it| it.1).collect(),
                         dashboards: declared.dashboards.into_iter().map(|it| it.1).collect(),
