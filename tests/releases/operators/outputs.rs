@@ -34,7 +34,6 @@ pub fn read(broker: &Broker, files: &[&str]) -> String {
     let mut outputs = String::new();
     for (topic, comparison) in files.iter().flat_map(|file| topics(file)) {
         let mut records = Vec::from_iter(reader.records(topic).iter().map(Record::of));
-        records.retain(|it| it.stall_state().is_none());
         // This alert is about the last hour of the clock, so it depends on the directory's age.
         records.retain(|it| !it.key.contains("ResultsIncomplete"));
         for line in comparison.lines(records) {
@@ -42,17 +41,6 @@ pub fn read(broker: &Broker, files: &[&str]) -> String {
         }
     }
     outputs
-}
-
-/// How often `RuleBlind` has fired for a stalled job. [`read`] leaves these alerts out, since they
-/// depend on how long a broker takes to start.
-pub fn stalls(broker: &Broker, file: &str) -> usize {
-    let mut reader = Reader::connect(broker);
-    let records = topics(file)
-        .into_iter()
-        .flat_map(|(topic, _)| reader.records(topic));
-    let states = records.filter_map(|it| Record::of(&it).stall_state());
-    states.filter(|state| state == "firing").count()
 }
 
 /// The derived topics of a file, and their topics for late records.
@@ -96,16 +84,6 @@ impl Record {
             key: record.key.as_deref().map_or("null".to_owned(), text),
             value: record.value.as_deref().map(text),
         }
-    }
-
-    /// The `state`, if this is `RuleBlind` for a job that makes no progress.
-    fn stall_state(&self) -> Option<Value> {
-        let value = self
-            .value
-            .as_ref()
-            .filter(|_| self.key.contains("RuleBlind"))?;
-        let mut change: Value = serde_json::from_str(value).expect("an alert record is JSON");
-        (change["expr"] == "not evaluated up to now").then(|| change["state"].take())
     }
 
     fn line(&self) -> String {
