@@ -3,7 +3,7 @@
 use streamgauge_benches::server::{Peer, Server};
 use streamgauge_tests::http::get;
 
-use crate::brokers::{create, run, wait_for_jobs};
+use crate::brokers::{self, create, wait_for_jobs};
 use crate::{Bench, USUAL, jobs, trickle};
 
 const FEW: usize = 40;
@@ -32,8 +32,7 @@ fn measure(bench: &mut Bench, count: usize) -> [f64; 2] {
     let declarations = jobs(count, "1m");
     let mut apply = |kind: &str| {
         let before = requests(&server);
-        let file = declarations.join("---\n");
-        run(server.address(), &["apply", "-f", "-"], &file);
+        brokers::apply(server.address(), &declarations);
         let each = (requests(&server) - before) / count as f64;
         bench.add(&format!("{count} jobs, requests per {kind} job"), each);
     };

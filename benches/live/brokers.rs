@@ -12,7 +12,7 @@ use streamgauge_benches::cluster::Cluster;
 use streamgauge_benches::load::Connection;
 use streamgauge_benches::server::{Peer, Server};
 use streamgauge_protocol::messages::DescribeLogDirsRequest;
-use streamgauge_tests::broker::streamgauge;
+use streamgauge_tests::broker::{empty_directory, streamgauge};
 use streamgauge_tests::cluster::ask;
 use streamgauge_tests::process::{poll, run_with_input};
 
@@ -55,13 +55,7 @@ impl Brokers {
     }
 
     pub fn apply(&self, jobs: &[String]) {
-        if !jobs.is_empty() {
-            run(
-                self.addresses()[0],
-                &["apply", "-f", "-"],
-                &jobs.join("---\n"),
-            );
-        }
+        apply(self.addresses()[0], jobs);
         self.wait_for_jobs(jobs.len());
     }
 
@@ -125,6 +119,18 @@ pub fn create(brokers: &[SocketAddr], topic: &str, partitions: i32) -> Vec<Socke
         brokers[poll(TIME_MAX, find).expect("a leader")]
     });
     leaders.collect()
+}
+
+/// Applies the declarations with one command. They are in several files, since the size of a file
+/// is limited.
+pub fn apply(broker: SocketAddr, declarations: &[String]) {
+    let folder = empty_directory("benches", "declarations");
+    for (at, some) in declarations.chunks(200).enumerate() {
+        std::fs::write(folder.join(format!("{at:04}.yaml")), some.join("---\n")).expect("a file");
+    }
+    if !declarations.is_empty() {
+        run(broker, &["apply", "-f", &folder.to_string_lossy()], "");
+    }
 }
 
 /// Waits until so many jobs run. A list costs the broker CPU for each job, so the waits grow.
