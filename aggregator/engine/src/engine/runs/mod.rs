@@ -10,7 +10,8 @@
 //! block      entries | checksum
 //! entry      rank u64 LE | flags u8 | serial unsigned | key bytes | value bytes
 //!            of a cell:  the rank is the SipHash-2-4 of the key, and the serial is 0
-//!            of a timer: the rank is the time plus 2^63, and the value is empty
+//!            of a timer: the rank is the time plus 2^63, and the value is empty. In the
+//!            temporary runs of a query, a deadline may have a copy of its cell's value
 //! flags      1: not a tombstone    2: an older run may have a live entry that this one replaces
 //! index      blocks: count, each: first rank u64 LE, length unsigned
 //!            | for cells: a split block Bloom filter of the ranks, in lines of 8 u32 LE | checksum

@@ -71,6 +71,11 @@ impl Writer {
         self.run.bytes as usize
     }
 
+    /// True if a value is so small that a read of its block yields other entries too.
+    pub fn is_small(&self, value: &[u8]) -> bool {
+        value.len() <= self.block_bytes.min(self.run.chunk_bytes as usize)
+    }
+
     pub(super) fn add(&mut self, section: SectionId, entry: &Entry<'_>, value: &[u8]) {
         self.begin_entry(section, entry.order.0);
         // The entries after a large value must not make the buffer double.
@@ -237,11 +242,17 @@ pub(crate) struct Unsorted {
 }
 
 impl Unsorted {
+    /// Returns the value that was written.
     #[inline]
-    pub fn push(&mut self, entry: Entry<'_>, value: impl FnOnce(&mut Vec<u8>)) {
-        let start = self.bytes.len();
-        entry.encode(&mut self.bytes, value);
+    pub fn push(&mut self, entry: Entry<'_>, value: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
+        let (start, mut length) = (self.bytes.len(), 0);
+        entry.encode(&mut self.bytes, |out| {
+            let before = out.len();
+            value(out);
+            length = out.len() - before;
+        });
         self.entries.push((entry.order, start..self.bytes.len()));
+        &self.bytes[self.bytes.len() - length..]
     }
 
     pub fn reserve(&mut self, bytes: usize) {

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -9,7 +10,7 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use super::*;
 use crate::compiled::flow::{source_id, split_source};
-use crate::engine::runs::{MemoryRuns, RunChunk, RunId};
+use crate::engine::runs::{MemoryRuns, RunChunk, RunId, RunSource};
 use crate::formats::decode::JSON_DEPTH_MAX;
 
 const NOW_MS: i64 = 1_800_000_000_000;
@@ -27,6 +28,39 @@ impl SpillStore for MemoryRuns {
 
     fn remove(&self, run: RunId) {
         self.retain(|other| other != run);
+    }
+}
+
+/// Counts the reads of a store with the default chunk size.
+#[derive(Debug, Default)]
+struct CountedRuns {
+    runs: MemoryRuns,
+    reads: AtomicUsize,
+}
+
+impl RunSource for CountedRuns {
+    fn read(
+        &self,
+        run: RunId,
+        chunk: u32,
+        range: std::ops::Range<usize>,
+    ) -> Result<bytes::Bytes, String> {
+        self.reads.fetch_add(1, Relaxed);
+        self.runs.read(run, chunk, range)
+    }
+}
+
+impl SpillStore for CountedRuns {
+    fn check_room(&self, bytes: u64) -> Result<(), String> {
+        self.runs.check_room(bytes)
+    }
+
+    fn write(&self, chunk: &RunChunk) -> Result<(), String> {
+        self.runs.write(chunk)
+    }
+
+    fn remove(&self, run: RunId) {
+        self.runs.remove(run);
     }
 }
 
@@ -286,6 +320,31 @@ proptest! {
             prop_assert_eq!(topic.answer(&mut topic.spilling(sql), 2).rows, [&*expected], "{}", sql);
         }
     }
+}
+
+#[test]
+fn spilled_groups_are_emitted_with_one_read_for_twenty() {
+    const GROUPS: u32 = 12_000;
+    let topic = Topic::new(&events(&Vec::from_iter(0..GROUPS)), 1, 100);
+    let sql = "SELECT k, count(*), sum(v) FROM t GROUP BY k";
+    let (mut run, store) = (topic.start(sql, 200_000), Arc::new(CountedRuns::default()));
+    run.use_disk(store.clone(), 7);
+    let expected = topic.answer(&mut topic.start(sql, 64 << 20), 2);
+    assert_eq!(topic.answer(&mut run, 2), expected);
+    let reads = store.reads.load(Relaxed);
+    assert!((1..=GROUPS as usize / 20).contains(&reads), "{reads}");
+}
+
+#[test]
+fn spilled_groups_that_outgrow_a_block_have_their_latest_state() {
+    // Every other record goes to one of seven groups, which grow from flush to flush.
+    let keys = (0..1_500).map(|at| if at % 2 == 0 { at % 7 } else { at });
+    let topic = Topic::new(&events(&Vec::from_iter(keys.chain(2_000..2_500))), 1, 20);
+    let sql = "SELECT k, count(*), median(id) FROM t GROUP BY k";
+    let mut run = topic.start(sql, 4 * SMALL_BYTES);
+    run.use_disk(Arc::new(MemoryRuns::new(4 << 10)), 7);
+    let expected = topic.answer(&mut topic.start(sql, 64 << 20), 2);
+    assert_eq!(topic.answer(&mut run, 2), expected);
 }
 
 #[test]

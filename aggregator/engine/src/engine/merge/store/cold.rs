@@ -253,6 +253,8 @@ pub(crate) struct Timer<'a> {
     pub time: i64,
     pub serial: u64,
     pub key: &'a [u8],
+    /// The cell as of its last flush, or empty; see [`Flush::copies_values`].
+    pub value: &'a [u8],
 }
 
 /// What the timer sections have of a cell.
@@ -370,11 +372,12 @@ impl Cold {
     /// The first timer that no run cancels. The cell may have changed since its last flush.
     #[inline]
     pub(crate) fn first_timer(&self, kind: TimerKind) -> Option<Timer<'_>> {
-        let (Entry { order, key, .. }, _) = self.timers[kind as usize].first()?;
+        let (Entry { order, key, .. }, value) = self.timers[kind as usize].first()?;
         Some(Timer {
             time: i64::MIN.wrapping_add_unsigned(order.0),
             serial: order.1,
             key,
+            value,
         })
     }
 

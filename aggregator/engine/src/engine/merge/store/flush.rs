@@ -16,6 +16,8 @@ pub struct Flush<'f> {
     has_cell_without_end: bool,
     /// By [`TimerKind`].
     timers: [Unsorted; 2],
+    /// True if the timers get copies of small values. Only for runs that no checkpoint lists.
+    pub(crate) copies_values: bool,
 }
 
 impl<'f> Flush<'f> {
@@ -35,6 +37,7 @@ impl<'f> Flush<'f> {
             end: None,
             has_cell_without_end: false,
             timers: Default::default(),
+            copies_values: false,
         }
     }
 
@@ -105,8 +108,9 @@ impl<'f> Flush<'f> {
         };
         *self.cells_left = self.cells_left.saturating_sub(1);
         let order = (self.backing.hash_key().rank(key), 0);
-        self.cells
-            .push(entry(order, now.is_some(), stored.is_some()), value);
+        let value = (self.cells).push(entry(order, now.is_some(), stored.is_some()), value);
+        let is_copied = self.copies_values && self.writer.is_small(value);
+        let copy = if is_copied { value } else { &[] };
         for (kind, timers) in TimerKind::BOTH.into_iter().zip(&mut self.timers) {
             let [old, new] = [stored, now].map(|stamp| stamp?.order(kind));
             if let Some(order) = old.filter(|_| old != new) {
@@ -114,7 +118,9 @@ impl<'f> Flush<'f> {
             }
             // An unchanged timer is written too: it may have been skipped while it differed.
             if let Some(order) = new {
-                timers.push(entry(order, true, old == new), |_| {});
+                timers.push(entry(order, true, old == new), |out| {
+                    out.extend_from_slice(copy)
+                });
             }
         }
     }

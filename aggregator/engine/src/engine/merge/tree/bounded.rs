@@ -27,7 +27,7 @@ impl TreeOperator {
             if tree.is_deferred(at) || revises {
                 self.deferred.push(at);
                 if let Some(totals) = stage.totals() {
-                    totals.reports_once = true;
+                    totals.report_once();
                 }
             }
             if tree.follows_deferred(at)

@@ -3,11 +3,15 @@
 //! A group that is due is in the table's list until the next flush, and has a timer in a run from
 //! then on. So the list is no longer than the changed groups, whatever a backlog holds back.
 //!
+//! Timers are sorted in the order of a report, and groups by their hashes. In a query, each timer
+//! has a copy of its group, so the report is one scan of the timers. Only a group that is larger
+//! than a block is looked up.
+//!
 //! ```text
 //! head   groups | bytes | due groups | unreported groups | next serial, each unsigned
 //! ```
 
-use super::table::{Counts, DUE_BYTES, Table};
+use super::table::{Counts, DUE_BYTES, Due, Table};
 use super::total::{Form, Total, timers};
 use crate::engine::merge::groups::{FETCHED_MAX, Fetched, GroupId};
 use crate::engine::merge::store::{AnyStore, Cache, Cached, Cold, Flush, Stamp, TimerKind};
@@ -155,18 +159,29 @@ impl Table {
     }
 
     /// Takes the first due group that has a timer in a run, if its serial is below `listed`.
-    pub(super) fn pop_stored_due(&mut self, listed: Option<u64>) -> Option<GroupId> {
+    pub(super) fn pop_stored_due(&mut self, listed: Option<u64>) -> Option<Due> {
         loop {
-            let timer = self.spill.as_ref()?.cold.first_timer(TimerKind::Deadline)?;
+            let cold = &self.spill.as_ref()?.cold;
+            let timer = cold.first_timer(TimerKind::Deadline)?;
             if listed.is_some_and(|serial| serial <= timer.serial) {
                 return None;
             }
-            let name = timer.key.to_vec();
-            let id = self.find(&name).filter(|id| self.is_due(*id));
+            // A group in memory may have changed since the copy was made.
+            let due = if timer.value.is_empty() || self.groups.find(timer.key).is_some() {
+                let name = timer.key.to_vec();
+                let id = self.find(&name).filter(|id| self.is_due(*id));
+                id.map(Due::InMemory)
+            } else {
+                let (name, total) = &mut self.copied;
+                timer.key.clone_into(name);
+                let decoded = total.decode_from(&self.form, timer.value);
+                decoded.map_err(|error| cold.fail(error)).ok()?;
+                Some(Due::Copied)
+            };
             let is_cached = |name: &[u8]| self.groups.find(name).is_some();
             (self.spill.as_mut()?.cold).pop_timer(TimerKind::Deadline, is_cached);
-            if id.is_some() {
-                return id;
+            if due.is_some() {
+                return due;
             }
         }
     }
@@ -187,6 +202,7 @@ impl Cache for Table {
 
     fn flush(&mut self, out: &mut Flush<'_>) {
         let Some(spill) = &mut self.spill else { return };
+        out.copies_values = self.reports_once;
         while !out.is_full()
             && let Some(id) = spill.changed.pop()
         {

@@ -38,8 +38,6 @@ pub(super) struct Totals {
     has_bounded_hold: bool,
     /// True from the first result of a report to its last.
     is_reporting: bool,
-    /// True if no row follows the first report.
-    pub reports_once: bool,
     /// Memory that is reused from row to row.
     row: Aggregates,
     group_key: String,
@@ -68,11 +66,15 @@ impl Totals {
             empty: aggregation.group_by.is_empty().then_some(empty),
             has_bounded_hold,
             is_reporting: false,
-            reports_once: false,
             row: Aggregates::default(),
             group_key: String::new(),
             accumulators: Vec::new(),
         }
+    }
+
+    /// Declares that no row follows the first report.
+    pub fn report_once(&mut self) {
+        self.groups.reports_once = true;
     }
 
     /// Empties the distinct counts in memory. Passes on each with its group and its position.
@@ -170,31 +172,29 @@ impl Stage for Totals {
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         self.is_reporting |= !context.clock.holds_back
             || self.has_bounded_hold && self.groups.unreported() >= UNREPORTED_MAX;
-        let Some(id) = self.is_reporting.then(|| self.groups.pop_due()).flatten() else {
+        let Some(due) = self.is_reporting.then(|| self.groups.pop_due()).flatten() else {
             self.is_reporting = false;
             return false;
         };
         let results = context.results();
-        self.groups
-            .report(id, self.reports_once, |group, total, form| {
-                let (before, latest) = (total.reported, total.latest);
-                self.group_key.clear();
-                results.write_group_key(group, &mut self.group_key);
-                let report = |accumulators: &[Accumulator]| {
-                    instant(form.time(latest, accumulators)).map_or(before, |window| {
-                        results.report(Report {
-                            group,
-                            group_key: &self.group_key,
-                            window,
-                            accumulators,
-                            before,
-                        })
+        self.groups.report(due, |group, total, form| {
+            let (before, latest) = (total.reported, total.latest);
+            self.group_key.clear();
+            results.write_group_key(group, &mut self.group_key);
+            let report = |accumulators: &[Accumulator]| {
+                instant(form.time(latest, accumulators)).map_or(before, |window| {
+                    results.report(Report {
+                        group,
+                        group_key: &self.group_key,
+                        window,
+                        accumulators,
+                        before,
                     })
-                };
-                total.reported =
-                    (total.aggregates).lend(&form.layout, &mut self.accumulators, report);
-                total.is_due = false;
-            });
+                })
+            };
+            total.reported = (total.aggregates).lend(&form.layout, &mut self.accumulators, report);
+            total.is_due = false;
+        });
         true
     }
 

@@ -32,8 +32,19 @@ pub(in crate::engine::merge::tree) struct Table {
     /// Unused once there are runs.
     unsaved: Unsaved,
     pub(super) spill: Option<Spill>,
+    /// True if no row follows the first report.
+    pub(super) reports_once: bool,
+    /// The name and the state of [`Due::Copied`].
+    pub(super) copied: (Vec<u8>, Total),
     /// Memory for the items of snapshots.
     accumulators: Vec<Accumulator>,
+}
+
+/// The next group to report.
+pub(super) enum Due {
+    InMemory(GroupId),
+    /// The copy from a timer. The group does not enter the cache.
+    Copied,
 }
 
 /// Of all groups, in memory or not.
@@ -75,6 +86,8 @@ impl Table {
             is_sorted: true,
             unsaved: Unsaved::default(),
             spill: None,
+            reports_once: false,
+            copied: Default::default(),
             accumulators: Vec::new(),
         }
     }
@@ -156,19 +169,22 @@ impl Table {
 
     /// Like [`Table::change`]. After its last report, a group that a run has is not written again.
     #[inline]
-    pub(super) fn report(
-        &mut self,
-        id: GroupId,
-        is_last: bool,
-        report: impl FnOnce(&[u8], &mut Total, &Form),
-    ) {
-        if !is_last || self.spill.as_ref().is_some_and(|it| it.has_changed(id)) {
-            return self.change(id, report);
-        }
-        if let Some((name, total)) = self.groups.load(id, &self.form.layout) {
-            let before = Status::of(total);
+    pub(super) fn report(&mut self, due: Due, report: impl FnOnce(&[u8], &mut Total, &Form)) {
+        let has_changed = |id| self.spill.as_ref().is_some_and(|it| it.has_changed(id));
+        let group = match due {
+            Due::InMemory(id) if !self.reports_once || has_changed(id) => {
+                return self.change(id, report);
+            }
+            Due::InMemory(id) => self.groups.load(id, &self.form.layout),
+            Due::Copied => Some((&self.copied.0[..], &mut self.copied.1)),
+        };
+        if let Some((name, total)) = group {
+            let (before, counts) = (Status::of(total), &mut self.counts);
             report(name, total, &self.form);
-            self.count(id, before, Status::default());
+            counts.due = counts.due.saturating_sub(before.is_due.into());
+            counts.unreported = counts
+                .unreported
+                .saturating_sub(before.is_unreported.into());
         }
     }
 
@@ -186,13 +202,13 @@ impl Table {
     }
 
     /// Takes the first group to report. The caller must change it so that it is no longer due.
-    pub(super) fn pop_due(&mut self) -> Option<GroupId> {
+    pub(super) fn pop_due(&mut self) -> Option<Due> {
         if !std::mem::replace(&mut self.is_sorted, true) {
             self.due.sort_unstable_by_key(|it| Reverse(it.0));
         }
         let listed = self.due.last().map(|(serial, _)| *serial);
-        if let Some(id) = self.pop_stored_due(listed) {
-            return Some(id);
+        if let Some(due) = self.pop_stored_due(listed) {
+            return Some(due);
         }
         if self.due.len().is_multiple_of(FETCHED_MAX) {
             let next = self.due.iter().rev().take(FETCHED_MAX);
@@ -201,7 +217,7 @@ impl Table {
         if self.due.is_empty() {
             self.due.shrink_to(1 << 16);
         }
-        self.due.pop().map(|(_, id)| id)
+        self.due.pop().map(|(_, id)| Due::InMemory(id))
     }
 
     pub(super) fn is_due(&mut self, id: GroupId) -> bool {
