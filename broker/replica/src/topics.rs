@@ -175,6 +175,18 @@ impl Slot {
     }
 }
 
+/// For callers that go over many partitions of a topic.
+pub trait Slots {
+    /// The present slots, by index.
+    fn slots(&self) -> Arc<Vec<Slot>>;
+}
+
+impl Slots for TopicHandle {
+    fn slots(&self) -> Arc<Vec<Slot>> {
+        self.partitions.load_full()
+    }
+}
+
 impl TopicHandle {
     pub fn new(
         name: Arc<str>,

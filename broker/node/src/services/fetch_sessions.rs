@@ -11,7 +11,7 @@
 //! Each session has its own lock, since each fetch goes over all partitions of its session. The
 //! lock on the cache is held only to find a session.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use indexmap::IndexMap;
@@ -62,31 +62,45 @@ pub struct Told {
     pub log_start_offset: i64,
 }
 
+/// A partition of a session.
 #[derive(Debug, Clone)]
-struct Member {
-    wanted: Wanted,
-    told: Option<Told>,
-    /// Whether the answer that is being noted has records of the partition, or an error.
-    had_news: bool,
-}
-
-impl Member {
-    fn new(wanted: Wanted) -> Self {
-        Self {
-            wanted,
-            told: None,
-            had_news: false,
-        }
-    }
+pub struct Member {
+    pub wanted: Wanted,
+    pub told: Option<Told>,
+    /// Answers are in this order. A partition that is added or had records gets the highest number,
+    /// so that all get a turn.
+    ///
+    /// To begin each answer at another place of a fixed order would be unfair. Java's consumer
+    /// removes a partition from the session while it processes the partition's records. When it
+    /// adds the partition again, that would come before others that have waited for longer.
+    pub turn: u64,
 }
 
 #[derive(Debug)]
 struct Session {
     epoch: i32,
-    /// In the order of answers. Partitions that had records move to the end, so that all get a
-    /// turn.
     members: IndexMap<FetchedPartition, Member>,
+    last_turn: u64,
     uses_ids: bool,
+}
+
+/// The session of an incremental request.
+pub struct Members {
+    session: Arc<Mutex<Session>>,
+    epoch: i32,
+}
+
+impl Members {
+    /// Visits the members in no certain order, under the session's lock. Returns false if a later
+    /// request has taken over the session.
+    pub fn visit(&self, mut visit: impl FnMut(&FetchedPartition, &Member)) -> bool {
+        let session = lock(&self.session);
+        if session.epoch != self.epoch {
+            return false;
+        }
+        session.members.iter().for_each(|(key, it)| visit(key, it));
+        true
+    }
 }
 
 /// A request's session fields and partitions.
@@ -139,6 +153,47 @@ impl FetchSessions {
 
     /// Finds the partitions that a request asks for (`FetchManager.newContext`).
     pub fn plan(&self, request: SessionRequest, now_ms: i64) -> Result<Plan, ErrorCode> {
+        let (mut plan, members) = self.plan_in_place(request, now_ms)?;
+        if let Some(members) = members {
+            plan.partitions = lock(&members.session).wanted();
+        }
+        Ok(plan)
+    }
+
+    /// Notes what an answer tells the client. Returns for each partition whether it is news to the
+    /// client; records and errors always are.
+    pub fn told(&self, session_id: i32, answers: &[(FetchedPartition, Told, bool)]) -> Vec<bool> {
+        let Some(session) = lock(&self.cache).session(session_id) else {
+            return vec![true; answers.len()];
+        };
+        let mut session = lock(&session);
+        answers
+            .iter()
+            .map(|(key, told, is_news)| session.tell(key, *told, *is_news))
+            .collect()
+    }
+
+    pub fn count(&self) -> usize {
+        lock(&self.cache).sessions.len()
+    }
+}
+
+/// Planning that does not copy a session's partitions.
+pub trait PlanInPlace {
+    /// Like [`FetchSessions::plan`], but an incremental plan has [`Members`] instead of partitions.
+    fn plan_in_place(
+        &self,
+        request: SessionRequest,
+        now_ms: i64,
+    ) -> Result<(Plan, Option<Members>), ErrorCode>;
+}
+
+impl PlanInPlace for FetchSessions {
+    fn plan_in_place(
+        &self,
+        request: SessionRequest,
+        now_ms: i64,
+    ) -> Result<(Plan, Option<Members>), ErrorCode> {
         match request.epoch {
             FINAL_EPOCH | INITIAL_EPOCH => {
                 let is_wanted = request.epoch == INITIAL_EPOCH && !request.partitions.is_empty();
@@ -151,54 +206,38 @@ impl FetchSessions {
                 drop(cache);
                 // Either may have many partitions, so they are made and dropped without the lock.
                 drop(closed);
-                Ok(Plan {
+                let plan = Plan {
                     session_id,
                     partitions: request.partitions,
                     incremental: false,
-                })
+                };
+                Ok((plan, None))
             }
             epoch => {
-                let session = lock(&self.cache)
+                let shared = lock(&self.cache)
                     .used(request.session_id, now_ms)
                     .ok_or(ErrorCode::FetchSessionIdNotFound)?;
-                let mut session = lock(&session);
+                let mut session = lock(&shared);
                 if session.uses_ids != request.uses_ids {
                     return Err(ErrorCode::FetchSessionTopicIdError);
                 }
                 if session.epoch != epoch {
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
                 }
-                session.update(request.partitions, &request.forgotten);
+                session.update(&request.partitions, &request.forgotten);
                 if session.members.len() > ELEMENTS_MAX {
                     lock(&self.cache).sessions.remove(&request.session_id);
                     return Err(ErrorCode::FetchSessionIdNotFound);
                 }
-                Ok(Plan {
+                let plan = Plan {
                     session_id: request.session_id,
-                    partitions: session.wanted(),
+                    partitions: Vec::new(),
                     incremental: true,
-                })
+                };
+                let (session, epoch) = (Arc::clone(&shared), session.epoch);
+                Ok((plan, Some(Members { session, epoch })))
             }
         }
-    }
-
-    /// Notes what an answer tells the client. Returns for each partition whether it is news to the
-    /// client; records and errors always are.
-    pub fn told(&self, session_id: i32, answers: &[(FetchedPartition, Told, bool)]) -> Vec<bool> {
-        let Some(session) = lock(&self.cache).session(session_id) else {
-            return vec![true; answers.len()];
-        };
-        let mut session = lock(&session);
-        let is_news_to_client = answers
-            .iter()
-            .map(|(key, told, is_news)| session.tell(key, *told, *is_news))
-            .collect();
-        session.take_turns();
-        is_news_to_client
-    }
-
-    pub fn count(&self) -> usize {
-        lock(&self.cache).sessions.len()
     }
 }
 
@@ -253,66 +292,56 @@ impl Cache {
 
 impl Session {
     fn new(request: &SessionRequest) -> Self {
-        let partitions = request.partitions.iter();
-        let members = partitions.map(|(key, wanted)| (key.clone(), Member::new(*wanted)));
-        Self {
-            epoch: 1,
-            members: members.collect(),
+        let mut session = Self {
+            epoch: INITIAL_EPOCH,
+            members: IndexMap::with_capacity(request.partitions.len()),
+            last_turn: 0,
             uses_ids: request.uses_ids,
-        }
+        };
+        session.update(&request.partitions, &[]);
+        session
     }
 
     fn update(
         &mut self,
-        partitions: Vec<(FetchedPartition, Wanted)>,
+        partitions: &[(FetchedPartition, Wanted)],
         forgotten: &[FetchedPartition],
     ) {
         for (key, wanted) in partitions {
-            match self.members.get_mut(&key) {
-                Some(member) => member.wanted = wanted,
-                None => {
-                    self.members.insert(key, Member::new(wanted));
-                }
-            }
+            self.last_turn += 1;
+            let new = Member {
+                wanted: *wanted,
+                told: None,
+                turn: self.last_turn,
+            };
+            self.members.entry(key.clone()).or_insert(new).wanted = *wanted;
         }
-        if !forgotten.is_empty() {
-            let forgotten: HashSet<&FetchedPartition> = forgotten.iter().collect();
-            self.members.retain(|key, _| !forgotten.contains(key));
+        for key in forgotten {
+            self.members.swap_remove(key);
         }
         // After its largest value the epoch goes on with 1, since 0 and -1 mean something else.
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
     fn wanted(&self) -> Vec<(FetchedPartition, Wanted)> {
-        self.members
-            .iter()
-            .map(|(key, member)| (key.clone(), member.wanted))
-            .collect()
+        let mut members = Vec::from_iter(&self.members);
+        members.sort_by_key(|(_, member)| member.turn);
+        Vec::from_iter(
+            members
+                .into_iter()
+                .map(|(key, it)| (key.clone(), it.wanted)),
+        )
     }
 
     fn tell(&mut self, key: &FetchedPartition, told: Told, is_news: bool) -> bool {
         let Some(member) = self.members.get_mut(key) else {
             return true;
         };
-        let changed = member.told != Some(told);
-        member.told = Some(told);
-        member.had_news = is_news;
-        is_news || changed
-    }
-
-    /// Moves the partitions that had news to the end, in one pass. The order is kept otherwise.
-    ///
-    /// To begin each answer at another place of a fixed order would be cheaper, but unfair. Java's
-    /// consumer removes a partition from the session while it processes the partition's records.
-    /// When it adds the partition again, that would come before others that have waited for longer.
-    fn take_turns(&mut self) {
-        if self.members.values().any(|member| member.had_news) {
-            self.members
-                .sort_by(|_, one, _, other| one.had_news.cmp(&other.had_news));
+        if is_news {
+            self.last_turn += 1;
+            member.turn = self.last_turn;
         }
-        for member in self.members.values_mut() {
-            member.had_news = false;
-        }
+        member.told.replace(told) != Some(told) || is_news
     }
 }
 
@@ -484,7 +513,7 @@ mod tests {
     /// To move a partition, all behind it must be moved, too. So the time for an answer would grow
     /// with the square of the number of partitions if each were moved by itself.
     #[test]
-    fn partitions_with_records_are_moved_together_once_all_are_noted() {
+    fn partitions_with_records_get_later_turns_without_being_moved() {
         let mut session = Session::new(&request(0, 0, &[(0, 0), (1, 0), (2, 0)]));
         let order = |session: &Session| -> Vec<i32> {
             session.members.keys().map(|(_, index)| *index).collect()
@@ -497,8 +526,23 @@ mod tests {
             session.tell(&key(index), told, true);
             assert_eq!(order(&session), [0, 1, 2]);
         }
-        session.take_turns();
-        assert_eq!(order(&session), [2, 0, 1]);
+        let turns = session.wanted().into_iter().map(|((_, index), _)| index);
+        assert_eq!(Vec::from_iter(turns), [2, 0, 1]);
+    }
+
+    #[test]
+    fn a_request_sees_the_members_only_until_the_next_one_comes() {
+        let sessions = FetchSessions::new(1);
+        let id = sessions
+            .plan(request(0, 0, &[(0, 5)]), 0)
+            .unwrap()
+            .session_id;
+        let (plan, members) = sessions.plan_in_place(request(id, 1, &[]), 0).unwrap();
+        let (members, mut visited) = (members.unwrap(), plan.partitions);
+        assert!(members.visit(|key, it| visited.push((key.clone(), it.wanted))));
+        assert_eq!(visited, [(key(0), wanted(5))]);
+        sessions.plan(request(id, 2, &[]), 0).unwrap();
+        assert!(!members.visit(|_, _| panic!("the session has moved on")));
     }
 
     #[test]

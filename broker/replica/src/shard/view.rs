@@ -4,7 +4,7 @@
 //! The shard is the only writer. Readers load positions with acquire ordering and read the log's
 //! files directly; a position is published only after the bytes below it are.
 
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
@@ -312,12 +312,20 @@ impl PartitionView {
 struct Waiters {
     /// Spares the lock when nobody waits, which is the common case under load.
     any: AtomicBool,
+    /// The address of the last waiter in the list, or 0. Spares the lock when a consumer registers
+    /// again with a quiet partition. The list's reference keeps the address from being reused.
+    last: AtomicUsize,
     list: Mutex<Vec<Weak<Notify>>>,
 }
 
 impl Waiters {
     fn add(&self, waiter: &Arc<Notify>) {
+        if self.last.load(Ordering::SeqCst) == Arc::as_ptr(waiter).addr() {
+            return;
+        }
         let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        // The last waiter may be dropped below, which frees its address.
+        self.last.store(0, Ordering::SeqCst);
         // Fetches that time out on a quiet partition leave their entries behind; dropping the dead
         // ones whenever the list is about to grow keeps it as long as there are live waiters.
         if list.len() == list.capacity() {
@@ -333,16 +341,47 @@ impl Waiters {
         // and so sees the positions published before it. A store could be overtaken by the look at
         // the positions that follows, and the change would be missed.
         self.any.swap(true, Ordering::SeqCst);
+        let last = list.last().map_or(0, |last| last.as_ptr().addr());
+        self.last.store(last, Ordering::SeqCst);
     }
 
     fn notify(&self) {
         if !self.any.swap(false, Ordering::SeqCst) {
             return;
         }
-        let waiting =
-            std::mem::take(&mut *self.list.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        self.last.store(0, Ordering::SeqCst);
+        let waiting = std::mem::take(&mut *list);
+        drop(list);
         for waiter in waiting.iter().filter_map(Weak::upgrade) {
             waiter.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn each_registration_is_notified_once_however_often_it_is_repeated() {
+        let (waiters, both) = (
+            Waiters::default(),
+            [(); 2].map(|()| Arc::new(Notify::new())),
+        );
+        for (order, expected) in [
+            (&[0, 0][..], [true, false]),
+            (&[0], [true, false]),
+            (&[], [false, false]),
+            (&[0, 1, 0, 1], [true, true]),
+            (&[1], [false, true]),
+        ] {
+            order.iter().for_each(|at| waiters.add(&both[*at]));
+            waiters.notify();
+            let notified = both.each_ref().map(|it| it.notified().now_or_never());
+            assert_eq!(notified.map(|it| it.is_some()), expected, "{order:?}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of lower crates that need a running broker.
 
 mod client;
+mod fetches;
 mod share_delivery;
 mod share_groups;
 pub(crate) mod transactions;

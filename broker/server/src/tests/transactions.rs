@@ -29,9 +29,9 @@ use streamgauge_storage::producer_state::Verification;
 
 use crate::server::{self, RunningBroker};
 
-const PATIENCE: Duration = Duration::from_secs(20);
-const TOPIC: &str = "orders";
-const READ_COMMITTED: i8 = 1;
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TOPIC: &str = "orders";
+pub(super) const READ_COMMITTED: i8 = 1;
 
 /// A port below those that the system hands out, so that no other test gets it before it is bound.
 fn free_port() -> u16 {
@@ -50,7 +50,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    async fn start(directory: &Path) -> Self {
+    pub(super) async fn start(directory: &Path) -> Self {
         let mut loader = ConfigLoader::new();
         loader.program("log.dirs", directory.to_str().unwrap());
         loader.program("listeners", "PLAINTEXT://127.0.0.1:0");
@@ -110,7 +110,7 @@ impl Host {
     }
 
     /// Appends as a producer whose transaction has been verified.
-    async fn data(&self, producer_id: i64, epoch: i16, sequence: i32) -> Appended {
+    pub(super) async fn data(&self, producer_id: i64, epoch: i16, sequence: i32) -> Appended {
         let topic = self.broker.broker.node.topics.by_name(TOPIC).unwrap();
         let partition = topic.open_partition(0).unwrap();
         let wanted = Verification {
@@ -125,7 +125,12 @@ impl Host {
         pending.answer().await.unwrap()
     }
 
-    async fn end(&self, producer_id: i64, epoch: i16, committed: bool) -> Result<(), ErrorCode> {
+    pub(super) async fn end(
+        &self,
+        producer_id: i64,
+        epoch: i16,
+        committed: bool,
+    ) -> Result<(), ErrorCode> {
         let marker = Marker {
             producer_id,
             producer_epoch: epoch,
@@ -185,7 +190,7 @@ impl Host {
     }
 }
 
-fn name() -> m::TopicName {
+pub(super) fn name() -> m::TopicName {
     m::TopicName(StrBytes::from_static_str(TOPIC))
 }
 
@@ -200,7 +205,7 @@ fn batch(producer_id: i64, epoch: i16, sequence: i32) -> bytes::Bytes {
 
 /// The base offsets of the batches that a consumer gets, and the aborted transactions that it is
 /// told to skip.
-fn seen(data: &m::fetch_response::PartitionData) -> (Vec<i64>, Vec<(i64, i64)>) {
+pub(super) fn seen(data: &m::fetch_response::PartitionData) -> (Vec<i64>, Vec<(i64, i64)>) {
     let records = data.records.clone().unwrap_or_default();
     let offsets = BatchIter::new(records).map(|batch| batch.unwrap().0.base_offset);
     let aborted = data.aborted_transactions.iter().flatten();

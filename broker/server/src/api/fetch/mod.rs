@@ -6,6 +6,10 @@
 //! log's mapping to the socket without a copy. Records that are not in memory are first brought in
 //! on a thread that may block.
 //!
+//! After each commit, a waiting request looks at the views of its partitions, and reads only the
+//! logs that have new records, from where it had stopped. A partition of a session gets a [`Part`]
+//! only if the client has something to learn about it.
+//!
 //! With `read_committed`, the records end at the last stable offset and come with the list of
 //! aborted transactions (KIP-98), from followers as well. Sessions: `services::fetch_sessions`
 //! (KIP-227). Leader hints: KIP-951. Brokers replicate with Raft, so a request with a replica id is
@@ -26,12 +30,13 @@
 mod padding;
 mod selector;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_node::services::fetch_sessions::{
-    FINAL_EPOCH, FetchedPartition, NO_SESSION, Plan, SessionRequest, Told, TopicKey, Wanted,
+    FINAL_EPOCH, FetchedPartition, Member, Members, NO_SESSION, Plan, PlanInPlace, SessionRequest,
+    Told, TopicKey, Wanted,
 };
 use streamgauge_process::clock;
 use streamgauge_process::logging;
@@ -43,7 +48,7 @@ use streamgauge_protocol::fetch_response::{
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::tiers::{self, RemoteError};
 use streamgauge_replica::shard::view::PartitionView;
-use streamgauge_replica::topics::TopicHandle;
+use streamgauge_replica::topics::{Slot, Slots, TopicHandle};
 use streamgauge_security::Operation;
 use streamgauge_security::quota::Quota;
 use streamgauge_storage::AbortedTransaction;
@@ -99,8 +104,15 @@ struct Limits {
 
 /// The part of the answer for one partition.
 struct Part {
+    /// The position in the answer.
+    turn: u64,
     key: FetchedPartition,
+    wanted: Wanted,
     answer: FetchPartition,
+    /// The size of the answer's records, the offset after them, and their aborted transactions.
+    bytes: usize,
+    next_offset: i64,
+    aborted: Vec<AbortedTransaction>,
     /// The partition's own limit ended the read, so waiting would not bring more.
     limited: bool,
     /// The error lies with the remote store. The request waits as usual, or its client would ask
@@ -109,8 +121,49 @@ struct Part {
 }
 
 impl Part {
-    fn bytes(&self) -> usize {
-        self.answer.records.iter().map(bytes::Bytes::len).sum()
+    fn new(turn: u64, key: FetchedPartition, wanted: Wanted) -> Self {
+        Self {
+            answer: FetchPartition {
+                partition_index: key.1,
+                ..FetchPartition::default()
+            },
+            turn,
+            key,
+            wanted,
+            bytes: 0,
+            next_offset: wanted.fetch_offset,
+            aborted: Vec::new(),
+            limited: false,
+            has_remote_error: false,
+        }
+    }
+
+    /// The partition's own limit.
+    fn bytes_max(&self) -> usize {
+        usize::try_from(self.wanted.partition_max_bytes).unwrap_or(0)
+    }
+
+    /// Drops what was read.
+    fn clear(&mut self) {
+        *self = Self::new(self.turn, self.key.clone(), self.wanted);
+    }
+
+    fn fail(&mut self, code: ErrorCode) {
+        self.clear();
+        self.answer.error_code = code.code();
+    }
+
+    /// Takes the partition's positions. Returns the offset below which the client may read.
+    fn note_positions(&mut self, view: &PartitionView, limits: &Limits) -> i64 {
+        let answer = &mut self.answer;
+        answer.last_stable_offset = view.last_stable_offset();
+        answer.high_watermark = view.high_watermark();
+        answer.log_start_offset = view.log_start_offset();
+        answer.aborted_transactions = limits.read_committed.then(Vec::new);
+        match limits.read_committed {
+            true => answer.last_stable_offset,
+            false => answer.high_watermark,
+        }
     }
 
     fn failed(&self) -> bool {
@@ -135,16 +188,35 @@ impl Part {
 /// The topics of a request, or why the client cannot read them.
 type Topics = HashMap<TopicKey, Result<Arc<TopicHandle>, ErrorCode>>;
 
+/// Finds the views of partitions, with one lookup for consecutive partitions of a topic.
+struct Views<'t> {
+    topics: &'t Topics,
+    last: Option<(&'t TopicKey, Arc<Vec<Slot>>)>,
+}
+
+impl Views<'_> {
+    fn get(&mut self, (topic, index): &FetchedPartition) -> Option<&PartitionView> {
+        if self.last.as_ref().is_none_or(|(last, _)| *last != topic) {
+            let (key, found) = self.topics.get_key_value(topic)?;
+            self.last = Some((key, found.as_ref().ok()?.slots()));
+        }
+        match self.last.as_ref()?.1.get(usize::try_from(*index).ok()?)? {
+            Slot::Here(partition) => Some(partition.view()),
+            _ => None,
+        }
+    }
+}
+
 /// Also returns for how long the request waited for records.
 async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Duration) {
     let broker = &context.broker;
     let limits = limits(context, &request);
-    let planned = broker.fetch_sessions.plan(
+    let planned = broker.fetch_sessions.plan_in_place(
         session_request(context.version, request),
         clock::steady_ms(),
     );
-    let mut plan = match planned {
-        Ok(plan) => plan,
+    let (mut plan, members) = match planned {
+        Ok(planned) => planned,
         Err(code) => {
             let refused = FetchResponse {
                 error_code: code.code(),
@@ -153,43 +225,46 @@ async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Dur
             return (refused, Duration::ZERO);
         }
     };
-    let mut topics = Topics::new();
-    for ((topic, _), _) in &plan.partitions {
-        if !topics.contains_key(topic) {
-            let found = match topic {
-                TopicKey::Name(name) => context.topic(Operation::Read, name),
-                TopicKey::Id(id) => context.topic_by_id(Operation::Read, *id),
-            };
-            topics.insert(topic.clone(), found);
+    let named = (0..).zip(std::mem::take(&mut plan.partitions));
+    let mut parts = Vec::from_iter(named.map(|(turn, (key, wanted))| Part::new(turn, key, wanted)));
+    let topics = open_topics(context, members.as_ref(), &parts);
+    let waited = read_until_enough(context, members, &topics, &limits, &mut parts).await;
+    let is_unknown = |part: &&Part| part.failed() && partition(&topics, &part.key).is_err();
+    if parts.iter().filter(is_unknown).count() > UNKNOWN_IN_SESSION_MAX {
+        (broker.fetch_sessions).close(std::mem::replace(&mut plan.session_id, NO_SESSION));
+    }
+    for part in parts.iter().filter(|part| part.bytes > 0 || part.failed()) {
+        if let Some(Ok(topic)) = topics.get(&part.key.0) {
+            (topic.served()).fetched(0, part.has_gone_wrong().into(), part.bytes as u64);
         }
     }
-    let unknown = plan
-        .partitions
-        .iter()
-        .filter(|(key, _)| find(&topics, key).is_none());
-    if plan.partitions.len() > UNKNOWN_IN_SESSION_MAX && unknown.count() > UNKNOWN_IN_SESSION_MAX {
-        broker
-            .fetch_sessions
-            .close(std::mem::replace(&mut plan.session_id, NO_SESSION));
-    }
-    let (parts, waited) = read_until_enough(context, &plan, &topics, &limits).await;
-    count(&topics, &parts);
-    let bytes: usize = parts.iter().map(Part::bytes).sum();
+    let bytes: usize = parts.iter().map(|part| part.bytes).sum();
     context.account.charge(Quota::FetchedBytes, bytes as f64);
     (respond(context, &plan, &topics, parts), waited)
 }
 
-/// Counts what was fetched, by topic.
-fn count(topics: &Topics, parts: &[Part]) {
-    for parts in parts.chunk_by(|one, next| one.key.0 == next.key.0) {
-        let topic = parts.first().and_then(|part| topics.get(&part.key.0));
-        if let Some(Ok(topic)) = topic {
-            let failures = parts.iter().filter(|part| part.has_gone_wrong()).count();
-            let bytes: usize = parts.iter().map(Part::bytes).sum();
-            let served = topic.served();
-            served.fetched(parts.len() as u64, failures as u64, bytes as u64);
+/// Authorizes and finds the topics, and counts a fetch for each of their partitions.
+fn open_topics(context: &Context, members: Option<&Members>, parts: &[Part]) -> Topics {
+    let mut stretches: Vec<(TopicKey, u64)> = Vec::new();
+    let mut note = |(topic, _): &FetchedPartition| match stretches.last_mut() {
+        Some((last, count)) if last == topic => *count += 1,
+        _ => stretches.push((topic.clone(), 1)),
+    };
+    parts.iter().for_each(|part| note(&part.key));
+    if let Some(members) = members {
+        members.visit(|key, _| note(key));
+    }
+    let mut topics = Topics::new();
+    for (key, partitions) in stretches {
+        let found = topics.entry(key).or_insert_with_key(|key| match key {
+            TopicKey::Name(name) => context.topic(Operation::Read, name),
+            TopicKey::Id(id) => context.topic_by_id(Operation::Read, *id),
+        });
+        if let Ok(topic) = found {
+            topic.served().fetched(partitions, 0, 0);
         }
     }
+    topics
 }
 
 fn limits(context: &Context, request: &FetchRequest) -> Limits {
@@ -251,127 +326,152 @@ fn session_request(version: i16, request: FetchRequest) -> SessionRequest {
     }
 }
 
+/// Returns for how long it waited.
 async fn read_until_enough(
     context: &Context,
-    plan: &Plan,
+    members: Option<Members>,
     topics: &Topics,
     limits: &Limits,
-) -> (Vec<Part>, Duration) {
-    let changed = &context.peer.changed;
-    let mut waited = Duration::ZERO;
+    parts: &mut Vec<Part>,
+) -> Duration {
+    let (mut waited, mut added) = (Duration::ZERO, HashSet::new());
     loop {
-        // Registered before looking, so that a commit in between is not missed.
-        for (key, _) in &plan.partitions {
-            if let Some(partition) = find(topics, key) {
-                partition.view().wake(changed);
+        let mut views = Views { topics, last: None };
+        let add_if_changed = |key: &FetchedPartition, member: &Member| {
+            let view = views.get(key);
+            let is_quiet = view.is_some_and(|view| is_quiet(context, view, limits, member));
+            if !is_quiet && added.insert(key.clone()) {
+                parts.push(Part::new(member.turn, key.clone(), member.wanted));
             }
-        }
-        let parts = read_all(context, plan, topics, limits).await;
-        let bytes: usize = parts.iter().map(Part::bytes).sum();
+        };
+        let is_overtaken = members.as_ref().is_some_and(|it| !it.visit(add_if_changed));
+        parts.sort_unstable_by_key(|part| part.turn);
+        let bytes = read_changed(context, views, limits, parts).await;
         let done = bytes >= limits.min_bytes
             || parts.iter().any(Part::ends_the_wait)
-            || parts.is_empty()
+            || topics.is_empty()
+            || is_overtaken
             || Instant::now() >= limits.deadline;
         if done {
-            return (parts, waited);
+            return waited;
         }
         let begun = Instant::now();
         tokio::select! {
             biased;
-            () = context.broker.node.stopping() => return (parts, waited),
-            () = changed.notified() => {}
+            () = context.broker.node.stopping() => return waited,
+            () = context.peer.changed.notified() => {}
             () = tokio::time::sleep_until(limits.deadline) => {}
         }
         waited += begun.elapsed();
     }
 }
 
-fn find(topics: &Topics, (topic, index): &FetchedPartition) -> Option<PartitionHandle> {
-    topics.get(topic)?.as_ref().ok()?.partition(*index)
+/// Whether a partition of a session has no records, no error and no new positions for the client.
+fn is_quiet(context: &Context, view: &PartitionView, limits: &Limits, member: &Member) -> bool {
+    let wanted = &member.wanted;
+    is_at_end(context, view, limits, wanted, wanted.fetch_offset)
+        && member.told.is_some_and(|told| {
+            told.high_watermark == view.high_watermark()
+                && told.log_start_offset == view.log_start_offset()
+        })
 }
 
-async fn read_all(context: &Context, plan: &Plan, topics: &Topics, limits: &Limits) -> Vec<Part> {
-    let mut parts = Vec::with_capacity(plan.partitions.len());
-    let mut bytes_left = limits.max_bytes;
-    let mut any = limits.is_over_quota;
-    for (key, wanted) in &plan.partitions {
-        let part = read_part(context, topics, key, wanted, limits, bytes_left, !any).await;
-        let bytes = part.bytes();
-        any |= bytes > 0;
-        bytes_left = bytes_left.saturating_sub(bytes);
-        parts.push(part);
+/// Registers the request with a view. Returns true if the view alone shows that the partition has
+/// no error, no better replica, and no record for the client from `next_offset` on.
+fn is_at_end(
+    context: &Context,
+    view: &PartitionView,
+    limits: &Limits,
+    wanted: &Wanted,
+    next_offset: i64,
+) -> bool {
+    // Registered before looking, so that a commit in between is not missed.
+    view.wake(&context.peer.changed);
+    let is_end = match limits.read_committed {
+        true => view.last_stable_offset() <= next_offset && next_offset <= view.high_watermark(),
+        false => next_offset == view.high_watermark(),
+    };
+    is_end
+        && wanted.fetch_offset >= view.log_start_offset()
+        && check_source(view, limits, wanted).is_ok()
+        && selector::preferred(context, view, &limits.rack).is_none()
+}
+
+/// Brings the parts up to date, in order. Returns the size of their records.
+async fn read_changed(
+    context: &Context,
+    mut views: Views<'_>,
+    limits: &Limits,
+    parts: &mut [Part],
+) -> usize {
+    let mut bytes = 0;
+    for part in parts {
+        let bytes_left = limits.max_bytes.saturating_sub(bytes);
+        // An earlier partition may have taken these records' room, or their place as the first.
+        if part.failed() || (bytes > 0 && part.bytes > part.bytes_max().min(bytes_left)) {
+            part.clear();
+        }
+        match views.get(&part.key) {
+            Some(view) if is_at_end(context, view, limits, &part.wanted, part.next_offset) => {
+                part.note_positions(view, limits);
+            }
+            _ => read_part(context, views.topics, limits, part, bytes).await,
+        }
+        bytes += part.bytes;
     }
-    parts
+    bytes
 }
 
-fn failed_part(index: i32, code: ErrorCode) -> FetchPartition {
-    FetchPartition {
-        partition_index: index,
-        error_code: code.code(),
-        ..FetchPartition::default()
-    }
-}
-
+/// Appends to the part's records. The parts before it have `bytes_before`.
 async fn read_part(
     context: &Context,
     topics: &Topics,
-    key: &FetchedPartition,
-    wanted: &Wanted,
     limits: &Limits,
-    bytes_left: usize,
-    at_least_one: bool,
-) -> Part {
-    let without_records = |answer| Part {
-        key: key.clone(),
-        answer,
-        limited: false,
-        has_remote_error: false,
-    };
-    let partition = match partition(topics, key) {
+    part: &mut Part,
+    bytes_before: usize,
+) {
+    let wanted = part.wanted;
+    let partition = match partition(topics, &part.key) {
         Ok(partition) => partition,
-        Err(code) => return without_records(failed_part(key.1, code)),
+        Err(code) => return part.fail(code),
     };
     let view = partition.view();
-    let led = match limits.from_replica {
-        true => Err(ErrorCode::NotLeaderOrFollower),
-        false if limits.from_any_replica => check_replica(view, wanted.current_leader_epoch),
-        false => check_leader(view, wanted.current_leader_epoch),
-    };
-    if let Err(code) = led {
-        let mut answer = failed_part(key.1, code);
+    // The replica may have been opened since `Views` looked for it.
+    view.wake(&context.peer.changed);
+    if let Err(code) = check_source(view, limits, &wanted) {
+        part.fail(code);
         if context.version >= LEADER_HINT_VERSION
-            && let Some(led) = context.broker.node.leadership(view.key().topic_id, key.1)
+            && let Some(led) = (context.broker.node).leadership(view.key().topic_id, part.key.1)
         {
-            answer.current_leader = Some(CurrentLeader {
+            part.answer.current_leader = Some(CurrentLeader {
                 leader_id: led.leader,
                 leader_epoch: led.leader_epoch,
             });
         }
-        return without_records(answer);
+        return;
     }
-    let partition_max = usize::try_from(wanted.partition_max_bytes).unwrap_or(0);
-    let (high_watermark, last_stable_offset) = (view.high_watermark(), view.last_stable_offset());
-    if view.is_serving()
-        && let Some(preferred) = selector::preferred(context, view, &limits.rack)
-        && (view.log_start_offset()..=high_watermark).contains(&wanted.fetch_offset)
-    {
-        return without_records(FetchPartition {
-            partition_index: key.1,
-            high_watermark,
-            last_stable_offset,
-            log_start_offset: view.log_start_offset(),
-            aborted_transactions: limits.read_committed.then(Vec::new),
-            preferred_read_replica: preferred,
-            ..FetchPartition::default()
-        });
+    let offsets = view.log_start_offset()..=view.high_watermark();
+    let is_in_log = offsets.contains(&wanted.fetch_offset);
+    let preferred = selector::preferred(context, view, &limits.rack).filter(|_| is_in_log);
+    // A promoted mirror keeps its padding. Its replacement depends on where the whole read begins.
+    let controller = &context.broker.node.controller;
+    let hides_padding = context.version < padding::PADDING_VERSION
+        && controller.read(|image| image.mirror(view.key().topic_id).is_some());
+    if preferred.is_some() || hides_padding || !is_in_log {
+        part.clear();
     }
-    let bytes_max = partition_max.min(bytes_left);
-    let offset_limit = match limits.read_committed {
-        true => last_stable_offset,
-        false => high_watermark,
-    };
+    let offset_limit = part.note_positions(view, limits);
+    if let Some(preferred) = preferred {
+        part.answer.preferred_read_replica = preferred;
+        return;
+    }
+    let bytes_left = limits.max_bytes.saturating_sub(bytes_before);
+    let bytes_max = part.bytes_max().min(bytes_left).saturating_sub(part.bytes);
+    let at_least_one = bytes_before + part.bytes == 0 && !limits.is_over_quota;
     let log = partition.tiers();
     let read_at = |offset| async move {
+        #[cfg(test)]
+        tests::READS.send_modify(|reads| reads.push((view.key(), offset)));
         let wanted = tiers::Wanted {
             offset,
             bytes_max,
@@ -382,47 +482,34 @@ async fn read_part(
         let found = log.try_read(wanted, &context.peer.changed).await?;
         Ok::<_, ReadError>((found.read, found.aborted))
     };
-    // A promoted mirror keeps its padding.
-    let controller = &context.broker.node.controller;
-    let hides_padding = context.version < padding::PADDING_VERSION
-        && controller.read(|image| image.mirror(view.key().topic_id).is_some());
     let read = match hides_padding {
-        true => padding::read_without(wanted.fetch_offset, offset_limit, read_at).await,
-        false => read_at(wanted.fetch_offset).await,
+        true => padding::read_without(part.next_offset, offset_limit, read_at).await,
+        false => read_at(part.next_offset).await,
     };
-    let read = read.or_else(|error| match RemoteError::of(&error) {
-        Some(RemoteError::Pending) => Ok(Default::default()),
-        _ => Err(error),
-    });
-    let has_remote_error = read.as_ref().is_err_and(|it| RemoteError::of(it).is_some());
-    let mut limited = false;
-    let answer = match read {
+    match read {
         Ok((read, aborted)) => {
-            limited = read.limited && partition_max <= bytes_left;
-            FetchPartition {
-                partition_index: key.1,
-                high_watermark,
-                last_stable_offset,
-                log_start_offset: view.log_start_offset(),
-                aborted_transactions: (limits.read_committed)
-                    .then(|| aborted.iter().map(told).collect()),
-                records: read.slices,
-                ..FetchPartition::default()
+            part.limited = read.limited && part.bytes_max() <= bytes_left;
+            (part.bytes, part.next_offset) = (part.bytes + read.bytes, read.next_offset);
+            part.answer.records.extend(read.slices);
+            part.aborted.extend(aborted);
+            // A transaction may span several reads. Some clients would wait for a second marker.
+            part.aborted.sort_by_key(|aborted| aborted.last_offset);
+            part.aborted.dedup_by_key(|aborted| aborted.last_offset);
+        }
+        Err(ReadError::OffsetOutOfRange { .. }) => part.fail(ErrorCode::OffsetOutOfRange),
+        Err(error) => match RemoteError::of(&error) {
+            Some(RemoteError::Pending) => {}
+            // The client gets these records now, and the error with its next request.
+            _ if part.bytes > 0 => part.limited = true,
+            remote => {
+                part.fail(ErrorCode::KafkaStorageError);
+                part.has_remote_error = remote.is_some();
+                // A download logs its own error.
+                if remote.is_none() {
+                    logging::error!(key = ?part.key, %error, "partition cannot be read");
+                }
             }
-        }
-        Err(ReadError::OffsetOutOfRange { .. }) => failed_part(key.1, ErrorCode::OffsetOutOfRange),
-        // The download has logged it.
-        Err(_) if has_remote_error => failed_part(key.1, ErrorCode::KafkaStorageError),
-        Err(ReadError::Io(error)) => {
-            logging::error!(?key, %error, "partition cannot be read");
-            failed_part(key.1, ErrorCode::KafkaStorageError)
-        }
-    };
-    Part {
-        key: key.clone(),
-        answer,
-        limited,
-        has_remote_error,
+        },
     }
 }
 
@@ -440,6 +527,15 @@ fn partition(topics: &Topics, key: &FetchedPartition) -> Result<PartitionHandle,
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let found = found.as_ref().map_err(|code| *code)?;
     found.open_partition(*index)
+}
+
+/// Whether the replica here may answer this request.
+fn check_source(view: &PartitionView, limits: &Limits, wanted: &Wanted) -> Result<(), ErrorCode> {
+    match limits.from_replica {
+        true => Err(ErrorCode::NotLeaderOrFollower),
+        false if limits.from_any_replica => check_replica(view, wanted.current_leader_epoch),
+        false => check_leader(view, wanted.current_leader_epoch),
+    }
 }
 
 /// Whether this broker may answer as the partition's leader, at the epoch that the client knows
@@ -479,47 +575,48 @@ fn check_epoch(view: &PartitionView, current_leader_epoch: i32) -> Result<(), Er
 }
 
 fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) -> FetchResponse {
-    let told: Vec<_> = parts
-        .iter()
-        .map(|part| {
-            let told = Told {
-                high_watermark: part.answer.high_watermark,
-                log_start_offset: part.answer.log_start_offset,
-            };
-            let is_news = part.failed() || part.is_sent_elsewhere() || part.bytes() > 0;
-            (part.key.clone(), told, is_news)
-        })
-        .collect();
+    let answers = parts.iter().map(|part| {
+        let told = Told {
+            high_watermark: part.answer.high_watermark,
+            log_start_offset: part.answer.log_start_offset,
+        };
+        let is_news = part.failed() || part.is_sent_elsewhere() || part.bytes > 0;
+        (part.key.clone(), told, is_news)
+    });
     let news = match plan.session_id {
         NO_SESSION => vec![true; parts.len()],
-        session_id => context.broker.fetch_sessions.told(session_id, &told),
+        id => (context.broker.fetch_sessions).told(id, &Vec::from_iter(answers)),
     };
     let mut answered: Vec<FetchTopic> = Vec::new();
-    let mut hinted = BTreeSet::new();
-    for (part, is_news) in parts.into_iter().zip(news) {
+    let (mut hinted, mut last_topic) = (BTreeSet::new(), None);
+    for (mut part, is_news) in parts.into_iter().zip(news) {
         if plan.incremental && !is_news {
             continue;
         }
         hinted.extend(part.answer.current_leader.as_ref().map(|led| led.leader_id));
-        let (name, topic_id) = match &part.key.0 {
+        if let Some(listed) = &mut part.answer.aborted_transactions {
+            listed.extend(part.aborted.iter().map(told));
+        }
+        let topic = part.key.0;
+        if let Some(last) = answered.last_mut()
+            && last_topic.as_ref() == Some(&topic)
+        {
+            last.partitions.push(part.answer);
+            continue;
+        }
+        let (name, topic_id) = match &topic {
             TopicKey::Name(name) => (&**name, Uuid::nil()),
             TopicKey::Id(id) => {
-                let known = topics
-                    .get(&part.key.0)
-                    .and_then(|found| found.as_ref().ok());
+                let known = topics.get(&topic).and_then(|found| found.as_ref().ok());
                 (known.map_or("", |topic| &topic.name), *id)
             }
         };
-        match answered.last_mut() {
-            Some(last) if last.name.as_str() == name && last.topic_id == topic_id => {
-                last.partitions.push(part.answer);
-            }
-            _ => answered.push(FetchTopic {
-                name: StrBytes::from_string(name.to_owned()),
-                topic_id,
-                partitions: vec![part.answer],
-            }),
-        }
+        answered.push(FetchTopic {
+            name: StrBytes::from_string(name.to_owned()),
+            topic_id,
+            partitions: vec![part.answer],
+        });
+        last_topic = Some(topic);
     }
     let node_endpoints = match context.version >= NODE_ENDPOINT_VERSION {
         true => endpoints(context, hinted),
@@ -550,7 +647,9 @@ pub(super) fn endpoints(context: &Context, leaders: BTreeSet<i32>) -> Vec<NodeEn
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use std::sync::LazyLock;
+
     use super::super::kafka::TopicName;
     use super::super::kafka::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
     use super::*;
@@ -560,6 +659,11 @@ mod tests {
     use streamgauge_replica::topics::TOPIC_NAME_BYTES_MAX;
     use streamgauge_storage::disk::real::RealDisk;
     use streamgauge_storage::log::{Log, LogStart};
+    use tokio::sync::watch;
+
+    /// The partition and the offset of each read of a log, by all brokers of the process.
+    pub(crate) static READS: LazyLock<watch::Sender<Vec<(PartitionKey, i64)>>> =
+        LazyLock::new(watch::Sender::default);
 
     #[test]
     fn the_partitions_of_a_topic_share_its_name() {

@@ -15,10 +15,11 @@ struct Candidate {
 }
 
 /// The follower that a consumer in that rack should read from, and can reach; `None` if it may stay
-/// with the leader, which is this broker.
+/// with this broker. Only the leader sends consumers elsewhere.
 pub fn preferred(context: &Context, view: &PartitionView, client_rack: &str) -> Option<i32> {
     let broker = &context.broker;
-    if !broker.node.config.selects_replicas_by_rack || client_rack.is_empty() {
+    if !broker.node.config.selects_replicas_by_rack || client_rack.is_empty() || !view.is_serving()
+    {
         return None;
     }
     let in_sync = view.in_sync();
