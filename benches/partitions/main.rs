@@ -3,6 +3,7 @@
 //! See `benches/README.md`.
 
 mod bystander;
+mod quiet;
 
 use std::fs::File;
 use std::iter::repeat_n;
@@ -32,8 +33,9 @@ type Figures = Vec<(String, f64)>;
 /// A part starts brokers of its own. It returns `None` if it has no figures for that column.
 type Part = fn(Peer, Column) -> Option<Figures>;
 
-const PARTS: [(&str, &str, Part); 5] = [
+const PARTS: [(&str, &str, Part); 6] = [
     ("many", "one record to each partition", many),
+    ("quiet", "a consumer of quiet partitions", quiet::measure),
     ("memory", "small batches in 1,000 partitions", memory),
     ("delete", "a topic of 100 GB is deleted", delete),
     ("roll", "1,000 partitions roll", roll),

@@ -3,6 +3,7 @@
 mod import;
 mod joins;
 mod scans;
+mod spill;
 
 use std::fs;
 use std::path::Path;
@@ -22,20 +23,23 @@ fn main() {
     let records = number("BENCH_EVENTS", 2_000_000);
     let requirements =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/queries/requirements.txt");
-    let python = python_with("queries-python", &requirements, "DuckDB").expect("Python 3");
+    let python = || python_with("queries-python", &requirements, "DuckDB").expect("Python 3");
     if let Some(suite) = std::env::var_os("BENCH_CLICKBENCH") {
-        return clickbench(&python, suite.as_ref());
+        return clickbench(&python(), suite.as_ref());
     }
     if selects("BENCH_PART", "scans") {
         let directory = empty_directory("benches", "scans");
-        scans::measure(&python, &directory, records, repeats);
+        scans::measure(&python(), &directory, records, repeats);
         fs::remove_dir_all(directory).expect("the files can be removed");
     }
     if selects("BENCH_PART", "joins") {
         joins::measure(repeats);
     }
+    if selects("BENCH_PART", "spill") {
+        spill::measure(records, repeats);
+    }
     if selects("BENCH_PART", "import") {
-        import::measure(&python, records as i64, repeats);
+        import::measure(&python(), records as i64, repeats);
     }
 }
 
