@@ -4,22 +4,24 @@ use std::collections::BTreeMap;
 
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use streamgauge_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use streamgauge_protocol::messages::{
-    ApiVersionsRequest, ConsumerGroupDescribeRequest, CreatePartitionsRequest, DeleteTopicsRequest,
-    DescribeGroupsRequest, GroupId, IncrementalAlterConfigsRequest, ListGroupsRequest,
-    OffsetFetchRequest,
+    ApiVersionsRequest, ConsumerGroupDescribeRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteTopicsRequest, DescribeConfigsRequest, DescribeGroupsRequest, GroupId,
+    IncrementalAlterConfigsRequest, ListGroupsRequest, OffsetFetchRequest,
 };
 
-use super::bulk::Bulk;
+pub use super::cluster::ConfigEntry;
 use super::cluster::{ANY_VERSION, Client, name_of, text, unknown};
 use super::error::{ClientError, check};
 use super::range_assignor::decode_assignment;
 use super::{CommittedOffset, TopicPartition};
 
-pub(super) const RESOURCE_TOPIC: i8 = 2;
+const RESOURCE_TOPIC: i8 = 2;
 /// Later versions name topics by id.
 const DELETE_TOPICS_VERSION_MAX: i16 = 5;
 /// Later versions ask for several groups at once.
@@ -27,7 +29,7 @@ const OFFSET_FETCH_VERSION_MAX: i16 = 7;
 const CONFIG_SET: i8 = 0;
 const CONFIG_DELETE: i8 = 1;
 /// `ConfigEntry.ConfigSource.DYNAMIC_TOPIC_CONFIG`.
-pub(super) const SOURCE_TOPIC: i8 = 1;
+const SOURCE_TOPIC: i8 = 1;
 
 /// A topic to be created.
 #[derive(Clone, Debug, Default)]
@@ -40,14 +42,8 @@ pub struct NewTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// A topic's setting.
-#[derive(Clone, Debug)]
-pub struct ConfigEntry {
-    pub name: String,
-    pub value: Option<String>,
-    /// True if the value is set on the topic itself.
-    pub is_own: bool,
-}
+/// The outcome for each topic that was asked for.
+pub type ByTopic<T> = BTreeMap<String, Result<T, ClientError>>;
 
 #[derive(Clone, Debug)]
 pub struct ListedGroup {
@@ -80,9 +76,66 @@ impl Client {
         validate_only: bool,
     ) -> Result<(), ClientError> {
         let mut all = self
-            .create_topics(std::slice::from_ref(topic), validate_only)
+            .request_creation(std::slice::from_ref(topic), validate_only)
             .await?;
         all.remove(&topic.name).unwrap_or(Ok(()))
+    }
+
+    pub(super) async fn request_creation(
+        &mut self,
+        topics: &[NewTopic],
+        validate_only: bool,
+    ) -> Result<ByTopic<()>, ClientError> {
+        let creatable = topics.iter().map(|topic| {
+            let configs = topic.configs.iter().map(|(name, value)| {
+                CreatableTopicConfig::default()
+                    .with_name(text(name))
+                    .with_value(Some(text(value)))
+            });
+            CreatableTopic::default()
+                .with_name(name_of(&topic.name))
+                .with_num_partitions(topic.partitions.unwrap_or(-1))
+                .with_replication_factor(topic.replication_factor.unwrap_or(-1))
+                .with_configs(configs.collect())
+        });
+        let request = CreateTopicsRequest::default()
+            .with_topics(creatable.collect())
+            .with_timeout_ms(self.timeout_ms())
+            .with_validate_only(validate_only);
+        let results = self.call_controller(&request, ANY_VERSION).await?.topics;
+        let all = results.into_iter().map(|result| {
+            let topic = result.name.to_string();
+            let message = result.error_message.map(|message| message.to_string());
+            let checked = check(result.error_code, || format!("topic {topic}"), message);
+            (topic, checked)
+        });
+        Ok(all.collect())
+    }
+
+    pub(super) async fn request_configs(
+        &mut self,
+        topics: &[&str],
+    ) -> Result<ByTopic<Vec<ConfigEntry>>, ClientError> {
+        let resources = topics.iter().map(|topic| {
+            DescribeConfigsResource::default()
+                .with_resource_type(RESOURCE_TOPIC)
+                .with_resource_name(text(topic))
+                .with_configuration_keys(None)
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let results = self.call_any(&request, ANY_VERSION).await?.results;
+        let all = results.into_iter().map(|result| {
+            let topic = result.resource_name.to_string();
+            let message = result.error_message.map(|message| message.to_string());
+            let entries = result.configs.into_iter().map(|config| ConfigEntry {
+                name: config.name.to_string(),
+                value: config.value.map(|value| value.to_string()),
+                is_own: config.config_source == SOURCE_TOPIC,
+            });
+            let checked = check(result.error_code, || format!("topic {topic}"), message);
+            (topic, checked.map(|()| entries.collect()))
+        });
+        Ok(all.collect())
     }
 
     pub async fn delete_topic(&mut self, topic: &str) -> Result<(), ClientError> {
@@ -369,7 +422,7 @@ impl Client {
         Ok(offsets)
     }
 
-    pub(super) fn timeout_ms(&self) -> i32 {
+    fn timeout_ms(&self) -> i32 {
         i32::try_from(self.options.request_timeout.as_millis()).unwrap_or(i32::MAX)
     }
 }

@@ -3,28 +3,19 @@
 use std::collections::{BTreeMap, HashMap};
 
 use streamgauge_protocol::error::ErrorCode::UnknownTopicOrPartition;
-use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use streamgauge_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsTopic,
 };
-use streamgauge_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DescribeConfigsRequest, ListOffsetsRequest,
-};
+use streamgauge_protocol::messages::{BrokerId, ListOffsetsRequest};
 
-use super::admin::{ConfigEntry, NewTopic, RESOURCE_TOPIC, SOURCE_TOPIC};
-use super::cluster::{ANY_VERSION, Client, TopicMetadata, name_of, text};
+pub use super::admin::ByTopic;
+use super::admin::{ConfigEntry, NewTopic};
+use super::cluster::{ANY_VERSION, Client, name_of};
 use super::error::{ClientError, check};
 
 /// The configs of a topic take about 2 KiB in a response.
 const DESCRIBED_TOPICS_MAX: usize = 250;
 const LEFT_OUT: &str = "it is missing from the broker's response";
-
-/// The outcome for each topic that was asked for.
-pub type ByTopic<T> = BTreeMap<String, Result<T, ClientError>>;
-
-/// `None` for a topic that does not exist.
-pub(super) type Described = Option<(TopicMetadata, Vec<ConfigEntry>)>;
 
 /// The methods of [`Client`] that are no part of its released API.
 #[allow(async_fn_in_trait, reason = "only `Client` implements it")]
@@ -74,30 +65,7 @@ impl Bulk for Client {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<ByTopic<()>, ClientError> {
-        let creatable = topics.iter().map(|topic| {
-            let configs = topic.configs.iter().map(|(name, value)| {
-                CreatableTopicConfig::default()
-                    .with_name(text(name))
-                    .with_value(Some(text(value)))
-            });
-            CreatableTopic::default()
-                .with_name(name_of(&topic.name))
-                .with_num_partitions(topic.partitions.unwrap_or(-1))
-                .with_replication_factor(topic.replication_factor.unwrap_or(-1))
-                .with_configs(configs.collect())
-        });
-        let request = CreateTopicsRequest::default()
-            .with_topics(creatable.collect())
-            .with_timeout_ms(self.timeout_ms())
-            .with_validate_only(validate_only);
-        let results = self.call_controller(&request, ANY_VERSION).await?.topics;
-        let all = results.into_iter().map(|result| {
-            let topic = result.name.to_string();
-            let message = result.error_message.map(|message| message.to_string());
-            let checked = check(result.error_code, || format!("topic {topic}"), message);
-            (topic, checked)
-        });
-        Ok(all.collect())
+        self.request_creation(topics, validate_only).await
     }
 }
 
@@ -118,32 +86,6 @@ impl Client {
             }
         }
         Ok(complete(topics, all, LEFT_OUT))
-    }
-
-    pub(super) async fn request_configs(
-        &mut self,
-        topics: &[&str],
-    ) -> Result<ByTopic<Vec<ConfigEntry>>, ClientError> {
-        let resources = topics.iter().map(|topic| {
-            DescribeConfigsResource::default()
-                .with_resource_type(RESOURCE_TOPIC)
-                .with_resource_name(text(topic))
-                .with_configuration_keys(None)
-        });
-        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-        let results = self.call_any(&request, ANY_VERSION).await?.results;
-        let all = results.into_iter().map(|result| {
-            let topic = result.resource_name.to_string();
-            let message = result.error_message.map(|message| message.to_string());
-            let entries = result.configs.into_iter().map(|config| ConfigEntry {
-                name: config.name.to_string(),
-                value: config.value.map(|value| value.to_string()),
-                is_own: config.config_source == SOURCE_TOPIC,
-            });
-            let checked = check(result.error_code, || format!("topic {topic}"), message);
-            (topic, checked.map(|()| entries.collect()))
-        });
-        Ok(all.collect())
     }
 
     /// Like [`Client::list_offsets`] with `read_uncommitted`, for all partitions of many topics.

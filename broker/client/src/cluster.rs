@@ -17,7 +17,6 @@ use streamgauge_protocol::messages::{MetadataRequest, MetadataResponse, TopicNam
 use tokio::time::{sleep, timeout};
 
 use super::TopicPartition;
-use super::bulk::Described;
 use super::connection::Connection;
 use super::error::{ClientError, check};
 use super::retry::Retry;
@@ -76,6 +75,15 @@ pub struct PartitionMetadata {
     pub in_sync: Vec<i32>,
 }
 
+/// A topic's setting.
+#[derive(Clone, Debug)]
+pub struct ConfigEntry {
+    pub name: String,
+    pub value: Option<String>,
+    /// True if the value is set on the topic itself.
+    pub is_own: bool,
+}
+
 /// Connections to a cluster.
 #[derive(Debug)]
 pub struct Client {
@@ -87,7 +95,8 @@ pub struct Client {
     brokers: HashMap<i32, String>,
     controller: i32,
     topics: HashMap<String, TopicMetadata>,
-    pub(super) prefetched: HashMap<String, Described>,
+    /// See `Bulk::prefetch`. A topic that does not exist has `None`.
+    pub(super) prefetched: HashMap<String, Option<(TopicMetadata, Vec<ConfigEntry>)>>,
 }
 
 impl Client {
