@@ -1,8 +1,8 @@
 //! Creates topics on the controller: checks their configs and declarations, places their replicas,
 //! and waits until they have leaders.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use super::tiered_topics::check_tiering;
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
 use crate::controller::image::{DeclaredJobs, Image, Topic};
 pub use crate::controller::job_steps::declaration_of;
+use crate::controller::legacy_jobs::with_mark;
 use crate::controller::namesakes::check_directories;
 use crate::controller::record::MetadataRecord;
 
@@ -100,7 +101,7 @@ pub(super) fn decide(
 ) -> (Vec<MetadataRecord>, Vec<(String, Decided)>) {
     let config = &node.config;
     // Topics of one request must not collide with each other either.
-    let mut after = image.clone();
+    let (mut after, count) = (Cow::Borrowed(image), wanted.len());
     let mut next_producer_id = image.next_producer_id();
     let mut records = Vec::new();
     let mut outcomes = Vec::with_capacity(wanted.len());
@@ -116,21 +117,19 @@ pub(super) fn decide(
             })
             .and_then(|record| {
                 check_directories(&after, &new.name, node.ignores_case)?;
-                after.apply(record.clone());
-                let topic = after.topic(&new.name).cloned().ok_or_else(|| {
-                    Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was not made")
-                })?;
-                let all = check_declaration(&after, config, &topic).and_then(|()| {
-                    let all = with_versions(image, placement, record, &mut next_producer_id);
-                    all.map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))
-                });
-                let all = all.inspect_err(|_| {
-                    after.apply(MetadataRecord::TopicRemoved {
-                        topic_id: topic.topic_id,
-                    });
-                })?;
+                let topic =
+                    Topic::created_by(with_mark(image, record.clone())).ok_or_else(|| {
+                        Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was not made")
+                    })?;
+                check_declaration(&after, config, &topic)?;
+                let all = with_versions(image, placement, record.clone(), &mut next_producer_id);
+                let all = all.map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))?;
+                // Copying the image takes longer than all else, so only later topics cause it.
+                if outcomes.len() + 1 < count {
+                    after.to_mut().apply(record);
+                }
                 records.extend(with_latest(image, ends, all, &mut next_producer_id));
-                Ok(topic)
+                Ok(Arc::new(topic))
             });
         outcomes.push((new.name, outcome));
     }

@@ -49,6 +49,30 @@ pub struct Topic {
     pub moved: BTreeMap<i32, Moved>,
 }
 
+impl Topic {
+    /// `None` for a record that creates no topic.
+    pub(crate) fn created_by(record: MetadataRecord) -> Option<Topic> {
+        match record {
+            MetadataRecord::Topic {
+                name,
+                topic_id,
+                partitions,
+                witnesses,
+                configs,
+            } => Some(Topic {
+                name,
+                topic_id,
+                partitions,
+                founding_witnesses: witnesses,
+                configs,
+                aggregation_producer_id: None,
+                moved: BTreeMap::new(),
+            }),
+            _ => None,
+        }
+    }
+}
+
 /// A broker as it registered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerInfo {
@@ -299,23 +323,10 @@ impl Image {
                 self.voters = Some(voters);
                 self.quorum_epoch += 1;
             }
-            MetadataRecord::Topic {
-                name,
-                topic_id,
-                partitions,
-                witnesses,
-                configs,
-            } => {
-                let topic = Topic {
-                    name,
-                    topic_id,
-                    partitions,
-                    founding_witnesses: witnesses,
-                    configs,
-                    aggregation_producer_id: None,
-                    moved: BTreeMap::new(),
-                };
-                self.add(Piece::Topic(topic));
+            record @ MetadataRecord::Topic { .. } => {
+                if let Some(topic) = Topic::created_by(record) {
+                    self.add(Piece::Topic(topic));
+                }
             }
             MetadataRecord::PartitionsAdded {
                 topic_id,

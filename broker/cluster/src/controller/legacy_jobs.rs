@@ -16,7 +16,7 @@ use super::image::{BrokerInfo, Image};
 use super::record::MetadataRecord;
 
 /// Returns the record as it is to be applied to the image.
-pub(super) fn with_mark(image: &Image, mut record: MetadataRecord) -> MetadataRecord {
+pub(crate) fn with_mark(image: &Image, mut record: MetadataRecord) -> MetadataRecord {
     let (topic_id, configs) = match &mut record {
         MetadataRecord::Topic {
             topic_id, configs, ..

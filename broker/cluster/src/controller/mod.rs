@@ -21,7 +21,7 @@ pub(crate) mod job_cleanup;
 pub mod job_gaps;
 pub mod job_producers;
 pub mod job_steps;
-mod legacy_jobs;
+pub(crate) mod legacy_jobs;
 pub mod levels;
 pub mod mirrors;
 pub mod namesakes;

@@ -4,7 +4,7 @@ mod read;
 mod side_topics;
 mod snapshot;
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +38,12 @@ const READ_RETRY: Duration = Duration::from_millis(200);
 
 /// Maximum number of partitions per shard that are being opened at the same time.
 const OPENINGS_PER_SHARD_MAX: usize = 32;
+
+/// Many tasks go through all topics at each notification of a change, so a burst of changes would
+/// cost their number squared. After a notification, the next one therefore waits this long for each
+/// full hundred topics, up to the maximum. The image itself is always current.
+const NOTIFY_PAUSE: Duration = Duration::from_millis(25);
+const NOTIFY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Whether a record makes or removes files. Such a record must be saved as committed before it
 /// takes effect. Otherwise, after a restart, an earlier record could be applied again and take the
@@ -142,6 +148,7 @@ impl Applier {
         let tidying = Arc::clone(&self.tidying);
         let mut reopen = Reopen::new(Instant::now());
         let mut attempts = 0;
+        let (mut must_notify, mut notify_at) = (false, Instant::now());
         loop {
             let view = Arc::clone(self.log.log().view());
             view.wake(&changed);
@@ -162,7 +169,10 @@ impl Applier {
             if steps.is_empty() {
                 tokio::select! {
                     biased;
-                    () = tokio::time::sleep_until(reopen.at()), if self.has_offline() => {
+                    () = tokio::time::sleep_until(notify_at), if must_notify => {
+                        (must_notify, notify_at) = (false, self.notify());
+                    }
+                    () = tokio::time::sleep_until(reopen.at()), if !must_notify && self.has_offline() => {
                         self.open_offline().await;
                         reopen.tried(self.has_offline(), Instant::now());
                     }
@@ -181,9 +191,20 @@ impl Applier {
             for step in steps {
                 self.take(step).await;
             }
-            self.version.send_modify(|version| *version += 1);
+            must_notify = Instant::now() < notify_at;
+            if !must_notify {
+                notify_at = self.notify();
+            }
             self.publish();
         }
+    }
+
+    /// Wakes those who follow the metadata. Returns the earliest time to do so again.
+    fn notify(&self) -> Instant {
+        self.version.send_modify(|version| *version += 1);
+        let hundreds = self.image.read(|image| image.topics().count()) / 100;
+        let pause = NOTIFY_PAUSE.saturating_mul(u32::try_from(hundreds).unwrap_or(u32::MAX));
+        Instant::now() + pause.min(NOTIFY_PAUSE_MAX)
     }
 
     /// Says how far the image goes and what the log holds.
@@ -220,23 +241,9 @@ impl Applier {
             .image
             .read(|image| super::legacy_jobs::with_mark(image, record));
         let removed = match &record {
-            MetadataRecord::Topic {
-                name,
-                topic_id,
-                partitions,
-                witnesses,
-                configs,
-            } => {
-                let topic = Topic {
-                    name: name.clone(),
-                    topic_id: *topic_id,
-                    partitions: partitions.clone(),
-                    founding_witnesses: witnesses.clone(),
-                    configs: configs.clone(),
-                    aggregation_producer_id: None,
-                    moved: BTreeMap::new(),
-                };
-                self.open_topics(&[Arc::new(topic)]).await;
+            MetadataRecord::Topic { .. } => {
+                let topic = Topic::created_by(record.clone()).map(Arc::new);
+                self.open_topics(topic.as_slice()).await;
                 None
             }
             MetadataRecord::PartitionsAdded {
