@@ -66,6 +66,13 @@ pub fn produce_request(topic: &str, partition: i32, batch: &[u8]) -> Vec<u8> {
     frame(PRODUCE.0, PRODUCE.1, 0, &body)
 }
 
+/// Changes the acks of a request of [`produce_request`].
+pub fn with_acks_1(mut request: Vec<u8>) -> Vec<u8> {
+    let at = frame(PRODUCE.0, PRODUCE.1, 0, &[]).len() + 2;
+    request[at..at + 2].copy_from_slice(&1_i16.to_be_bytes());
+    request
+}
+
 /// A produce request with acks=all and the same batch for each of the first partitions.
 pub fn produce_to_all(topic: &str, partitions: i32, batch: &[u8]) -> Vec<u8> {
     let mut body = [-1_i16, -1].map(i16::to_be_bytes).concat();
@@ -186,6 +193,34 @@ impl Connection {
             offset = offset_after(records).unwrap_or(offset);
         }
         bytes
+    }
+
+    /// Fetches once from several partitions, each at its offset, and advances these offsets.
+    pub fn follow(&mut self, topic: &str, positions: &mut [(i32, i64)]) {
+        let mut body = [-1, FETCH_WAIT_MAX_MS, 1, 50 << 20]
+            .map(i32::to_be_bytes)
+            .concat();
+        body.push(0);
+        body.extend(1_i32.to_be_bytes());
+        body.extend((topic.len() as i16).to_be_bytes());
+        body.extend(topic.as_bytes());
+        body.extend((positions.len() as i32).to_be_bytes());
+        for (partition, offset) in &*positions {
+            body.extend(partition.to_be_bytes());
+            body.extend(offset.to_be_bytes());
+            body.extend(FETCH_BYTES_MAX.to_be_bytes());
+        }
+        let mut rest = &self.request(FETCH, &body)[4 + 4 + 4 + 2 + topic.len() + 4..];
+        for (partition, offset) in positions {
+            // Index, error, high watermark, last stable offset, no aborted transactions, records.
+            assert_eq!(
+                (i32_at(rest, 0), i16_at(rest, 4)),
+                (*partition, 0),
+                "a fetch failed"
+            );
+            let (records, later) = rest[30..].split_at(i32_at(rest, 26).max(0) as usize);
+            (*offset, rest) = (offset_after(records).unwrap_or(*offset), later);
+        }
     }
 
     /// Whether the broker serves this partition already. The leader of a new topic may be known

@@ -127,6 +127,16 @@ impl Server {
 
     /// The same with another build of Streamgauge, if one is named.
     pub fn start_binary(peer: Peer, binary: Option<&Path>, settings: &[String]) -> Option<Server> {
+        Self::start_in_environment(peer, binary, settings, Vec::new())
+    }
+
+    /// The same with further environment variables.
+    pub fn start_in_environment(
+        peer: Peer,
+        binary: Option<&Path>,
+        settings: &[String],
+        environment: Vec<(&'static str, PathBuf)>,
+    ) -> Option<Server> {
         let mut settings = settings.to_vec();
         let (kind, program): (_, Program) = match peer {
             Peer::Streamgauge => {
@@ -140,6 +150,11 @@ impl Server {
                 (broker::Peer::Kafka, Box::new(kafka_java))
             }
         };
+        let program = Box::new(move || {
+            let mut command = program();
+            command.envs(environment.clone());
+            command
+        });
         static STARTED: AtomicUsize = AtomicUsize::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let directory = empty_directory("benches", &format!("{}-{number}", peer.name()));
