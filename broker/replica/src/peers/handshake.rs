@@ -25,7 +25,7 @@ const VERSION: u8 = 2;
 
 /// What to do about a broker of version 1, which only the first release speaks.
 const FULL_RESTART: &str = "a rolling upgrade from that release is not possible: stop all brokers, \
-    then start all with the new program (see Upgrading in docs/operations/cluster.md)";
+    then start all with the new program (see docs/operations/upgrading.md)";
 
 /// Handshakes are small, since the other side has not proven anything before them.
 pub const HANDSHAKE_BYTES_MAX: usize = 4 * 1024;
