@@ -9,6 +9,8 @@
 //! Numbers are big-endian. Each block begins a sector, so that the blocks behind a damaged one are
 //! found. A file that begins with "free" holds nothing that is needed.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut};
 
 use super::Tail;
@@ -16,7 +18,7 @@ use super::Tail;
 pub const SECTOR_BYTES: usize = 512;
 pub const FREE: &[u8] = b"free";
 const MAGIC: &[u8] = b"SGJ1";
-const HEAD_BYTES: usize = 16;
+pub const HEAD_BYTES: usize = 16;
 
 pub struct Builder(Vec<u8>);
 
@@ -48,43 +50,44 @@ impl Builder {
     }
 }
 
-/// The copies in all whole blocks of a file, each with the name of its log.
-pub fn read_all(mut file: &[u8]) -> Vec<(&str, Tail)> {
-    let mut all = Vec::new();
-    if file.starts_with(FREE) {
-        return all;
-    }
-    while !file.is_empty() {
-        let mut copies = checked_copies(file).unwrap_or_default();
-        let size = (HEAD_BYTES + copies.len()).next_multiple_of(SECTOR_BYTES);
-        all.extend(std::iter::from_fn(|| read_copy(&mut copies)));
-        file = file.get(size..).unwrap_or_default();
-    }
-    all
+/// A copy in a block that was read.
+pub struct Found<'a> {
+    pub log: &'a str,
+    pub key: u64,
+    pub base_offset: i64,
+    pub position: u64,
+    /// Where its bytes are in the block.
+    pub bytes: Range<usize>,
 }
 
-fn checked_copies(block: &[u8]) -> Option<&[u8]> {
-    let mut rest = block.strip_prefix(MAGIC)?;
-    let (crc, length) = (rest.try_get_u32().ok()?, rest.try_get_u64().ok()?);
-    let copies = rest.get(..usize::try_from(length).ok()?)?;
-    (crc32fast::hash(copies) == crc).then_some(copies)
+/// The size without padding of the block that begins so; `None` if no block does.
+pub fn size_by_head(head: &[u8]) -> Option<u64> {
+    let length = head.strip_prefix(MAGIC)?.get(4..)?.try_get_u64().ok()?;
+    length.checked_add(HEAD_BYTES as u64)
 }
 
-fn read_copy<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, Tail)> {
-    let key = rest.try_get_u64().ok()?;
-    let (base_offset, position) = (rest.try_get_i64().ok()?, rest.try_get_u64().ok()?);
-    let mut part = || {
-        let length = rest.try_get_u32().ok()? as usize;
-        rest.split_off(..length)
-    };
-    let (log, bytes) = (str::from_utf8(part()?).ok()?, part()?.to_vec());
-    Some((
-        log,
-        Tail {
+/// Takes a block without its padding. `None` if it is damaged.
+pub fn copies(block: &[u8]) -> Option<impl Iterator<Item = Found<'_>>> {
+    let (crc, mut rest) = (
+        block.get(4..)?.try_get_u32().ok()?,
+        block.get(HEAD_BYTES..)?,
+    );
+    let is_whole = crc32fast::hash(rest) == crc;
+    is_whole.then_some(std::iter::from_fn(move || {
+        let key = rest.try_get_u64().ok()?;
+        let (base_offset, position) = (rest.try_get_i64().ok()?, rest.try_get_u64().ok()?);
+        let mut part = || {
+            let length = rest.try_get_u32().ok()? as usize;
+            rest.split_off(..length)
+        };
+        let (log, length) = (str::from_utf8(part()?).ok()?, part()?.len());
+        let end = block.len() - rest.len();
+        Some(Found {
+            log,
             key,
             base_offset,
             position,
-            bytes,
-        },
-    ))
+            bytes: end - length..end,
+        })
+    }))
 }

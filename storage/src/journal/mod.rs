@@ -1,12 +1,16 @@
-//! The journal of a shard makes small appends to many logs durable with one sync.
+//! The journal of a broker makes small appends to many logs durable with one sync.
 //!
 //! Logs write their segments as always. Instead of a sync of each segment, the new bytes are copied
 //! into one block of the journal, and only that is synced. After a crash, [`replay`] writes them
 //! into the segments again, before any log is opened.
 //!
+//! Each shard has a handle. It queues a block, and gets a ticket for it. A ticket that is run writes
+//! and syncs the queued blocks of all shards, so the syncs do not grow with the number of shards.
+//!
 //! There are two files. One takes blocks, while a *checkpoint* syncs the segments that the other
 //! one stands in for. Then they change places. They are written over in place, so that a sync need
-//! not wait for the file system's own journal.
+//! not wait for the file system's own journal. A checkpoint costs a sync for each segment, so a file
+//! that stands in for many segments grows larger first. It also grows while a checkpoint runs.
 //!
 //! A copy counts only while the directory of its log holds an empty file with the copy's *key* in
 //! its name. A log syncs its segment and changes its key before it does anything but append. So a
@@ -20,19 +24,25 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::log::SyncTicket;
 
-pub use replay::{Unrestored, replay};
+pub use replay::{Unrestored, replay, replay_and_remove};
 
 const FILE_NAMES: [&str; 2] = ["journal-0", "journal-1"];
 
-/// A file takes no more blocks once it has this size. It bounds the work after a crash.
+/// A file is due for a checkpoint at this size, unless it stands in for many segments.
 pub const FILE_BYTES: u64 = 16 << 20;
+
+/// A file may grow by [`FILE_BYTES`] for so many segments, which is 256 KiB for each sync.
+const SEGMENTS_PER_FILE: u64 = 64;
+
+/// A file takes no more blocks at so many times [`FILE_BYTES`]. It bounds the work after a crash.
+const GROWTH_MAX: u64 = 16;
 
 /// A file is also given up at this age, since it keeps deleted segments open.
 const AGE_MS_MAX: u64 = 10_000;
@@ -83,28 +93,77 @@ pub(crate) fn key_file(log_directory: &Path, key: u64) -> PathBuf {
     log_directory.join(format!("journal-{key:016x}.tmp"))
 }
 
-/// Decides what is written where. The tickets that it hands out do the work.
+/// A shard's handle of the journal. It decides, and the tickets that it hands out do the work.
 pub struct Journal {
+    shared: Arc<Shared>,
+    is_writing: bool,
+}
+
+pub(crate) struct Shared {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     file_bytes: u64,
+    /// Never held during a write or a sync.
+    files: Mutex<Files>,
+    /// The number of the last durable block; `None` after a failed sync. The writer holds this.
+    durable: Mutex<Option<u64>>,
+}
+
+struct Files {
     current: Arc<JournalFile>,
     other: Arc<JournalFile>,
     /// The end of the last block in the current file.
     end: u64,
     first_written_ms: i64,
-    /// The segments that the current file stands in for, by key and base offset.
-    segments: BTreeMap<(u64, i64), Arc<dyn DiskFile>>,
-    is_writing: bool,
+    /// The segments that the current file stands in for.
+    segments: Segments,
+    /// The blocks that the next write takes, their segments, and the number of the last one.
+    queued: Vec<Vec<u8>>,
+    queued_segments: Segments,
+    last_queued: u64,
     is_checkpointing: bool,
     wants_checkpoint: bool,
+    /// See [`SharedJournal::retire`].
+    is_retired: bool,
 }
+
+/// By key and base offset.
+type Segments = BTreeMap<(u64, i64), Arc<dyn DiskFile>>;
 
 pub(crate) struct JournalFile {
     file: Arc<dyn DiskFile>,
     /// The disk has refused a block, or is short of space. No block may follow until a checkpoint
     /// has emptied the file.
     is_spoiled: AtomicBool,
+}
+
+impl JournalFile {
+    fn is_spoiled(&self) -> bool {
+        self.is_spoiled.load(Ordering::Acquire)
+    }
+}
+
+/// The methods of [`Journal`] that are no part of its released API.
+pub trait SharedJournal {
+    /// A handle for another shard.
+    fn share(&self) -> Journal;
+
+    /// Call this after any failed sync. No file is freed from then on, since it may have the only
+    /// good copy of some bytes. The other shards go on by syncing their segments.
+    fn retire(&self);
+}
+
+impl SharedJournal for Journal {
+    fn share(&self) -> Journal {
+        Journal {
+            shared: Arc::clone(&self.shared),
+            is_writing: false,
+        }
+    }
+
+    fn retire(&self) {
+        lock(&self.shared.files).is_retired = true;
+    }
 }
 
 impl Journal {
@@ -127,57 +186,66 @@ impl Journal {
         for synced in directory.ancestors().take(2) {
             disk.sync_dir(synced).map_err(failed)?;
         }
-        Ok(Self {
-            disk,
-            directory: directory.to_owned(),
-            file_bytes,
+        let files = Files {
             current,
             other,
             end: 0,
             first_written_ms: 0,
-            segments: BTreeMap::new(),
-            is_writing: false,
+            segments: Segments::new(),
+            queued: Vec::new(),
+            queued_segments: Segments::new(),
+            last_queued: 0,
             is_checkpointing: false,
             wants_checkpoint: false,
+            is_retired: false,
+        };
+        let shared = Arc::new(Shared {
+            disk,
+            directory: directory.to_owned(),
+            file_bytes,
+            files: Mutex::new(files),
+            durable: Mutex::new(Some(0)),
+        });
+        Ok(Self {
+            shared,
+            is_writing: false,
         })
     }
 
-    /// Whether a ticket of [`Self::write`] is under way. The next one must wait for it.
+    /// Whether this handle's ticket of [`Self::write`] is under way. Its next one must wait for it.
     pub fn is_writing(&self) -> bool {
         self.is_writing
     }
 
+    /// Each handle may add one block beyond the bound.
     pub fn has_room(&self) -> bool {
-        self.end < self.file_bytes && !self.current.is_spoiled.load(Ordering::Acquire)
+        let files = lock(&self.shared.files);
+        files.end < self.shared.file_bytes.saturating_mul(GROWTH_MAX)
+            && !files.current.is_spoiled()
+            && !files.is_retired
     }
 
     /// Joins tickets that [fit](SyncTicket::fits_journal) into one. All earlier tickets of their
     /// logs must have been run. Call [`Self::written`] after running the new one.
     pub fn write(&mut self, tickets: Vec<SyncTicket>, now_ms: i64) -> SyncTicket {
-        assert!(!self.is_writing && self.has_room());
-        let (mut block, mut files) = (block::Builder::new(), Vec::with_capacity(tickets.len()));
-        for ticket in tickets {
+        assert!(!self.is_writing);
+        self.is_writing = true;
+        let mut block = block::Builder::new();
+        let segments = Vec::from_iter(tickets.iter().map(|ticket| {
             let (name, tail, file) = ticket.for_journal().expect("the ticket fits");
             block.add(name, tail);
-            self.segments
-                .entry((tail.key, tail.base_offset))
-                .or_insert_with(|| Arc::clone(file));
-            files.push(Arc::clone(file));
+            ((tail.key, tail.base_offset), Arc::clone(file))
+        }));
+        let block = block.finish();
+        let mut files = lock(&self.shared.files);
+        if files.end == 0 {
+            files.first_written_ms = now_ms;
         }
-        let (position, block) = (self.end, block.finish());
-        if position == 0 {
-            self.first_written_ms = now_ms;
-        }
-        self.end += block.len() as u64;
-        self.is_writing = true;
-        self.ticket(
-            files,
-            Step::Write {
-                to: Arc::clone(&self.current),
-                position,
-                block,
-            },
-        )
+        files.queued.push(block);
+        files.queued_segments.extend(segments);
+        files.last_queued += 1;
+        let step = Step::Write(Arc::clone(&self.shared), files.last_queued);
+        self.ticket(Vec::new(), step)
     }
 
     pub fn written(&mut self) {
@@ -186,7 +254,8 @@ impl Journal {
 
     /// Makes the next checkpoint due, so that the space of deleted logs is freed.
     pub fn release_segments(&mut self) {
-        self.wants_checkpoint = self.end > 0;
+        let mut files = lock(&self.shared.files);
+        files.wants_checkpoint = files.end > 0 || !files.queued.is_empty();
     }
 
     /// Empties the files, for a disk that is short of space. One that still stands in for segments
@@ -198,75 +267,105 @@ impl Journal {
                 drop(free.file.set_len(0));
             }
         };
-        if !self.is_checkpointing {
-            empty(&self.other);
+        let files = lock(&self.shared.files);
+        if !files.is_checkpointing {
+            empty(&files.other);
         }
-        match self.end {
-            0 => empty(&self.current),
-            _ => self.current.is_spoiled.store(true, Ordering::Release),
+        match files.end {
+            0 => empty(&files.current),
+            _ => files.current.is_spoiled.store(true, Ordering::Release),
         }
     }
 
     /// Goes on in the other file, if that is due and possible. Returns the ticket that frees the
     /// last one. Call [`Self::checkpointed`] once it has been run successfully.
+    ///
+    /// A write to the last file may still be under way. Its segments are among those to sync.
     pub fn checkpoint(&mut self, now_ms: i64) -> Option<SyncTicket> {
-        if self.is_writing || self.is_checkpointing || self.end == 0 {
+        let files = &mut *lock(&self.shared.files);
+        let growth = (files.segments.len() as u64 / SEGMENTS_PER_FILE).clamp(1, GROWTH_MAX);
+        let due_bytes = self.shared.file_bytes.saturating_mul(growth);
+        let is_old = now_ms.abs_diff(files.first_written_ms) >= AGE_MS_MAX;
+        let is_due = files.current.is_spoiled()
+            || files.end > 0 && (files.end >= due_bytes || is_old || files.wants_checkpoint);
+        if !is_due || files.is_checkpointing || files.is_retired {
             return None;
         }
-        let is_old = now_ms.abs_diff(self.first_written_ms) >= AGE_MS_MAX;
-        if self.has_room() && !is_old && !self.wants_checkpoint {
-            return None;
-        }
-        std::mem::swap(&mut self.current, &mut self.other);
-        (self.end, self.is_checkpointing, self.wants_checkpoint) = (0, true, false);
-        let segments = std::mem::take(&mut self.segments).into_values().collect();
-        Some(self.ticket(segments, Step::Free(Arc::clone(&self.other))))
+        std::mem::swap(&mut files.current, &mut files.other);
+        (files.end, files.first_written_ms) = (0, now_ms);
+        (files.is_checkpointing, files.wants_checkpoint) = (true, false);
+        let segments = std::mem::take(&mut files.segments).into_values().collect();
+        let step = Step::Free(Arc::clone(&files.other), due_bytes.saturating_mul(2));
+        Some(self.ticket(segments, step))
     }
 
     pub fn checkpointed(&mut self) {
-        self.is_checkpointing = false;
+        lock(&self.shared.files).is_checkpointing = false;
     }
 
     fn ticket(&self, segments: Vec<Arc<dyn DiskFile>>, step: Step) -> SyncTicket {
-        let (disk, name) = (Arc::clone(&self.disk), self.directory.clone());
+        let (disk, name) = (Arc::clone(&self.shared.disk), self.shared.directory.clone());
         SyncTicket::for_files(disk, name, segments, Vec::new()).with_step(step)
+    }
+}
+
+impl Shared {
+    /// Makes the block with this number durable, together with all others that are queued.
+    fn write_through(&self, number: u64) -> io::Result<()> {
+        let mut durable = lock(&self.durable);
+        match *durable {
+            None => return Err(io::Error::other("an earlier sync of it has failed")),
+            Some(durable) if durable >= number => return Ok(()),
+            Some(_) => *durable = None,
+        }
+        let mut files = lock(&self.files);
+        let (to, position, last) = (Arc::clone(&files.current), files.end, files.last_queued);
+        let blocks = std::mem::take(&mut files.queued);
+        let segments = std::mem::take(&mut files.queued_segments);
+        files.end += blocks.iter().map(|it| it.len() as u64).sum::<u64>();
+        (files.segments).extend(segments.iter().map(|(key, it)| (*key, Arc::clone(it))));
+        drop(files);
+        let slices = Vec::from_iter(blocks.iter().map(|it| IoSlice::new(it)));
+        if !to.is_spoiled() && to.file.write_at(position, &slices).is_ok() {
+            to.file.sync_data()?;
+        } else {
+            // The disk may be full. The segments have their bytes already.
+            to.is_spoiled.store(true, Ordering::Release);
+            segments.values().try_for_each(|it| it.sync_data())?;
+        }
+        *durable = Some(last);
+        Ok(())
     }
 }
 
 /// The work of a journal's ticket.
 pub(crate) enum Step {
-    Write {
-        to: Arc<JournalFile>,
-        position: u64,
-        block: Vec<u8>,
-    },
-    Free(Arc<JournalFile>),
+    /// With the number of a block.
+    Write(Arc<Shared>, u64),
+    /// With the size beyond which the file gives its space back.
+    Free(Arc<JournalFile>, u64),
 }
 
 impl Step {
     pub fn run(&self, sync_segments: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         match self {
-            Self::Write {
-                to,
-                position,
-                block,
-            } => match to.file.write_at(*position, &[IoSlice::new(block)]) {
-                Ok(()) => to.file.sync_data(),
-                // The disk may be full. The segments have their bytes already.
-                Err(_) => {
-                    to.is_spoiled.store(true, Ordering::Release);
-                    sync_segments()
-                }
-            },
-            Self::Free(freed) => {
+            Self::Write(journal, number) => journal.write_through(*number),
+            Self::Free(freed, bytes_max) => {
                 sync_segments()?;
+                let is_oversized = freed.file.len().is_ok_and(|it| it > *bytes_max);
                 // Both only save space or work, so they may fail and need no sync.
-                drop(match freed.is_spoiled.swap(false, Ordering::AcqRel) {
-                    true => freed.file.set_len(0),
-                    false => freed.file.write_at(0, &[IoSlice::new(block::FREE)]),
-                });
+                drop(
+                    match freed.is_spoiled.swap(false, Ordering::AcqRel) || is_oversized {
+                        true => freed.file.set_len(0),
+                        false => freed.file.write_at(0, &[IoSlice::new(block::FREE)]),
+                    },
+                );
                 Ok(())
             }
         }
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, BatchHeader};
 
-use super::{FILE_NAMES, Tail, block, key_file};
+use super::block::{self, HEAD_BYTES, SECTOR_BYTES};
+use super::{FILE_NAMES, key_file};
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Corruption, StorageError, is_loss};
 use crate::log::Log;
@@ -17,7 +19,23 @@ use crate::segment::file_name;
 pub struct Unrestored(BTreeMap<PathBuf, Copies>);
 
 /// The copies of one log, by key and base offset.
-type Copies = BTreeMap<(u64, i64), Vec<Tail>>;
+type Copies = BTreeMap<(u64, i64), Vec<Stored>>;
+
+/// A copy, whose bytes stay in the journal until they are written. A journal may exceed the memory.
+#[derive(Clone)]
+struct Stored {
+    /// In the segment.
+    position: u64,
+    journal: Arc<dyn DiskFile>,
+    at: u64,
+    length: usize,
+}
+
+impl std::fmt::Debug for Stored {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{} bytes at {}", self.length, self.position)
+    }
+}
 
 impl Unrestored {
     pub fn is_empty(&self) -> bool {
@@ -37,17 +55,11 @@ pub fn replay(disk: &dyn Disk, directory: &Path) -> Result<Unrestored, StorageEr
     let mut logs: BTreeMap<PathBuf, Copies> = BTreeMap::new();
     for name in FILE_NAMES {
         let path = directory.join(name);
-        let file =
-            read_file(disk, &path).map_err(|error| StorageError::io("read", &path, error))?;
-        for (log, tail) in block::read_all(&file) {
-            if is_name_of_log(log) {
-                let copies = logs.entry(directory.with_file_name(log)).or_default();
-                copies
-                    .entry((tail.key, tail.base_offset))
-                    .or_default()
-                    .push(tail);
-            }
-        }
+        let found = find_copies(disk, &path, |log, segment, copy| {
+            let copies = logs.entry(directory.with_file_name(log)).or_default();
+            copies.entry(segment).or_default().push(copy);
+        });
+        found.map_err(|error| StorageError::io("read", &path, error))?;
     }
     logs.retain(|log, copies| {
         restore_log(disk, log, copies)
@@ -55,6 +67,30 @@ pub fn replay(disk: &dyn Disk, directory: &Path) -> Result<Unrestored, StorageEr
             .is_err()
     });
     Ok(Unrestored(logs))
+}
+
+/// Replays a journal that an earlier release kept for one shard, and removes it unless a log still
+/// needs it. Returns its unrestored copies together with `others`.
+pub fn replay_and_remove(
+    disk: &dyn Disk,
+    directory: &Path,
+    others: &Unrestored,
+) -> Result<Unrestored, StorageError> {
+    let mut all = replay(disk, directory)?;
+    for name in FILE_NAMES.iter().filter(|_| all.is_empty()) {
+        // A file that stays is only replayed again.
+        drop(disk.remove_file(&directory.join(name)));
+    }
+    for (log, copies) in &others.0 {
+        for (segment, copies) in copies {
+            let of_log = all.0.entry(log.clone()).or_default();
+            of_log
+                .entry(*segment)
+                .or_default()
+                .extend_from_slice(copies);
+        }
+    }
+    Ok(all)
 }
 
 /// A producer's bytes in an old block may look like a block. They cannot have a log's key, but they
@@ -66,27 +102,51 @@ fn is_name_of_log(name: &str) -> bool {
     has_number && name.len() <= 255 && !name.contains(['/', '\0'])
 }
 
-/// Lost sectors are read as zeros. A later copy or its recovery point shows that a log needed them.
-fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
-    let file = match disk.open(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+/// Passes on the copies in all whole blocks of a file, each with its log, key and base offset.
+fn find_copies(
+    disk: &dyn Disk,
+    path: &Path,
+    mut take: impl FnMut(&str, (u64, i64), Stored),
+) -> io::Result<()> {
+    let journal = match disk.open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         file => file?,
     };
-    let mut bytes = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
-    if file.read_at(0, &mut bytes).is_ok() {
-        return Ok(bytes);
-    }
-    let positions = (0..).step_by(block::SECTOR_BYTES);
-    for (position, sector) in positions.zip(bytes.chunks_mut(block::SECTOR_BYTES)) {
-        match file.read_at(position, sector) {
+    let (length, mut at) = (journal.len()?, 0);
+    // A later copy or its recovery point shows that a log needed a block with a lost sector.
+    let read = |position: u64, bytes: u64| {
+        let mut buffer = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
+        match journal.read_at(position, &mut buffer) {
             Err(error) if is_loss(&error) => {
                 tracing::warn!(path = %path.display(), position, %error, "a sector is lost");
-                sector.fill(0);
+                Ok(Vec::new())
             }
-            read => read?,
+            read => read.map(|()| buffer),
         }
+    };
+    while at + HEAD_BYTES as u64 <= length {
+        let head = read(at, HEAD_BYTES as u64)?;
+        if at == 0 && head.starts_with(block::FREE) {
+            break;
+        }
+        let size = block::size_by_head(&head).filter(|size| *size <= length - at);
+        let block = size.map_or(Ok(Vec::new()), |size| read(at, size))?;
+        let Some(copies) = block::copies(&block) else {
+            at += SECTOR_BYTES as u64;
+            continue;
+        };
+        for found in copies.filter(|it| is_name_of_log(it.log)) {
+            let copy = Stored {
+                position: found.position,
+                journal: Arc::clone(&journal),
+                at: at + found.bytes.start as u64,
+                length: found.bytes.len(),
+            };
+            take(found.log, (found.key, found.base_offset), copy);
+        }
+        at += block.len().next_multiple_of(SECTOR_BYTES) as u64;
     }
-    Ok(bytes)
+    Ok(())
 }
 
 fn restore_log(disk: &dyn Disk, log: &Path, copies: &Copies) -> Result<(), StorageError> {
@@ -119,11 +179,13 @@ fn restore_log(disk: &dyn Disk, log: &Path, copies: &Copies) -> Result<(), Stora
 fn restore_segment(
     file: &dyn DiskFile,
     path: &Path,
-    tails: &[Tail],
+    tails: &[Stored],
     synced: u64,
 ) -> io::Result<()> {
     for tail in tails {
-        file.write_at(tail.position, &[IoSlice::new(&tail.bytes)])
+        let mut bytes = vec![0; tail.length];
+        tail.journal.read_at(tail.at, &mut bytes)?;
+        file.write_at(tail.position, &[IoSlice::new(&bytes)])
             .map_err(|error| Corruption::mark(error, path, tail.position))?;
     }
     file.sync_data()?;

@@ -18,7 +18,8 @@ fn config() -> LogConfig {
 
 struct Rig {
     disk: SimDisk,
-    journal: Journal,
+    /// A handle for each log, as if they were on two shards.
+    journals: [Journal; 2],
     logs: [Log; 2],
     term: Term,
 }
@@ -37,7 +38,7 @@ impl Rig {
         let journal = Journal::create(Arc::new(disk.clone()), SHARD.as_ref(), 3_000).unwrap();
         Self {
             disk,
-            journal,
+            journals: [journal.share(), journal],
             logs,
             term: Term(1),
         }
@@ -63,23 +64,31 @@ impl Rig {
 
     /// Returns how many logs went through the journal.
     fn sync(&mut self) -> usize {
-        let mut fitting = Vec::new();
-        for log in &mut self.logs {
-            let Some(ticket) = log.sync_ticket() else {
-                continue;
-            };
-            log.synced(ticket.cover());
-            match ticket.fits_journal() && self.journal.has_room() {
-                true => fitting.push(ticket),
-                false => ticket.run().unwrap(),
-            }
+        let tickets = Vec::from_iter((0..2).filter_map(|log| Some((log, self.queue(log)?))));
+        for (log, ticket) in &tickets {
+            ticket.run().unwrap();
+            self.journals[*log].written();
         }
-        let count = fitting.len();
-        if count > 0 {
-            self.journal.write(fitting, 0).run().unwrap();
-            self.journal.written();
+        tickets.len()
+    }
+
+    /// Syncs a log itself, or else returns the journal's ticket for that.
+    fn queue(&mut self, log: usize) -> Option<SyncTicket> {
+        let (log, journal) = (&mut self.logs[log], &mut self.journals[log]);
+        let ticket = log.sync_ticket()?;
+        log.synced(ticket.cover());
+        if ticket.fits_journal() && journal.has_room() {
+            return Some(journal.write(vec![ticket], 0));
         }
-        count
+        ticket.run().unwrap();
+        None
+    }
+
+    fn finish(&mut self, log: usize, ticket: &mut Option<SyncTicket>) {
+        if let Some(ticket) = ticket.take() {
+            ticket.run().unwrap();
+            self.journals[log].written();
+        }
     }
 
     fn replay(&self) -> Unrestored {
@@ -111,7 +120,7 @@ impl Rig {
 }
 
 #[test]
-fn appends_to_several_logs_are_durable_after_one_write_and_one_sync() {
+fn appends_on_several_shards_are_durable_after_one_write_and_one_sync() {
     let mut rig = Rig::new();
     [0, 1, 0].into_iter().for_each(|log| rig.append(log, 10));
     let before = rig.disk.operations();
@@ -188,15 +197,83 @@ fn a_hole_before_a_later_copy_is_no_torn_tail() {
     assert!(matches!(restored, [Err(StorageError::Corrupt(_)), Ok(())]));
 }
 
+#[test]
+fn a_failed_sync_fails_the_tickets_of_all_its_blocks() {
+    let mut rig = Rig::new();
+    [0, 1].into_iter().for_each(|log| rig.append(log, 10));
+    let tickets = [0, 1].map(|log| rig.queue(log).unwrap());
+    rig.disk.set_faults(Faults {
+        fail_syncs: true,
+        ..Faults::default()
+    });
+    assert!(tickets[0].run().is_err());
+    rig.disk.set_faults(Faults::default());
+    assert!(tickets[1].run().is_err());
+}
+
+#[test]
+fn no_shard_frees_or_writes_a_file_after_another_has_failed() {
+    let mut rig = Rig::new();
+    rig.append(0, 10);
+    rig.sync();
+    rig.journals[0].retire();
+    assert!(!rig.journals[1].has_room() && rig.journals[1].checkpoint(i64::MAX).is_none());
+}
+
+#[test]
+fn a_file_grows_within_its_bound_during_a_checkpoint_and_shrinks_afterwards() {
+    let mut rig = Rig::new();
+    let fill = |rig: &mut Rig| {
+        rig.append(0, 700);
+        rig.sync()
+    };
+    fill(&mut rig);
+    let checkpoint = rig.journals[1].checkpoint(i64::MAX).unwrap();
+    (0..200).for_each(|_| _ = fill(&mut rig));
+    let file = rig
+        .disk
+        .open(&Path::new(SHARD).join(FILE_NAMES[1]))
+        .unwrap();
+    let bound = 3_000 * GROWTH_MAX;
+    assert!((bound..bound + 2_000).contains(&file.len().unwrap()));
+    checkpoint.run().unwrap();
+    rig.journals[1].checkpointed();
+    rig.journals[0].checkpoint(0).unwrap().run().unwrap();
+    assert_eq!(file.len().unwrap(), 0);
+    rig.assert_nothing_is_lost(|| 0);
+}
+
+#[test]
+fn the_journal_of_a_later_shard_is_removed_only_once_it_has_restored_its_logs() {
+    let mut rig = Rig::new();
+    rig.append(1, 10);
+    rig.sync();
+    rig.disk.crash(&mut || 0);
+    let replay = |fail_writes, others: &Unrestored| {
+        rig.disk.set_faults(Faults {
+            fail_writes,
+            ..Faults::default()
+        });
+        let unrestored = replay_and_remove(&rig.disk, SHARD.as_ref(), others).unwrap();
+        let file = Path::new(SHARD).join(FILE_NAMES[0]);
+        (unrestored, rig.disk.exists(&file).unwrap())
+    };
+    let (failed, is_kept) = replay(true, &Unrestored::default());
+    assert!(is_kept && !failed.is_empty());
+    let (inherited, is_kept) = replay(false, &failed);
+    assert!(!is_kept && !inherited.is_empty());
+    assert_eq!(rig.reopen()[1].0.next_offset(), 1);
+}
+
 proptest! {
     #![proptest_config(test_scale::cases(256))]
 
     #[test]
     fn a_loss_of_power_neither_loses_synced_entries_nor_brings_cut_ones_back(
-        steps in prop::collection::vec((0..12, 0..2usize, 1..700usize), 1..80),
+        steps in prop::collection::vec((0..16, 0..2usize, 1..700usize), 1..80),
         chances in prop::collection::vec(any::<u64>(), 17),
     ) {
-        let (mut rig, mut checkpoint) = (Rig::new(), None);
+        let (mut rig, mut checkpoint, mut queued) = (Rig::new(), None, [None, None]);
         for (step, log, number) in steps {
             match step {
                 0 if rig.logs[log].next_offset() > 0 => {
@@ -204,20 +281,23 @@ proptest! {
                     rig.logs[log].truncate_from(last).unwrap();
                     rig.term.0 += 1;
                 }
-                1 => checkpoint = rig.journal.checkpoint(number as i64 * 30).or(checkpoint),
+                1 => checkpoint = rig.journals[log].checkpoint(number as i64 * 30).or(checkpoint),
                 2 => if let Some(ticket) = checkpoint.take() {
                     ticket.run().unwrap();
-                    rig.journal.checkpointed();
+                    rig.journals[log].checkpointed();
                 },
                 3..7 => {
                     let fail_writes = number % 10 == 0;
                     rig.disk.set_faults(Faults { fail_writes, ..Faults::default() });
-                    rig.sync();
+                    rig.finish(log, &mut queued[log]);
                     rig.disk.set_faults(Faults::default());
                 }
+                7..10 if queued[log].is_none() => queued[log] = rig.queue(log),
+                10 if number % 4 == 0 => rig.journals[log].release_space(),
                 _ => rig.append(log, number),
             }
         }
+        (0..2).for_each(|log| rig.finish(log, &mut queued[log]));
         rig.sync();
         let mut chances = chances.into_iter().cycle();
         rig.assert_nothing_is_lost(|| chances.next().unwrap());

@@ -1,4 +1,4 @@
-//! The part of a log in its shard's [journal](crate::journal): its key, and its latest bytes.
+//! The part of a log in its broker's [journal](crate::journal): its key, and its latest bytes.
 
 use std::io::{self, IoSlice};
 

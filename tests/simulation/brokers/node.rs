@@ -1,5 +1,5 @@
 //! A broker: the production core on a disk in memory, with a runtime of its own. The world moves
-//! its clock and turns its shard.
+//! its clock and turns its shards.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -24,6 +24,7 @@ use streamgauge::shard::core::{Shard, ShardSettings};
 use streamgauge::shard::event::{Effect, Event};
 use streamgauge::shard::handle::ShardHandle;
 use streamgauge_process::clock::{self, Clock};
+use streamgauge_replica::shard::core::open_shards;
 use streamgauge_server::server::core::start_with_store;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
@@ -74,10 +75,9 @@ struct Start {
 
 /// A running process.
 struct Life {
-    shard: Shard,
-    events: Receiver<Event>,
-    mailbox: Sender<Event>,
-    effects: Vec<Effect>,
+    shards: Vec<(Shard, Sender<Event>, Receiver<Event>)>,
+    /// Each with the mailbox of its shard.
+    effects: Vec<(Effect, Sender<Event>)>,
     next_tick_ms: u64,
     start: Arc<Mutex<Start>>,
     failures: Failures,
@@ -217,14 +217,14 @@ impl Node {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         disk.create_dir_all(&directory)?;
         let cluster = Arc::new(Cluster::new(config.node_id));
-        let settings = ShardSettings {
+        let settings = (0..self.shards()).map(|number| ShardSettings {
             broker_id: config.node_id,
-            number: 0,
-            directory: shard_directory(&directory, 0),
+            number: number as u32,
+            directory: shard_directory(&directory, number),
             retention_check_interval_ms: if self.store.is_some() { 1_000 } else { 5_000 },
             producer_expiration_ms: config.producer_id_expiration_ms,
             producer_expiration_check_interval_ms: 5_000,
-            seed,
+            seed: seed.wrapping_add((number as u64) << 24),
             // Gaps are larger, so that followers get them in parts.
             message_bytes_max: 20_000,
             quotas: Arc::clone(&cluster.quotas),
@@ -232,9 +232,20 @@ impl Node {
             backlogs: Arc::clone(&cluster.backlogs),
             may_journal: Arc::clone(&cluster.may_journal),
             journal_file_bytes: 20_000,
+        });
+        // Some brokers begin as earlier releases did, with a journal for each shard.
+        let is_new = !disk.exists(&shard_directory(&directory, 0))?;
+        let shards = match is_new && seed.is_multiple_of(3) {
+            true => {
+                let open = |settings| Shard::open(settings, Arc::clone(&disk), wall_ms);
+                settings.map(open).collect::<Result<_, _>>()?
+            }
+            false => open_shards(settings, &disk, wall_ms)?,
         };
-        let shard = Shard::open(settings, Arc::clone(&disk), wall_ms)?;
-        let (mailbox, events) = unbounded();
+        let shards = Vec::from_iter(shards.into_iter().map(|shard| {
+            let (mailbox, events) = unbounded();
+            (shard, mailbox, events)
+        }));
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
@@ -249,7 +260,7 @@ impl Node {
             }],
             directory,
             disk,
-            shards: vec![ShardHandle::new(mailbox.clone())],
+            shards: Vec::from_iter(shards.iter().map(|it| ShardHandle::new(it.1.clone()))),
             cluster,
             config,
             receivers: self.receivers.clone(),
@@ -271,9 +282,7 @@ impl Node {
             self.store.clone(),
         ));
         self.life = Some(Life {
-            shard,
-            events,
-            mailbox,
+            shards,
             effects: Vec::new(),
             next_tick_ms: now_ms + TICK_MS,
             start,
@@ -282,6 +291,10 @@ impl Node {
             runtime,
         });
         Ok(())
+    }
+
+    fn shards(&self) -> usize {
+        2 - self.index % 2
     }
 
     fn config(&self) -> BrokerConfig {
@@ -293,7 +306,7 @@ impl Node {
         let majority = (self.nodes.min(3) / 2 + 1).to_string();
         let settings = [
             ("node.id", broker_id(self.index).to_string()),
-            ("streamgauge.shards", "1".into()),
+            ("streamgauge.shards", self.shards().to_string()),
             ("streamgauge.remote.backup", self.backs_up_all.to_string()),
             ("streamgauge.remote.restore", self.restores.to_string()),
             // Messages are small here. The default would keep the windows of backlogs wide open.
@@ -358,7 +371,7 @@ impl Node {
         self.life = None;
     }
 
-    /// Lets the broker's tasks and its shard do all work that there is.
+    /// Lets the broker's tasks and its shards do all work that there is.
     pub fn turn(&mut self, now_ms: u64) {
         let wall_ms = self.enter(now_ms);
         let (index, network) = (self.index, self.network.clone());
@@ -371,38 +384,43 @@ impl Node {
         if let Some(failure) = life.failures.heard() {
             panic!("broker-{index}: {failure}");
         }
-        for event in life.events.try_iter().take(1024) {
-            life.shard.handle(event, wall_ms);
-        }
-        if now_ms >= life.next_tick_ms {
+        let is_tick = now_ms >= life.next_tick_ms;
+        if is_tick {
             life.next_tick_ms = now_ms + TICK_MS;
-            life.shard.handle(Event::Tick, wall_ms);
-        }
-        life.effects.extend(life.shard.flush(wall_ms));
-        let mut by_broker: Vec<(i32, Vec<GroupMessage>)> = Vec::new();
-        for (to, message) in life.shard.take_outbox() {
-            match by_broker.iter_mut().find(|(broker, _)| *broker == to) {
-                Some((_, messages)) => messages.push(message),
-                None => by_broker.push((to, vec![message])),
-            }
-        }
-        for (to, messages) in by_broker {
-            network.send_raft(index, broker_index(to), messages);
         }
         let wire = Wire {
             network,
             broker: index,
         };
-        for (to, mark) in life.shard.take_pulses() {
-            wire.pulse(to, mark);
+        for (shard, mailbox, events) in &mut life.shards {
+            let tick = is_tick.then_some(Event::Tick);
+            for event in events.try_iter().take(1024).chain(tick) {
+                shard.handle(event, wall_ms);
+            }
+            let effects = shard.flush(wall_ms).into_iter();
+            life.effects.extend(effects.map(|it| (it, mailbox.clone())));
+            let mut by_broker: Vec<(i32, Vec<GroupMessage>)> = Vec::new();
+            for (to, message) in shard.take_outbox() {
+                match by_broker.iter_mut().find(|(broker, _)| *broker == to) {
+                    Some((_, messages)) => messages.push(message),
+                    None => by_broker.push((to, vec![message])),
+                }
+            }
+            for (to, messages) in by_broker {
+                wire.network.send_raft(index, broker_index(to), messages);
+            }
+            for (to, mark) in shard.take_pulses() {
+                wire.pulse(to, mark);
+            }
         }
     }
 
-    /// Runs one of the shard's syncs and chores.
+    /// Runs one of the shards' syncs and chores.
     pub fn run_effect(&mut self, choice: u64) {
         let Some(life) = &mut self.life else { return };
         if let Some(at) = choice.checked_rem(life.effects.len() as u64) {
-            drop(life.mailbox.send(life.effects.remove(at as usize).run()));
+            let (effect, mailbox) = life.effects.remove(at as usize);
+            drop(mailbox.send(effect.run()));
         }
     }
 

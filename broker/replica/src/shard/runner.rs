@@ -11,7 +11,7 @@ use streamgauge_process::heap;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 
-use super::core::{Lane, Shard, ShardSettings};
+use super::core::{Lane, Shard, ShardSettings, open_shards};
 use super::event::{Effect, Event, GroupMessage, SyncOf};
 use super::handle::ShardHandle;
 use crate::replication::hibernation::Mark;
@@ -61,8 +61,43 @@ pub fn start_guarded(
     outbound: Arc<dyn Outbound>,
     failures: &Failures,
 ) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
-    let name = format!("shard-{}", settings.number);
-    let mut shard = Shard::open(settings, disk, clock::now_ms())?;
+    let number = settings.number;
+    let shard = Shard::open(settings, disk, clock::now_ms())?;
+    spawn(number, shard, space, pools, outbound, failures)
+}
+
+/// Like [`start_guarded`], for all shards of a broker, in the order of their numbers.
+pub fn start_all(
+    settings: impl IntoIterator<Item = ShardSettings>,
+    disk: &Arc<dyn Disk>,
+    space: Option<&Arc<Space>>,
+    pools: &Pools,
+    outbound: &Arc<dyn Outbound>,
+    failures: &Failures,
+) -> Result<Vec<(ShardHandle, JoinHandle<()>)>, StorageError> {
+    let shards = (0..).zip(open_shards(settings, disk, clock::now_ms())?);
+    let spawn = |(number, shard)| {
+        spawn(
+            number,
+            shard,
+            space.cloned(),
+            pools,
+            Arc::clone(outbound),
+            failures,
+        )
+    };
+    shards.map(spawn).collect()
+}
+
+fn spawn(
+    number: u32,
+    mut shard: Shard,
+    space: Option<Arc<Space>>,
+    pools: &Pools,
+    outbound: Arc<dyn Outbound>,
+    failures: &Failures,
+) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
+    let name = format!("shard-{number}");
     if let Some(space) = space {
         shard.guard_space(space);
     }
@@ -93,7 +128,6 @@ fn run(
             Err(RecvTimeoutError::Disconnected) => return,
         };
         let begun = Instant::now();
-        let mut synced = Duration::ZERO;
         let now_ms = clock::now_ms();
         for event in first
             .into_iter()
@@ -108,19 +142,12 @@ fn run(
             shard.handle(Event::Tick, now_ms);
             heap::trim();
         }
-        while let Some(sync) = flush(&mut shard, own, pools, outbound) {
-            // Syncing a single file here saves two thread switches. Appends that arrive meanwhile
-            // wait in the mailbox and share the next sync, as they would anyhow.
-            let sync_begun = Instant::now();
-            let ended = sync.run();
-            let took = sync_begun.elapsed();
-            own.meters().syncs.record(took);
-            synced += took;
-            shard.handle(ended, clock::now_ms());
+        let effects = shard.flush(clock::now_ms());
+        send_all(&mut shard, outbound);
+        for effect in effects {
+            pools.submit(effect, own.clone());
         }
-        own.meters()
-            .turns
-            .record(begun.elapsed().saturating_sub(synced));
+        own.meters().turns.record(begun.elapsed());
     }
 }
 
@@ -130,26 +157,6 @@ fn next_turn(shard: &Shard, next_tick: Instant) -> Instant {
         let wait_ms = u64::try_from(due_ms - clock::now_ms()).unwrap_or(0);
         next_tick.min(Instant::now() + TICK.min(Duration::from_millis(wait_ms)))
     })
-}
-
-/// Lets the shard write and send, and passes its effects on. Returns a sync that the shard may as
-/// well run itself.
-fn flush(
-    shard: &mut Shard,
-    own: &ShardHandle,
-    pools: &Pools,
-    outbound: &dyn Outbound,
-) -> Option<Effect> {
-    let effects = shard.flush(clock::now_ms());
-    send_all(shard, outbound);
-    let mut kept = None;
-    for effect in effects {
-        match shard.only_waits_for(&effect) {
-            true => kept = Some(effect),
-            false => pools.submit(effect, own.clone()),
-        }
-    }
-    kept
 }
 
 /// In debug builds, panics when a partition of the topic that `PANIC_ON_TOPIC` names is opened. A
@@ -185,7 +192,9 @@ fn send_all(shard: &mut Shard, outbound: &dyn Outbound) {
 #[derive(Clone)]
 pub struct Pools {
     syncs: Sender<Job>,
-    /// A journal's checkpoint may sync thousands of files.
+    /// One thread, so that the blocks which queue up during a sync share the next one.
+    journal: Sender<Job>,
+    /// The journal's checkpoint may sync thousands of files.
     checkpoints: Sender<Job>,
     lent: Sender<Job>,
     files: Sender<Job>,
@@ -204,7 +213,8 @@ impl Pools {
         let threads = shards.max(LANE_THREADS_MIN);
         Ok(Self {
             syncs: start_pool("sync", SYNC_THREADS, failures)?,
-            checkpoints: start_pool("checkpoint", shards, failures)?,
+            journal: start_pool("journal", 1, failures)?,
+            checkpoints: start_pool("checkpoint", 1, failures)?,
             lent: start_pool("upkeep", threads, failures)?,
             files: start_pool("files", threads, failures)?,
             reads: start_pool("catch-up", threads, failures)?,
@@ -213,11 +223,11 @@ impl Pools {
 
     fn submit(&self, effect: Effect, shard: ShardHandle) {
         let pool = match &effect {
-            Effect::Sync {
-                of: SyncOf::Checkpoint,
-                ..
-            } => &self.checkpoints,
-            Effect::Sync { .. } => &self.syncs,
+            Effect::Sync { of, .. } => match of {
+                SyncOf::Journal => &self.journal,
+                SyncOf::Checkpoint => &self.checkpoints,
+                SyncOf::Log(_) | SyncOf::States => &self.syncs,
+            },
             Effect::Chore(chore) => match chore.lane {
                 Lane::Lent => &self.lent,
                 Lane::Files => &self.files,

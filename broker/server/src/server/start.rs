@@ -575,30 +575,29 @@ fn start_shards(
     let wanted = config.shards.unwrap_or(cores);
     let count = shards_count(&**disk, directory, wanted)?;
     let pools = Pools::start(count, failures).map_err(ServeError::Threads)?;
-    (0..count)
-        .map(|number| {
-            let settings = ShardSettings {
-                broker_id: config.node_id,
-                number: u32::try_from(number).unwrap_or(u32::MAX),
-                directory: shard_directory(directory, number),
-                retention_check_interval_ms: config.log_retention_check_interval_ms,
-                producer_expiration_ms: config.producer_id_expiration_ms,
-                producer_expiration_check_interval_ms: config
-                    .producer_id_expiration_check_interval_ms,
-                seed: Uuid::new_v4().as_u128() as u64,
-                message_bytes_max: MESSAGE_BYTES_MAX,
-                quotas: Arc::clone(&cluster.quotas),
-                changes: Arc::clone(&cluster.changes),
-                backlogs: Arc::clone(&cluster.backlogs),
-                may_journal: Arc::clone(&cluster.may_journal),
-                journal_file_bytes: streamgauge_storage::journal::FILE_BYTES,
-            };
-            let (disk, outbound) = (Arc::clone(disk), Arc::clone(outbound));
-            let space = cluster.space.get().cloned();
-            runner::start_guarded(settings, disk, space, &pools, outbound, failures)
-                .map_err(ServeError::from)
-        })
-        .collect()
+    let settings = (0..count).map(|number| ShardSettings {
+        broker_id: config.node_id,
+        number: u32::try_from(number).unwrap_or(u32::MAX),
+        directory: shard_directory(directory, number),
+        retention_check_interval_ms: config.log_retention_check_interval_ms,
+        producer_expiration_ms: config.producer_id_expiration_ms,
+        producer_expiration_check_interval_ms: config.producer_id_expiration_check_interval_ms,
+        seed: Uuid::new_v4().as_u128() as u64,
+        message_bytes_max: MESSAGE_BYTES_MAX,
+        quotas: Arc::clone(&cluster.quotas),
+        changes: Arc::clone(&cluster.changes),
+        backlogs: Arc::clone(&cluster.backlogs),
+        may_journal: Arc::clone(&cluster.may_journal),
+        journal_file_bytes: streamgauge_storage::journal::FILE_BYTES,
+    });
+    Ok(runner::start_all(
+        settings,
+        disk,
+        cluster.space.get(),
+        &pools,
+        outbound,
+        failures,
+    )?)
 }
 
 /// How many shards to start: as many as the data directory was created with, or `wanted` for a new

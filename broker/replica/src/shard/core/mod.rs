@@ -13,7 +13,7 @@ use raft::eraftpb::Message;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::hard_state::{GroupKey, HardStates};
-use streamgauge_storage::journal::{self, Journal, Unrestored};
+use streamgauge_storage::journal::{self, Journal, SharedJournal, Unrestored};
 use streamgauge_storage::log::compaction::Swap;
 use tokio::sync::oneshot;
 
@@ -49,8 +49,8 @@ pub struct ShardSettings {
     pub broker_id: i32,
     /// The shard's number on its broker.
     pub number: u32,
-    /// Where the shard keeps the hard states of its groups, and its journal. The directories of
-    /// its partitions lie beside this one.
+    /// Where the shard keeps the hard states of its groups. The first shard also keeps the
+    /// journal there. The directories of the partitions lie beside this one.
     pub directory: PathBuf,
     /// Milliseconds between two checks for segments that retention lets go.
     pub retention_check_interval_ms: i64,
@@ -128,6 +128,45 @@ pub struct Shard {
     next_recovery_points_ms: i64,
 }
 
+/// Opens the shards of a broker, which share one journal.
+pub fn open_shards(
+    settings: impl IntoIterator<Item = ShardSettings>,
+    disk: &Arc<dyn Disk>,
+    now_ms: i64,
+) -> Result<Vec<Shard>, StorageError> {
+    let mut shards = Vec::new();
+    for settings in settings {
+        shards.push(Shard::open_beside(
+            shards.first(),
+            settings,
+            Arc::clone(disk),
+            now_ms,
+        )?);
+    }
+    Ok(shards)
+}
+
+/// Replays the last journal, and begins a new one if that has restored all logs.
+fn open_journal(
+    settings: &ShardSettings,
+    disk: &Arc<dyn Disk>,
+) -> Result<(Option<Journal>, Unrestored), StorageError> {
+    let directory = &settings.directory;
+    let unrestored = journal::replay(&**disk, directory)?;
+    let journal = match unrestored.is_empty() {
+        false => Err("some logs still need the last one".to_owned()),
+        true => Journal::create(Arc::clone(disk), directory, settings.journal_file_bytes)
+            .map_err(|error| error.to_string()),
+    };
+    if let Err(error) = &journal {
+        logging::warn!(
+            error,
+            "no journal until the next start; each log is synced on its own"
+        );
+    }
+    Ok((journal.ok(), unrestored))
+}
+
 impl Shard {
     /// Reads the hard states of the shard's groups, and restores their logs from the journal.
     /// Partitions are opened by events.
@@ -136,25 +175,26 @@ impl Shard {
         disk: Arc<dyn Disk>,
         now_ms: i64,
     ) -> Result<Self, StorageError> {
+        Shard::open_beside(None, settings, disk, now_ms)
+    }
+
+    /// Like [`Self::open`]. If the broker has a `first` shard, this one shares its journal.
+    fn open_beside(
+        first: Option<&Shard>,
+        settings: ShardSettings,
+        disk: Arc<dyn Disk>,
+        now_ms: i64,
+    ) -> Result<Self, StorageError> {
         let hard_states = HardStates::open(Arc::clone(&disk), &settings.directory)?;
-        let unrestored = journal::replay(&*disk, &settings.directory)?;
-        let journal = match unrestored.is_empty() {
-            false => Err("some logs still need the last one".to_owned()),
-            true => Journal::create(
-                Arc::clone(&disk),
-                &settings.directory,
-                settings.journal_file_bytes,
-            )
-            .map_err(|error| error.to_string()),
+        let (journal, unrestored) = match first {
+            None => open_journal(&settings, &disk)?,
+            Some(first) => (
+                first.journal.as_ref().map(Journal::share),
+                journal::replay_and_remove(&*disk, &settings.directory, &first.unrestored)?,
+            ),
         };
-        if let Err(error) = &journal {
-            logging::warn!(
-                error,
-                "no journal until the next start; each log is synced on its own"
-            );
-        }
         Ok(Self {
-            journal: journal.ok(),
+            journal,
             unrestored: Arc::new(unrestored),
             next_maintenance_ms: now_ms + settings.retention_check_interval_ms,
             next_producer_expiration_ms: now_ms + settings.producer_expiration_check_interval_ms,

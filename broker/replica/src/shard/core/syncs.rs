@@ -5,8 +5,8 @@
 //! are in one file, which is synced in the same way. A partition waits for that file only if its
 //! own term, vote or members have changed.
 //!
-//! Small appends go through the shard's [journal](streamgauge_storage::journal), which has one sync
-//! for all partitions. Large ones sync their own segment.
+//! Small appends go through the broker's [journal](streamgauge_storage::journal), which has one
+//! sync for all partitions. Large ones sync their own segment.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 use streamgauge_storage::StorageError;
 use streamgauge_storage::hard_state::SavedState;
-use streamgauge_storage::journal::Journal;
+use streamgauge_storage::journal::{Journal, SharedJournal};
 use streamgauge_storage::log::{SyncCover, SyncTicket};
 
 use super::{IdSet, Shard, group_key};
@@ -164,7 +164,8 @@ impl Shard {
     }
 
     /// Whether the shard has nothing better to do than to wait for this effect: a client waits for
-    /// it, no other sync of a log is under way, and no other broker waits for heartbeats.
+    /// it, no other sync of a log is under way, and no other broker waits for heartbeats. The
+    /// broker does not use this, since writes with `acks=1` would wait for the sync too.
     pub fn only_waits_for(&self, effect: &Effect) -> bool {
         let logs = match effect {
             Effect::Sync {
@@ -309,6 +310,7 @@ impl Shard {
     /// clean: a second sync that succeeds would prove nothing.
     fn fail_all(&mut self, reason: &str) {
         self.has_failed = true;
+        self.journal.iter().for_each(Journal::retire);
         for id in self.ids() {
             if let Some(partition) = self.partition(id) {
                 partition.fail(reason);
