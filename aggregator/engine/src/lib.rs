@@ -25,7 +25,7 @@ mod types;
 #[cfg(test)]
 mod tests;
 
-pub use compiled::{alert, flow, job, layout, plan, tree};
+pub use compiled::{alert, flow, job, layout, plan, template, tree};
 pub use engine::{combine, health, loss_meter, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;

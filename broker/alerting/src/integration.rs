@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
+use streamgauge_engine::template::{Library, Template};
 use streamgauge_process::logging;
 
-use super::go_template::{Data, Library, Markup, Template, render};
 use super::message::Message;
 
 #[derive(Debug, Default)]
@@ -49,11 +49,9 @@ impl Integration {
         }
     }
 
-    /// The settings as an object, without those whose templates fail. `markup` gets the innermost
-    /// name of each text.
-    pub fn render(&self, data: &Data<'_>, markup: fn(&str) -> Markup) -> Value {
-        let text =
-            |name: &str, template: &Template| render(template, &self.library, data, markup(name));
+    /// The settings as an object, without those whose templates fail. `text` renders a template,
+    /// and gets its innermost name.
+    pub fn render(&self, text: impl Fn(&str, &Template) -> Result<String, String>) -> Value {
         let settings = self.content.iter().filter_map(|(setting, content)| {
             let value = content.render(setting, &text).inspect_err(|reason| {
                 let receiver = &self.receiver;

@@ -41,8 +41,6 @@ mod notification;
 
 mod integration;
 
-mod go_template;
-
 pub mod message;
 
 pub mod recipients;

@@ -3,16 +3,22 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use serde_json::Value;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde_json::Value as Json;
+use streamgauge_engine::template::{Library, Origin, Template, Value};
+use streamgauge_process::logging;
 
+use super::alert::Change;
 use super::alert::bounds::truncated;
-use super::go_template::{Data, Markup};
 use super::integration::Integration;
-use super::message::{LINE_BYTES_MAX, Message};
+use super::message::{LINE_BYTES_MAX, Message, annotations, ended_at, status};
 use super::posted::GeneratorUrls;
 use super::state::Reported;
-use super::template::{Field, Place, Templates, as_text};
+use super::template::{self, Markup, Place, Templates, Writer, as_text, runbook};
 
+/// The year 1, which stands for no time in Go.
+const NO_TIME_MS: i64 = -62_135_596_800_000;
 /// The longest title from a template, which is the limit of PagerDuty.
 const TITLE_BYTES_MAX: usize = 1_024;
 
@@ -54,13 +60,41 @@ impl Notification {
     }
 
     /// See [`Integration::render`]. Null without an integration.
-    pub fn content(&self, markup: fn(&str) -> Markup) -> Value {
-        let data = Data {
-            message: &self.message,
-            generator_url: &|alert| self.generator_url(alert),
-        };
-        let integration = self.integration.as_ref();
-        integration.map_or(Value::Null, |it| it.render(&data, markup))
+    pub fn content(&self, markup: fn(&str) -> Markup) -> Json {
+        self.integration.as_ref().map_or(Json::Null, |integration| {
+            let render = self.renderer(&integration.library);
+            integration.render(|name, template| render(template, markup(name)))
+        })
+    }
+
+    /// Renders the templates of an `alertmanager.yml`.
+    pub fn renderer(
+        &self,
+        library: &Library,
+    ) -> impl Fn(&Template, Markup) -> Result<String, String> {
+        let data = self.of_message(self.alerts.iter());
+        move |template, markup| {
+            let render = |data: &Value<'_>| {
+                let mut output = Writer::default();
+                let rendered = template.render(library, data, &mut |text, origin| {
+                    output.write(text, origin, markup.escape);
+                    output.text.len() <= markup.bytes_max
+                });
+                rendered.map(|()| output)
+            };
+            let mut output = render(&data)?;
+            if output.text.len() > markup.bytes_max {
+                // Not all alerts have room, so resolved ones must not crowd out those that fire.
+                output = render(&self.of_message(self.by_importance()))?;
+                output.text += &format!("… (alerts: {})", self.alerts.len());
+            }
+            let is_refused = markup.is_link && !output.is_safe_link();
+            Ok(if is_refused {
+                String::new()
+            } else {
+                output.text
+            })
+        }
     }
 
     /// Has Alertmanager's form if the receivers file has.
@@ -90,44 +124,124 @@ impl Notification {
         )
     }
 
-    /// The value of a placeholder. Of several alerts, it has only what they have in common.
-    fn field(&self, field: &Field, alerts: &[Reported]) -> String {
-        let count = |is_firing| {
-            self.alerts
-                .iter()
-                .filter(|it| it.is_firing == is_firing)
-                .count()
-        };
-        match field {
-            Field::Status if alerts.iter().any(|alert| alert.is_firing) => "firing".to_owned(),
-            Field::Status => "resolved".to_owned(),
-            Field::Firing => count(true).to_string(),
-            Field::Resolved => count(false).to_string(),
-            Field::Link => self.link_for(alerts),
-            _ => {
-                let mut values = alerts.iter().map(|alert| field.of(&alert.change));
-                let first = values.next().filter(|first| values.all(|it| it == *first));
-                first.unwrap_or_default()
-            }
-        }
-    }
-
-    /// An alert by the receiver's template `text`, if it has one.
+    /// An alert by the receiver's template `text`, if it has one that does not fail.
     pub fn templated_text(
         &self,
         alert: &Reported,
         escape: fn(&str, Place) -> String,
         values_bytes_max: usize,
     ) -> Option<String> {
-        let value = |field: &Field| self.field(field, std::slice::from_ref(alert));
-        Some((self.templates.text.as_ref()?).render(value, escape, values_bytes_max))
+        let (text, data) = (self.templates.text.as_ref()?, self.of_alert(alert));
+        self.logged(template::render(
+            text,
+            &data,
+            str::to_owned,
+            escape,
+            values_bytes_max,
+        ))
     }
 
     /// `None` also if it would be blank. No format has markup in its title.
     fn templated_title(&self) -> Option<String> {
-        let value = |field: &Field| as_text(&self.field(field, &self.alerts), Place::Prose);
-        let title = (self.templates.title.as_ref()?).render(value, as_text, TITLE_BYTES_MAX);
+        let (title, data) = (
+            self.templates.title.as_ref()?,
+            self.of_message(self.alerts.iter()),
+        );
+        let clean = |value: &str| as_text(value, Place::Prose);
+        let title = self.logged(template::render(
+            title,
+            &data,
+            clean,
+            as_text,
+            TITLE_BYTES_MAX,
+        ))?;
         Some(truncated(title.trim(), TITLE_BYTES_MAX)).filter(|title| !title.is_empty())
+    }
+
+    fn logged(&self, rendered: Result<String, String>) -> Option<String> {
+        let receiver = &self.receiver;
+        let log = |reason| logging::warn!(receiver, reason, "a template failed; using the default");
+        rendered.map_err(log).ok()
+    }
+
+    /// The message as Alertmanager gives it to templates, with its alerts in this order.
+    fn of_message<'m>(&'m self, alerts: impl Iterator<Item = &'m Reported>) -> Value<'m> {
+        // Each of these reads all alerts, so it is computed once.
+        let alerts = Value::List(alerts.map(|alert| self.of_alert(alert)).collect());
+        let (labels, annotations) = (self.common_labels(), self.common(annotations));
+        let status = status(self.is_firing());
+        Value::object(move |name| {
+            Some(match name {
+                "Receiver" => Value::own(&self.receiver),
+                "Status" => Value::own(status),
+                "ExternalURL" => Value::own(&self.external_url),
+                "Alerts" => alerts.clone(),
+                "GroupLabels" => {
+                    Value::Map(self.group.iter().map(|it| (&**it.0, &**it.1)).collect())
+                }
+                "CommonLabels" | "$labels" => Value::Map(labels.clone()),
+                "CommonAnnotations" | "$annotations" => Value::Map(annotations.clone()),
+                _ => self.placeholder(name, &self.alerts)?,
+            })
+        })
+    }
+
+    fn of_alert<'m>(&'m self, alert: &'m Reported) -> Value<'m> {
+        let Reported { change, is_firing } = alert;
+        let time = |at_ms| {
+            let at = Timestamp::from_millisecond(at_ms).unwrap_or(Timestamp::MAX);
+            Value::Time(at.to_zoned(TimeZone::UTC))
+        };
+        Value::object(move |name| {
+            Some(match name {
+                "Status" => Value::own(status(*is_firing)),
+                "Labels" | "$labels" => Value::Map(change.all_labels()),
+                "Annotations" | "$annotations" => Value::Map(annotations(change)),
+                "Fingerprint" => Value::own(change.fingerprint()),
+                "GeneratorURL" => Value::foreign(self.generator_url(alert)),
+                "StartsAt" => time(change.began_at().milliseconds()),
+                "EndsAt" if *is_firing => time(NO_TIME_MS),
+                "EndsAt" => time(ended_at(change).milliseconds()),
+                _ => self.placeholder(name, std::slice::from_ref(alert))?,
+            })
+        })
+    }
+
+    /// The value of a placeholder. Of several alerts, it has only what they have in common.
+    fn placeholder<'m>(&self, name: &str, alerts: &[Reported]) -> Option<Value<'m>> {
+        let common = |of: &dyn Fn(&Change) -> Option<String>| {
+            let mut texts = alerts.iter().map(|alert| of(&alert.change));
+            texts.next().filter(|first| texts.all(|it| it == *first))
+        };
+        let text = |origin, of: &dyn Fn(&Change) -> Option<String>| {
+            Value::Text(vec![(common(of).flatten().unwrap_or_default(), origin)])
+        };
+        let value = |of: &dyn Fn(&Change) -> Option<&Json>| {
+            let number = alerts.first().and_then(|it| of(&it.change)?.as_f64());
+            match common(&|it| Some(it.value_text(of(it).filter(|it| !it.is_null())?))) {
+                Some(Some(text)) => Value::shown(number, text),
+                Some(None) => Value::NoData,
+                None => Value::foreign(""),
+            }
+        };
+        Some(match name.split_once('.').unwrap_or((name, "")) {
+            ("$labels", name) => text(Origin::Alert, &|it| it.label(name).map(str::to_owned)),
+            ("$annotations", name) => {
+                text(Origin::Annotation, &|it| it.annotations.get(name).cloned())
+            }
+            ("$values", name) => value(&|it| it.values.get(name)),
+            ("$value", "") => value(&|it| Some(&it.value)),
+            ("$summary", "") => text(Origin::Annotation, &|it| Some(it.summary())),
+            ("$runbook", "") => text(Origin::Runbook, &runbook),
+            ("$link", "") => Value::Text(vec![(self.link_for(alerts), Origin::Link)]),
+            ("$status", "") => Value::foreign(status(alerts.iter().any(|it| it.is_firing))),
+            ("$firing" | "$resolved", "") => {
+                let all = self.alerts.iter();
+                let count = all.filter(|it| it.is_firing == (name == "$firing")).count();
+                Value::Float(count as f64, count.to_string())
+            }
+            _ => return None,
+        })
     }
 }
 

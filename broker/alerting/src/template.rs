@@ -1,16 +1,16 @@
-//! A receiver's `title` and `text`, with placeholders like those of annotations.
+//! Renders the templates of receivers, and writes their output.
 //!
 //! The template itself is the operator's, and may have markup. What fills it comes from rules and
 //! records, so it is escaped for the place where it stands.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
+use streamgauge_engine::expression::CompileError;
+use streamgauge_engine::template::{IN_URL, Library, Origin, Template, Value};
 
 use super::alert::Change;
 use super::alert::bounds::truncated;
 
 const TEMPLATE_BYTES_MAX: usize = 4_096;
-/// What is encoded in a part of a URL.
-pub(crate) const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 /// What is encoded in a whole URL, so that it cannot end a link in any markup.
 pub const URL: &AsciiSet = &IN_URL
     .remove(b':')
@@ -23,9 +23,10 @@ pub const URL: &AsciiSet = &IN_URL
     .remove(b'+')
     .remove(b',')
     .remove(b';');
-const PLACEHOLDERS: &str = "$labels.NAME, $annotations.NAME, $values.COLUMN, $value, $summary, \
-                            $status, $firing, $resolved, $link and $runbook";
+const PLACEHOLDERS: &str = "$labels.NAME, $annotations.NAME, $values.COLUMN, $labels, \
+    $annotations, $value, $summary, $status, $firing, $resolved, $link, $runbook";
 
+/// A native receiver's `title` and `text`.
 #[derive(Debug, Clone, Default)]
 pub struct Templates {
     pub title: Option<Template>,
@@ -33,26 +34,14 @@ pub struct Templates {
     pub text: Option<Template>,
 }
 
-#[derive(Debug, Clone)]
-pub struct Template {
-    /// Each placeholder with the text before it.
-    pieces: Vec<(String, Field)>,
-    end: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Field {
-    Label(String),
-    Annotation(String),
-    Column(String),
-    Value,
-    Summary,
-    Runbook,
-    Status,
-    /// The number of alerts in the message that fire.
-    Firing,
-    Resolved,
-    Link,
+/// How the texts of alerts are written.
+#[derive(Clone, Copy)]
+pub struct Markup {
+    pub escape: fn(&str, Place) -> String,
+    /// The output ends with an ellipsis once it is longer.
+    pub bytes_max: usize,
+    /// The output is a URL. It is empty if an alert gives it another scheme than HTTP.
+    pub is_link: bool,
 }
 
 /// Where a placeholder stands.
@@ -67,52 +56,60 @@ pub enum Place {
     Url,
 }
 
-impl Template {
-    pub fn parse(text: &str) -> Result<Template, String> {
-        if text.len() > TEMPLATE_BYTES_MAX {
-            return Err(format!("is longer than {TEMPLATE_BYTES_MAX} bytes"));
-        }
-        let (mut pieces, mut rest) = (Vec::new(), text.trim_end());
-        while let Some((before, after)) = rest.split_once("{{") {
-            let (inside, behind) = after
-                .split_once("}}")
-                .ok_or("'{{' needs a '}}' behind it")?;
-            pieces.push((before.to_owned(), Field::parse(inside.trim())?));
-            rest = behind;
-        }
-        let end = rest.to_owned();
-        Ok(Template { pieces, end })
+/// Parses a native receiver's template.
+pub fn parse(text: &str) -> Result<Template, String> {
+    if text.len() > TEMPLATE_BYTES_MAX {
+        return Err(format!("is longer than {TEMPLATE_BYTES_MAX} bytes"));
     }
+    let parsed = Template::standalone(text.trim_end(), &|name| {
+        let fits = |known: &str| match (known.split_once('.'), name.split_once('.')) {
+            (Some((known, _)), Some((name, _))) => known == name,
+            _ => known == name,
+        };
+        let unknown = || CompileError::new(format!("{name:?} is none of {PLACEHOLDERS}"));
+        PLACEHOLDERS
+            .split(", ")
+            .any(fits)
+            .then_some(())
+            .ok_or_else(unknown)
+    });
+    parsed.map_err(|error| error.reason)
+}
 
-    /// The values share `bytes_max` equally. They are truncated before they are escaped, because a
-    /// truncated escape would be markup.
-    pub fn render(
-        &self,
-        value: impl Fn(&Field) -> String,
-        escape: impl Fn(&str, Place) -> String,
-        bytes_max: usize,
-    ) -> String {
-        let mut output = Writer::default();
-        for (before, field) in &self.pieces {
-            let value = match field {
-                // The link has its own size limit, and would break if truncated.
-                Field::Link => value(field),
-                _ => truncated(&value(field), bytes_max / self.pieces.len()),
-            };
-            output.own(before);
-            let was_in_url = output.is_in_url;
-            // Text that follows directly continues that URL.
-            output.is_in_url |= matches!(field, Field::Link | Field::Runbook);
-            output.value(&value, |value, place| match (field, place) {
-                (Field::Link | Field::Runbook, _) => escape(value, place),
-                _ if was_in_url => escape(&utf8_percent_encode(value, IN_URL).to_string(), place),
-                (_, Place::Url) => escape(&as_url(value), place),
-                (Field::Annotation(_) | Field::Summary, _) => by_line(value, place, &escape),
-                _ => escape(value, place),
-            });
-        }
-        output.text + &self.end
-    }
+/// Renders a native receiver's template. `clean` comes before all other treatment of a value.
+///
+/// The placeholders share `bytes_max` equally. Values are truncated before they are escaped,
+/// because a truncated escape would be markup.
+pub fn render(
+    template: &Template,
+    data: &Value<'_>,
+    clean: fn(&str) -> String,
+    escape: fn(&str, Place) -> String,
+    bytes_max: usize,
+) -> Result<String, String> {
+    let share = bytes_max / template.placeholders.len().max(1);
+    let (mut output, mut bytes) = (Writer::default(), 0);
+    template.render(&Library::new(), data, &mut |text, origin| {
+        // A link would break if truncated, and takes the room of its placeholder.
+        let (value, taken) = match origin {
+            Origin::Operator => (text.to_owned(), text.len()),
+            Origin::Link => (clean(text), "{{$link}}".len()),
+            _ => (truncated(&clean(text), share), text.len().min(share)),
+        };
+        let was_in_url = output.is_in_url;
+        // Text that follows directly continues that URL.
+        output.is_in_url |= matches!(origin, Origin::Link | Origin::Runbook);
+        output.write(&value, origin, |value, place| match (origin, place) {
+            (Origin::Link | Origin::Runbook, _) => escape(value, place),
+            _ if was_in_url => escape(&utf8_percent_encode(value, IN_URL).to_string(), place),
+            (_, Place::Url) => escape(&as_url(value), place),
+            (Origin::Annotation, _) => by_line(value, place, escape),
+            _ => escape(value, place),
+        });
+        bytes += taken;
+        bytes <= TEMPLATE_BYTES_MAX + bytes_max
+    })?;
+    Ok(output.text)
 }
 
 /// The output of a template, which knows the [`Place`] of the next value.
@@ -128,7 +125,7 @@ pub struct Writer {
 
 impl Writer {
     /// Appends the template's own text.
-    pub fn own(&mut self, text: &str) {
+    fn own(&mut self, text: &str) {
         for letter in text.chars() {
             self.text.push(letter);
             self.is_in_url &= !letter.is_whitespace() && !"|>)`".contains(letter);
@@ -140,7 +137,10 @@ impl Writer {
         }
     }
 
-    pub fn value(&mut self, value: &str, escape: impl Fn(&str, Place) -> String) {
+    pub fn write(&mut self, value: &str, origin: Origin, escape: impl Fn(&str, Place) -> String) {
+        if origin == Origin::Operator {
+            return self.own(value);
+        }
         // The targets of links in Slack and in Markdown.
         self.is_in_url |= is_http(value) && (self.text.ends_with('<') || self.text.ends_with("]("));
         let place = match (self.is_in_url, self.is_in_code, self.is_fenced) {
@@ -175,51 +175,6 @@ fn is_http(text: &str) -> bool {
 
 pub fn as_url(text: &str) -> String {
     utf8_percent_encode(text.trim(), URL).to_string()
-}
-
-impl Field {
-    fn parse(text: &str) -> Result<Field, String> {
-        let is_name = |name: &str| {
-            !name.is_empty() && name.chars().all(|it| it.is_alphanumeric() || it == '_')
-        };
-        let named = text.split_once('.').filter(|(_, name)| is_name(name));
-        Ok(match (text, named) {
-            (_, Some(("$labels", name))) => Field::Label(name.to_owned()),
-            (_, Some(("$annotations", name))) => Field::Annotation(name.to_owned()),
-            (_, Some(("$values", name))) => Field::Column(name.to_owned()),
-            ("$value", _) => Field::Value,
-            ("$summary", _) => Field::Summary,
-            ("$runbook", _) => Field::Runbook,
-            ("$status", _) => Field::Status,
-            ("$firing", _) => Field::Firing,
-            ("$resolved", _) => Field::Resolved,
-            ("$link", _) => Field::Link,
-            _ => {
-                return Err(format!(
-                    "{text:?} is none of {PLACEHOLDERS}. There are no Go templates outside an \
-                     alertmanager.yml: text is repeated for each alert, and $labels in a title are \
-                     the common labels"
-                ));
-            }
-        })
-    }
-
-    /// Empty if the alert lacks it, or if it is a field of the message.
-    pub fn of(&self, change: &Change) -> String {
-        let number = |value: Option<&serde_json::Value>| {
-            let value = value.filter(|value| !value.is_null());
-            value.map_or_else(|| "no data".to_owned(), |it| change.value_text(it))
-        };
-        match self {
-            Self::Label(name) => change.label(name).unwrap_or_default().to_owned(),
-            Self::Annotation(name) => change.annotations.get(name).cloned().unwrap_or_default(),
-            Self::Column(name) => number(change.values.get(name)),
-            Self::Value => number(Some(&change.value)),
-            Self::Summary => change.summary(),
-            Self::Runbook => runbook(change).unwrap_or_default(),
-            Self::Status | Self::Firing | Self::Resolved | Self::Link => String::new(),
-        }
-    }
 }
 
 /// The annotation `runbook_url` or `runbook`, if it is an HTTP URL.

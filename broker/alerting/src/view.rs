@@ -8,12 +8,12 @@
 
 use percent_encoding::utf8_percent_encode;
 use streamgauge_cluster::built_in_alert::LINK_DOWN;
+use streamgauge_engine::template::IN_URL;
 
 use super::alert::bounds::LABEL_BYTES_MAX;
 use super::alert::{Change, NULL, digest};
 use super::blind::is_about_rule;
 use super::built_in::{failing_receiver, is_brokers_own};
-use super::template::IN_URL;
 
 pub(crate) const ALERTS: &str = "#/alerts";
 /// The most bytes for the alert's name, its columns and its group. Chat messages have little room.

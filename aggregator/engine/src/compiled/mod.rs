@@ -8,5 +8,6 @@ pub mod job;
 pub mod layout;
 pub mod observed;
 pub mod plan;
+pub mod template;
 pub mod tree;
 pub mod upserts;

@@ -18,6 +18,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::template::Template;
 use streamgauge_security::Secret;
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::Proxy;
@@ -29,7 +30,7 @@ use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target, aler
 use crate::matcher::Dialect;
 use crate::policy::{GroupBy, Manner, Policy, REFRESHED_FOR_MS};
 use crate::routing::{Integrations, Routing};
-use crate::template::{Template, Templates};
+use crate::template::{self, Templates};
 
 pub(super) const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 pub(super) const RECEIVERS_MAX: usize = 1_000;
@@ -429,7 +430,7 @@ fn template(name: &str, text: Option<String>, target: &Target) -> Result<Option<
         Target::Webhook(_) | Target::Alertmanager(_) | Target::Discard => {
             Err("has an effect only with slack, teams, pagerduty and email".to_owned())
         }
-        _ => Template::parse(&text),
+        _ => template::parse(&text),
     });
     (parsed.transpose()).map_err(|reason| format!("{name}: {reason}"))
 }

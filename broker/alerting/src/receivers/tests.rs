@@ -116,8 +116,8 @@ fn what_cannot_work_is_refused_with_its_line_and_the_remedy() {
             "names with settings",
         ),
         (
-            "receivers: { a: { slack: http://a, title: '{{ .Status }}' } }",
-            "no Go templates",
+            "receivers: { a: { slack: http://a, title: '{{ $state }}' } }",
+            "is none of $labels.NAME",
         ),
         (
             "receivers: { a: { webhook: http://a, text: x } }",

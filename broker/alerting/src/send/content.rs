@@ -5,10 +5,9 @@ use serde_json::{Value, json};
 use super::chat_text::{escaped, plain};
 use super::formats::LINE_BYTES_MAX;
 use crate::alert::bounds::truncated;
-use crate::go_template::Markup;
 use crate::message::Severity;
 use crate::notification::Notification;
-use crate::template::{Place, as_url, by_line};
+use crate::template::{Markup, Place, as_url, by_line};
 
 const TEXT_BYTES_MAX: usize = 7_500;
 const MAIL_BYTES_MAX: usize = 512 << 10;

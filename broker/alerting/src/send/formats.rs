@@ -215,7 +215,7 @@ pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
 mod tests {
     use super::*;
     use crate::notification::tests::message;
-    use crate::template::Template;
+    use crate::template;
 
     #[test]
     fn a_webhook_gets_what_alertmanager_would_send() {
@@ -273,8 +273,8 @@ mod tests {
         let title = "[{{ $status }}:{{$firing}}] {{ $labels.alertname }} {{ $labels.shop }}";
         let text = "*{{ $labels.shop }}* `{{ $labels.shop }}` {{ $values.orders }} {{ $status }}\n\
                     <https://a/{{ $labels.shop }}|{{ $value }}> <{{ $runbook }}|Runbook>\n";
-        message.templates.title = Template::parse(title).ok();
-        message.templates.text = Template::parse(text).ok();
+        message.templates.title = template::parse(title).ok();
+        message.templates.text = template::parse(text).ok();
         let body = slack(&message, None);
         let expected = "*`*a*` `&lt;!here&gt;'`* `*a* &lt;!here&gt;'` 3 firing\n\
                         <https://a/%2Aa%2A%20%3C%21here%3E%60|12.3> \
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(event["summary"], "[firing:1] RevenueDropped");
         let first = event["custom_details"]["alerts"][0].as_str().unwrap();
         assert!(first.starts_with("**a* <!here>`*") && message.text().starts_with(first));
-        message.templates.title = Template::parse("{{ $labels.shop }}").ok();
+        message.templates.title = template::parse("{{ $labels.shop }}").ok();
         assert_eq!(message.title(), "RevenueDropped: 1 firing, 1 resolved");
     }
 
@@ -323,7 +323,7 @@ mod tests {
                 "`a  &gt; b` ```a\n&gt; b```",
             ),
         ] {
-            message.templates.text = Template::parse(template).ok();
+            message.templates.text = template::parse(template).ok();
             assert_eq!(text(&message), expected);
         }
     }
@@ -371,7 +371,7 @@ mod tests {
                 None,
                 Some("{{ $link }}".to_owned() + &"{{ $value }}".repeat(99)),
             ] {
-                message.templates.text = template.map(|it| Template::parse(&it).unwrap());
+                message.templates.text = template.map(|it| template::parse(&it).unwrap());
                 for text in in_all_formats(&message) {
                     assert!(links.iter().all(|link| text.contains(link)), "{text}");
                 }

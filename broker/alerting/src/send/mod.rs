@@ -5,12 +5,16 @@ mod batches;
 mod chat_text;
 mod content;
 mod formats;
+#[cfg(test)]
+mod go_template_tests;
 mod label_names;
 mod mail;
 mod post;
 mod smtp;
 mod smtp_stream;
 mod teams;
+#[cfg(test)]
+mod template_tests;
 
 pub use attempt::{Attempt, Progress, doubtful, refused};
 

@@ -39,7 +39,7 @@ pub fn label(text: &str) -> String {
 }
 
 /// The longest start of the text that has at most so many bytes.
-pub(super) fn prefix(text: &str, bytes_max: usize) -> &str {
+fn prefix(text: &str, bytes_max: usize) -> &str {
     text.split_at(text.floor_char_boundary(bytes_max)).0
 }
 

@@ -17,6 +17,7 @@
 //! A source that is no aggregation is read through its [view](Plan::is_series_view). If a group can
 //! have several rows in a window there, the "result" is a JSON array with the texts of them all.
 
+mod annotation;
 mod backtest;
 mod baseline;
 pub mod bounds;
@@ -32,7 +33,6 @@ mod rule;
 mod simultaneous;
 mod state;
 mod table;
-mod template;
 mod timing;
 mod visibility;
 
@@ -49,9 +49,9 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, empty_row};
 use crate::windowing::window::{Window, WindowAssigner};
 
+use annotation::{Names, Values};
 use columns::Columns;
 use rule::{Mistakes, Silence};
-use template::{Names, Values};
 
 pub use backtest::{PastResult, backtest, backtest_within};
 pub use baseline::{Band, Usual};
@@ -330,25 +330,28 @@ impl Rules {
     fn annotations<'r>(
         &self,
         rule: &'r Rule,
-        values: &impl Values,
+        values: &Values<'_>,
         has_result: bool,
         reason: Option<&str>,
     ) -> Vec<(&'r str, String)> {
         let bytes_max = bounds::annotation_bytes_max(rule.annotations.len());
         let annotations = rule.annotations.iter().map(|(name, template)| {
             let is_sentence = ["summary", "description"].contains(&name.as_str());
-            let text = match is_sentence && !has_result && template.lacks_values(values) {
+            let text = match is_sentence && !has_result && values.are_missing_for(template) {
                 true => bounds::truncated(&self.text_without_values(values, reason), bytes_max),
-                false => template.render(values, bytes_max),
+                false => values.render(template, bytes_max),
             };
             (name.as_str(), text)
         });
         annotations.collect()
     }
 
-    fn text_without_values(&self, values: &impl Values, reason: Option<&str>) -> String {
+    fn text_without_values(&self, values: &Values<'_>, reason: Option<&str>) -> String {
         let group = self.source.group_by.iter().filter_map(|column| {
-            let label = values.label(&column.name).filter(|it| !it.is_empty())?;
+            let label = values
+                .labels
+                .get(&*column.name)
+                .filter(|it| !it.is_empty())?;
             Some(format!("{} {label}", column.name))
         });
         let (source, group) = (&self.source.topic, Vec::from_iter(group).join(", "));
@@ -451,6 +454,8 @@ pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
     }
 }
 
+#[cfg(test)]
+mod annotation_tests;
 #[cfg(test)]
 mod series;
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Builds the record of a state change from a rule and the result that it was evaluated on.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use indexmap::IndexMap;
 
 use super::Rules;
+use super::annotation::Values;
 use super::baseline::Usual;
 use super::bounds;
 use super::change::{Change, State, Verbatim};
@@ -13,7 +13,6 @@ use super::digits::Thresholds;
 use super::judge::Said;
 use super::rule::{BAND, Rule};
 use super::state::AlertState;
-use super::template::Values;
 use crate::formats::decode::{Field, Row};
 use crate::types::decimal::Decimal;
 use crate::types::timestamp::timestamp_text;
@@ -101,18 +100,24 @@ impl<'s> Sight<'s> {
     fn value(&self, rule: &Rule, transition: Transition) -> String {
         let row = self.row(rule);
         let value = rule.value(row);
-        let labels = IndexMap::from_iter(self.labels(rule));
+        let labels: IndexMap<_, _> = self.labels(rule).into_iter().collect();
         let columns = row.iter().flat_map(|row| self.rules.columns.values(row));
         let mut numbers = Vec::from_iter(columns.map(|it| (it.0, it.1.and_then(Value::to_f64))));
         numbers.extend(self.band(rule).map(|(name, it)| (name, it.to_f64())));
         let thresholds = Thresholds::of(&rule.text, numbers.into_iter());
-        let told = Told {
-            sight: self,
-            rule,
-            labels: &labels,
-            value: (!value.is_null()).then(|| thresholds.text(&value)),
-            thresholds,
-            columns: OnceCell::new(),
+        let shown = |it: &Value<'_>| (!it.is_null()).then(|| (it.to_f64(), thresholds.text(it)));
+        let named = row.iter().filter(|_| !rule.annotations.is_empty());
+        let columns = named.clone().flat_map(|row| self.rules.columns.values(row));
+        let columns = columns.filter_map(|(name, value)| match value {
+            Some(value) => Some((name, shown(value)?)),
+            None => Some((name, (None, self.list(name)))),
+        });
+        let band = named.flat_map(|_| self.band(rule));
+        let band = band.filter_map(|(name, value)| Some((name, shown(&value)?)));
+        let told = Values {
+            labels: labels.iter().map(|(name, it)| (*name, &**it)).collect(),
+            value: shown(&value),
+            columns: columns.chain(band).collect(),
         };
         let has_result = row.is_some() && !self.is_silent;
         let reason = transition.reason.as_deref();
@@ -209,50 +214,6 @@ fn label_text(value: &Value<'_>) -> String {
         Value::Null => String::new(),
         Value::String(text) => bounds::label(text),
         other => bounds::label(&other.to_json()),
-    }
-}
-
-/// What the texts of a rule may tell.
-struct Told<'t, 's> {
-    sight: &'t Sight<'s>,
-    rule: &'t Rule,
-    labels: &'t IndexMap<&'t str, String>,
-    value: Option<String>,
-    thresholds: Thresholds,
-    /// Formatted once, however often the templates name them.
-    columns: OnceCell<Vec<(String, String)>>,
-}
-
-impl Told<'_, '_> {
-    fn format_columns(&self) -> Vec<(String, String)> {
-        let Some(row) = self.sight.row(self.rule) else {
-            return Vec::new();
-        };
-        let columns = self.sight.rules.columns.values(row);
-        let columns = columns.filter(|(_, value)| !value.is_some_and(Value::is_null));
-        let columns = columns.map(|(name, value)| {
-            let text = value.map_or_else(|| self.sight.list(name), |it| self.thresholds.text(it));
-            (name.to_owned(), text)
-        });
-        let band = self.sight.band(self.rule);
-        let band = band.map(|(name, value)| (name.to_owned(), self.thresholds.text(&value)));
-        columns.chain(band).collect()
-    }
-}
-
-impl Values for Told<'_, '_> {
-    fn label(&self, name: &str) -> Option<&str> {
-        self.labels.get(name).map(String::as_str)
-    }
-
-    fn value(&self) -> Option<&str> {
-        self.value.as_deref()
-    }
-
-    fn column(&self, name: &str) -> Option<&str> {
-        let columns = self.columns.get_or_init(|| self.format_columns());
-        let (_, text) = columns.iter().find(|(column, _)| column == name)?;
-        Some(text)
     }
 }
 

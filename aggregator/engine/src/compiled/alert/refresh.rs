@@ -4,9 +4,9 @@
 use serde_json::Value as Json;
 
 use super::Rules;
-use super::change::Change;
+use super::annotation::Values;
+use super::change::{Change, NULL_COLUMNS};
 use super::rule::Rule;
-use super::template::Values;
 use crate::types::value::Value;
 
 impl Rules {
@@ -67,10 +67,13 @@ impl Rules {
             }
             None => change.values.clear(),
         }
-        let known = |value: &Json| (!value.is_null()).then(|| change.value_text(value));
+        let known = |it: &Json| (!it.is_null()).then(|| (it.as_f64(), change.value_text(it)));
         let columns = change.values.iter();
-        let texts = Texts {
-            change,
+        let labels = change.labels.iter().filter(|it| it.0 != NULL_COLUMNS);
+        let texts = Values {
+            labels: labels
+                .map(|(name, text)| (&**name, if change.is_null(name) { "" } else { text }))
+                .collect(),
             value: known(&change.value),
             columns: columns
                 .filter_map(|(name, value)| Some((name.as_str(), known(value)?)))
@@ -79,31 +82,6 @@ impl Rules {
         let annotations = self.annotations(rule, &texts, has_result, None).into_iter();
         change.annotations = annotations.map(|(name, it)| (name.into(), it)).collect();
         change.truncate();
-    }
-}
-
-/// The values of the placeholders in annotations.
-struct Texts<'c> {
-    change: &'c Change,
-    value: Option<String>,
-    columns: Vec<(&'c str, String)>,
-}
-
-impl Values for Texts<'_> {
-    fn label(&self, name: &str) -> Option<&str> {
-        match self.change.is_null(name) {
-            true => Some(""),
-            false => self.change.labels.get(name).map(String::as_str),
-        }
-    }
-
-    fn value(&self) -> Option<&str> {
-        self.value.as_deref()
-    }
-
-    fn column(&self, name: &str) -> Option<&str> {
-        let (_, text) = self.columns.iter().find(|(column, _)| *column == name)?;
-        Some(text)
     }
 }
 

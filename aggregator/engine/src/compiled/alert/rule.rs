@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::annotation::Names;
 use super::baseline::{Season, Usual};
 use super::bounds::label;
 use super::columns::Columns;
 use super::state::{Patience, Verdict};
-use super::template::{Names, Template};
+use crate::compiled::template::Template;
 use crate::formats::decode::Row;
 use crate::query::declaration::{Declaration, Direction, NoData, Rule as DeclaredRule, Text};
 use crate::query::expression::{CompileError, Expression};
@@ -597,7 +598,7 @@ pub(super) fn annotations(
 ) -> Vec<(String, Template)> {
     let mut annotations = Vec::with_capacity(declared.annotations.len());
     for (name, text) in &declared.annotations {
-        match Template::compile(&text.text, names) {
+        match Template::standalone(&text.text, &|it| names.check(it)) {
             Ok(template) => annotations.push((name.clone(), template)),
             Err(error) => mistakes.add(declared, &format!("annotations.{name}"), text, error),
         }

@@ -249,6 +249,11 @@ impl Reader<'_> {
                 self.mistake(text, &path, reason, None);
             }
         }
+        let annotations = self.texts(&mapping, "annotations");
+        let has_actions = !annotations
+            .values()
+            .all(|it| has_only_placeholders(&it.text));
+        self.required.raise(Required::Level34.when(has_actions));
         Some(Rule {
             alert: alert?,
             expr,
@@ -262,7 +267,7 @@ impl Reader<'_> {
             no_data,
             notify: has_receivers.then(|| self.notify(&mapping)),
             labels,
-            annotations: self.texts(&mapping, "annotations"),
+            annotations,
         })
     }
 
@@ -350,4 +355,17 @@ impl Reader<'_> {
         }
         is_good.then_some(name)
     }
+}
+
+/// True for a template that brokers below level 34 can run: each action names one value.
+fn has_only_placeholders(template: &str) -> bool {
+    template.split("{{").skip(1).all(|rest| {
+        let action = rest.split_once("}}").map_or("", |it| it.0.trim());
+        match action.split_once('.') {
+            Some(("$labels" | "$values", name)) => {
+                !name.is_empty() && name.chars().all(|it| it.is_alphanumeric() || it == '_')
+            }
+            _ => action == "$value",
+        }
+    })
 }

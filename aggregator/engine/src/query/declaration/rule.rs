@@ -44,7 +44,7 @@ pub struct Rule {
     pub labels: IndexMap<String, Text>,
     /// The receivers of this alert. Overrides the top-level `notify`.
     pub notify: Option<Vec<String>>,
-    /// Descriptive texts for notifications. They can contain the placeholders `{{ $labels.NAME }}`,
+    /// Descriptive texts for notifications, as Go templates with `{{ $labels.NAME }}`,
     /// `{{ $values.COLUMN }}` and `{{ $value }}`, which is the value tested by the first comparison
     /// in `expr`.
     #[schemars(schema_with = "texts", default)]

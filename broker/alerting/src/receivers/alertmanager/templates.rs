@@ -7,17 +7,18 @@ use std::sync::Arc;
 use lettre::message::header::HeaderName;
 use streamgauge_cluster::built_in_alert;
 use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::template::{Library, Template};
 
 use super::keys::Keys;
 use super::{Reader, Scope};
-use crate::go_template::{Data, Library, Markup, Template, render};
 use crate::integration::Content;
 use crate::message::Message;
+use crate::notification::Notification;
 use crate::receivers::file::Flag;
 use crate::receivers::files::Files;
 use crate::receivers::settings::{Mistake, Notes, read};
 use crate::state::Reported;
-use crate::template::as_text;
+use crate::template::{Markup, as_text};
 
 const LIBRARY_BYTES_MAX: usize = 1 << 20;
 const LISTS: [&str; 5] = ["fields", "actions", "mrkdwn_in", "links", "images"];
@@ -156,21 +157,17 @@ fn try_out(template: &Template, library: &Library) -> Result<String, String> {
         change: Arc::clone(&change),
         is_firing,
     });
-    let message = &Message {
+    let message = Notification::from(Message {
         receiver: String::new(),
         group: BTreeMap::new(),
         alerts: alerts.into(),
         left_out: 0,
         external_url: String::new(),
-    };
-    let data = Data {
-        message,
-        generator_url: &|_| String::new(),
-    };
+    });
     let markup = Markup {
         escape: as_text,
         bytes_max: LIBRARY_BYTES_MAX,
         is_link: false,
     };
-    render(template, library, &data, markup)
+    message.renderer(library)(template, markup)
 }

@@ -1,75 +1,48 @@
-//! Runs a template, within bounds on its work and its output.
-
-use std::collections::BTreeMap;
+//! Runs a template, within bounds on its work and its depth.
 
 use super::functions;
 use super::parse::{Block, DEPTH_MAX, Expr, Library, Node, Template};
-use super::value::{Data, Origin, Value};
-use crate::template::{Place, Writer};
+use super::value::{Origin, Value};
 
 const STEPS_MAX: usize = 250_000;
 const REGEX_STEPS: usize = 100;
 /// So much of a value counts as one more step.
 const STEP_BYTES: usize = 128;
 
-/// How the texts of alerts are written.
-#[derive(Clone, Copy)]
-pub struct Markup {
-    pub escape: fn(&str, Place) -> String,
-    /// The output ends with an ellipsis once it is longer.
-    pub bytes_max: usize,
-    /// The output is a URL. It is empty if an alert gives it another scheme than HTTP.
-    pub is_link: bool,
+/// Takes a piece of the output, and returns false once it has room for no more.
+type Write<'w> = &'w mut dyn FnMut(&str, Origin) -> bool;
+
+impl Template {
+    /// `data` is the initial value of `.`, and has each placeholder as a field of that name.
+    pub fn render(
+        &self,
+        library: &Library,
+        data: &Value<'_>,
+        write: Write<'_>,
+    ) -> Result<(), String> {
+        let mut run = Run {
+            library,
+            data,
+            variables: vec![("$", data.clone())],
+            write,
+            has_room: true,
+            steps: 0,
+        };
+        run.nodes(&self.nodes, data, 0)
+    }
 }
 
-pub fn render<'m>(
-    template: &'m Template,
-    library: &'m Library,
-    data: &'m Data<'m>,
-    markup: Markup,
-) -> Result<String, String> {
-    let mut run = Run {
-        library,
-        data,
-        markup,
-        variables: vec![("$", Value::Message)],
-        of_message: BTreeMap::new(),
-        output: Writer::default(),
-        steps: 0,
-    };
-    run.nodes(&template.nodes, &Value::Message, 0)?;
-    if run.is_full() {
-        // Not all alerts have room, so resolved ones must not crowd out those that fire.
-        let alerts = Value::List(data.message.by_importance().map(Value::Alert).collect());
-        run.of_message.insert("Alerts", Some(alerts));
-        (run.output, run.steps) = (Writer::default(), 0);
-        run.nodes(&template.nodes, &Value::Message, 0)?;
-        let count = data.message.alerts.len();
-        run.output.own(&format!("… (alerts: {count})"));
-    }
-    if markup.is_link && !run.output.is_safe_link() {
-        return Ok(String::new());
-    }
-    Ok(run.output.text)
-}
-
-struct Run<'m> {
-    library: &'m Library,
-    data: &'m Data<'m>,
-    markup: Markup,
+struct Run<'t, 'm> {
+    library: &'t Library,
+    data: &'t Value<'m>,
     /// The innermost come last.
-    variables: Vec<(&'m str, Value<'m>)>,
-    /// The fields of the message are kept, because each reads all alerts.
-    of_message: BTreeMap<&'m str, Option<Value<'m>>>,
-    output: Writer,
+    variables: Vec<(&'t str, Value<'m>)>,
+    write: Write<'t>,
+    has_room: bool,
     steps: usize,
 }
 
-impl<'m> Run<'m> {
-    fn is_full(&self) -> bool {
-        self.output.text.len() > self.markup.bytes_max
-    }
-
+impl<'t, 'm> Run<'t, 'm> {
     fn charge(&mut self, steps: usize) -> Result<(), String> {
         self.steps += steps;
         match self.steps > STEPS_MAX {
@@ -78,12 +51,12 @@ impl<'m> Run<'m> {
         }
     }
 
-    fn nodes(&mut self, nodes: &'m [Node], dot: &Value<'m>, depth: usize) -> Result<(), String> {
+    fn nodes(&mut self, nodes: &'t [Node], dot: &Value<'m>, depth: usize) -> Result<(), String> {
         if depth > DEPTH_MAX {
             return Err(format!("it is nested deeper than {DEPTH_MAX}"));
         }
         for node in nodes {
-            if self.is_full() {
+            if !self.has_room {
                 break;
             }
             self.charge(1)?;
@@ -92,16 +65,12 @@ impl<'m> Run<'m> {
         Ok(())
     }
 
-    fn node(&mut self, node: &'m Node, dot: &Value<'m>, depth: usize) -> Result<(), String> {
+    fn node(&mut self, node: &'t Node, dot: &Value<'m>, depth: usize) -> Result<(), String> {
         match node {
-            Node::Text(text) => self.output.own(text),
+            Node::Text(text) => self.has_room = (self.write)(text, Origin::Operator),
             Node::Print(expr) => {
                 for (text, origin) in self.evaluate(expr, dot)?.pieces()? {
-                    match origin {
-                        _ if self.is_full() => break,
-                        Origin::Operator => self.output.own(&text),
-                        Origin::Alert => self.output.value(&text, self.markup.escape),
-                    }
+                    self.has_room = self.has_room && (self.write)(&text, origin);
                 }
             }
             Node::Declare(name, expr) => {
@@ -126,12 +95,12 @@ impl<'m> Run<'m> {
     fn block(
         &mut self,
         node: &Node,
-        block: &'m Block,
+        block: &'t Block,
         dot: &Value<'m>,
         depth: usize,
     ) -> Result<(), String> {
         let subject = self.evaluate(&block.subject, dot)?;
-        let mut run = |nodes: &'m [Node], dot: &Value<'m>, values: &[&Value<'m>]| {
+        let mut run = |nodes: &'t [Node], dot: &Value<'m>, values: &[&Value<'m>]| {
             let count = self.variables.len();
             let names = block.variables.iter().rev().map(String::as_str);
             self.variables
@@ -159,7 +128,7 @@ impl<'m> Run<'m> {
         Ok(&mut found.ok_or_else(|| format!("{name} is not defined"))?.1)
     }
 
-    fn all(&mut self, exprs: &'m [Expr], dot: &Value<'m>) -> Result<Vec<Value<'m>>, String> {
+    fn all(&mut self, exprs: &'t [Expr], dot: &Value<'m>) -> Result<Vec<Value<'m>>, String> {
         let mut values = Vec::new();
         for expr in exprs {
             values.push(self.evaluate(expr, dot)?);
@@ -167,20 +136,20 @@ impl<'m> Run<'m> {
         Ok(values)
     }
 
-    fn evaluate(&mut self, expr: &'m Expr, dot: &Value<'m>) -> Result<Value<'m>, String> {
+    fn evaluate(&mut self, expr: &'t Expr, dot: &Value<'m>) -> Result<Value<'m>, String> {
         let value = match expr {
             Expr::Text(text) => Value::own(text),
             Expr::Number(number) => Value::Number(*number),
+            Expr::Float(number) => Value::float(*number),
             Expr::Bool(flag) => Value::Bool(*flag),
             Expr::Dot => dot.clone(),
             Expr::Variable(name) => self.variable(name)?.clone(),
+            Expr::Placeholder(name, arguments) => {
+                let found = self.data.member(name, &self.all(arguments, dot)?);
+                found.ok_or_else(|| format!("{name} is not defined"))?
+            }
             Expr::Member(of, name, arguments) => {
-                let (of, arguments) = (self.evaluate(of, dot)?, self.all(arguments, dot)?);
-                let find = || of.member(name, &arguments, self.data);
-                let found = match of {
-                    Value::Message => self.of_message.entry(name).or_insert_with(find).clone(),
-                    _ => find(),
-                };
+                let found = (self.evaluate(of, dot)?).member(name, &self.all(arguments, dot)?);
                 found.ok_or_else(|| format!(".{name} is not available where it is used"))?
             }
             Expr::Call(name, arguments) if name == "and" || name == "or" => {

@@ -6,27 +6,34 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::functions;
+use crate::query::expression::CompileError;
 
 /// Also bounds the depth of an expression.
 const ACTION_PARTS_MAX: usize = 128;
 pub(super) const DEPTH_MAX: usize = 64;
 
 static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
-    let pattern = r#"^(?s:"(?:\\.|[^"\\])*"|`[^`]*`|/\*.*?\*/|:=|[(|,=]|\)[.\w]*|-?[$.\w]+)"#;
+    let pattern = r#"(?xs) ^(?: "(?:\\.|[^"\\])*" | `[^`]*` | /\*.*?\*/ | := | [(|,=] | \)[.\w]*
+        | -?[0-9][0-9.]*[eE][-+][0-9]+ | -?[$.\w[\S--\x00-\x7F]]+ )"#;
     Regex::new(pattern).expect("the pattern is valid")
 });
 
 /// The templates that `define` has named.
 pub type Library = BTreeMap<String, Template>;
 
-#[derive(Debug, Default)]
+/// Refuses the name of a placeholder that the data will not have.
+type Check<'c> = &'c dyn Fn(&str) -> Result<(), CompileError>;
+
+#[derive(Debug, Clone, Default)]
 pub struct Template {
     pub(super) nodes: Vec<Node>,
+    /// Each use of a variable that the text does not declare, such as `$value` or `$labels.shop`.
+    pub placeholders: Vec<String>,
     includes: BTreeSet<String>,
     unknown_function: Option<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Node {
     Text(String),
     Print(Expr),
@@ -38,7 +45,7 @@ pub(super) enum Node {
     Range(Block),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Block {
     pub variables: Vec<String>,
     pub subject: Expr,
@@ -46,30 +53,54 @@ pub(super) struct Block {
     pub otherwise: Vec<Node>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Expr {
     Text(String),
     Number(i64),
+    Float(f64),
     Bool(bool),
     Dot,
     Variable(String),
+    Placeholder(String, Vec<Expr>),
     /// A field, or a method with its arguments.
     Member(Box<Expr>, String, Vec<Expr>),
     Call(String, Vec<Expr>),
 }
 
 impl Template {
-    /// Adds what the text defines to `library`.
+    /// Adds what the text defines to `library`. Its placeholders are not checked.
     pub fn parse(text: &str, library: &mut Library) -> Result<Template, String> {
+        let parsed = Template::read(text, library, &|_| Ok(()));
+        parsed.map_err(|error| format!("{error}, near its line {}", error.line))
+    }
+
+    /// Parses and checks a text that has no library.
+    pub fn standalone(text: &str, check: Check<'_>) -> Result<Template, CompileError> {
+        let template = Template::read(text, &mut Library::new(), check)?;
+        template.check(&Library::new()).map_err(CompileError::new)?;
+        Ok(template)
+    }
+
+    fn read(text: &str, library: &mut Library, check: Check<'_>) -> Result<Template, CompileError> {
         let mut parser = Parser {
             rest: text,
+            action: text,
             tokens: Vec::new(),
+            declared: Vec::new(),
             template: Template::default(),
             library,
+            check,
+            suggestion: None,
         };
         parser.template(None, 0).map_err(|reason| {
-            let read = text.strip_suffix(parser.rest).unwrap_or(text);
-            format!("{reason}, near its line {}", read.lines().count().max(1))
+            let before = text.strip_suffix(parser.action).unwrap_or_default();
+            let line = before.rsplit('\n').next().unwrap_or_default();
+            CompileError {
+                reason,
+                line: before.matches('\n').count() + 1,
+                column: line.chars().count() + 1,
+                suggestion: parser.suggestion,
+            }
         })
     }
 
@@ -81,8 +112,7 @@ impl Template {
                 return Err(format!("the function {name} is not supported"));
             }
             for name in template.includes.iter().filter(|name| seen.insert(*name)) {
-                let missing =
-                    || format!("no file in `templates` defines {name:?}, and none is built in");
+                let missing = || format!("no template file defines {name:?}, and none is built in");
                 left.push(library.get(name).ok_or_else(missing)?);
             }
         }
@@ -92,16 +122,25 @@ impl Template {
 
 struct Parser<'t> {
     rest: &'t str,
+    /// The text from the beginning of the current action on.
+    action: &'t str,
     /// The remaining tokens of the current action, in reverse.
     tokens: Vec<&'t str>,
+    /// The variables in scope.
+    declared: Vec<&'t str>,
     template: Template,
     library: &'t mut Library,
+    check: Check<'t>,
+    /// For the error of `check`.
+    suggestion: Option<String>,
 }
 
 impl<'t> Parser<'t> {
     fn template(&mut self, end: Option<&str>, depth: usize) -> Result<Template, String> {
         let outer = std::mem::take(&mut self.template);
+        let declared = std::mem::replace(&mut self.declared, vec!["$"]);
         self.template.nodes = self.nodes(depth)?;
+        self.declared = declared;
         self.expect(end)?;
         Ok(std::mem::replace(&mut self.template, outer))
     }
@@ -111,16 +150,16 @@ impl<'t> Parser<'t> {
         if depth > DEPTH_MAX {
             return Err(format!("it is nested deeper than {DEPTH_MAX}"));
         }
-        let mut nodes = Vec::new();
+        let (mut nodes, scope) = (Vec::new(), self.declared.len());
         loop {
             self.expect(None)?;
             if self.rest.is_empty() {
-                return Ok(nodes);
+                break;
             }
             nodes.push(Node::Text(self.advance()?.to_owned()));
             match self.tokens.last().copied() {
                 None => {}
-                Some("else" | "end") => return Ok(nodes),
+                Some("else" | "end") => break,
                 Some("if" | "with" | "range") => nodes.push(self.block(depth + 1)?),
                 Some("define") => {
                     let name = self.name()?;
@@ -130,6 +169,8 @@ impl<'t> Parser<'t> {
                 Some(_) => nodes.push(self.statement()?),
             }
         }
+        self.declared.truncate(scope);
+        Ok(nodes)
     }
 
     /// Splits the next action into tokens, and returns the text before it.
@@ -137,6 +178,7 @@ impl<'t> Parser<'t> {
         let Some((mut text, mut rest)) = self.rest.split_once("{{") else {
             return Ok(std::mem::take(&mut self.rest));
         };
+        self.action = self.rest.strip_prefix(text).unwrap_or_default();
         if let Some(after) = rest.strip_prefix('-')
             && after.starts_with(char::is_whitespace)
         {
@@ -145,7 +187,6 @@ impl<'t> Parser<'t> {
         let mut parts = 0;
         while parts <= ACTION_PARTS_MAX {
             rest = rest.trim_start();
-            self.rest = rest;
             let trimmed = rest.strip_prefix("-}}").map(str::trim_ascii_start);
             if let Some(after) = trimmed.or(rest.strip_prefix("}}")) {
                 self.rest = after;
@@ -153,7 +194,7 @@ impl<'t> Parser<'t> {
                 return Ok(text);
             }
             let found = TOKEN.find(rest);
-            let found = found.ok_or("an action has a stray character, or no }}")?;
+            let found = found.ok_or("'{{' needs a '}}' behind it, and no stray character")?;
             let token;
             (token, rest) = rest.split_at(found.end());
             parts += match token.starts_with(['"', '`', '/']) {
@@ -199,12 +240,12 @@ impl<'t> Parser<'t> {
             }
             [.., sign @ (":=" | "="), name] => {
                 self.tokens.truncate(self.tokens.len() - 2);
-                let node = if sign == "=" {
-                    Node::Assign
-                } else {
-                    Node::Declare
-                };
-                node(name.to_owned(), self.pipeline()?)
+                let value = self.pipeline()?;
+                self.declared.extend((sign == ":=").then_some(name));
+                match sign {
+                    "=" => Node::Assign(name.to_owned(), value),
+                    _ => Node::Declare(name.to_owned(), value),
+                }
             }
             _ => Node::Print(self.pipeline()?),
         })
@@ -216,26 +257,29 @@ impl<'t> Parser<'t> {
             Some("with") => Node::With,
             _ => Node::Range,
         };
-        let mut variables = Vec::new();
+        let (mut variables, scope) = (Vec::new(), self.declared.len());
         while let [.., "," | ":=", name] = *self.tokens.as_slice() {
-            variables.push(name.to_owned());
+            variables.push(name);
             self.tokens.truncate(self.tokens.len() - 2);
         }
-        let mut block = Block {
-            variables,
-            subject: self.pipeline()?,
-            body: self.nodes(depth)?,
-            otherwise: Vec::new(),
-        };
-        if self.take("else") {
-            if let Some(&("if" | "with")) = self.tokens.last() {
-                block.otherwise.push(self.block(depth + 1)?);
-                return Ok(node(block));
+        let subject = self.pipeline()?;
+        self.declared.extend(&variables);
+        let (body, has_else) = (self.nodes(depth)?, self.take("else"));
+        let otherwise = match self.tokens.last() {
+            Some(&("if" | "with")) if has_else => vec![self.block(depth + 1)?],
+            _ => {
+                let nodes = has_else.then(|| self.nodes(depth)).transpose()?;
+                self.expect(Some("end"))?;
+                nodes.unwrap_or_default()
             }
-            block.otherwise = self.nodes(depth)?;
-        }
-        self.expect(Some("end"))?;
-        Ok(node(block))
+        };
+        self.declared.truncate(scope);
+        Ok(node(Block {
+            variables: variables.into_iter().map(str::to_owned).collect(),
+            subject,
+            body,
+            otherwise,
+        }))
     }
 
     /// The value of each command becomes the last argument of the next.
@@ -248,7 +292,9 @@ impl<'t> Parser<'t> {
             }
             given.extend(piped);
             match &mut command {
-                Expr::Call(_, arguments) | Expr::Member(_, _, arguments) => arguments.extend(given),
+                Expr::Call(_, all) | Expr::Member(_, _, all) | Expr::Placeholder(_, all) => {
+                    all.extend(given)
+                }
                 _ if given.is_empty() => {}
                 _ => return Err("only a function takes arguments".to_owned()),
             }
@@ -269,8 +315,12 @@ impl<'t> Parser<'t> {
                 return Ok(Expr::Text(text));
             }
             Some('-' | '0'..='9') => {
-                let number = token.parse::<f64>().ok().filter(|it| it.fract() == 0.0);
-                return Ok(Expr::Number(number.ok_or("a number is not whole")? as i64));
+                let number = token.parse::<f64>().ok().filter(|it| it.is_finite());
+                let number = number.ok_or("a number cannot be read")?;
+                return Ok(match number == number as i64 as f64 {
+                    true => Expr::Number(number as i64),
+                    false => Expr::Float(number),
+                });
             }
             Some('(') => {
                 let inner = self.pipeline()?;
@@ -279,7 +329,18 @@ impl<'t> Parser<'t> {
                 inner
             }
             Some('.') => Expr::Dot,
-            Some('$') => Expr::Variable(head.to_owned()),
+            Some('$') if self.declared.contains(&head) => Expr::Variable(head.to_owned()),
+            Some('$') => {
+                path = path.split_once('.').map_or("", |it| it.1);
+                let name = token.strip_suffix(path).unwrap_or(token);
+                let name = name.trim_end_matches('.');
+                if let Err(error) = (self.check)(name) {
+                    self.suggestion = error.suggestion;
+                    return Err(error.reason);
+                }
+                self.template.placeholders.push(name.to_owned());
+                Expr::Placeholder(name.to_owned(), Vec::new())
+            }
             _ if matches!(head, "true" | "false") => Expr::Bool(head == "true"),
             _ => {
                 if !functions::exists(head) {

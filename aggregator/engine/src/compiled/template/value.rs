@@ -4,44 +4,48 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Zoned};
 
-use crate::alert::ALERT_NAME;
-use crate::message::{Message, annotations, ended_at, status};
-use crate::state::Reported;
+use super::numbers::float_text;
 
-/// The year 1, which stands for no time in Go.
-const NO_TIME_MS: i64 = -62_135_596_800_000;
 /// The parts of Go's time layouts and their forms in `strftime`. The first that fits counts.
 const LAYOUTS: &str = "January=%B Jan=%b Monday=%A Mon=%a MST=%Z 2006=%Y .000000000=%.9f \
     .000000=%.6f .000=%.3f .999999999=%.f .999999=%.f .999=%.f -07:00=%:z -0700=%z Z07:00=%:z \
     Z0700=%z 002=%j 01=%m 02=%d 03=%I 04=%M 05=%S 06=%y 15=%H _2=%e 1=%-m 2=%-d 3=%-I 4=%-M \
     5=%-S PM=%p pm=%P";
 
-/// The initial value of `.`.
-pub struct Data<'m> {
-    pub message: &'m Message,
-    pub generator_url: &'m dyn Fn(&Reported) -> String,
-}
+/// Looks up a field by its name.
+type Fields<'m> = Rc<dyn Fn(&str) -> Option<Value<'m>> + 'm>;
 
 #[derive(Clone)]
-pub(super) enum Value<'m> {
+pub enum Value<'m> {
     Text(Vec<(String, Origin)>),
     Number(i64),
+    /// Functions get the exact number, and the output gets the text, which may be rounded.
+    Float(f64, String),
+    /// A value that a result lacks. It is false, and neither equal to nor ordered with any other.
+    NoData,
     Bool(bool),
     Time(Zoned),
     List(Rc<[Value<'m>]>),
     Map(BTreeMap<&'m str, &'m str>),
     Pair(&'m str, &'m str),
-    Alert(&'m Reported),
-    Message,
+    /// An alert or a message.
+    Object(Fields<'m>),
 }
 
+/// Where a piece of text comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub enum Origin {
     /// The operator's text may have markup.
     Operator,
     Alert,
+    /// An alert's text that may have several lines or be a URL.
+    Annotation,
+    /// An alert's URL, which is percent-encoded already.
+    Runbook,
+    /// The same for the link to its chart, which has its own size limit.
+    Link,
 }
 
 impl<'m> Value<'m> {
@@ -53,11 +57,37 @@ impl<'m> Value<'m> {
         Self::Text(vec![(text.into(), Origin::Alert)])
     }
 
+    pub fn object(fields: impl Fn(&str) -> Option<Self> + 'm) -> Self {
+        Self::Object(Rc::new(fields))
+    }
+
+    /// A value of a result, which prints as `text`.
+    pub fn shown(number: Option<f64>, text: String) -> Self {
+        match number {
+            Some(number) => Self::Float(number, text),
+            None => Self::foreign(text),
+        }
+    }
+
+    pub(super) fn float(number: f64) -> Self {
+        Self::Float(number, float_text(number, "g", None))
+    }
+
+    pub(super) fn number(&self) -> Option<f64> {
+        match self {
+            Self::Number(number) => Some(*number as f64),
+            Self::Float(number, _) => Some(*number),
+            _ => None,
+        }
+    }
+
     /// The value as Go prints it.
-    pub fn pieces(&self) -> Result<Vec<(String, Origin)>, String> {
+    pub(super) fn pieces(&self) -> Result<Vec<(String, Origin)>, String> {
         Ok(vec![match self {
             Self::Text(pieces) => return Ok(pieces.clone()),
             Self::Number(number) => (number.to_string(), Origin::Operator),
+            Self::Float(_, text) => (text.clone(), Origin::Alert),
+            Self::NoData => ("no data".to_owned(), Origin::Alert),
             Self::Bool(flag) => (flag.to_string(), Origin::Operator),
             Self::Time(time) => (
                 time.strftime("%F %T%.f %z %Z").to_string(),
@@ -72,7 +102,7 @@ impl<'m> Value<'m> {
                 let entries = Vec::from_iter(map.iter().map(|(name, it)| format!("{name}:{it}")));
                 (format!("map[{}]", entries.join(" ")), Origin::Alert)
             }
-            Self::Alert(_) | Self::Message => return Err("a whole alert cannot be printed".into()),
+            Self::Object(_) => return Err("a whole alert cannot be printed".into()),
         }])
     }
 
@@ -80,7 +110,7 @@ impl<'m> Value<'m> {
         Ok(self.pieces()?.into_iter().map(|(text, _)| text).collect())
     }
 
-    pub fn length(&self) -> Option<usize> {
+    pub(super) fn length(&self) -> Option<usize> {
         match self {
             Self::Text(pieces) => Some(pieces.iter().map(|(text, _)| text.len()).sum()),
             Self::List(items) => Some(items.len()),
@@ -90,7 +120,7 @@ impl<'m> Value<'m> {
     }
 
     /// About the memory of a copy.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Text(pieces) => pieces.iter().map(|(text, _)| 32 + text.len()).sum(),
             Self::List(items) => items.iter().map(Self::bytes).sum(),
@@ -99,36 +129,33 @@ impl<'m> Value<'m> {
         }
     }
 
-    pub fn is_true(&self) -> bool {
-        !matches!(self, Self::Bool(false) | Self::Number(0)) && self.length() != Some(0)
+    pub(super) fn is_true(&self) -> bool {
+        let is_empty = self.number() == Some(0.0) || self.length() == Some(0);
+        !is_empty && !matches!(self, Self::Bool(false) | Self::NoData)
     }
 
     /// `None` if it has no such field, or no such method for these arguments.
-    pub fn member(&self, name: &str, arguments: &[Self], data: &Data<'m>) -> Option<Self> {
+    pub fn member(&self, name: &str, arguments: &[Self]) -> Option<Self> {
         Some(match (self, name, arguments) {
-            (Self::Message, _, []) => of_message(data.message, name)?,
-            (Self::Alert(alert), "GeneratorURL", []) => Self::foreign((data.generator_url)(alert)),
-            (Self::Alert(alert), _, []) => of_alert(alert, name)?,
+            (Self::Object(fields), _, []) => fields(name)?,
             (Self::Pair(text, _), "Name", []) | (Self::Pair(_, text), "Value", []) => {
                 Self::foreign(*text)
             }
             (Self::List(items), "Firing" | "Resolved", []) => {
-                let is_chosen = |item: &&Self| match item {
-                    Self::Alert(it) => it.is_firing == (name == "Firing"),
-                    _ => false,
-                };
+                let status = |item: &Self| item.member("Status", &[])?.text().ok();
+                let is_chosen = |item: &&Self| status(item) == Some(name.to_lowercase());
                 Self::List(items.iter().filter(is_chosen).cloned().collect())
             }
             (Self::List(pairs), "Names" | "Values", []) => {
-                let part = |pair: &Self| pair.member(name.trim_end_matches('s'), &[], data);
+                let part = |pair: &Self| pair.member(name.trim_end_matches('s'), &[]);
                 Self::List(pairs.iter().map(part).collect::<Option<_>>()?)
             }
-            (Self::Map(_), "Names" | "Values", []) => self
-                .member("SortedPairs", &[], data)?
-                .member(name, &[], data)?,
+            (Self::Map(_), "Names" | "Values", []) => {
+                self.member("SortedPairs", &[])?.member(name, &[])?
+            }
             (Self::Map(map), "SortedPairs", []) => {
                 let mut pairs = Vec::from_iter(map);
-                pairs.sort_by_key(|(name, _)| **name != ALERT_NAME);
+                pairs.sort_by_key(|(name, _)| **name != "alertname");
                 Self::List(
                     pairs
                         .into_iter()
@@ -153,38 +180,6 @@ impl<'m> Value<'m> {
             _ => return None,
         })
     }
-}
-
-fn of_message<'m>(message: &'m Message, name: &str) -> Option<Value<'m>> {
-    let group = message.group.iter();
-    Some(match name {
-        "Receiver" => Value::own(&message.receiver),
-        "Status" => Value::own(status(message.is_firing())),
-        "ExternalURL" => Value::own(&message.external_url),
-        "Alerts" => Value::List(message.alerts.iter().map(Value::Alert).collect()),
-        "GroupLabels" => Value::Map(group.map(|(name, it)| (&**name, &**it)).collect()),
-        "CommonLabels" => Value::Map(message.common_labels()),
-        "CommonAnnotations" => Value::Map(message.common(annotations)),
-        _ => return None,
-    })
-}
-
-fn of_alert<'m>(alert: &'m Reported, name: &str) -> Option<Value<'m>> {
-    let Reported { change, is_firing } = alert;
-    let time = |at_ms| {
-        let at = Timestamp::from_millisecond(at_ms).unwrap_or(Timestamp::MAX);
-        Value::Time(at.to_zoned(TimeZone::UTC))
-    };
-    Some(match name {
-        "Status" => Value::own(status(*is_firing)),
-        "Labels" => Value::Map(change.all_labels()),
-        "Annotations" => Value::Map(annotations(change)),
-        "Fingerprint" => Value::own(change.fingerprint()),
-        "StartsAt" => time(change.began_at().milliseconds()),
-        "EndsAt" if *is_firing => time(NO_TIME_MS),
-        "EndsAt" => time(ended_at(change).milliseconds()),
-        _ => return None,
-    })
 }
 
 pub(super) fn formatted<'m>(time: &Zoned, layout: &Value<'m>) -> Option<Value<'m>> {

@@ -1,25 +1,23 @@
 //! Cases that a real Alertmanager cannot confirm. `tests/alerts/same_messages.rs` has the rest.
 
 use proptest::prelude::*;
+use streamgauge_engine::template::{Library, Template};
 
-use super::*;
-use crate::message::tests::message;
+use crate::notification::tests::message;
+use crate::template::Markup;
 
 /// Puts what comes from alerts into angle quotes.
 fn run(text: &str) -> Result<String, String> {
     let mut library = Library::new();
     let template = Template::parse(text, &mut library)?;
     template.check(&library)?;
-    let data = Data {
-        message: &message(&[("elm", false), ("amber", true)]),
-        generator_url: &|_| String::new(),
-    };
+    let message = message(&[("elm", false), ("amber", true)]);
     let markup = Markup {
         escape: |value, _| format!("«{value}»"),
         bytes_max: 100,
         is_link: false,
     };
-    render(&template, &library, &data, markup)
+    message.renderer(&library)(&template, markup)
 }
 
 #[test]

@@ -1,0 +1,137 @@
+//! The templates of annotations, with Prometheus' `$labels` and `$value`, and Grafana's `$values`.
+
+use std::collections::BTreeMap;
+
+use super::bounds::truncated;
+use crate::compiled::template::{Library, Template, Value};
+use crate::query::expression::CompileError;
+use crate::types::diagnostic::did_you_mean;
+
+/// The names that texts may use; `None` if they are not known yet.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Names<'n> {
+    pub labels: Option<&'n [&'n str]>,
+    pub columns: Option<&'n [&'n str]>,
+}
+
+/// What stands for the names. Anything may be missing.
+pub(super) struct Values<'v> {
+    pub labels: BTreeMap<&'v str, &'v str>,
+    pub value: Option<Shown>,
+    pub columns: Vec<(&'v str, Shown)>,
+}
+
+/// A value's number, if it is one, and its rounded text.
+type Shown = (Option<f64>, String);
+
+impl Names<'_> {
+    pub fn check(self, placeholder: &str) -> Result<(), CompileError> {
+        let (what, name, names) = match placeholder.split_once('.') {
+            Some(("$labels", name)) => ("label", name, self.labels),
+            Some(("$values", name)) => ("column", name, self.columns),
+            _ if matches!(placeholder, "$value" | "$labels") => return Ok(()),
+            _ => {
+                return Err(CompileError::new(format!(
+                    "'{placeholder}' is none of $value, $labels.NAME and $values.COLUMN"
+                )));
+            }
+        };
+        let Some(names) = names.filter(|names| !names.contains(&name)) else {
+            return Ok(());
+        };
+        let all = match names {
+            [] => format!("there is no {what}"),
+            names => format!("there are {}", names.join(", ")),
+        };
+        let meant = did_you_mean(name, names.iter().copied());
+        Err(CompileError {
+            suggestion: Some(meant.map_or(all.clone(), |meant| format!("{meant} {all}"))),
+            ..CompileError::new(format!("there is no {what} '{name}'"))
+        })
+    }
+}
+
+impl Values<'_> {
+    /// Stops at `bytes_max`, however much the rest of the template would add.
+    pub fn render(&self, template: &Template, bytes_max: usize) -> String {
+        let (data, mut text) = (Value::object(|name| self.field(name)), String::new());
+        let rendered = template.render(&Library::new(), &data, &mut |piece, _| {
+            text.push_str(piece);
+            text.len() <= bytes_max
+        });
+        if let Err(reason) = rendered {
+            text = format!("<template error: {reason}>");
+        }
+        truncated(&text, bytes_max)
+    }
+
+    /// True if the text has placeholders for values, and all of these values are missing.
+    pub fn are_missing_for(&self, template: &Template) -> bool {
+        let names = template.placeholders.iter();
+        let mut names = names.filter(|it| it.starts_with("$value")).peekable();
+        names.peek().is_some() && names.all(|it| matches!(self.field(it), Some(Value::NoData)))
+    }
+
+    fn field(&self, name: &str) -> Option<Value<'_>> {
+        let shown = |(number, text): &Shown| Value::shown(*number, text.clone());
+        let found = match name.split_once('.').unwrap_or((name, "")) {
+            ("$labels" | "Labels", "") => Some(Value::Map(self.labels.clone())),
+            ("$value" | "Value", "") => self.value.as_ref().map(shown),
+            ("$labels", name) => self.labels.get(name).map(|it| Value::foreign(*it)),
+            ("$values", name) => {
+                (self.columns.iter().find(|it| it.0 == name)).map(|it| shown(&it.1))
+            }
+            _ => return None,
+        };
+        Some(found.unwrap_or(Value::NoData))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NAMES: Names<'static> = Names {
+        labels: Some(&["shop", "severity"]),
+        columns: Some(&["orders", "revenue"]),
+    };
+
+    #[test]
+    fn names_in_a_text_are_replaced() {
+        let text = "{{ $labels.shop }} took {{$value}} in a minute, {{ $values.orders }} orders";
+        let template = Template::standalone(text, &|it| NAMES.check(it)).unwrap();
+        let values = Values {
+            labels: [("shop", "<shop>")].into(),
+            value: Some((Some(12.0), "12".to_owned())),
+            columns: Vec::new(),
+        };
+        let expected = "<shop> took 12 in a minute, no data orders";
+        assert_eq!(values.render(&template, expected.len()), expected);
+        assert_eq!(values.render(&template, 14), "<shop> took…");
+    }
+
+    #[test]
+    fn a_name_that_is_not_there_is_a_mistake_with_its_place() {
+        let mistake = |text| Template::standalone(text, &|it| NAMES.check(it)).unwrap_err();
+        let found = mistake("é\n  {{ $values.revenu }}");
+        assert_eq!((found.line, found.column), (2, 3));
+        let suggestion = found.suggestion.unwrap();
+        assert!(
+            suggestion.contains("'revenue'") && suggestion.contains("orders"),
+            "{suggestion}"
+        );
+        for (text, reason) in [
+            ("{{ $labels.country }}", "there is no label 'country'"),
+            ("{{ $valeu }}", "none of $value, $labels.NAME and"),
+            ("{{ value }}", "the function value is not supported"),
+            (
+                "{{ if 1 }}{{ $a := 1 }}{{ end }}{{ $a }}",
+                "'$a' is none of",
+            ),
+            ("{{ $value }", "needs a '}}'"),
+        ] {
+            let found = mistake(text).reason;
+            assert!(found.contains(reason), "{text}: {found}");
+        }
+    }
+}

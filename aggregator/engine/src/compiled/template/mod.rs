@@ -1,0 +1,14 @@
+//! The common part of Go's `text/template`, for annotations and for the messages of receivers.
+//!
+//! The caller supplies the data and takes the output. What comes from alerts keeps its [`Origin`]
+//! through all functions, so that the caller can escape it.
+
+mod functions;
+mod numbers;
+mod parse;
+mod run;
+mod value;
+
+pub use functions::IN_URL;
+pub use parse::{Library, Template};
+pub use value::{Origin, Value};
