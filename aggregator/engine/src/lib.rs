@@ -30,7 +30,7 @@ pub use engine::{combine, health, loss_meter, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;
 pub use tools::{adhoc, explain, export, remedy, source_query, trial};
-pub use types::{codec, decimal, diagnostic, levels, message, regexp, share, value};
+pub use types::{blindness, codec, decimal, diagnostic, levels, message, regexp, share, value};
 pub use validation::{binding, change, changelog, check, cycle, in_place, parallelism};
 pub use windowing::{accumulator, incomplete, partial, watermark, window};
 

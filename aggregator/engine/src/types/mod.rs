@@ -1,5 +1,6 @@
 //! Values, times, expression trees and their encodings, which every other folder uses.
 
+pub mod blindness;
 pub mod bounds;
 pub mod canonical;
 pub mod codec;

@@ -8,7 +8,7 @@ use streamgauge_engine::alert::rule_title;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_jobs::status::{JobSummary, LateShare};
 
-use super::{Cause, Fault, RULE, SEE, fired, is_news, resolved};
+use super::{Cause, Fault, Finding, RULE, SEE, fired, is_news, resolved};
 use crate::alert::Change;
 
 const NAME: &str = "ResultsIncomplete";
@@ -48,27 +48,22 @@ pub(super) fn decide(
             continue;
         };
         let (late, records) = (share.late, share.records);
-        let values = vec![("late_records", json!(late)), ("records", json!(records))];
-        let cause = Cause {
-            job,
-            expr: EXPR,
-            reason: String::new(),
-            values,
+        let found = Finding {
+            values: vec![("late_records", json!(late)), ("records", json!(records))],
+            ..Finding::new(job, Cause::UnusableRecords, String::new())
         };
         let summary = format!(
             "Rule {title} reads incomplete results: job {job} drops late records (at least {late} \
              of {records} within an hour){SEE}{job}"
         );
-        let mut change = Change {
+        let change = Change {
             alert: NAME.to_owned(),
+            expr: EXPR.to_owned(),
             labels,
             annotations: [("summary".to_owned(), summary)].into(),
             group: [(RULE.to_owned(), title)].into(),
-            ..fired(declaration, rule, &cause, now_ms)
+            ..fired(declaration, rule, &found, before, now_ms)
         };
-        if let Some(before) = before {
-            (change.since, change.fired_at) = (before.since, before.fired_at);
-        }
         if before.is_none_or(|before| is_news(before, &change)) {
             changes.push(change);
         }

@@ -27,9 +27,10 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use streamgauge_engine::alert::rule_title;
+use streamgauge_engine::blindness::Cause;
 use streamgauge_engine::declaration::{Declaration, Rule};
 use streamgauge_engine::health::{Sight, rule_error_summary};
-use streamgauge_jobs::status::JobSummary;
+use streamgauge_jobs::status::{Blindness, JobSummary};
 
 use super::alert::{ALERT, Change, State, Time, bounds};
 pub(crate) use causes::Causes;
@@ -38,13 +39,16 @@ use monitor::Pace;
 pub(crate) use monitor::{Monitor, chain};
 
 const NAME: &str = "RuleBlind";
-/// The `expr` of the alert tells the kind of its cause.
-const LOST: &str = "lost_share > 0.5";
-const MISSED: &str = "missed_records > 0";
-const BEHIND: &str = "not evaluated up to now";
-const SKIPPED: &str = "does not fit the results";
-const FAILING: &str = "fails on the results";
-const NO_VALUE: &str = "has no value for some groups";
+/// The `expr` of the alert tells the kind of its cause. The first stands for all causes that a
+/// job reports in its status.
+const EXPRS: [(Cause, &str); 6] = [
+    (Cause::UnusableRecords, "lost_share > 0.5"),
+    (Cause::MissedInput, "missed_records > 0"),
+    (Cause::Behind, "not evaluated up to now"),
+    (Cause::Misfit, "does not fit the results"),
+    (Cause::FailingRule, "fails on the results"),
+    (Cause::NoValue, "has no value for some groups"),
+];
 /// The parts of a firing alert's summary before and after the reason.
 const IS_BLIND: &str = " is blind: ";
 const SEE: &str = ". See: streamgauge job describe ";
@@ -103,18 +107,32 @@ pub(crate) struct Assessment {
 }
 
 /// Why a rule is blind.
-struct Cause<'j> {
+struct Finding<'j> {
     job: &'j str,
-    expr: &'static str,
+    cause: Cause,
     reason: String,
     /// The first one is the alert's value.
     values: Vec<(&'static str, Value)>,
 }
 
+impl<'j> Finding<'j> {
+    fn new(job: &'j str, cause: Cause, reason: String) -> Self {
+        Finding {
+            job,
+            cause,
+            reason,
+            values: Vec::new(),
+        }
+    }
+}
+
 /// True if a change is of this alert, and not of a rule that has the same name.
 pub fn is_blind_alert(change: &Change) -> bool {
-    change.alert == NAME
-        && [LOST, MISSED, BEHIND, SKIPPED, FAILING, NO_VALUE].contains(&change.expr.as_str())
+    change.alert == NAME && cause_of(change).is_some()
+}
+
+fn cause_of(change: &Change) -> Option<Cause> {
+    EXPRS.iter().find(|it| it.1 == change.expr).map(|it| it.0)
 }
 
 /// True for the alerts that the notifier raises about a rule: this one, and `ResultsIncomplete`.
@@ -160,19 +178,18 @@ pub(crate) fn assess(
         let seen = Vec::from_iter(chain.iter().map(|job| columns::as_needed(job, needed)));
         let chain = Vec::from_iter(seen.iter().map(|job| &**job));
         let open = Causes::open(before.map(|before| &**before), &chain);
-        if let Some(cause) = cause(monitor, &chain, &title) {
-            let mut change = fired(declaration, rule, &cause, now_ms);
+        // The job nearest to the senders is the cause, since those after it wait for it.
+        let of_jobs = chain.iter().rev().find_map(|job| find_in_job(monitor, job));
+        if let Some(found) = of_jobs.or_else(|| find_in_rule(chain.first()?, &title)) {
+            let mut change = fired(declaration, rule, &found, before, now_ms);
             open.write_to(&mut change);
-            if let Some(before) = before {
-                (change.since, change.fired_at) = (before.since, before.fired_at);
-            }
             if declaration.blind_alert && before.is_none_or(|before| is_news(before, &change)) {
                 assessment.changes.push(change.clone());
             }
             assessment.faults.push(Fault {
                 is_blind: true,
                 alert: Some(change),
-                ..fault(cause.job, &cause.reason)
+                ..fault(found.job, &found.reason)
             });
             continue;
         }
@@ -220,83 +237,53 @@ pub(crate) fn assess(
     assessment
 }
 
-/// The job nearest to the senders is the cause, since those after it wait for it.
-fn cause<'j>(monitor: &Monitor, chain: &[&'j JobSummary], rule: &str) -> Option<Cause<'j>> {
-    let mut jobs = chain.iter().rev();
-    let of_jobs = jobs.find_map(|job| cause_in_job(monitor, job));
-    of_jobs.or_else(|| cause_in_rule(chain.first()?, rule))
-}
-
-fn cause_in_job<'j>(monitor: &Monitor, job: &'j JobSummary) -> Option<Cause<'j>> {
-    let name = &job.topic;
-    let (expr, reason, values) = if let Some(Pace::Behind(reason)) = monitor.pace(name) {
-        (BEHIND, reason.clone(), Vec::new())
-    } else if job.missed_records > 0 {
-        let missed = job.missed_records;
+fn find_in_job<'j>(monitor: &Monitor, job: &'j JobSummary) -> Option<Finding<'j>> {
+    let (name, missed) = (&job.topic, job.missed_records);
+    if let Some(Pace::Behind(reason)) = monitor.pace(name) {
+        return Some(Finding::new(name, Cause::Behind, reason.clone()));
+    }
+    if Cause::MissedInput.is_reached(missed, 0) {
         let reason = format!(
             "job {name} has missed {missed} records of its input (to accept the gap: \
              streamgauge job accept-gap {name})"
         );
-        (MISSED, reason, vec![("missed_records", json!(missed))])
-    } else if let Some(reason) = monitor.misfits.get(name) {
-        (SKIPPED, reason.clone(), Vec::new())
-    } else {
-        let blindness = job
-            .blindness
-            .as_ref()
-            .filter(|_| job.sight == Sight::Blind)?;
-        let fates = blindness.fates;
-        let percent = fates.lost().saturating_mul(100) / fates.records.max(1);
-        let values = vec![
+        return Some(Finding {
+            values: vec![("missed_records", json!(missed))],
+            ..Finding::new(name, Cause::MissedInput, reason)
+        });
+    }
+    if let Some(reason) = monitor.misfits.get(name) {
+        return Some(Finding::new(name, Cause::Misfit, reason.clone()));
+    }
+    let Blindness { fates, text } =
+        (job.blindness.as_ref()).filter(|_| job.sight == Sight::Blind)?;
+    let percent = fates.lost().saturating_mul(100) / fates.records.max(1);
+    let groups = job.progress.as_ref().map_or(&[][..], |it| &it.blind_groups);
+    let reason = with_groups(format!("in job {name}, {text}"), groups);
+    Some(Finding {
+        values: vec![
             ("lost_share", json!(percent as f64 / 100.0)),
             ("records", json!(fates.records)),
             ("unreadable", json!(fates.unreadable)),
             ("late", json!(fates.late)),
-        ];
-        let groups = job.progress.as_ref().map_or(&[][..], |it| &it.blind_groups);
-        (
-            LOST,
-            with_groups(format!("in job {name}, {}", blindness.text), groups),
-            values,
-        )
-    };
-    Some(Cause {
-        job: name,
-        expr,
-        reason,
-        values,
+        ],
+        ..Finding::new(name, Cause::UnusableRecords, reason)
     })
 }
 
-fn cause_in_rule<'j>(own: &'j JobSummary, rule: &str) -> Option<Cause<'j>> {
+fn find_in_rule<'j>(own: &'j JobSummary, rule: &str) -> Option<Finding<'j>> {
     let (progress, source) = (own.progress.as_ref()?, &own.source_topic);
-    let mut failing = progress.failing_rules.iter().flatten();
-    let (expr, reason) = match progress.skipped_rules.get(rule) {
-        Some(cause) => (
-            SKIPPED,
-            format!("it does not fit the results of job {source}: {cause}"),
-        ),
-        None if failing.any(|failing| failing == rule) => (
-            FAILING,
-            format!("it fails on the recent results of job {source}"),
-        ),
-        None => {
-            let blind = progress.blind_rules.as_ref()?.get(rule)?;
-            let reason = with_groups(blind.reason.clone(), &blind.groups);
-            return Some(Cause {
-                job: source,
-                expr: NO_VALUE,
-                reason,
-                values: Vec::new(),
-            });
-        }
-    };
-    Some(Cause {
-        job: &own.topic,
-        expr,
-        reason,
-        values: Vec::new(),
-    })
+    if let Some(cause) = progress.skipped_rules.get(rule) {
+        let reason = format!("it does not fit the results of job {source}: {cause}");
+        return Some(Finding::new(&own.topic, Cause::Misfit, reason));
+    }
+    if progress.failing_rules.iter().flatten().any(|it| it == rule) {
+        let reason = format!("it fails on the recent results of job {source}");
+        return Some(Finding::new(&own.topic, Cause::FailingRule, reason));
+    }
+    let blind = progress.blind_rules.as_ref()?.get(rule)?;
+    let reason = with_groups(blind.reason.clone(), &blind.groups);
+    Some(Finding::new(source, Cause::NoValue, reason))
 }
 
 /// Appends groups, each of which is a JSON object.
@@ -341,11 +328,13 @@ fn has_recovered(monitor: &Monitor, chain: &[&JobSummary], before: &Change) -> b
     let Some(own) = chain.first() else {
         return false;
     };
-    let mut jobs = chain.iter();
-    match before.expr.as_str() {
-        LOST => jobs.all(|job| job.topic != before.source || job.sight == Sight::Sees),
-        NO_VALUE => (own.progress.as_ref()).is_some_and(|it| it.blind_rules.is_some()),
-        FAILING => (own.progress.as_ref()).is_some_and(|it| it.failing_rules.is_some()),
+    let (mut jobs, progress) = (chain.iter(), own.progress.as_ref());
+    match cause_of(before) {
+        Some(Cause::UnusableRecords) => {
+            jobs.all(|job| job.topic != before.source || job.sight == Sight::Sees)
+        }
+        Some(Cause::NoValue) => progress.is_some_and(|it| it.blind_rules.is_some()),
+        Some(Cause::FailingRule) => progress.is_some_and(|it| it.failing_rules.is_some()),
         _ => jobs.all(|job| monitor.pace(&job.topic) == Some(&Pace::Current { is_steady: true })),
     }
 }
@@ -368,25 +357,32 @@ fn labels(declaration: &Declaration, rule: &Rule) -> BTreeMap<String, String> {
     own.chain(names).collect()
 }
 
-fn fired(declaration: &Declaration, rule: &Rule, cause: &Cause<'_>, now_ms: i64) -> Change {
-    let (name, job, now) = (&rule.alert.text, cause.job, Time::new(now_ms));
-    let reason = bounds::truncated(&cause.reason, REASON_BYTES_MAX);
+fn fired(
+    declaration: &Declaration,
+    rule: &Rule,
+    found: &Finding<'_>,
+    before: Option<&Arc<Change>>,
+    now_ms: i64,
+) -> Change {
+    let (name, job, now) = (&rule.alert.text, found.job, Time::new(now_ms));
+    let reason = bounds::truncated(&found.reason, REASON_BYTES_MAX);
     let title = rule_title(declaration, rule);
     let summary = format!("Rule {title}{IS_BLIND}{reason}{SEE}{job}");
-    let values = cause.values.iter().cloned();
+    let expr = EXPRS.iter().find(|it| it.0 == found.cause);
+    let values = found.values.iter().cloned();
     Change {
         alert: NAME.to_owned(),
         state: State::Firing,
         labels: labels(declaration, rule),
         annotations: [("summary".to_owned(), summary)].into(),
-        value: (cause.values.first()).map_or(Value::Null, |(_, value)| value.clone()),
+        value: (found.values.first()).map_or(Value::Null, |(_, value)| value.clone()),
         values: Map::from_iter(values.map(|(name, value)| (name.to_owned(), value))),
-        expr: cause.expr.to_owned(),
+        expr: expr.map_or("", |it| it.1).to_owned(),
         source: job.to_owned(),
         window_start: now,
         window_end: now,
-        since: now,
-        fired_at: Some(now),
+        since: before.map_or(now, |it| it.since),
+        fired_at: before.map_or(Some(now), |it| it.fired_at),
         reason: None,
         notify: rule.notify.as_ref().unwrap_or(&declaration.notify).clone(),
         group: [(RULE.to_owned(), name.clone())].into(),

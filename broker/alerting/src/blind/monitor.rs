@@ -1,20 +1,19 @@
 //! Decides which jobs are up to date, from the progress that they report.
 //!
-//! A job is behind if it has not been seen to advance for [`DELAY_MS_MAX`], or if its delay exceeds
-//! by as much what its own windows and those before it explain. Having nothing to do counts as
-//! advancing. The job's state only supplies the reason, so a cause that nobody has foreseen is
-//! found like any other.
+//! A job is [behind](Cause::Behind) if it has not been seen to advance for too long, or if its
+//! delay exceeds by as much what its own windows and those before it explain. Having nothing to do
+//! counts as advancing. The job's state only supplies the reason, so a cause that nobody has
+//! foreseen is found like any other.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use streamgauge_engine::blindness::Cause;
 use streamgauge_jobs::status::progress::Progress;
 use streamgauge_jobs::status::{JobState, JobSummary};
 
 use super::Jobs;
 
-/// Longer than a failover with its election and the restart of the job.
-const DELAY_MS_MAX: i64 = 30_000;
 /// A job is up to date within this margin. In between, an alert neither fires nor resolves.
 const CURRENT_MS: i64 = 15_000;
 /// A job is steady once it has been up to date for this long. That exceeds [`CURRENT_MS`],
@@ -88,11 +87,12 @@ impl Observed {
         let stalled_for_ms = now_ms.saturating_sub(self.advanced_at_ms);
         let (delay_ms, expected_ms) = delays_ms(job, chain);
         let excess_ms = delay_ms.saturating_sub(expected_ms);
+        let is_too_long = |duration_ms| Cause::Behind.is_reached(1, duration_ms);
         let is_catching_up = |job: &JobSummary| progress(job).is_some_and(|it| it.is_catching_up);
         self.inherited_delay_ms = match chain.iter().skip(1).any(|job| is_catching_up(job)) {
             true => Some(delay_ms),
             false => self.inherited_delay_ms.filter(|inherited_ms| {
-                excess_ms > CURRENT_MS && delay_ms <= inherited_ms.saturating_add(DELAY_MS_MAX)
+                excess_ms > CURRENT_MS && !is_too_long(delay_ms.saturating_sub(*inherited_ms))
             }),
         };
         let is_backfill = is_catching_up(job) || self.inherited_delay_ms.is_some();
@@ -126,7 +126,7 @@ impl Observed {
             Some(reason) => format!("job {} {symptom}: {reason}", job.topic),
             None => format!("job {} {symptom}", job.topic),
         };
-        let is_behind = stalled_for_ms > DELAY_MS_MAX || excess_ms > DELAY_MS_MAX && !is_backfill;
+        let is_behind = is_too_long(stalled_for_ms) || is_too_long(excess_ms) && !is_backfill;
         match is_behind && now_ms - self.since_ms >= OBSERVED_MS_MIN {
             true => Pace::Behind(reason),
             false => Pace::Doubtful(reason),

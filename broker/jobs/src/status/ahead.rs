@@ -3,14 +3,12 @@
 //! Late results alone prove nothing, since a reset of the source's job writes old windows again.
 //! A replay runs through event time faster than the clock; current results keep pace with it.
 
-use streamgauge_engine::health::Fates;
+use streamgauge_engine::blindness::Cause;
 use streamgauge_engine::plan::Plan;
 
 use super::Blindness;
 
-/// For how long late results must keep pace with the clock.
-const LASTS_MS: i64 = 20_000;
-/// By how much their delay may vary meanwhile.
+/// By how much the delay of late results may vary while they keep pace with the clock.
 const JITTER_MS: u64 = 15_000;
 
 /// What a job knows at one moment.
@@ -51,7 +49,9 @@ impl WatermarkAhead {
             let by_clock = now.wall_ms.saturating_sub(first.wall_ms);
             let by_events = now.late_time_ms.saturating_sub(first.late_time_ms);
             if by_clock.abs_diff(by_events) <= JITTER_MS {
-                self.is_blind |= by_clock.min(by_events) >= LASTS_MS;
+                let dropped = now.late.saturating_sub(first.late) + 1;
+                self.is_blind |=
+                    Cause::FutureWatermark.is_reached(dropped, by_clock.min(by_events));
             } else if !self.is_blind {
                 *first = now;
             }
@@ -68,17 +68,12 @@ pub(super) fn blindness(plan: &Plan, dropped: u64) -> Blindness {
         Some(_) => format!("delete topic '{topic}' and apply it again with from.start: latest"),
         None => format!("run: streamgauge job reset {topic} --from latest"),
     };
-    let fates = Fates {
-        records: dropped,
-        unreadable: 0,
-        late: dropped,
-    };
     let text = format!(
         "the last {dropped} results of '{}' are late, because earlier ones moved the watermark \
          into the future (wait until the clock reaches it, or {remedy})",
         plan.source.topic
     );
-    Blindness { fates, text }
+    Blindness::of_all(0, dropped, text)
 }
 
 #[cfg(test)]

@@ -57,11 +57,7 @@ impl DroppedResults {
         self.recent.sight()
     }
 
-    pub fn update(
-        &mut self,
-        merges: &BTreeMap<i32, MergeStatus>,
-        now_ms: i64,
-    ) -> Option<Blindness> {
+    pub fn update(&mut self, merges: &BTreeMap<i32, MergeStatus>, now_ms: i64) {
         let (mut written, mut dead_letters) = (0, 0);
         for (partition, merge) in merges {
             let now = (merge.results, merge.dead_letters);
@@ -85,13 +81,14 @@ impl DroppedResults {
             ..Progress::default()
         };
         self.recent.note(progress, now_ms);
-        (self.sight() == Sight::Blind).then(|| {
-            let fates = self.recent.fates(now_ms);
-            let (lost, results) = (fates.lost(), fates.records);
-            let text =
-                format!("{lost} of the last {results} results were dropped ({RESULT_TOO_LARGE})");
-            Blindness { fates, text }
-        })
+    }
+
+    pub fn blindness(&self, now_ms: i64) -> Blindness {
+        let fates = self.recent.fates(now_ms);
+        let (lost, results) = (fates.lost(), fates.records);
+        let text =
+            format!("{lost} of the last {results} results were dropped ({RESULT_TOO_LARGE})");
+        Blindness { fates, text }
     }
 }
 
@@ -105,8 +102,8 @@ mod tests {
             dead_letters,
             ..MergeStatus::default()
         };
-        let merges = BTreeMap::from([(0, merge)]);
-        job.update(&merges, second * 1_000).is_some()
+        job.update(&BTreeMap::from([(0, merge)]), second * 1_000);
+        job.sight() == Sight::Blind
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_engine::blindness::Cause;
 use streamgauge_engine::combine::CombinerCounters;
 use streamgauge_engine::decode::DecodeError;
 use streamgauge_engine::health::{
@@ -50,6 +51,16 @@ impl Blindness {
         };
         Blindness { fates, text }
     }
+
+    /// For a run of records that were all lost.
+    pub(super) fn of_all(unreadable: u64, late: u64, text: String) -> Blindness {
+        let fates = Fates {
+            records: unreadable + late,
+            unreadable,
+            late,
+        };
+        Blindness { fates, text }
+    }
 }
 
 /// What [`Health`] has taken of the job's counters so far.
@@ -69,6 +80,8 @@ pub(super) struct Health {
     /// True for alert rules, and once HAVING has left out a result.
     may_be_silent: bool,
     ahead: WatermarkAhead,
+    /// Its latest verdict.
+    late_results: Option<u64>,
     pub vanished: VanishedFields,
     pub blind_spots: BlindSpots,
     taken: Taken,
@@ -181,10 +194,8 @@ impl Health {
         if !self.reasons.is_empty() && self.recent.fates(now_ms).unreadable == 0 {
             self.reasons.clear();
         }
-        status.sight = self.recent.sight();
-        status.blindness = self.blindness(status, plan, now_ms);
         let late = status.latest_late.filter(|_| reads_results);
-        let late_results = late.and_then(|late| {
+        self.late_results = late.and_then(|late| {
             self.ahead.note(Reading {
                 wall_ms,
                 watermark_ms,
@@ -192,51 +203,62 @@ impl Health {
                 late_time_ms: late.event_time_ms,
             })
         });
-        let other = self.dropped.update(&status.merges, now_ms);
-        let other = other.or_else(|| late_results.map(|count| ahead::blindness(plan, count)));
+        self.dropped.update(&status.merges, now_ms);
         self.blind_spots.update(status, plan, counters, now_ms);
-        let other = other.or_else(|| self.blind_spots.blindness());
-        let other = other.or_else(|| self.of_vanished_field());
-        if other.is_some() && status.sight != Sight::Blind {
-            (status.sight, status.blindness) = (Sight::Blind, other);
-        }
+        let blind = self.signals(plan).find(|it| it.1 == Sight::Blind);
+        status.sight = blind.map_or(self.recent.sight(), |_| Sight::Blind);
+        status.blindness = match blind.map(|it| it.0) {
+            Some(Cause::DroppedResults) => Some(self.dropped.blindness(now_ms)),
+            Some(Cause::FutureWatermark) => self.late_results.map(|it| ahead::blindness(plan, it)),
+            Some(Cause::MissedLookups) => Some(self.blind_spots.of_lookups()),
+            Some(Cause::LostGroup) => Some(self.blind_spots.of_groups()),
+            Some(Cause::MissingField) => (self.vanished.warnings().next())
+                .map(|(warning, records)| Blindness::of_all(records, 0, warning.summary)),
+            _ => self.blindness(status, plan, now_ms),
+        };
+    }
+
+    /// All signals of the job, each with its verdict and its field, if any. The status reports the
+    /// first one that is blind.
+    fn signals(&self, plan: &Plan) -> impl Iterator<Item = (Cause, Sight, &str)> {
+        let (of_records, spots) = (self.recent.sight(), &self.blind_spots);
+        // While the whole job is blind, its groups are no further cause.
+        let of_part = |sight| match of_records {
+            Sight::Blind => Sight::Unknown,
+            _ => sight,
+        };
+        let of_watermark = self.late_results.map_or(Sight::Sees, |_| Sight::Blind);
+        let whole = [
+            (Cause::UnusableRecords, of_records, ""),
+            (Cause::DroppedResults, self.dropped.sight(), ""),
+            (Cause::FutureWatermark, of_watermark, ""),
+            (
+                Cause::MissedLookups,
+                of_part(spots.sight_of_lookups(plan)),
+                "",
+            ),
+            (Cause::LostGroup, of_part(spots.sight_of_groups()), ""),
+        ];
+        let fields = self.vanished.sights();
+        (whole.into_iter()).chain(fields.map(|(field, sight)| (Cause::MissingField, sight, field)))
     }
 
     /// Alerts store these names, so they must not change.
     pub fn report_causes(&self, progress: &mut progress::Progress, plan: &Plan) {
-        if self.dropped.sight() == Sight::Blind {
-            progress.blind_causes.insert(self.dropped.cause());
-        }
-        if self.dropped.sight() != Sight::Sees {
-            let cause = self.dropped.possible_cause(self.may_be_silent);
-            progress.possible_causes.insert(cause);
-        }
-        let unusable = progress::Progress::UNUSABLE_RECORDS.to_owned();
-        let fields = self.vanished.sights();
-        let of_fields = fields.map(|(field, sight)| {
-            (
-                format!("{}`{field}`", progress::Progress::MISSING_FIELD),
-                sight,
-            )
-        });
-        // While the whole job is blind, its groups are no further cause.
-        let spots = self
-            .blind_spots
-            .sights(plan)
-            .map(|(cause, sight)| match self.recent.sight() {
-                Sight::Blind => (cause, Sight::Unknown),
-                _ => (cause, sight),
+        for (cause, sight, field) in self.signals(plan).filter(|it| it.1 != Sight::Sees) {
+            let name = match cause {
+                Cause::UnusableRecords => progress::Progress::UNUSABLE_RECORDS.to_owned(),
+                Cause::DroppedResults => self.dropped.cause(),
+                Cause::MissedLookups => "missed lookups".to_owned(),
+                Cause::LostGroup => "blind groups".to_owned(),
+                Cause::MissingField => format!("{}`{field}`", progress::Progress::MISSING_FIELD),
+                _ => continue,
+            };
+            (progress.blind_causes).extend((sight == Sight::Blind).then(|| name.clone()));
+            progress.possible_causes.insert(match cause {
+                Cause::DroppedResults => self.dropped.possible_cause(self.may_be_silent),
+                _ => name,
             });
-        for (cause, sight) in of_fields
-            .chain(spots)
-            .chain([(unusable, self.recent.sight())])
-        {
-            if sight == Sight::Blind {
-                progress.blind_causes.insert(cause.clone());
-            }
-            if sight != Sight::Sees {
-                progress.possible_causes.insert(cause);
-            }
         }
     }
 
@@ -275,17 +297,6 @@ impl Health {
         }
         warnings.sort_by_key(|warning| warning.kind);
         warnings
-    }
-
-    fn of_vanished_field(&self) -> Option<Blindness> {
-        let (warning, records) = self.vanished.warnings().next()?;
-        let fates = Fates {
-            records,
-            unreadable: records,
-            late: 0,
-        };
-        let text = warning.summary;
-        Some(Blindness { fates, text })
     }
 
     fn progress(&mut self, now: Taken) -> Progress {

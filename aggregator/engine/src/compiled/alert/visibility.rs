@@ -13,20 +13,15 @@ use super::record::Sight;
 use super::{Judge, Rule, Rules, Verdict};
 use crate::compiled::job::Job;
 use crate::formats::decode::Field;
+use crate::types::blindness::{Cause, NAMED_GROUPS_MAX, SLACK_MS};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 use crate::types::value::Value;
 use crate::windowing::partial::LossMark;
 
-/// A group is reported once it has been blind for so many windows, and for so long.
-const BLIND_WINDOWS: i64 = 3;
-const BLIND_MS: i64 = 30_000;
-/// A value is optional if it was missing more than once for so many windows that had it.
-const PRESENT_PER_GAP: u64 = 20;
-/// The source learns of some losses this much later.
-const SLACK_MS: i64 = 2_000;
+/// For how long a group must be blind to be reported.
+const BLIND_MS: i64 = Cause::NoValue.threshold().over_ms;
 /// With longer windows, an alert on silence does not wait for the records that `RuleBlind` needs.
 const SUPPRESSED_STEP_MS_MAX: i64 = 300_000;
-const NAMED_MAX: usize = 10;
 
 /// See the top of this file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,9 +72,14 @@ struct Groups {
     named: Vec<String>,
 }
 
-fn blind_windows(rules: &Rules) -> i64 {
-    let step_ms = rules.windows.step_ms(0).unwrap_or(BLIND_MS).max(1);
-    BLIND_WINDOWS.max((BLIND_MS + step_ms - 1) / step_ms)
+fn step_ms(rules: &Rules) -> i64 {
+    rules.windows.step_ms(0).unwrap_or(BLIND_MS).max(1)
+}
+
+/// True if a group that has had no value in so many windows is to be reported.
+fn is_blind(rules: &Rules, windows: i64) -> bool {
+    let over_ms = windows.saturating_mul(step_ms(rules));
+    Cause::NoValue.is_reached(windows.max(0).unsigned_abs(), over_ms)
 }
 
 impl Silence {
@@ -90,14 +90,18 @@ impl Silence {
 
 impl Presence {
     fn is_regular(self) -> bool {
-        self.present > 0 && u64::from(self.present) >= u64::from(self.gaps) * PRESENT_PER_GAP
+        self.present > 0 && Cause::NoValue.tolerates(self.present.into(), self.gaps.into())
+    }
+
+    /// A window or two show no pattern.
+    fn is_known(self) -> bool {
+        u64::from(self.present) >= Cause::NoValue.threshold().successes
     }
 
     fn note_present(&mut self, rules: &Rules) {
         // Neither a fault that was reported nor the first reading of a counter makes it optional.
-        let was_blind = self.is_regular()
-            && i64::from(self.present) >= BLIND_WINDOWS
-            && i64::from(self.missing) >= blind_windows(rules);
+        let was_blind =
+            self.is_regular() && self.is_known() && is_blind(rules, self.missing.into());
         let is_baseline = (self.present, self.missing) == (0, 1)
             && rules.source.functions().iter().any(|it| it.is_counter());
         if was_blind {
@@ -297,25 +301,24 @@ impl Judge {
     ) {
         to.resize_with(rules.rules.len(), Coverage::default);
         let Visibility { silence, values } = &self.visibility;
-        let windows = blind_windows(rules);
-        let blind_ms = windows.saturating_mul(rules.windows.step_ms(0).unwrap_or(BLIND_MS));
+        let lasts = |duration_ms| is_blind(rules, duration_ms / step_ms(rules));
         let unattributed = silence.filter(|it| it.is_lost && it.is_unattributed);
         for (rule, (presence, coverage)) in values.iter().zip(to).enumerate() {
             coverage.present += u64::from(presence.present);
             coverage.gaps += u64::from(presence.gaps);
-            // A window or two show no pattern, but an alert that is kept needs an explanation.
-            let is_known = i64::from(presence.present) >= BLIND_WINDOWS || self.is_active(rule);
-            let groups = match i64::from(presence.missing) >= windows {
+            // An alert that is kept needs an explanation.
+            let is_known = presence.is_known() || self.is_active(rule);
+            let groups = match is_blind(rules, presence.missing.into()) {
                 true if presence.is_regular() && is_known => &mut coverage.vanished,
                 true if presence.present == 0 => &mut coverage.absent,
-                _ if unattributed.map(Silence::lost_ms) >= Some(blind_ms) => {
+                _ if unattributed.map(Silence::lost_ms).is_some_and(lasts) => {
                     &mut coverage.unattributed
                 }
-                _ if stalled_ms >= blind_ms => &mut coverage.stalled,
+                _ if lasts(stalled_ms) => &mut coverage.stalled,
                 _ => continue,
             };
             groups.count += 1;
-            if groups.named.len() < NAMED_MAX {
+            if groups.named.len() < NAMED_GROUPS_MAX {
                 groups.named.push(rules.source.group_key(group));
             }
         }
@@ -341,7 +344,7 @@ impl Coverage {
         ] {
             own.count += other.count;
             own.named.extend_from_slice(&other.named);
-            own.named.truncate(NAMED_MAX);
+            own.named.truncate(NAMED_GROUPS_MAX);
         }
     }
 
@@ -351,7 +354,7 @@ impl Coverage {
 
     /// True if the values come and go, so that a missing one is no fault.
     pub fn is_optional(&self) -> bool {
-        self.gaps * PRESENT_PER_GAP > self.present
+        !Cause::NoValue.tolerates(self.present, self.gaps)
     }
 
     /// The number of groups that have lost their values, and the first ones. Unless any group

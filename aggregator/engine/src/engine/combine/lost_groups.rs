@@ -18,6 +18,7 @@ use streamgauge_protocol::batch::RecordRef;
 use super::Combiner;
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
+use crate::types::blindness::{Cause, SLACK_MS, Streak};
 use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::{LossMark, Partial, PartialBatch, decode_partial};
 use crate::windowing::watermark::WATERMARK_MIN;
@@ -28,15 +29,12 @@ const GROUP_BYTES_MAX: usize = 512;
 const UNATTRIBUTED_MAX: usize = 16;
 const SENDERS_MAX: usize = 64;
 const SENDER_WORDS_MAX: usize = 32;
-/// A group is blind once it has lost every record for so long, and so many.
-const BLIND_MS: i64 = 30_000;
-const BLIND_RECORDS: u64 = 5;
+/// For how long a group must lose every record, and so how long a gap in its losses may be.
+const BLIND_MS: i64 = Cause::LostGroup.threshold().over_ms;
 /// A streak ends after this time and two windows without a loss.
 const STREAK_GAP_MS: i64 = 300_000;
 /// Rows that wait longer than this for the clock count as lost.
 const AHEAD_MS_MAX: i64 = 300_000;
-/// The time by which flushes and status reports lag behind the records.
-const SLACK_MS: i64 = 2_000;
 
 /// A group as the jobs downstream get it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,24 +61,22 @@ pub struct BlindGroup {
 }
 
 #[derive(Debug)]
-struct Streak {
+struct Losses {
     group: LostGroup,
-    /// The counts since the group's last row.
+    /// Since the group's last row, by the broker's clock.
+    streak: Streak,
+    /// The late records among them.
     late: u64,
-    unreadable: u64,
-    /// The broker's clock at the first of those losses, and at the last.
-    first_at_ms: i64,
-    last_at_ms: i64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct LostGroups {
     /// The clock when tracking began. `None` turns it off.
     since_ms: Option<i64>,
-    by_group: BTreeMap<Vec<u8>, Streak>,
-    unattributed: Option<Streak>,
+    by_group: BTreeMap<Vec<u8>, Losses>,
+    unattributed: Option<Losses>,
     /// The unattributed losses again, so that those of one sender do not hide the next.
-    by_sender: BTreeMap<u64, Streak>,
+    by_sender: BTreeMap<u64, Losses>,
     /// The event time at which the job has resumed.
     resumed_at_ms: Option<i64>,
     /// See [`Combiner::assume_earlier_losses`].
@@ -122,27 +118,12 @@ pub(super) fn sender_of(record: &RecordRef<'_>) -> u64 {
     hasher.finish()
 }
 
-impl Streak {
-    fn duration_ms(&self) -> i64 {
-        self.last_at_ms - self.first_at_ms
-    }
-
-    fn records(&self) -> u64 {
-        self.late + self.unreadable
-    }
-
+impl Losses {
     fn add(&mut self, lost: Lost<'_>, step_ms: i64) {
-        if self.records() == 0 {
-            self.first_at_ms = lost.now_ms;
-        }
-        self.last_at_ms = lost.now_ms;
-        match lost.cause {
-            Some(Loss::Late) => self.late += 1,
-            Some(_) => self.unreadable += 1,
-            None => {}
-        }
+        self.streak.fail(lost.cause.is_some().into(), lost.now_ms);
+        self.late += u64::from(matches!(lost.cause, Some(Loss::Late)));
         // If all records are lost, event time stands still, and the clock ends the windows.
-        let is_live = lost.now_ms - self.first_at_ms >= SLACK_MS
+        let is_live = self.streak.duration_ms() >= SLACK_MS
             || lost.now_ms.saturating_sub(lost.time_ms) <= step_ms.saturating_mul(2) + SLACK_MS;
         let clock_ms = if is_live { lost.now_ms } else { i64::MIN };
         self.group.to_ms = self.group.to_ms.max(lost.time_ms).max(clock_ms);
@@ -199,12 +180,12 @@ impl<J: Job> Combiner<J> {
 
     /// `None` while none is known, but a group from before the job's start may still be blind.
     pub fn blind_groups(&self, now_ms: i64) -> Option<Vec<BlindGroup>> {
-        let streaks = || self.lost.by_group.values().filter(|it| it.records() > 0);
-        let is_blind = |it: &&Streak| it.records() >= BLIND_RECORDS && it.duration_ms() >= BLIND_MS;
+        let streaks = || (self.lost.by_group.values()).filter(|it| it.streak.failures > 0);
+        let is_blind = |it: &&Losses| it.streak.is_blind(Cause::LostGroup);
         let blind = Vec::from_iter(streaks().filter(is_blind).map(|it| BlindGroup {
             columns: it.group.columns.clone().unwrap_or_default(),
             late: it.late,
-            unreadable: it.unreadable,
+            unreadable: it.streak.failures - it.late,
         }));
         let needed_ms = streaks().next().map_or(BLIND_MS, |_| STREAK_GAP_MS);
         let is_known = self.lost.since_ms.is_none_or(|it| now_ms - it >= needed_ms);
@@ -240,17 +221,15 @@ impl<J: Job> Combiner<J> {
         } else {
             i64::MIN
         };
-        let new = |columns, is_sender| Streak {
+        let new = |columns, is_sender| Losses {
             group: LostGroup {
                 columns,
                 is_sender,
                 from_ms,
                 to_ms: i64::MIN,
             },
+            streak: Streak::default(),
             late: 0,
-            unreadable: 0,
-            first_at_ms: lost.now_ms,
-            last_at_ms: lost.now_ms,
         };
         if let Some((source, group)) = lost.group
             && by_group.len() < GROUPS_MAX
@@ -260,29 +239,30 @@ impl<J: Job> Combiner<J> {
         {
             by_group.insert(group.to_vec(), new(Some(columns), false));
         }
-        if let Some(streak) = lost.group.and_then(|(_, group)| by_group.get_mut(group)) {
-            streak.add(lost, step_ms);
+        if let Some(losses) = lost.group.and_then(|(_, group)| by_group.get_mut(group)) {
+            losses.add(lost, step_ms);
         } else if lost.cause.is_some() {
             // No row ends this streak, and an earlier stray record must not hide its beginning.
             let gap_ms = BLIND_MS.saturating_add(step_ms);
-            unattributed.take_if(|it| lost.now_ms - it.last_at_ms > gap_ms);
+            unattributed.take_if(|it| lost.now_ms - it.streak.last_ms > gap_ms);
             let all = unattributed.get_or_insert_with(|| new(None, false));
             all.add(lost, step_ms);
             // By now, rules are past the restart, and cannot take it for the beginning of a fault.
-            if all.group.from_ms == i64::MIN && all.duration_ms() > gap_ms.saturating_mul(2) {
-                all.group.from_ms = all.first_at_ms;
+            if all.group.from_ms == i64::MIN && all.streak.duration_ms() > gap_ms.saturating_mul(2)
+            {
+                all.group.from_ms = all.streak.first_ms;
             }
             let Some(sender) = lost.sender else {
                 return;
             };
             if by_sender.len() >= SENDERS_MAX && !by_sender.contains_key(&sender) {
-                by_sender.retain(|_, it| it.duration_ms() > 0);
+                by_sender.retain(|_, it| it.streak.duration_ms() > 0);
                 if by_sender.len() >= SENDERS_MAX {
                     return;
                 }
             }
-            let streak = by_sender.entry(sender).or_insert_with(|| new(None, true));
-            streak.add(lost, step_ms);
+            let losses = by_sender.entry(sender).or_insert_with(|| new(None, true));
+            losses.add(lost, step_ms);
         }
     }
 
@@ -292,16 +272,11 @@ impl<J: Job> Combiner<J> {
             return;
         }
         let expired_ms = now_ms.saturating_sub(self.step_ms().saturating_mul(2)) - STREAK_GAP_MS;
-        self.lost
-            .by_group
-            .retain(|_, it| it.last_at_ms > expired_ms);
-        self.lost
-            .unattributed
-            .take_if(|it| it.last_at_ms <= expired_ms);
         let ended_ms = now_ms.saturating_sub(self.step_ms()) - BLIND_MS;
-        self.lost
-            .by_sender
-            .retain(|_, it| it.last_at_ms >= ended_ms);
+        let lost = &mut self.lost;
+        lost.by_group.retain(|_, it| it.streak.last_ms > expired_ms);
+        (lost.unattributed).take_if(|it| it.streak.last_ms <= expired_ms);
+        lost.by_sender.retain(|_, it| it.streak.last_ms >= ended_ms);
         let is_ahead = self.floor.is_some() && self.newest_of_all_ms() > now_ms;
         if self.lost.by_group.is_empty() && !is_ahead {
             return;
@@ -329,10 +304,10 @@ impl<J: Job> Combiner<J> {
                         continue;
                     }
                 }
-                if let Some(streak) = self.lost.by_group.get_mut(row.group) {
-                    (streak.late, streak.unreadable) = (0, 0);
+                if let Some(losses) = self.lost.by_group.get_mut(row.group) {
+                    (losses.streak.failures, losses.late) = (0, 0);
                     // Losses within the row's own pane have left no window empty.
-                    let LostGroup { from_ms, to_ms, .. } = streak.group;
+                    let LostGroup { from_ms, to_ms, .. } = losses.group;
                     let from_ms = from_ms.saturating_add(self.job.max_out_of_orderness_ms() + 1);
                     if ahead_ms <= 0 && row.pane.start() <= from_ms && to_ms < row.pane.end() {
                         self.lost.by_group.remove(row.group);

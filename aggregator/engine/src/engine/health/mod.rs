@@ -33,9 +33,11 @@ use crate::compiled::observed::{Observed, SAMPLES_MAX, Sample};
 use crate::compiled::plan::{EventTime, Form, Plan};
 use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 use crate::query::expression::{Expression, Node};
+use crate::types::blindness::Cause;
 use crate::types::message::{Message, with_help};
 use sites::{Sampler, sample_values, sites};
 
+pub use crate::types::blindness::Sight;
 pub use bounds::aggregates_window_bounds;
 pub(crate) use bounds::misused as misused_bound;
 pub use columns::unknown_columns;
@@ -46,7 +48,7 @@ pub use counts::{
 };
 pub(crate) use fields::{missing_outer_name, unexpected_field};
 pub use late::{on_dropping, on_late_records, reset_repeats_rows};
-pub use recent::{Fates, Progress, Recent, Sight};
+pub use recent::{Fates, Progress, Recent};
 pub(crate) use shape::{SampleField, fields_of};
 pub use sites::has_conditional_values;
 pub(crate) use texts::SortedValues;
@@ -320,7 +322,7 @@ pub fn of_skipped_rules(plan: &Plan) -> Vec<Warning> {
 
 /// The rules that fail on each of the last three sampled results; `None` if there are fewer.
 pub fn failing_rules(plan: &Plan, counters: &CombinerCounters) -> Option<Vec<String>> {
-    const SAMPLES: usize = 3;
+    const SAMPLES: usize = Cause::FailingRule.threshold().failures as usize;
     let rules = plan.rules.as_ref()?;
     let samples = counters.observed.samples.iter().rev();
     let results = samples.filter_map(|it| plan.decoder.to_json(it.value.as_deref()?).ok());

@@ -18,6 +18,8 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
+use crate::types::blindness::{Cause, Sight};
+
 /// All records of this last stretch of time are recent.
 const RECENT_MS: i64 = 5_000;
 /// So many of the last records are recent too, unless they are older than [`STALE_MS`].
@@ -27,25 +29,8 @@ const STALE_MS: i64 = 300_000;
 const RECENT_RECORDS_MIN: u64 = 8;
 /// The fewest records by which a recovery is assessed.
 const RECOVERY_RECORDS: u64 = 5;
-/// Fewer lost, or usable, records than this change no verdict.
-const EVIDENCE_MIN: u64 = 3;
-/// An unbroken run of lost records makes a job blind once it is this long, in time and in records.
-const RUN_MS: i64 = 30_000;
-const RUN_RECORDS: u64 = 5;
 /// Each span has a record, so these hold all that is recent unless over 50 come in a second.
 const SPANS_MAX: usize = 256;
-
-/// Whether a job can use its recent records.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Sight {
-    Sees,
-    Blind,
-    /// The job has read too few records since it started on its broker.
-    #[default]
-    #[serde(other)]
-    Unknown,
-}
 
 /// What became of some records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +52,7 @@ impl Fates {
 
     /// True if too few records are lost to notify anybody.
     pub fn is_stray(&self) -> bool {
-        self.lost() < EVIDENCE_MIN
+        !Cause::UnusableRecords.is_reached(self.lost(), 0)
     }
 
     /// Such as `7 of the last 9 records are late`.
@@ -177,8 +162,8 @@ impl Recent {
         });
         let latest = newest(decided, now_ms);
         let usable = latest.records.saturating_sub(latest.lost());
-        let is_well = usable >= EVIDENCE_MIN && latest.lost() <= latest.records / 5;
-        if is_well {
+        // A recovery takes as much evidence as the fault.
+        if Cause::UnusableRecords.is_reached(usable, 0) && latest.lost() <= latest.records / 5 {
             if self.sight == Sight::Blind {
                 self.forget_before(latest.records);
             }
@@ -202,7 +187,9 @@ impl Recent {
         let run: Vec<&Span> = run.collect();
         let length_ms = run.first()?.at_ms.saturating_sub(run.last()?.at_ms);
         let records: u64 = run.iter().map(|span| span.fates.records).sum();
-        (length_ms >= RUN_MS && records >= RUN_RECORDS).then_some(run.len())
+        Cause::NothingUsable
+            .is_reached(records, length_ms)
+            .then_some(run.len())
     }
 
     /// Keeps only the spans within the newest `records`. Otherwise one stray record after a

@@ -14,13 +14,8 @@ use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
 use crate::formats::decode::{Field, path_text};
 use crate::query::logical::names_in;
+use crate::types::blindness::{Cause, Streak};
 
-/// The fewest samples that must have had a field, and the fewest that must lack it since.
-const SAMPLES_MIN: u64 = 10;
-/// For how long the samples must lack it.
-const ABSENT_MS: i64 = 30_000;
-/// A field is optional if it was absent more than once for so many samples that had it.
-const PRESENT_PER_ABSENT: u64 = 20;
 /// With these, a declaration says that it expects a field to be absent.
 const NULL_TESTS: [&str; 4] = ["COALESCE(", "IFNULL(", "IS NULL", "IS NOT NULL"];
 
@@ -136,44 +131,12 @@ fn is_left_out(plan: &Plan, sample: &Sample) -> bool {
     !passes
 }
 
-/// The samples of one field.
-#[derive(Debug, Default)]
-struct History {
-    present: u64,
-    /// Up to the last sample that had the field.
-    absent: u64,
-    /// The samples since then, and the times of the first and the last of them.
-    run: u64,
-    run_ms: (i64, i64),
-}
-
-impl History {
-    fn note(&mut self, is_present: bool, now_ms: i64) {
-        if is_present {
-            self.present += 1;
-            self.absent += std::mem::take(&mut self.run);
-            return;
-        }
-        if self.run == 0 {
-            self.run_ms.0 = now_ms;
-        }
-        self.run += 1;
-        self.run_ms.1 = now_ms;
-    }
-
-    fn has_vanished(&self) -> bool {
-        self.present >= SAMPLES_MIN.max(self.absent.saturating_mul(PRESENT_PER_ABSENT))
-            && self.run >= SAMPLES_MIN
-            && self.run_ms.1.saturating_sub(self.run_ms.0) >= ABSENT_MS
-    }
-}
-
 /// The history of the fields that one declaration names.
 #[derive(Debug, Default)]
 pub struct VanishedFields {
     before: SampledFields,
     /// By input and field.
-    histories: BTreeMap<(usize, String), History>,
+    histories: BTreeMap<(usize, String), Streak>,
 }
 
 impl VanishedFields {
@@ -197,7 +160,10 @@ impl VanishedFields {
                 for ((field, is_in_where), is_present) in input.fields.iter().zip(has) {
                     if *is_present || *is_in_where || !are_left_out {
                         let history = self.histories.entry((at, field.clone())).or_default();
-                        history.note(*is_present, now_ms);
+                        match is_present {
+                            true => history.succeed(1),
+                            false => history.fail(1, now_ms),
+                        }
                     }
                 }
             }
@@ -210,25 +176,27 @@ impl VanishedFields {
         let inputs = self.before.inputs.iter().enumerate();
         inputs.flat_map(move |(at, input)| {
             input.fields.iter().map(move |(field, _)| {
-                let sight = match self.histories.get(&(at, field.clone())) {
-                    Some(history) if history.has_vanished() => Sight::Blind,
-                    Some(history) if history.run == 0 => Sight::Sees,
-                    _ => Sight::Unknown,
-                };
-                (field.as_str(), sight)
+                let history = self.histories.get(&(at, field.clone())).copied();
+                (
+                    &**field,
+                    history.unwrap_or_default().sight(Cause::MissingField),
+                )
             })
         })
     }
 
     /// A warning for each field that has vanished, with the number of samples that lack it.
     pub fn warnings(&self) -> impl Iterator<Item = (Warning, u64)> {
-        let vanished = self.histories.iter().filter(|(_, it)| it.has_vanished());
+        let vanished = self
+            .histories
+            .iter()
+            .filter(|(_, it)| it.is_blind(Cause::MissingField));
         vanished.map(move |((at, field), history)| {
             let summary = format!("recent records lack `{field}`, which earlier ones had");
             let input = self.before.inputs.get(*at);
             let advice = input.map_or("", |it| it.listing.get_or_init(|| listing(&it.newest)));
             let warning = Warning::new(WarningKind::MissingField, summary, advice);
-            (warning, history.run)
+            (warning, history.failures)
         })
     }
 }
