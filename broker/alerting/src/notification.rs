@@ -7,7 +7,6 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value as Json;
 use streamgauge_engine::template::{Library, Origin, Template, Value};
-use streamgauge_process::logging;
 
 use super::alert::Change;
 use super::alert::bounds::truncated;
@@ -88,12 +87,10 @@ impl Notification {
                 output = render(&self.of_message(self.by_importance()))?;
                 output.text += &format!("… (alerts: {})", self.alerts.len());
             }
-            let is_refused = markup.is_link && !output.is_safe_link();
-            Ok(if is_refused {
-                String::new()
-            } else {
-                output.text
-            })
+            if markup.is_link && !output.is_safe_link() {
+                output.text.clear();
+            }
+            Ok(output.text)
         }
     }
 
@@ -132,36 +129,16 @@ impl Notification {
         values_bytes_max: usize,
     ) -> Option<String> {
         let (text, data) = (self.templates.text.as_ref()?, self.of_alert(alert));
-        self.logged(template::render(
-            text,
-            &data,
-            str::to_owned,
-            escape,
-            values_bytes_max,
-        ))
+        template::render(text, &data, str::to_owned, escape, values_bytes_max)
     }
 
     /// `None` also if it would be blank. No format has markup in its title.
     fn templated_title(&self) -> Option<String> {
-        let (title, data) = (
-            self.templates.title.as_ref()?,
-            self.of_message(self.alerts.iter()),
-        );
+        let title = self.templates.title.as_ref()?;
+        let data = self.of_message(self.alerts.iter());
         let clean = |value: &str| as_text(value, Place::Prose);
-        let title = self.logged(template::render(
-            title,
-            &data,
-            clean,
-            as_text,
-            TITLE_BYTES_MAX,
-        ))?;
+        let title = template::render(title, &data, clean, as_text, TITLE_BYTES_MAX)?;
         Some(truncated(title.trim(), TITLE_BYTES_MAX)).filter(|title| !title.is_empty())
-    }
-
-    fn logged(&self, rendered: Result<String, String>) -> Option<String> {
-        let receiver = &self.receiver;
-        let log = |reason| logging::warn!(receiver, reason, "a template failed; using the default");
-        rendered.map_err(log).ok()
     }
 
     /// The message as Alertmanager gives it to templates, with its alerts in this order.
@@ -238,7 +215,7 @@ impl Notification {
             ("$firing" | "$resolved", "") => {
                 let all = self.alerts.iter();
                 let count = all.filter(|it| it.is_firing == (name == "$firing")).count();
-                Value::Float(count as f64, count.to_string())
+                Value::Rounded(count as f64, count.to_string())
             }
             _ => return None,
         })

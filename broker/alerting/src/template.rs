@@ -6,6 +6,7 @@
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 use streamgauge_engine::expression::CompileError;
 use streamgauge_engine::template::{IN_URL, Library, Origin, Template, Value};
+use streamgauge_process::logging;
 
 use super::alert::Change;
 use super::alert::bounds::truncated;
@@ -61,22 +62,17 @@ pub fn parse(text: &str) -> Result<Template, String> {
     if text.len() > TEMPLATE_BYTES_MAX {
         return Err(format!("is longer than {TEMPLATE_BYTES_MAX} bytes"));
     }
-    let parsed = Template::standalone(text.trim_end(), &|name| {
-        let fits = |known: &str| match (known.split_once('.'), name.split_once('.')) {
-            (Some((known, _)), Some((name, _))) => known == name,
-            _ => known == name,
-        };
-        let unknown = || CompileError::new(format!("{name:?} is none of {PLACEHOLDERS}"));
-        PLACEHOLDERS
-            .split(", ")
-            .any(fits)
-            .then_some(())
-            .ok_or_else(unknown)
+    let parsed = Template::standalone(text.trim_end(), &|name| match name.split_once('.') {
+        Some(("$labels" | "$annotations" | "$values", _)) => Ok(()),
+        None if PLACEHOLDERS.split(", ").any(|it| it == name) => Ok(()),
+        _ => Err(CompileError::new(format!(
+            "{name:?} is none of {PLACEHOLDERS}"
+        ))),
     });
     parsed.map_err(|error| error.reason)
 }
 
-/// Renders a native receiver's template. `clean` comes before all other treatment of a value.
+/// Renders a native receiver's template, or logs why it fails. `clean` is the first to get a value.
 ///
 /// The placeholders share `bytes_max` equally. Values are truncated before they are escaped,
 /// because a truncated escape would be markup.
@@ -86,10 +82,10 @@ pub fn render(
     clean: fn(&str) -> String,
     escape: fn(&str, Place) -> String,
     bytes_max: usize,
-) -> Result<String, String> {
+) -> Option<String> {
     let share = bytes_max / template.placeholders.len().max(1);
     let (mut output, mut bytes) = (Writer::default(), 0);
-    template.render(&Library::new(), data, &mut |text, origin| {
+    let rendered = template.render(&Library::new(), data, &mut |text, origin| {
         // A link would break if truncated, and takes the room of its placeholder.
         let (value, taken) = match origin {
             Origin::Operator => (text.to_owned(), text.len()),
@@ -108,8 +104,9 @@ pub fn render(
         });
         bytes += taken;
         bytes <= TEMPLATE_BYTES_MAX + bytes_max
-    })?;
-    Ok(output.text)
+    });
+    let log = |reason| logging::warn!(reason, "a title or text failed; using the default");
+    rendered.map_err(log).ok().map(|()| output.text)
 }
 
 /// The output of a template, which knows the [`Place`] of the next value.

@@ -43,8 +43,8 @@ pub(super) fn call<'m>(name: &str, arguments: &[Value<'m>]) -> Option<Value<'m>>
         ("le", [left, right]) => Bool(compare(left, right)?.is_some_and(Ordering::is_le)),
         ("gt", [left, right]) => Bool(compare(left, right)?.is_some_and(Ordering::is_gt)),
         ("ge", [left, right]) => Bool(compare(left, right)?.is_some_and(Ordering::is_ge)),
-        ("len", [value]) => Number(value.length()?.try_into().ok()?),
-        ("index", [List(items), Number(at)]) => items.get(usize::try_from(*at).ok()?)?.clone(),
+        ("len", [value]) => Number(value.length()? as f64),
+        ("index", [List(items), Number(at)]) if *at >= 0.0 => items.get(*at as usize)?.clone(),
         ("index", [Map(map), key]) => Value::foreign(*map.get(&*text(key)?).unwrap_or(&"")),
         ("print", _) => join(&Value::own(""), arguments)?,
         ("printf", [format, values @ ..]) => printf(format, values)?,
@@ -98,7 +98,6 @@ fn number(value: &Value<'_>) -> Option<f64> {
 fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Option<Ordering>> {
     Some(match (left, right) {
         (Value::NoData, _) | (_, Value::NoData) => None,
-        (Value::Number(left), Value::Number(right)) => Some(left.cmp(right)),
         (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
         (Value::Text(_), Value::Text(_)) => Some(left.text().cmp(&right.text())),
         _ => left.number()?.partial_cmp(&right.number()?),

@@ -56,8 +56,7 @@ pub(super) struct Block {
 #[derive(Debug, Clone)]
 pub(super) enum Expr {
     Text(String),
-    Number(i64),
-    Float(f64),
+    Number(f64),
     Bool(bool),
     Dot,
     Variable(String),
@@ -316,11 +315,7 @@ impl<'t> Parser<'t> {
             }
             Some('-' | '0'..='9') => {
                 let number = token.parse::<f64>().ok().filter(|it| it.is_finite());
-                let number = number.ok_or("a number cannot be read")?;
-                return Ok(match number == number as i64 as f64 {
-                    true => Expr::Number(number as i64),
-                    false => Expr::Float(number),
-                });
+                return Ok(Expr::Number(number.ok_or("a number cannot be read")?));
             }
             Some('(') => {
                 let inner = self.pipeline()?;

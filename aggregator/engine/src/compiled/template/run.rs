@@ -113,8 +113,9 @@ impl<'t, 'm> Run<'t, 'm> {
             _ if !subject.is_true() => run(&block.otherwise, dot, &[&subject]),
             (Node::If(_), _) => run(&block.body, dot, &[&subject]),
             (Node::With(_), _) => run(&block.body, &subject, &[&subject]),
-            (_, Value::List(items)) => (items.iter().zip(0..))
-                .try_for_each(|(item, at)| run(&block.body, item, &[item, &Value::Number(at)])),
+            (_, Value::List(items)) => (items.iter().zip(0_u32..)).try_for_each(|(item, at)| {
+                run(&block.body, item, &[item, &Value::Number(at.into())])
+            }),
             (_, Value::Map(map)) => map.iter().try_for_each(|(name, text)| {
                 let item = Value::foreign(*text);
                 run(&block.body, &item, &[&item, &Value::foreign(*name)])
@@ -140,7 +141,6 @@ impl<'t, 'm> Run<'t, 'm> {
         let value = match expr {
             Expr::Text(text) => Value::own(text),
             Expr::Number(number) => Value::Number(*number),
-            Expr::Float(number) => Value::float(*number),
             Expr::Bool(flag) => Value::Bool(*flag),
             Expr::Dot => dot.clone(),
             Expr::Variable(name) => self.variable(name)?.clone(),

@@ -20,9 +20,9 @@ type Fields<'m> = Rc<dyn Fn(&str) -> Option<Value<'m>> + 'm>;
 #[derive(Clone)]
 pub enum Value<'m> {
     Text(Vec<(String, Origin)>),
-    Number(i64),
-    /// Functions get the exact number, and the output gets the text, which may be rounded.
-    Float(f64, String),
+    Number(f64),
+    /// Functions get the exact number, and the output gets the text.
+    Rounded(f64, String),
     /// A value that a result lacks. It is false, and neither equal to nor ordered with any other.
     NoData,
     Bool(bool),
@@ -64,19 +64,14 @@ impl<'m> Value<'m> {
     /// A value of a result, which prints as `text`.
     pub fn shown(number: Option<f64>, text: String) -> Self {
         match number {
-            Some(number) => Self::Float(number, text),
+            Some(number) => Self::Rounded(number, text),
             None => Self::foreign(text),
         }
     }
 
-    pub(super) fn float(number: f64) -> Self {
-        Self::Float(number, float_text(number, "g", None))
-    }
-
     pub(super) fn number(&self) -> Option<f64> {
         match self {
-            Self::Number(number) => Some(*number as f64),
-            Self::Float(number, _) => Some(*number),
+            Self::Number(number) | Self::Rounded(number, _) => Some(*number),
             _ => None,
         }
     }
@@ -85,8 +80,11 @@ impl<'m> Value<'m> {
     pub(super) fn pieces(&self) -> Result<Vec<(String, Origin)>, String> {
         Ok(vec![match self {
             Self::Text(pieces) => return Ok(pieces.clone()),
-            Self::Number(number) => (number.to_string(), Origin::Operator),
-            Self::Float(_, text) => (text.clone(), Origin::Alert),
+            Self::Number(it) if *it == *it as i64 as f64 => {
+                ((*it as i64).to_string(), Origin::Operator)
+            }
+            Self::Number(it) => (float_text(*it, "g", None), Origin::Operator),
+            Self::Rounded(_, text) => (text.clone(), Origin::Alert),
             Self::NoData => ("no data".to_owned(), Origin::Alert),
             Self::Bool(flag) => (flag.to_string(), Origin::Operator),
             Self::Time(time) => (
@@ -172,11 +170,12 @@ impl<'m> Value<'m> {
             }
             (Self::Map(map), _, []) => Self::foreign(map.get(name).copied().unwrap_or_default()),
             (Self::Time(time), "Format", [layout]) => formatted(time, layout)?,
-            (Self::Time(time), "Add", [Self::Number(nanos)]) => {
-                Self::Time(time.checked_add(SignedDuration::from_nanos(*nanos)).ok()?)
-            }
+            (Self::Time(time), "Add", [Self::Number(nanos)]) => Self::Time(
+                time.checked_add(SignedDuration::from_nanos(*nanos as i64))
+                    .ok()?,
+            ),
             (Self::Time(time), "UTC", []) => Self::Time(time.with_time_zone(TimeZone::UTC)),
-            (Self::Time(time), "Unix", []) => Self::Number(time.timestamp().as_second()),
+            (Self::Time(time), "Unix", []) => Self::Number(time.timestamp().as_second() as f64),
             _ => return None,
         })
     }
