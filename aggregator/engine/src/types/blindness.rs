@@ -23,7 +23,7 @@ pub enum Cause {
     FailingRule,
     /// A group's window gives a rule no value. The records of alert topics depend on this row.
     NoValue,
-    /// A record of a group gives no row. They depend on this row too.
+    /// A record of a group gives no row. Alert topics depend on this row too.
     LostGroup,
     /// A record is unreadable or late, like most recent ones.
     UnusableRecords,
@@ -42,7 +42,6 @@ pub enum Cause {
 }
 
 /// When a signal is blind.
-#[derive(Debug, Clone, Copy)]
 pub(crate) struct Threshold {
     pub failures: u64,
     pub over_ms: i64,

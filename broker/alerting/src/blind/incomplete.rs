@@ -62,7 +62,7 @@ pub(super) fn decide(
             labels,
             annotations: [("summary".to_owned(), summary)].into(),
             group: [(RULE.to_owned(), title)].into(),
-            ..fired(declaration, rule, &found, before, now_ms)
+            ..fired(declaration, rule, &found, before.map(Arc::as_ref), now_ms)
         };
         if before.is_none_or(|before| is_news(before, &change)) {
             changes.push(change);

@@ -26,13 +26,14 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use streamgauge_cluster::built_in_alert;
 use streamgauge_engine::alert::rule_title;
 use streamgauge_engine::blindness::Cause;
 use streamgauge_engine::declaration::{Declaration, Rule};
 use streamgauge_engine::health::{Sight, rule_error_summary};
 use streamgauge_jobs::status::{Blindness, JobSummary};
 
-use super::alert::{ALERT, Change, State, Time, bounds};
+use super::alert::{ALERT, Change, State, bounds};
 pub(crate) use causes::Causes;
 pub(crate) use columns::Plans;
 use monitor::Pace;
@@ -168,7 +169,7 @@ pub(crate) fn assess(
     for rule in &declaration.rules {
         let (name, labels) = (&rule.alert.text, labels(declaration, rule));
         let is_its = |before: &mut &Arc<Change>| declaration.blind_alert && before.labels == labels;
-        let before = left.extract_if(.., is_its).next();
+        let before = left.extract_if(.., is_its).next().map(Arc::as_ref);
         let title = rule_title(declaration, rule);
         let fault = |job: &str, reason: &str| Fault {
             title: title.clone(),
@@ -177,7 +178,7 @@ pub(crate) fn assess(
         let needed = monitor.needed_fields.get(&(topic.clone(), title.clone()));
         let seen = Vec::from_iter(chain.iter().map(|job| columns::as_needed(job, needed)));
         let chain = Vec::from_iter(seen.iter().map(|job| &**job));
-        let open = Causes::open(before.map(|before| &**before), &chain);
+        let open = Causes::open(before, &chain);
         // The job nearest to the senders is the cause, since those after it wait for it.
         let of_jobs = chain.iter().rev().find_map(|job| find_in_job(monitor, job));
         if let Some(found) = of_jobs.or_else(|| find_in_rule(chain.first()?, &title)) {
@@ -361,31 +362,23 @@ fn fired(
     declaration: &Declaration,
     rule: &Rule,
     found: &Finding<'_>,
-    before: Option<&Arc<Change>>,
+    before: Option<&Change>,
     now_ms: i64,
 ) -> Change {
-    let (name, job, now) = (&rule.alert.text, found.job, Time::new(now_ms));
+    let (name, job, labels) = (&rule.alert.text, found.job, labels(declaration, rule));
     let reason = bounds::truncated(&found.reason, REASON_BYTES_MAX);
     let title = rule_title(declaration, rule);
     let summary = format!("Rule {title}{IS_BLIND}{reason}{SEE}{job}");
     let expr = EXPRS.iter().find(|it| it.0 == found.cause);
     let values = found.values.iter().cloned();
     Change {
-        alert: NAME.to_owned(),
-        state: State::Firing,
-        labels: labels(declaration, rule),
-        annotations: [("summary".to_owned(), summary)].into(),
         value: (found.values.first()).map_or(Value::Null, |(_, value)| value.clone()),
         values: Map::from_iter(values.map(|(name, value)| (name.to_owned(), value))),
         expr: expr.map_or("", |it| it.1).to_owned(),
         source: job.to_owned(),
-        window_start: now,
-        window_end: now,
-        since: before.map_or(now, |it| it.since),
-        fired_at: before.map_or(Some(now), |it| it.fired_at),
-        reason: None,
         notify: rule.notify.as_ref().unwrap_or(&declaration.notify).clone(),
         group: [(RULE.to_owned(), name.clone())].into(),
+        ..built_in_alert::firing(NAME, labels, summary, before, now_ms, now_ms)
     }
 }
 
@@ -398,14 +391,10 @@ fn reason_of(firing: &Change) -> &str {
 
 fn resolved(before: &Change, summary: String, reason: &str, now_ms: i64) -> Change {
     Change {
-        state: State::Resolved,
         annotations: [("summary".to_owned(), summary)].into(),
         value: Value::Null,
         values: Map::new(),
-        window_start: Time::new(now_ms),
-        window_end: Time::new(now_ms),
-        reason: Some(reason.to_owned()),
-        ..before.clone()
+        ..built_in_alert::resolved(before.clone(), Some(reason.to_owned()), now_ms)
     }
 }
 

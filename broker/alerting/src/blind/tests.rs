@@ -7,6 +7,7 @@ use streamgauge_jobs::status::progress::Progress;
 use streamgauge_jobs::status::{Blindness, JobState};
 
 use super::*;
+use crate::alert::Time;
 
 const RULES: &str = "topic: alerts\nfrom: { topic: hours }\nnotify: [ops]\nrules:\n\
                      - { alert: Many, expr: n > 5, labels: { severity: page } }\n\
