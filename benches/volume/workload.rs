@@ -79,7 +79,8 @@ impl Workload {
             let mut times =
                 Vec::from_iter(ended.into_iter().flat_map(|it| it.expect("a producer")));
             times.sort();
-            let percentile = |percent| times[times.len() * percent / 100].as_secs_f64() * 1e3;
+            let percentile =
+                |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1e3;
             Measured {
                 syncs_per_second: syncs / seconds,
                 syncs_per_batch: syncs / times.len() as f64,
