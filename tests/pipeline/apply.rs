@@ -5,9 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
+use streamgauge_protocol::messages::AlterClientQuotasRequest;
+use streamgauge_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
-use streamgauge_tests::http::send;
+use streamgauge_tests::http::{get, send};
 use streamgauge_tests::process::{Finished, poll, run_with_input};
+use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 const SHOPS: &str = "SELECT shop, count(*) AS n FROM pay GROUP BY shop";
@@ -479,4 +482,63 @@ fn every_step_of_the_guide_works() {
         "jobs/folders.md",
         &[("# Declarations in a folder", start)],
     );
+}
+
+impl Desk {
+    /// The Kafka requests of one type, or of all for an empty name, that the broker has answered.
+    fn requests(&self, name: &str) -> f64 {
+        let metrics = get(self.0.http_address(), "/metrics", &[]).body;
+        let series = format!("kafka_network_requestmetrics_requests_total{{request=\"{name}");
+        let lines = metrics.lines().filter(|it| it.starts_with(&series));
+        let counts = lines.map(|it| it.rsplit(' ').next().unwrap().parse::<f64>().unwrap());
+        counts.sum()
+    }
+}
+
+/// Jobs with a rule each, and the lines that `apply` prints for them.
+fn many(count: usize, outcome: &str) -> (String, String) {
+    let texts = (0..count).flat_map(|at| {
+        let rule = rules("{ alert: Low, expr: n < 0 }").replace("alerts", &format!("a{at}"));
+        let job = format!("m{at}");
+        [minutes(&job), rule.replace(": m ", &format!(": {job} "))]
+    });
+    let lines = (0..count).map(|at| format!("m{at}: {outcome}\na{at}: {outcome}\n"));
+    (Vec::from_iter(texts).join("---\n"), lines.collect())
+}
+
+#[test]
+fn many_jobs_take_few_requests_and_one_sample_of_their_source() {
+    const JOBS: usize = 60;
+    let Some(desk) = Desk::open("apply-many", &[]) else {
+        return;
+    };
+    desk.expect("topic create pay", 0, &[]);
+    desk.produce("pay", "{}");
+    for (outcome, each_max) in [("created", 8.0), ("unchanged", 4.0)] {
+        let (text, lines) = many(JOBS, outcome);
+        desk.write("many.yaml", &text);
+        let (all, fetches) = (desk.requests(""), desk.requests("Fetch"));
+        assert_eq!(desk.expect("apply -f many.yaml", 0, &[]), lines);
+        let each = (desk.requests("") - all) / JOBS as f64;
+        assert!(each > 0.0 && each <= each_max, "{outcome}: {each}");
+        assert_eq!(desk.requests("Fetch") - fetches, 1.0, "{outcome}");
+    }
+}
+
+#[test]
+fn topics_that_a_quota_refuses_in_a_batch_are_created_afterwards() {
+    let settings = ["controller.quota.window.num=1"];
+    let Some(desk) = Desk::open("apply-quota", &settings) else {
+        return;
+    };
+    let everyone = EntityData::default().with_entity_type("client-id".into());
+    let rate = OpData::default().with_key("controller_mutation_rate".into());
+    let quota = EntryData::default().with_entity(vec![everyone.with_entity_name(None)]);
+    let quota = quota.with_ops(vec![rate.with_value(4.0)]);
+    let request = AlterClientQuotasRequest::default().with_entries(vec![quota]);
+    let answer = Wire::connect(desk.0.address()).ask(1, &request);
+    assert_eq!(answer.unwrap().entries[0].error_code, 0);
+    let (text, lines) = many(5, "created");
+    desk.write("many.yaml", &text);
+    assert_eq!(desk.expect("apply -f many.yaml", 0, &[]), lines);
 }

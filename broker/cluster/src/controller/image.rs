@@ -853,6 +853,8 @@ impl DeclaredJobs for Image {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_engine::catalogue;
+
     use super::*;
 
     fn topic(name: &str, id: u128) -> MetadataRecord {
@@ -889,6 +891,37 @@ mod tests {
             configs: BTreeMap::new(),
         });
         assert_eq!(image.topics().count(), 0);
+    }
+
+    #[test]
+    fn each_version_of_a_hundred_jobs_stays_compiled_until_its_topic_is_removed() {
+        let text = |id, n| format!("topic: j{id}\nfrom: {{ topic: s }}\nwhere: n > {n}\n");
+        let plan = |id, n| Arc::downgrade(&catalogue::plan(&text(id, n)).unwrap());
+        let (mut image, mut plans) = (Image::default(), Vec::new());
+        for id in 1..=100 {
+            let topic_id = Uuid::from_u128(id);
+            let configs = [("aggregation".to_owned(), text(id, 2))].into();
+            let versions = Versions::first(text(id, 1), 1);
+            image.apply(topic(&format!("j{id}"), id));
+            image.apply(MetadataRecord::TopicConfigs { topic_id, configs });
+            image.apply(MetadataRecord::JobVersions { topic_id, versions });
+            plans.extend([plan(id, 1), plan(id, 2)]);
+        }
+        let mut restored = Image::default();
+        image.pieces().for_each(|piece| restored.add(piece));
+        drop(image);
+        assert_eq!(restored.jobs().count(), 100);
+        let again = (1..=100).flat_map(|id| [plan(id, 1), plan(id, 2)]);
+        assert!(
+            plans
+                .iter()
+                .zip(again)
+                .all(|(one, other)| one.ptr_eq(&other))
+        );
+        let topic_id = Uuid::from_u128(1);
+        restored.apply(MetadataRecord::TopicRemoved { topic_id });
+        let are_held = [0, 1, 2].map(|at| plans[at].strong_count() > 0);
+        assert_eq!(are_held, [false, false, true]);
     }
 
     #[test]
