@@ -275,12 +275,15 @@ pub async fn create_batch(
             .configs
             .get(AGGREGATION)
             .and_then(|it| catalogue::declaration(it));
-        let round = job.map_or(0, |job| match job.topic_patterns().is_empty() {
-            true => {
-                (job.sources().filter_map(|it| rounds.get(&*it.topic)).max()).map_or(0, |it| it + 1)
-            }
-            false => requests.len(),
-        });
+        let sources = job.iter().flat_map(|job| job.sources());
+        let round = sources
+            .filter_map(|it| Some(rounds.get(&*it.topic)? + 1))
+            .max();
+        let round = round.unwrap_or(0);
+        // A pattern may match any topic, so its job keeps its place among them.
+        if job.is_some_and(|job| !job.topic_patterns().is_empty()) {
+            break;
+        }
         rounds.insert(&change.topic, round);
         match requests.get_mut(round) {
             Some(request) => request.push(new_topic(change)),

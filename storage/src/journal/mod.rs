@@ -162,7 +162,10 @@ impl SharedJournal for Journal {
     }
 
     fn retire(&self) {
-        lock(&self.shared.files).is_retired = true;
+        let mut files = lock(&self.shared.files);
+        files.is_retired = true;
+        // No checkpoint needs them, and they would keep the space of deleted segments.
+        files.segments.clear();
     }
 }
 
