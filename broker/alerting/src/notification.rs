@@ -6,6 +6,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value as Json;
+use streamgauge_cluster::built_in_alert;
 use streamgauge_engine::template::{Library, Origin, Template, Value};
 
 use super::alert::Change;
@@ -109,6 +110,34 @@ impl Notification {
         self.message.group_key_in(self.route.as_deref())
     }
 
+    /// A firing and a resolved alert, on which to try templates.
+    pub(crate) fn sample() -> Notification {
+        let change =
+            built_in_alert::firing("Sample", Default::default(), String::new(), None, 0, 0);
+        let change = Arc::new(change);
+        let alerts = [true, false].map(|is_firing| Reported {
+            change: Arc::clone(&change),
+            is_firing,
+        });
+        Notification::from(Message {
+            receiver: String::new(),
+            group: Default::default(),
+            alerts: alerts.into(),
+            left_out: 0,
+            external_url: String::new(),
+        })
+    }
+
+    /// Fails if a native receiver's `title` or `text` asks for a field that it cannot have.
+    pub(crate) fn check_fields(template: &Template, is_title: bool) -> Result<(), String> {
+        let sample = Notification::sample();
+        let data = match sample.alerts.first().filter(|_| !is_title) {
+            Some(alert) => sample.of_alert(alert),
+            None => sample.of_message(sample.alerts.iter()),
+        };
+        template.check_fields(&data)
+    }
+
     pub fn title(&self) -> String {
         let templated = self.templated_title();
         templated.unwrap_or_else(|| self.message.title())
@@ -197,8 +226,8 @@ impl Notification {
             let number = alerts.first().and_then(|it| of(&it.change)?.as_f64());
             match common(&|it| Some(it.value_text(of(it).filter(|it| !it.is_null())?))) {
                 Some(Some(text)) => Value::shown(number, text),
-                Some(None) => Value::NoData,
-                None => Value::foreign(""),
+                Some(None) => Value::NO_DATA,
+                None => Value::NoData(""),
             }
         };
         Some(match name.split_once('.').unwrap_or((name, "")) {

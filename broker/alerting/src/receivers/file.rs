@@ -28,6 +28,7 @@ use super::intervals::{self, Intervals};
 use super::settings::{Mistake, Notes, Settings};
 use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target, alertmanager, routes};
 use crate::matcher::Dialect;
+use crate::notification::Notification;
 use crate::policy::{GroupBy, Manner, Policy, REFRESHED_FOR_MS};
 use crate::routing::{Integrations, Routing};
 use crate::template::{self, Templates};
@@ -430,7 +431,8 @@ fn template(name: &str, text: Option<String>, target: &Target) -> Result<Option<
         Target::Webhook(_) | Target::Alertmanager(_) | Target::Discard => {
             Err("has an effect only with slack, teams, pagerduty and email".to_owned())
         }
-        _ => template::parse(&text),
+        _ => template::parse(&text)
+            .and_then(|it| Notification::check_fields(&it, name == "title").map(|()| it)),
     });
     (parsed.transpose()).map_err(|reason| format!("{name}: {reason}"))
 }
@@ -872,6 +874,23 @@ mod tests {
         ] {
             assert!(parsed(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_template_with_a_field_that_it_cannot_have_is_refused() {
+        let with = |name: &str| {
+            let template = "{{ range .Alerts }}x{{ end }}";
+            let slack = "slack: { url: 'https://example.com/hook' }";
+            parsed(&format!(
+                "receivers: {{ ops: {{ {slack}, {name}: '{template}' }} }}"
+            ))
+        };
+        assert_eq!(with("title").err(), None);
+        let errors = with("text").err().unwrap().concat();
+        assert!(
+            errors.contains("text: .Alerts is not available"),
+            "{errors}"
+        );
     }
 
     #[test]

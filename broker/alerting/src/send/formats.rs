@@ -287,6 +287,10 @@ mod tests {
         assert!(first.starts_with("**a* <!here>`*") && message.text().starts_with(first));
         message.templates.title = template::parse("{{ $labels.shop }}").ok();
         assert_eq!(message.title(), "RevenueDropped: 1 firing, 1 resolved");
+        // A value that the alerts do not have in common is empty, also after a function.
+        std::sync::Arc::make_mut(&mut message.alerts[0].change).value = 99.into();
+        message.templates.title = template::parse("[prod] {{ $value | humanize }}").ok();
+        assert_eq!(message.title(), "[prod]");
     }
 
     #[test]

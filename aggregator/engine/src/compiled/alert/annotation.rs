@@ -15,6 +15,7 @@ pub(super) struct Names<'n> {
 }
 
 /// What stands for the names. Anything may be missing.
+#[derive(Default)]
 pub(super) struct Values<'v> {
     pub labels: BTreeMap<&'v str, &'v str>,
     pub value: Option<Shown>,
@@ -25,7 +26,14 @@ pub(super) struct Values<'v> {
 type Shown = (Option<f64>, String);
 
 impl Names<'_> {
-    pub fn check(self, placeholder: &str) -> Result<(), CompileError> {
+    pub fn parse(self, text: &str) -> Result<Template, CompileError> {
+        let template = Template::standalone(text, &|it| self.check(it))?;
+        let sample = Values::default();
+        let checked = template.check_fields(&Value::object(|name| sample.field(name)));
+        checked.map(|()| template).map_err(CompileError::new)
+    }
+
+    fn check(self, placeholder: &str) -> Result<(), CompileError> {
         let (what, name, names) = match placeholder.split_once('.') {
             Some(("$labels", name)) => ("label", name, self.labels),
             Some(("$values", name)) => ("column", name, self.columns),
@@ -69,7 +77,7 @@ impl Values<'_> {
     pub fn are_missing_for(&self, template: &Template) -> bool {
         let names = template.placeholders.iter();
         let mut names = names.filter(|it| it.starts_with("$value")).peekable();
-        names.peek().is_some() && names.all(|it| matches!(self.field(it), Some(Value::NoData)))
+        names.peek().is_some() && names.all(|it| matches!(self.field(it), Some(Value::NoData(_))))
     }
 
     fn field(&self, name: &str) -> Option<Value<'_>> {
@@ -83,7 +91,7 @@ impl Values<'_> {
             }
             _ => return None,
         };
-        Some(found.unwrap_or(Value::NoData))
+        Some(found.unwrap_or(Value::NO_DATA))
     }
 }
 
@@ -99,7 +107,7 @@ mod tests {
     #[test]
     fn names_in_a_text_are_replaced() {
         let text = "{{ $labels.shop }} took {{$value}} in a minute, {{ $values.orders }} orders";
-        let template = Template::standalone(text, &|it| NAMES.check(it)).unwrap();
+        let template = NAMES.parse(text).unwrap();
         let values = Values {
             labels: [("shop", "<shop>")].into(),
             value: Some((Some(12.0), "12".to_owned())),
@@ -111,8 +119,32 @@ mod tests {
     }
 
     #[test]
+    fn a_false_column_is_false() {
+        let values = Values {
+            columns: vec![("orders", (None, "false".to_owned()))],
+            ..Values::default()
+        };
+        let text =
+            r#"{{ if $values.orders }}a{{ else }}b{{ end }} {{ eq $values.orders "false" }}"#;
+        assert_eq!(values.render(&NAMES.parse(text).unwrap(), 99), "b true");
+    }
+
+    #[test]
+    fn the_distinct_patterns_of_a_rendering_share_a_budget() {
+        let render = |pattern: &str| {
+            let list = String::from_iter((0..24).map(|at| format!(r#" "{at}""#)));
+            let text = format!(
+                r#"{{{{ $all := stringSlice{list} }}}}{{{{ range $a := $all }}}}{{{{ range $b := $all }}}}{{{{ $_ := match ({pattern}) "x" }}}}{{{{ end }}}}{{{{ end }}}}done"#
+            );
+            Values::default().render(&NAMES.parse(&text).unwrap(), 99)
+        };
+        assert_eq!(render("print $a"), "done");
+        assert!(render(r#"print $a "-" $b"#).starts_with("<template error: match"));
+    }
+
+    #[test]
     fn a_name_that_is_not_there_is_a_mistake_with_its_place() {
-        let mistake = |text| Template::standalone(text, &|it| NAMES.check(it)).unwrap_err();
+        let mistake = |text| NAMES.parse(text).unwrap_err();
         let found = mistake("é\n  {{ $values.revenu }}");
         assert_eq!((found.line, found.column), (2, 3));
         let suggestion = found.suggestion.unwrap();
@@ -129,6 +161,7 @@ mod tests {
                 "'$a' is none of",
             ),
             ("{{ $value }", "needs a '}}'"),
+            ("{{ .labels.shop }}", ".labels is not available"),
         ] {
             let found = mistake(text).reason;
             assert!(found.contains(reason), "{text}: {found}");

@@ -598,7 +598,7 @@ pub(super) fn annotations(
 ) -> Vec<(String, Template)> {
     let mut annotations = Vec::with_capacity(declared.annotations.len());
     for (name, text) in &declared.annotations {
-        match Template::standalone(&text.text, &|it| names.check(it)) {
+        match names.parse(&text.text) {
             Ok(template) => annotations.push((name.clone(), template)),
             Err(error) => mistakes.add(declared, &format!("annotations.{name}"), text, error),
         }

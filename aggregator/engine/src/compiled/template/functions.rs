@@ -1,6 +1,7 @@
 //! The functions of templates, but for `and` and `or`, which need not evaluate all arguments.
 
 use std::cmp::Ordering;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::LazyLock;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -28,7 +29,11 @@ pub(super) fn exists(name: &str) -> bool {
 }
 
 /// `None` if the function does not take these arguments.
-pub(super) fn call<'m>(name: &str, arguments: &[Value<'m>]) -> Option<Value<'m>> {
+pub(super) fn call<'m>(
+    name: &str,
+    arguments: &[Value<'m>],
+    patterns: &mut Patterns,
+) -> Option<Value<'m>> {
     use Value::{Bool, List, Map, NoData, Number, Text, Time};
     let text = |value: &Value<'m>| value.text().ok();
     let derived = |result: String| derived(result, arguments);
@@ -57,13 +62,18 @@ pub(super) fn call<'m>(name: &str, arguments: &[Value<'m>]) -> Option<Value<'m>>
         ("title", [value]) => derived(title(&text(value)?)),
         ("trimSpace", [value]) => derived(text(value)?.trim().to_owned()),
         ("join", [separator, List(items)]) => join(separator, items)?,
-        ("match", [pattern, value]) => Bool(regex(pattern)?.is_match(&text(value)?)),
+        ("match", [pattern, value]) => Bool(patterns.get(pattern)?.is_match(&text(value)?)),
         ("reReplaceAll", [pattern, with, value]) => {
             let (with, value) = (text(with)?, text(value)?);
             if with.len().saturating_mul(value.len()) > RESULT_BYTES_MAX {
                 return None;
             }
-            derived(regex(pattern)?.replace_all(&value, with).into_owned())
+            derived(
+                patterns
+                    .get(pattern)?
+                    .replace_all(&value, with)
+                    .into_owned(),
+            )
         }
         ("safeHtml", [value]) => Value::own(text(value)?),
         ("stringSlice", _) if arguments.iter().all(|it| matches!(it, Text(_))) => {
@@ -71,7 +81,7 @@ pub(super) fn call<'m>(name: &str, arguments: &[Value<'m>]) -> Option<Value<'m>>
         }
         ("date", [layout, Time(time)]) => formatted(time, layout)?,
         ("tz", [zone, Time(time)]) => Time(time.in_tz(&text(zone)?).ok()?),
-        (_, [NoData]) if name.starts_with("humanize") => NoData,
+        (_, [NoData(text)]) if name.starts_with("humanize") => NoData(text),
         (_, [value]) => Value::own(humanized(name.strip_prefix("humanize")?, number(value)?)?),
         _ => return None,
     })
@@ -97,16 +107,31 @@ fn number(value: &Value<'_>) -> Option<f64> {
 /// `None` if the types differ, and `Some(None)` if the values have no order.
 fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Option<Ordering>> {
     Some(match (left, right) {
-        (Value::NoData, _) | (_, Value::NoData) => None,
-        (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
-        (Value::Text(_), Value::Text(_)) => Some(left.text().cmp(&right.text())),
+        (Value::NoData(_), _) | (_, Value::NoData(_)) => None,
+        (Value::Text(_) | Value::Bool(_), Value::Text(_) | Value::Bool(_)) => {
+            Some(left.text().cmp(&right.text()))
+        }
         _ => left.number()?.partial_cmp(&right.number()?),
     })
 }
 
-fn regex(pattern: &Value<'_>) -> Option<Regex> {
-    let pattern = from_go(&pattern.text().ok()?);
-    RegexBudget::for_request().compile(&pattern).ok()
+/// The regular expressions of one rendering. They share a budget, since a loop can compute them.
+pub(super) struct Patterns(RegexBudget, BTreeMap<String, Regex>);
+
+impl Patterns {
+    pub fn new() -> Patterns {
+        Patterns(RegexBudget::for_request(), BTreeMap::new())
+    }
+
+    fn get(&mut self, pattern: &Value<'_>) -> Option<&Regex> {
+        Some(match self.1.entry(from_go(&pattern.text().ok()?)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let regex = self.0.compile(new.key()).ok()?;
+                new.insert(regex)
+            }
+        })
+    }
 }
 
 fn join<'m>(separator: &Value<'m>, items: &[Value<'m>]) -> Option<Value<'m>> {
@@ -136,7 +161,7 @@ fn printf<'m>(format: &Value<'m>, values: &[Value<'m>]) -> Option<Value<'m>> {
         let value = values.next()?;
         let of_value = |text| derived(text, std::slice::from_ref(value));
         let mut shown = match (verb, value, precision) {
-            ("s" | "v" | "d", _, None) | (_, Value::NoData, _) => value.clone(),
+            ("s" | "v" | "d", _, None) | (_, Value::NoData(_), _) => value.clone(),
             ("s", _, Some(count)) => of_value(value.text().ok()?.chars().take(count).collect()),
             ("q", _, None) => Value::foreign(format!("{:?}", value.text().ok()?)),
             ("e" | "f" | "g", ..) => Value::own(float_text(number(value)?, verb, precision)),

@@ -1,6 +1,6 @@
 //! Runs a template, within bounds on its work and its depth.
 
-use super::functions;
+use super::functions::{self, Patterns};
 use super::parse::{Block, DEPTH_MAX, Expr, Library, Node, Template};
 use super::value::{Origin, Value};
 
@@ -20,15 +20,15 @@ impl Template {
         data: &Value<'_>,
         write: Write<'_>,
     ) -> Result<(), String> {
-        let mut run = Run {
-            library,
-            data,
-            variables: vec![("$", data.clone())],
-            write,
-            has_room: true,
-            steps: 0,
-        };
-        run.nodes(&self.nodes, data, 0)
+        Run::new(library, data, write).nodes(&self.nodes, data, 0)
+    }
+
+    /// Fails if the template asks a sample of its data for a field that such data never has.
+    pub fn check_fields(&self, sample: &Value<'_>) -> Result<(), String> {
+        let (library, mut discard) = (Library::new(), |_: &str, _| true);
+        let mut run = Run::new(&library, sample, &mut discard);
+        let rendered = run.nodes(&self.nodes, sample, 0);
+        if run.lacks_field { rendered } else { Ok(()) }
     }
 }
 
@@ -40,9 +40,24 @@ struct Run<'t, 'm> {
     write: Write<'t>,
     has_room: bool,
     steps: usize,
+    patterns: Patterns,
+    lacks_field: bool,
 }
 
 impl<'t, 'm> Run<'t, 'm> {
+    fn new(library: &'t Library, data: &'t Value<'m>, write: Write<'t>) -> Self {
+        Run {
+            library,
+            data,
+            variables: vec![("$", data.clone())],
+            write,
+            has_room: true,
+            steps: 0,
+            patterns: Patterns::new(),
+            lacks_field: false,
+        }
+    }
+
     fn charge(&mut self, steps: usize) -> Result<(), String> {
         self.steps += steps;
         match self.steps > STEPS_MAX {
@@ -150,6 +165,7 @@ impl<'t, 'm> Run<'t, 'm> {
             }
             Expr::Member(of, name, arguments) => {
                 let found = (self.evaluate(of, dot)?).member(name, &self.all(arguments, dot)?);
+                self.lacks_field = found.is_none();
                 found.ok_or_else(|| format!(".{name} is not available where it is used"))?
             }
             Expr::Call(name, arguments) if name == "and" || name == "or" => {
@@ -162,8 +178,10 @@ impl<'t, 'm> Run<'t, 'm> {
                 }
                 last
             }
-            Expr::Call(name, arguments) => functions::call(name, &self.all(arguments, dot)?)
-                .ok_or_else(|| format!("{name} does not support its arguments"))?,
+            Expr::Call(name, arguments) => {
+                functions::call(name, &self.all(arguments, dot)?, &mut self.patterns)
+                    .ok_or_else(|| format!("{name} does not support its arguments"))?
+            }
         };
         let steps = match expr {
             Expr::Call(name, _) if name == "match" || name == "reReplaceAll" => REGEX_STEPS,

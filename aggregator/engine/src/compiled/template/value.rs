@@ -23,8 +23,8 @@ pub enum Value<'m> {
     Number(f64),
     /// Functions get the exact number, and the output gets the text.
     Rounded(f64, String),
-    /// A value that a result lacks. It is false, and neither equal to nor ordered with any other.
-    NoData,
+    /// A missing value, with its text. It is false, and neither equal to nor ordered with any other.
+    NoData(&'static str),
     Bool(bool),
     Time(Zoned),
     List(Rc<[Value<'m>]>),
@@ -49,6 +49,9 @@ pub enum Origin {
 }
 
 impl<'m> Value<'m> {
+    /// A value that a result lacks.
+    pub const NO_DATA: Self = Self::NoData("no data");
+
     pub fn own(text: impl Into<String>) -> Self {
         Self::Text(vec![(text.into(), Origin::Operator)])
     }
@@ -65,7 +68,9 @@ impl<'m> Value<'m> {
     pub fn shown(number: Option<f64>, text: String) -> Self {
         match number {
             Some(number) => Self::Rounded(number, text),
-            None => Self::foreign(text),
+            None => text
+                .parse()
+                .map_or_else(|_| Self::foreign(text), Self::Bool),
         }
     }
 
@@ -85,7 +90,7 @@ impl<'m> Value<'m> {
             }
             Self::Number(it) => (float_text(*it, "g", None), Origin::Operator),
             Self::Rounded(_, text) => (text.clone(), Origin::Alert),
-            Self::NoData => ("no data".to_owned(), Origin::Alert),
+            Self::NoData(text) => ((*text).to_owned(), Origin::Alert),
             Self::Bool(flag) => (flag.to_string(), Origin::Operator),
             Self::Time(time) => (
                 time.strftime("%F %T%.f %z %Z").to_string(),
@@ -129,7 +134,7 @@ impl<'m> Value<'m> {
 
     pub(super) fn is_true(&self) -> bool {
         let is_empty = self.number() == Some(0.0) || self.length() == Some(0);
-        !is_empty && !matches!(self, Self::Bool(false) | Self::NoData)
+        !is_empty && !matches!(self, Self::Bool(false) | Self::NoData(_))
     }
 
     /// `None` if it has no such field, or no such method for these arguments.

@@ -2,22 +2,18 @@
 //! cannot run.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use lettre::message::header::HeaderName;
-use streamgauge_cluster::built_in_alert;
 use streamgauge_engine::declaration::yaml::{Kind, Node};
 use streamgauge_engine::template::{Library, Template};
 
 use super::keys::Keys;
 use super::{Reader, Scope};
 use crate::integration::Content;
-use crate::message::Message;
 use crate::notification::Notification;
 use crate::receivers::file::Flag;
 use crate::receivers::files::Files;
 use crate::receivers::settings::{Mistake, Notes, read};
-use crate::state::Reported;
 use crate::template::{Markup, as_text};
 
 const LIBRARY_BYTES_MAX: usize = 1 << 20;
@@ -151,23 +147,10 @@ fn is_header(name: &str) -> bool {
 }
 
 fn try_out(template: &Template, library: &Library) -> Result<String, String> {
-    let change = built_in_alert::firing("Sample", BTreeMap::new(), String::new(), None, 0, 0);
-    let change = Arc::new(change);
-    let alerts = [true, false].map(|is_firing| Reported {
-        change: Arc::clone(&change),
-        is_firing,
-    });
-    let message = Notification::from(Message {
-        receiver: String::new(),
-        group: BTreeMap::new(),
-        alerts: alerts.into(),
-        left_out: 0,
-        external_url: String::new(),
-    });
     let markup = Markup {
         escape: as_text,
         bytes_max: LIBRARY_BYTES_MAX,
         is_link: false,
     };
-    message.renderer(library)(template, markup)
+    Notification::sample().renderer(library)(template, markup)
 }
