@@ -12,7 +12,7 @@ use crate::compiled::plan::Plan;
 use crate::compiled::tree::Losers;
 use crate::query::declaration::planner::for_level;
 use crate::tests::flows::Rig;
-use crate::validation::check::compile;
+use crate::validation::check::parse;
 
 const HOP: &str = "HOP(TABLE a, DESCRIPTOR(`$rowtime`), INTERVAL '1' SECOND, INTERVAL '2' SECOND)";
 const WINDOWS: &[&str] = &[
@@ -37,7 +37,9 @@ fn job(window: &str, [having, filter]: [&str; 2], ranking: &str, limit: usize) -
 
 fn plan(job: &str, level: i16) -> Plan {
     let text = for_level(&format!("topic: t\n{job}\n"), level);
-    compile("t", &text).unwrap_or_else(|mistakes| panic!("{text}: {mistakes}"))
+    let job = parse(&text).unwrap_or_else(|mistakes| panic!("{text}: {mistakes}"));
+    // `unpruned` changes the tree, so it must not be the catalogue's.
+    Plan::compile(&job).unwrap()
 }
 
 fn unpruned(mut plan: Plan) -> Plan {
