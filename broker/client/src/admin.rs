@@ -19,6 +19,7 @@ pub use super::cluster::ConfigEntry;
 use super::cluster::{ANY_VERSION, Client, name_of, text, unknown};
 use super::error::{ClientError, check};
 use super::range_assignor::decode_assignment;
+use super::retry::retrying;
 use super::{CommittedOffset, TopicPartition};
 
 const RESOURCE_TOPIC: i8 = 2;
@@ -271,13 +272,7 @@ impl Client {
     }
 
     pub async fn describe_group(&mut self, group: &str) -> Result<DescribedGroup, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.ask_group(group).await {
-                Ok(described) => return Ok(described),
-                Err(error) => retry.after(error).await?,
-            }
-        }
+        Ok(retrying!(self.retry(), self.ask_group(group).await))
     }
 
     async fn ask_group(&mut self, group: &str) -> Result<DescribedGroup, ClientError> {
@@ -370,13 +365,10 @@ impl Client {
         group: &str,
         require_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.ask_committed(group, require_stable).await {
-                Ok(offsets) => return Ok(offsets),
-                Err(error) => retry.after(error).await?,
-            }
-        }
+        Ok(retrying!(
+            self.retry(),
+            self.ask_committed(group, require_stable).await
+        ))
     }
 
     /// False for brokers before Kafka 2.5, to which `require_stable` is not sent.

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::TopicPartition;
 use super::connection::Connection;
 use super::error::{ClientError, check};
-use super::retry::Retry;
+use super::retry::{Retry, retrying};
 use super::security::ClientSecurity;
 use super::transport::Transport;
 
@@ -134,10 +134,7 @@ impl Client {
     ) -> Result<Client, ClientError> {
         let mut client = Client::unconnected(options);
         client.transport = transport;
-        let mut retry = client.retry();
-        while let Err(error) = client.refresh(Some(&[])).await {
-            retry.after(error).await?;
-        }
+        retrying!(client.retry(), client.refresh(Some(&[])).await);
         Ok(client)
     }
 
@@ -168,16 +165,9 @@ impl Client {
 
     /// Every topic of the cluster, by name.
     pub async fn list_topics(&mut self) -> Result<Vec<TopicMetadata>, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.refresh(None).await {
-                Ok(mut topics) => {
-                    topics.sort_by(|a, b| a.name.cmp(&b.name));
-                    return Ok(topics);
-                }
-                Err(error) => retry.after(error).await?,
-            }
-        }
+        let mut topics = retrying!(self.retry(), self.refresh(None).await);
+        topics.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(topics)
     }
 
     /// Asks the cluster about a topic. Returns an error if the topic is unknown.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_process::logging;
-use streamgauge_protocol::codec::StrBytes;
+use streamgauge_protocol::codec::{Request, StrBytes};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use streamgauge_protocol::messages::leave_group_request::MemberIdentity;
@@ -29,6 +29,7 @@ use super::error::{ClientError, check};
 use super::range_assignor::{
     RANGE, assign, decode_assignment, decode_subscription, encode_assignment, encode_subscription,
 };
+use super::retry::retrying;
 
 const PROTOCOL_TYPE: &str = "consumer";
 /// Later versions take a list of keys.
@@ -158,13 +159,10 @@ impl GroupConsumer {
             .with_member_id(self.member_id.clone())
             .with_topics(topics);
         let coordinator = membership.coordinator;
-        let mut retry = self.consumer.client.retry();
-        loop {
-            match self.send_commit(coordinator, &request).await {
-                Ok(()) => break,
-                Err(error) => retry.after(error).await?,
-            }
-        }
+        retrying!(
+            self.consumer.client.retry(),
+            self.send_commit(coordinator, &request).await
+        );
         self.processed.clear();
         Ok(())
     }
@@ -276,16 +274,7 @@ impl GroupConsumer {
             .with_protocol_type(Some(StrBytes::from_static_str(PROTOCOL_TYPE)))
             .with_protocol_name(Some(StrBytes::from_static_str(RANGE)))
             .with_assignments(assignments);
-        let answers = self
-            .consumer
-            .client
-            .call_each(
-                vec![(coordinator, request)],
-                ANY_VERSION,
-                self.rebalance_time_max(),
-            )
-            .await;
-        let synced = only(answers)?;
+        let synced = self.call_rebalancing(coordinator, request).await?;
         check(synced.error_code, || self.name(), None)?;
         let Some(assigned) = decode_assignment(synced.assignment) else {
             return Err(ClientError::Invalid {
@@ -299,6 +288,17 @@ impl GroupConsumer {
             heartbeat_due: Instant::now() + self.options.heartbeat_interval,
         });
         self.begin(assigned).await
+    }
+
+    /// Sends a request that the coordinator answers only when the rebalance has come that far.
+    async fn call_rebalancing<R: Request>(
+        &mut self,
+        coordinator: i32,
+        request: R,
+    ) -> Result<R::Response, ClientError> {
+        let (requests, time_max) = (vec![(coordinator, request)], self.rebalance_time_max());
+        let client = &mut self.consumer.client;
+        only(client.call_each(requests, ANY_VERSION, time_max).await)
     }
 
     async fn ask_join(&mut self, coordinator: i32) -> Result<JoinGroupResponse, ClientError> {
@@ -320,16 +320,7 @@ impl GroupConsumer {
                 .with_member_id(self.member_id.clone())
                 .with_protocol_type(StrBytes::from_static_str(PROTOCOL_TYPE))
                 .with_protocols(vec![protocol]);
-            let answers = self
-                .consumer
-                .client
-                .call_each(
-                    vec![(coordinator, request)],
-                    ANY_VERSION,
-                    self.rebalance_time_max(),
-                )
-                .await;
-            let response = only(answers)?;
+            let response = self.call_rebalancing(coordinator, request).await?;
             if !response.member_id.is_empty() {
                 self.member_id = response.member_id.clone();
             }

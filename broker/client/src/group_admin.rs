@@ -7,6 +7,7 @@ use streamgauge_protocol::messages::{DeleteGroupsRequest, GroupId, OffsetCommitR
 
 use super::cluster::{ANY_VERSION, Client, name_of, text};
 use super::error::{ClientError, check};
+use super::retry::retrying;
 use super::{CommittedOffset, TopicPartition};
 
 /// Later versions name topics by id.
@@ -49,10 +50,7 @@ impl Client {
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
-        let mut retry = self.retry();
-        while let Err(error) = self.ask_commit(group, &request).await {
-            retry.after(error).await?;
-        }
+        retrying!(self.retry(), self.ask_commit(group, &request).await);
         Ok(())
     }
 
@@ -80,10 +78,7 @@ impl Client {
 
     /// Deletes a group without members, and its offsets.
     pub async fn delete_group(&mut self, group: &str) -> Result<(), ClientError> {
-        let mut retry = self.retry();
-        while let Err(error) = self.ask_deletion(group).await {
-            retry.after(error).await?;
-        }
+        retrying!(self.retry(), self.ask_deletion(group).await);
         Ok(())
     }
 

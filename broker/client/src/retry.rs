@@ -11,6 +11,21 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Kafka's `retry.backoff.max.ms`.
 const BACKOFF_MAX: Duration = Duration::from_millis(1000);
 
+/// Evaluates `$attempt` until it succeeds. If `$retry` gives up, the enclosing function returns the
+/// error. A macro, because the future of an async closure cannot be required to be `Send`.
+macro_rules! retrying {
+    ($retry:expr, $attempt:expr) => {{
+        let mut retry = $retry;
+        loop {
+            match $attempt {
+                Ok(value) => break value,
+                Err(error) => retry.after(error).await?,
+            }
+        }
+    }};
+}
+pub(crate) use retrying;
+
 /// The attempts of one operation.
 #[derive(Debug)]
 pub struct Retry {

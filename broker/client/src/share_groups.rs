@@ -18,6 +18,7 @@ use super::TopicPartition;
 use super::admin::{DescribedGroup, GroupMember};
 use super::cluster::{ANY_VERSION, Client, name_of, text};
 use super::error::{ClientError, check};
+use super::retry::retrying;
 
 /// How far a share group is in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,13 +36,7 @@ impl Client {
         &mut self,
         group: &str,
     ) -> Result<Option<DescribedGroup>, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.ask_share_group(group).await {
-                Ok(described) => return Ok(described),
-                Err(error) => retry.after(error).await?,
-            }
-        }
+        Ok(retrying!(self.retry(), self.ask_share_group(group).await))
     }
 
     async fn ask_share_group(
@@ -98,13 +93,7 @@ impl Client {
         &mut self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, ShareOffset>, ClientError> {
-        let mut retry = self.retry();
-        loop {
-            match self.ask_share_offsets(group).await {
-                Ok(offsets) => return Ok(offsets),
-                Err(error) => retry.after(error).await?,
-            }
-        }
+        Ok(retrying!(self.retry(), self.ask_share_offsets(group).await))
     }
 
     async fn ask_share_offsets(
@@ -162,10 +151,7 @@ impl Client {
         let request = AlterShareGroupOffsetsRequest::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(topics.collect());
-        let mut retry = self.retry();
-        while let Err(error) = self.ask_share_reset(group, &request).await {
-            retry.after(error).await?;
-        }
+        retrying!(self.retry(), self.ask_share_reset(group, &request).await);
         Ok(())
     }
 
