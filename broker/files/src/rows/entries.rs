@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 use streamgauge_engine::plan::read_timestamp;
 
-use super::row::{Item, each_line};
+use super::row::{Visitor, each_line};
 use crate::error::{Error, Place};
 use crate::input::Lines;
 
@@ -62,11 +62,13 @@ pub(super) fn has_clock(text: &str) -> bool {
 /// The first line of an entry, and the others, each after a line break.
 pub(super) type Entry<'e> = (&'e str, &'e str);
 
-/// Visits the entries. `continues` gets the first line of an entry and a later line.
+/// Visits the entries. `continues` gets the first line of an entry and a later line. `read` makes
+/// an item of an entry for `visit`, which gets unreadable lines directly.
 pub(super) fn each_entry(
     lines: Lines<'_>,
     continues: impl Fn(&str, &str) -> bool,
-    mut visit: impl FnMut(Place, Result<Entry<'_>, Item<'static>>) -> Result<(), Error>,
+    visit: &mut Visitor<'_>,
+    mut read: impl FnMut(Place, Entry<'_>, &mut Visitor<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let bytes_max = ENTRY_BYTES_MAX.min(lines.limits.row_bytes);
     let (mut open, mut first, mut rest) = (None, String::new(), String::new());
@@ -80,15 +82,15 @@ pub(super) fn each_entry(
             return Ok(());
         }
         if let Some(place) = open.take() {
-            visit(place, Ok((&first, &rest)))?;
+            read(place, (&first, &rest), visit)?;
         }
         match line {
             Ok(line) => line.clone_into(&mut first),
-            Err(bad) => return visit(Place::Line(number), Err(bad)),
+            Err(bad) => return visit(Place::Line(number), bad),
         }
         open = Some(Place::Line(number));
         rest.clear();
         Ok(())
     })?;
-    open.map_or(Ok(()), |place| visit(place, Ok((&first, &rest))))
+    open.map_or(Ok(()), |place| read(place, (&first, &rest), visit))
 }

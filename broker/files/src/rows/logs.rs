@@ -46,11 +46,7 @@ pub(super) fn read(
             && !line.starts_with(['<', '#'])
             && has_clock(first)
     };
-    each_entry(lines, continues, |place, entry| {
-        let (line, rest) = match entry {
-            Ok(entry) => entry,
-            Err(bad) => return visit(place, bad),
-        };
+    each_entry(lines, continues, visit, |place, (line, rest), visit| {
         let json = match decoder.to_json_at(line.as_bytes(), reference_ms) {
             Err(DecodeError::NoData) => return visit(place, Item::Skipped("comment")),
             json => json.unwrap_or_default(),
@@ -91,11 +87,7 @@ fn lacks_time(line: &str) -> bool {
 fn read_text(lines: Lines<'_>, visit: &mut Visitor<'_>) -> Result<(), Error> {
     let continues = |first: &str, line: &str| lacks_time(line) && begins_with_time(first);
     let mut value = String::new();
-    each_entry(lines, continues, |place, entry| {
-        let (line, rest) = match entry {
-            Ok(entry) => entry,
-            Err(bad) => return visit(place, bad),
-        };
+    each_entry(lines, continues, visit, |place, (line, rest), visit| {
         let time = leading_time(line).map(|it| ("time", Cell::Text(it)));
         value.clear();
         write_json_string(&[line, rest].concat(), &mut value);
@@ -115,11 +107,7 @@ fn read_matches(lines: Lines<'_>, pattern: &Regex, visit: &mut Visitor<'_>) -> R
     let continues = |first: &str, line: &str| {
         lacks_time(line) && (begins_with_time(first) || has_clock(first) && !pattern.is_match(line))
     };
-    each_entry(lines, continues, |place, entry| {
-        let (line, rest) = match entry {
-            Ok(entry) => entry,
-            Err(bad) => return visit(place, bad),
-        };
+    each_entry(lines, continues, visit, |place, (line, rest), visit| {
         let Some(groups) = pattern.captures(line) else {
             let reason = format!("does not match --pattern: {}", quoted(line));
             return visit(place, Item::Bad(reason));

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use streamgauge_config::ConfigImage;
 use streamgauge_config::group::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT, own_value};
 use streamgauge_coordinators::group::consumer::{Refusal, Timeouts};
-use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use streamgauge_security::{Operation, Resource};
@@ -21,6 +20,7 @@ use super::kafka::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, GroupId,
 };
+use super::share_groups::{demand, message_of};
 
 /// Why a cluster below that level refuses these groups and their settings.
 pub(super) const NEEDS_LEVEL: &str = "the consumer group protocol needs metadata.version 31: \
@@ -33,10 +33,9 @@ pub async fn heartbeat(
     checked_heartbeat(&context, request)
         .await
         .unwrap_or_else(|Refusal(code, message)| {
-            let message = Some(StrBytes::from_string(message)).filter(|it| !it.is_empty());
             ConsumerGroupHeartbeatResponse::default()
                 .with_error_code(code.code())
-                .with_error_message(message)
+                .with_error_message(message_of(message))
         })
 }
 
@@ -44,13 +43,9 @@ async fn checked_heartbeat(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
-    let demand = |operation, resource| {
-        let demanded = context.demand(operation, resource);
-        demanded.map_err(|refusal| Refusal(refusal.code, refusal.message))
-    };
-    demand(Operation::Read, Resource::Group(&request.group_id))?;
+    demand(context, Operation::Read, Resource::Group(&request.group_id))?;
     for topic in request.subscribed_topic_names.iter().flatten() {
-        demand(Operation::Describe, Resource::Topic(topic))?;
+        demand(context, Operation::Describe, Resource::Topic(topic))?;
     }
     let broker = &context.broker;
     let defaults = broker.groups.consumer_timeouts();

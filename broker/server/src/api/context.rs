@@ -82,11 +82,13 @@ impl Context {
         name: &str,
     ) -> Result<Arc<TopicHandle>, ErrorCode> {
         self.rights.check(operation, Resource::Topic(name))?;
-        self.broker
-            .node
-            .topics
-            .by_name(name)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)
+        self.unchecked_topic(name)
+    }
+
+    /// For a handler that has checked the client's rights in its own way.
+    pub(super) fn unchecked_topic(&self, name: &str) -> Result<Arc<TopicHandle>, ErrorCode> {
+        let topic = self.broker.node.topics.by_name(name);
+        topic.ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 
     pub(super) fn topic_by_id(

@@ -52,12 +52,7 @@ async fn end_offset(
             .rights
             .check(Operation::Describe, Resource::Topic(topic))?;
     }
-    let topic = context
-        .broker
-        .node
-        .topics
-        .by_name(topic)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = context.unchecked_topic(topic)?;
     let partition = topic.open_partition(wanted.partition)?;
     check_leader(partition.view(), wanted.current_leader_epoch)?;
     Ok(partition.epoch_end(wanted.leader_epoch).await)

@@ -79,12 +79,7 @@ async fn write(
     {
         context.rights.check(Operation::Alter, Resource::Cluster)?;
     }
-    let topic = context
-        .broker
-        .node
-        .topics
-        .by_name(topic)
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = context.unchecked_topic(topic)?;
     let partition = topic.open_partition(index)?;
     check_leader(partition.view(), -1)?;
     markers::append(&context.broker, &partition, marker).await

@@ -280,35 +280,32 @@ impl Rule {
         {
             mistakes.add(declared, "recover", text, CompileError::new(reason));
         }
+        let mut refuse = |reason: &str| {
+            let error = CompileError::new(reason);
+            mistakes.add(declared, "no_data", &declared.alert, error);
+            NoData::Ok
+        };
         let no_data = match (declared.no_data, silence) {
             (Some(NoData::Zero), Silence::NoWindow) => {
                 let reason = "no_data: zero has no meaning here: sessions are never empty";
-                let error = CompileError::new(reason);
-                mistakes.add(declared, "no_data", &declared.alert, error);
-                NoData::Ok
+                refuse(reason)
             }
             (Some(NoData::Zero), Silence::Unchanged) => {
                 let reason = "no_data: zero has no meaning on a table: a row keeps its values \
                               until it is replaced or deleted";
-                let error = CompileError::new(reason);
-                mistakes.add(declared, "no_data", &declared.alert, error);
-                NoData::Ok
+                refuse(reason)
             }
             (Some(NoData::Zero | NoData::Firing), Silence::BetweenRows) => {
                 let reason = "the rows of the source come at any time, so none is ever missing; \
                               help: to detect silence, aggregate in a window, and order and join \
                               its results by window_time";
-                let error = CompileError::new(reason);
-                mistakes.add(declared, "no_data", &declared.alert, error);
-                NoData::Ok
+                refuse(reason)
             }
             (Some(NoData::Zero | NoData::Firing), Silence::NoRows) => {
                 let reason = "the source can have several rows for a key and a window; help: to \
                               detect silence, put the rule on the aggregation that the source \
                               reads";
-                let error = CompileError::new(reason);
-                mistakes.add(declared, "no_data", &declared.alert, error);
-                NoData::Ok
+                refuse(reason)
             }
             (Some(no_data), _) => no_data,
             (None, Silence::NoRecords) => NoData::Zero,

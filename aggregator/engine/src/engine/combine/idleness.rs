@@ -21,7 +21,7 @@
 
 use std::collections::VecDeque;
 
-use super::{CombineError, Combiner, Internal, Source};
+use super::{CombineError, Combiner, Internal, Source, assigned};
 use crate::compiled::job::Job;
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 
@@ -196,10 +196,7 @@ impl<J: Job> Combiner<J> {
     /// Call this when the partition has unread records. From then on it holds back the watermark
     /// again: otherwise records of other partitions, read first, could make its records late.
     pub fn has_unread(&mut self, source_partition: i32) -> Result<(), CombineError> {
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let source = assigned(&mut self.sources, source_partition)?;
         source.state.idle = false;
         source.is_quiet = false;
         Ok(())
@@ -247,10 +244,7 @@ impl<J: Job> Combiner<J> {
         now_ms: i64,
     ) -> Result<bool, CombineError> {
         let is_table = self.job.is_table(source_partition);
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let source = assigned(&mut self.sources, source_partition)?;
         if source.hold.is_some() {
             return Ok(false);
         }

@@ -617,10 +617,7 @@ impl<J: Job> Combiner<J> {
             error,
         };
         let reads_to = self.end_offset(source_partition);
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let source = assigned(&mut self.sources, source_partition)?;
         let header = header.map_err(|error| failed(source.next_offset, error))?;
         let end_offset = reads_to.min(header.last_offset() + 1);
         if end_offset <= source.next_offset || header.is_internal() {
@@ -664,10 +661,7 @@ impl<J: Job> Combiner<J> {
     /// Skips offsets that hold no records for this job.
     pub fn skip_to(&mut self, source_partition: i32, offset: i64) -> Result<(), CombineError> {
         let offset = offset.min(self.end_offset(source_partition));
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let source = assigned(&mut self.sources, source_partition)?;
         source.next_offset = source.next_offset.max(offset);
         self.pass_history(source_partition, offset);
         Ok(())
@@ -680,10 +674,7 @@ impl<J: Job> Combiner<J> {
         source_partition: i32,
         at_least: i64,
     ) -> Result<(), CombineError> {
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let source = assigned(&mut self.sources, source_partition)?;
         source.raise(at_least);
         self.grace.raise(at_least);
         self.advance_watermark_of_job();
@@ -698,10 +689,7 @@ impl<J: Job> Combiner<J> {
         source_partition: i32,
         time_ms: i64,
     ) -> Result<(), CombineError> {
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let source = assigned(&mut self.sources, source_partition)?;
         source.reported_to = source.reported_to.max(time_ms);
         Ok(())
     }
@@ -720,10 +708,7 @@ impl<J: Job> Combiner<J> {
         source_partition: i32,
         watermark: i64,
     ) -> Result<(), CombineError> {
-        let source = self
-            .sources
-            .get_mut(&source_partition)
-            .ok_or(CombineError::NotAssigned(source_partition))?;
+        let source = assigned(&mut self.sources, source_partition)?;
         source.unconfirmed = source.state.idle;
         self.internal_watermark_max = self.internal_watermark_max.max(watermark);
         for internal in &mut self.internals {
@@ -827,6 +812,10 @@ impl<J: Job> Combiner<J> {
         let least = reported.min().filter(|_| is_told && self.is_sole());
         least.filter(|time| *time > WATERMARK_MIN)
     }
+}
+
+fn assigned(sources: &mut BTreeMap<i32, Source>, id: i32) -> Result<&mut Source, CombineError> {
+    sources.get_mut(&id).ok_or(CombineError::NotAssigned(id))
 }
 
 #[cfg(test)]

@@ -40,9 +40,7 @@ impl ClassicGroup {
             }
             member_id = String::new();
         }
-        effects
-            .joins
-            .push((token, JoinReply::Failed { error, member_id }));
+        effects.fail_join(token, error, member_id);
     }
 
     pub(super) fn check_join(&self, request: &JoinRequest) -> Result<(), ErrorCode> {
@@ -127,18 +125,14 @@ impl ClassicGroup {
             if self.pending_members.len() >= PENDING_MEMBERS_MAX {
                 let error = ErrorCode::GroupMaxSizeReached;
                 let member_id = String::new();
-                effects
-                    .joins
-                    .push((token, JoinReply::Failed { error, member_id }));
+                effects.fail_join(token, error, member_id);
                 return;
             }
             let until_ms = now_ms + i64::from(request.session_timeout_ms);
             self.pending_members.insert(member_id.clone(), until_ms);
             self.wake_by(until_ms);
             let error = ErrorCode::MemberIdRequired;
-            effects
-                .joins
-                .push((token, JoinReply::Failed { error, member_id }));
+            effects.fail_join(token, error, member_id);
         } else {
             self.add_member(request, member_id, token, now_ms, effects);
         }
@@ -168,9 +162,7 @@ impl ClassicGroup {
             }
             GroupState::Empty => {
                 let error = ErrorCode::UnknownMemberId;
-                effects
-                    .joins
-                    .push((token, JoinReply::Failed { error, member_id }));
+                effects.fail_join(token, error, member_id);
             }
             _ => {
                 self.update_member(&member_id, request, token, effects);
@@ -251,11 +243,8 @@ impl ClassicGroup {
         };
         member.update(&request);
         if let Some(earlier) = member.awaiting_join.replace(token) {
-            let reply = JoinReply::Failed {
-                error: ErrorCode::RebalanceInProgress,
-                member_id: member_id.to_owned(),
-            };
-            effects.joins.push((earlier, reply));
+            let error = ErrorCode::RebalanceInProgress;
+            effects.fail_join(earlier, error, member_id.to_owned());
         }
     }
 
@@ -278,13 +267,7 @@ impl ClassicGroup {
         };
         if let Some(waiting) = member.awaiting_join.take() {
             let error = ErrorCode::FencedInstanceId;
-            effects.joins.push((
-                waiting,
-                JoinReply::Failed {
-                    error,
-                    member_id: old_member_id.to_owned(),
-                },
-            ));
+            effects.fail_join(waiting, error, old_member_id.to_owned());
         }
         if let Some(waiting) = member.awaiting_sync.take() {
             effects

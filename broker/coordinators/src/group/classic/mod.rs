@@ -117,6 +117,13 @@ pub struct Effects {
     pub syncs: Vec<(Token, SyncReply)>,
 }
 
+impl Effects {
+    fn fail_join(&mut self, token: Token, error: ErrorCode, member_id: String) {
+        let reply = JoinReply::Failed { error, member_id };
+        self.joins.push((token, reply));
+    }
+}
+
 /// The content of a sync request.
 #[derive(Clone, Debug, Default)]
 pub struct SyncRequest {

@@ -1,7 +1,7 @@
 //! How members of a classic group stay in it, and how they leave it: heartbeats, commits,
 //! departures and timeouts.
 
-use super::{ClassicGroup, Effects, GroupState, JoinReply, JoinTimer};
+use super::{ClassicGroup, Effects, GroupState, JoinTimer};
 use streamgauge_protocol::error::ErrorCode;
 
 impl ClassicGroup {
@@ -76,13 +76,7 @@ impl ClassicGroup {
         };
         if let Some(token) = member.awaiting_join.take() {
             let error = ErrorCode::UnknownMemberId;
-            effects.joins.push((
-                token,
-                JoinReply::Failed {
-                    error,
-                    member_id: member_id.to_owned(),
-                },
-            ));
+            effects.fail_join(token, error, member_id.to_owned());
         }
         if let Some(token) = member.awaiting_sync.take() {
             effects.syncs.push((token, Err(ErrorCode::UnknownMemberId)));
