@@ -57,3 +57,7 @@ pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, OperationError> {
         OperationError::Refused(format!("invalid response from the broker: {error}"))
     })
 }
+
+pub(crate) async fn try_get<T: DeserializeOwned>(client: &mut Client, target: &str) -> Option<T> {
+    parse(&call_with(client, "GET", target, None).await.ok()?).ok()
+}

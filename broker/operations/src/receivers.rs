@@ -42,7 +42,7 @@ pub async fn warnings(mut client: Client, jobs: &[Declaration]) -> Vec<(String, 
                 continue;
             }
             for rule in &job.rules {
-                let route = get(&mut client, &route_target(job, rule)).await;
+                let route = ask::try_get::<Value>(&mut client, &route_target(job, rule)).await;
                 if let Some(reason) = route.as_ref().and_then(why_nobody) {
                     warn(format!(
                         "rule {} would notify nobody: {reason}",
@@ -73,13 +73,9 @@ fn first_receiver(name: &str) -> String {
     )
 }
 
-async fn get(client: &mut Client, target: &str) -> Option<Value> {
-    ask::parse(&ask::call_with(client, "GET", target, None).await.ok()?).ok()
-}
-
 /// The names in the receivers file of the broker that sends notifications.
 async fn receivers(client: &mut Client) -> Option<Vec<String>> {
-    let answer = get(client, "/api/alerts?limit=0").await?;
+    let answer = ask::try_get::<Value>(client, "/api/alerts?limit=0").await?;
     // A receiver that only alerts name is listed without a kind.
     let listed = answer["receivers"].as_array()?.iter();
     let defined = listed.filter(|receiver| !receiver["kind"].is_null());

@@ -245,3 +245,12 @@ fn merged(entries: Vec<(Text, Node)>) -> Result<Vec<(Text, Node)>, YamlError> {
     }
     Ok(entries)
 }
+
+/// The items of a list. Anything else is a list of one, so a single item needs no brackets.
+pub fn items(node: &Node) -> &[Node] {
+    match &node.kind {
+        Kind::List(items) => items,
+        Kind::Null => &[],
+        Kind::Scalar | Kind::Map(_) => std::slice::from_ref(node),
+    }
+}

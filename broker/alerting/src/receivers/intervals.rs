@@ -5,9 +5,9 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use jiff::tz::TimeZone;
-use streamgauge_engine::declaration::yaml::Node;
+use streamgauge_engine::declaration::yaml::{Node, items};
 
-use super::settings::{Mistake, Notes, Settings, items, scalar};
+use super::settings::{Mistake, Notes, Settings, scalar};
 use crate::matcher::Dialect;
 use crate::routing::intervals::{DAY_MINUTES, Interval, Named};
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::declaration::yaml::{Kind, Node, items};
 use streamgauge_engine::regexp::RegexBudget;
 
 use super::file::{Flag, Labels, Span};
 use super::intervals::Intervals;
-use super::settings::{Mistake, Notes, Settings, items, scalar};
+use super::settings::{Mistake, Notes, Settings, scalar};
 use super::{Receivers, Target};
 use crate::alert::bounds::{self, truncated};
 use crate::alert::digest;

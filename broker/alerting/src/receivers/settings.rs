@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
 use streamgauge_engine::declaration::Text;
-use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::declaration::yaml::{Kind, Node, items};
 use streamgauge_engine::diagnostic::did_you_mean;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,15 +102,6 @@ impl<'n> Settings<'n> {
 pub(super) fn read<T: DeserializeOwned>(name: &str, node: &Node) -> Result<T, Mistake> {
     let value = serde_json::from_value(node.to_json());
     value.map_err(|error| Mistake::at(node, format!("{name}: {error}")))
-}
-
-/// The items of a list. Anything else is a list of one.
-pub(super) fn items(node: &Node) -> &[Node] {
-    match &node.kind {
-        Kind::List(items) => items,
-        Kind::Null => &[],
-        Kind::Scalar | Kind::Map(_) => std::slice::from_ref(node),
-    }
 }
 
 pub(super) fn scalar(node: &Node) -> Option<&str> {

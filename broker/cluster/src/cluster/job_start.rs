@@ -3,7 +3,7 @@
 //! The job may start much later: its source may not exist yet, or its broker may be busy or down.
 //! All records that are produced after the declaration count nevertheless.
 
-use streamgauge_config::{AGGREGATION, ConfigMap};
+use streamgauge_config::topic::job_in;
 use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::Start;
 use streamgauge_engine::version::{Begin, Offsets, Position, Versions};
@@ -54,7 +54,7 @@ pub fn with_latest(
         }
         _ => return records,
     };
-    let Some(declaration) = declaration_in(configs).cloned() else {
+    let Some(declaration) = job_in(configs).cloned() else {
         return records;
     };
     let latest = |reset: Option<&Position>| {
@@ -77,7 +77,7 @@ pub fn with_latest(
         return records;
     }
     let topic = image.topic_by_id(topic_id);
-    let is_first = topic.is_none_or(|topic| declaration_in(&topic.configs).is_none());
+    let is_first = topic.is_none_or(|topic| job_in(&topic.configs).is_none());
     let Some(latest) = is_first.then(|| latest(None)).flatten() else {
         return records;
     };
@@ -97,11 +97,6 @@ pub fn with_latest(
         MetadataRecord::JobVersions { topic_id, versions },
     ];
     first.into_iter().chain(records).collect()
-}
-
-fn declaration_in(configs: &ConfigMap) -> Option<&String> {
-    let declaration = configs.get(AGGREGATION);
-    declaration.filter(|text| !text.trim().is_empty())
 }
 
 fn ends_of(image: &Image, sources: &[String], ends: Option<&Offsets>) -> Offsets {

@@ -8,7 +8,7 @@ use std::path::Path;
 use streamgauge_client::ClientSecurity;
 use streamgauge_cluster::controller::decide::check_topic_name;
 use streamgauge_config::{is_job_setting, properties, topic_definition};
-use streamgauge_engine::declaration::yaml::{self, Kind, Node};
+use streamgauge_engine::declaration::yaml::{self, Kind, Node, items};
 use streamgauge_replica::topics::is_internal;
 
 use super::{LinkConfig, LinkConfigs, MirrorRule, addresses, patterns, split};
@@ -242,15 +242,6 @@ fn scalar(node: &Node) -> Result<&str, String> {
     match node.kind {
         Kind::Scalar => Ok(node.place.text.trim()),
         _ => Err("expected a value".to_owned()),
-    }
-}
-
-/// A single item needs no brackets.
-fn items(node: &Node) -> &[Node] {
-    match &node.kind {
-        Kind::List(items) => items,
-        Kind::Null => &[],
-        Kind::Scalar | Kind::Map(_) => std::slice::from_ref(node),
     }
 }
 

@@ -26,7 +26,10 @@ struct Listed {
 
 impl LateRecords {
     pub async fn before(client: &mut Client, topic: &str) -> LateRecords {
-        let (listed, mut jobs) = (get::<Listed>(client, "/api/jobs").await, Vec::new());
+        let (listed, mut jobs) = (
+            ask::try_get::<Listed>(client, "/api/jobs").await,
+            Vec::new(),
+        );
         for job in listed.into_iter().flat_map(|it| it.items) {
             if (job.source_topic == topic || job.joined_topics.iter().any(|it| it == topic))
                 && let Some(status) = status(client, &job.topic).await
@@ -74,9 +77,5 @@ async fn advice(client: &mut Client, status: &JobStatus) -> Option<String> {
 }
 
 async fn status(client: &mut Client, job: &str) -> Option<JobStatus> {
-    get(client, &format!("/api/jobs/{}", ask::encoded(job))).await
-}
-
-async fn get<T: serde::de::DeserializeOwned>(client: &mut Client, target: &str) -> Option<T> {
-    ask::parse(&ask::call_with(client, "GET", target, None).await.ok()?).ok()
+    ask::try_get(client, &format!("/api/jobs/{}", ask::encoded(job))).await
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use streamgauge_engine::adhoc::{Run, Step, Tally, unreadable_warnings};
-use streamgauge_engine::health::Warning;
+use streamgauge_engine::health::{Warning, count_text};
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_engine::remedy::is_of_event_time;
 use streamgauge_protocol::memory::Shortage;
@@ -85,7 +85,7 @@ impl Summary {
 
     /// Writes the text and the warnings.
     pub(super) fn conclude(&mut self, time: Duration) {
-        let (records, size) = (counted(self.records, "record"), size(self.bytes));
+        let (records, size) = (count_text(self.records, "record"), size(self.bytes));
         self.text = format!("Read {records} ({size}) in {:.2} s", time.as_secs_f64());
         self.text.push_str(&match self.unreadable {
             0 => ", none unreadable".to_owned(),
@@ -97,7 +97,7 @@ impl Summary {
         if self.tally.tombstones > 0 {
             self.text.push_str(&format!(
                 ", {}",
-                counted(self.tally.tombstones, "tombstone")
+                count_text(self.tally.tombstones, "tombstone")
             ));
         }
         self.text.push('.');
@@ -128,14 +128,10 @@ impl Summary {
     }
 }
 
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 fn size(bytes: u64) -> String {
     let units = [(1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
     match units.into_iter().find(|(unit, _)| bytes as f64 >= *unit) {
         Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit),
-        None => counted(bytes, "byte"),
+        None => count_text(bytes, "byte"),
     }
 }

@@ -24,13 +24,13 @@ use streamgauge_client::{
 use streamgauge_config::{BrokerConfig, ConfigLoader};
 use streamgauge_engine::declaration::{Dashboard, Declaration, Documents};
 use streamgauge_operations::jobs::{Applied, Change};
+use streamgauge_process::clock::system_ms;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_server::server;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::apply::post_dashboard;
 use super::error::CommandError;
-use super::produce::now_ms;
 use super::serve::{environment, finish, listener};
 use super::terminal::{print, stop_signal};
 use brokers::Brokers;
@@ -234,7 +234,7 @@ async fn show_all(args: &DemoArgs, address: &str, place: &str) -> Result<(), Com
     introduce(args, address, place, &declarations, new)?;
 
     let mut producer = Producer::new(connect(address).await?, ProducerOptions::default());
-    let began_ms = now_ms();
+    let began_ms = system_ms();
     let mut generator = EventGenerator::new(began_ms.unsigned_abs(), began_ms);
     generator.delays_from_ms = began_ms + ON_TIME_MS;
     if new > 0 {
@@ -332,7 +332,7 @@ async fn produce(
         last = Instant::now();
         while owed >= 1.0 {
             owed -= 1.0;
-            send(&mut producer, &mut generator, now_ms()).await?;
+            send(&mut producer, &mut generator, system_ms()).await?;
         }
         producer.flush().await?;
     }
@@ -347,7 +347,7 @@ async fn show(
     loop {
         let mut records = consumer.poll(POLL_WAIT_MAX).await?;
         records.retain(|record| record.timestamp >= began_ms);
-        let text = screen.lines(&records, now_ms());
+        let text = screen.lines(&records, system_ms());
         if !text.is_empty() {
             print(&text)?;
         }

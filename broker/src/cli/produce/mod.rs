@@ -8,7 +8,7 @@ mod lines;
 mod output;
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
@@ -147,13 +147,6 @@ fn advise(file: &str, first_line: &[u8], is_by_line: bool) {
         );
         report::report(&Message::new(Severity::Note, note));
     }
-}
-
-pub(super) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| {
-        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-    })
 }
 
 fn acks(text: &str) -> Result<Acks, String> {

@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 use streamgauge_client::{ClientError, Producer, ProducerOptions, ProducerRecord};
 use streamgauge_ingest::Error;
 use streamgauge_ingest::split::Splitter;
+use streamgauge_process::clock::system_ms;
 use streamgauge_protocol::batch::Header;
 
 use super::super::error::CommandError;
 use super::super::record_line::{ParsedRecord, parse_json, parse_plain};
 use super::super::terminal::printable;
-use super::{Format, ProduceArgs, now_ms};
+use super::{Format, ProduceArgs};
 
 /// The batches of files are larger than the default, which saves waits for the broker's disk.
 const FILE_BATCH_BYTES_MAX: usize = 512 << 10;
@@ -198,7 +199,7 @@ async fn send(
     let record = ProducerRecord {
         topic: &args.topic,
         partition: args.partition.or(parsed.partition),
-        timestamp: parsed.timestamp.unwrap_or_else(now_ms),
+        timestamp: parsed.timestamp.unwrap_or_else(system_ms),
         key: parsed.key.as_deref(),
         value: parsed.value.as_deref(),
         headers: &headers,

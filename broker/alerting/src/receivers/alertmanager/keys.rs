@@ -1,8 +1,8 @@
 //! The settings of Alertmanager up to 0.34, by what becomes of them.
 
-use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::declaration::yaml::{Kind, Node, items};
 
-use crate::receivers::settings::{Mistake, Notes, Settings, items, scalar};
+use crate::receivers::settings::{Mistake, Notes, Settings, scalar};
 
 /// The keys of one mapping. Spaces separate the names in each list.
 pub(super) struct Keys {

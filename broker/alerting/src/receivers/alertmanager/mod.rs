@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lettre::message::Mailboxes;
-use streamgauge_engine::declaration::yaml::{Kind, Node};
+use streamgauge_engine::declaration::yaml::{Kind, Node, items};
 use streamgauge_engine::template::Library;
 
 use super::file::{Flag, IMPLICIT_TLS_PORT, PAGERDUTY_URL, RECEIVERS_MAX, Span, heartbeat_of};
 use super::files::Files;
-use super::settings::{Mistake, Notes, Settings, items, scalar};
+use super::settings::{Mistake, Notes, Settings, scalar};
 use super::{Email, PagerDuty, Receiver, Receivers, Slack, Target};
 use crate::integration::Integration;
 use crate::policy::{Manner, Policy};
