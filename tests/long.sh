@@ -6,13 +6,13 @@
 #   long.sh --all      runs every test that has not yet passed on this commit, with all its cases
 #   long.sh --all PART...
 #                      runs only these: a suite, packaging, lost-shard, workspace, ignored,
-#                      large-state, upgrade, planted
+#                      large-state, upgrade, machine, planted
 #   long.sh --check    only reports the programs that are missing
 #
 # They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
-# or `unshare -rm` for the full disks. tests/packaging/run.sh needs more. The first run downloads
-# clients, Kafka, Flink, Debezium and PostgreSQL into target/e2e-cache. A test whose program is
-# missing is skipped, or fails if CI is set.
+# or `unshare -rm` for the full disks. tests/packaging/run.sh and tests/machine/run.sh need more.
+# The first run downloads clients, Kafka, Flink, Debezium and PostgreSQL into target/e2e-cache. A
+# test whose program is missing is skipped, or fails if CI is set.
 #
 # --all keeps a record for each commit in TEST_RECORD_DIR, by default target/records. It gives the
 # suites the optimised program, unless STREAMGAUGE_BIN names another.
@@ -57,6 +57,11 @@ unshare -m true 2>/dev/null || unshare -rm true 2>/dev/null || missing+=('root, 
 while read -r what; do
   missing+=("$what, for the packages")
 done < <(tests/packaging/run.sh --check)
+if [ $# -gt 0 ]; then
+  while read -r what; do
+    missing+=("$what, for the virtual machine of --all")
+  done < <(tests/machine/run.sh --check)
+fi
 
 if [ ${#missing[@]} -gt 0 ]; then
   echo 'These are missing, so the tests that need them cannot run:' >&2
@@ -73,7 +78,7 @@ optimised=${STREAMGAUGE_BIN:-$target/release/streamgauge}
 mapfile -t suites < <(
   awk -F'"' '/^name = / { name = $2 } /^test = false/ { print name }' tests/Cargo.toml
 )
-all_parts=(packaging "${suites[@]}" lost-shard workspace ignored large-state upgrade planted)
+all_parts=(packaging "${suites[@]}" lost-shard workspace ignored large-state upgrade machine planted)
 # Each test executable of --all runs through resume.sh, which records its results.
 cargo_test=(cargo test --workspace --config "target.'cfg(all())'.runner='tests/resume.sh'")
 # Only an unoptimised program can be told to panic, so this test of `durability` runs on its own.
@@ -139,7 +144,7 @@ run_all() {
     if has_passed "$part"; then carry_over "$part"; else pending+=("$part"); fi
   done
   if is_pending packaging; then build_program build-program --features test-util || return; fi
-  if is_pending "${suites[@]}" large-state upgrade; then
+  if is_pending "${suites[@]}" large-state upgrade machine; then
     build_program build-optimised --release || return
     build_suites
   fi
@@ -151,6 +156,7 @@ run_all() {
   {
     run_part large-state
     run_part upgrade
+    run_part machine
   } &
   run_part ignored
   run_part planted
@@ -193,6 +199,7 @@ run_part() {
       command=("${on_optimised[@]}" "${cargo_test[@]}" --test cluster -- --ignored)
       command+=(large_state::ten_million_keys_are_exact_through_twenty_kills)
       ;;
+    machine) command=("${on_optimised[@]}" tests/machine/run.sh) ;;
     # These two build the broker again, each in a directory of its own.
     upgrade) command=("${on_optimised[@]}" tests/releases/earlier.sh upgrade) ;;
     planted)

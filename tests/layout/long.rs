@@ -45,6 +45,7 @@ impl Repository {
             ("bin/cargo", CARGO),
             ("bin/mvn", ""),
             ("target/alpha-0123", SUITE),
+            ("tests/machine/run.sh", ""),
             ("tests/packaging/run.sh", ""),
             ("tests/releases/earlier.sh", ""),
             ("tests/simulation/planted-bugs.sh", ""),

@@ -173,16 +173,21 @@ fn the_full_run_has_every_test() {
         }
     }
     for file in files(root(), "py") {
-        let packaging = root().join("tests/packaging/test_");
-        let is_found = file
-            .to_string_lossy()
-            .starts_with(&*packaging.to_string_lossy());
+        let is_found = ["tests/machine/test_", "tests/packaging/test_"]
+            .map(|prefix| root().join(prefix))
+            .iter()
+            .any(|it| file.to_string_lossy().starts_with(&*it.to_string_lossy()));
         if read(&file).contains("def test_") && !is_found {
             left_out.push(file.display().to_string());
         }
     }
     assert!(left_out.is_empty(), "no script runs {left_out:#?}");
-    for script in ["packaging/run.sh", "earlier.sh upgrade", "planted-bugs.sh"] {
+    for script in [
+        "machine/run.sh",
+        "packaging/run.sh",
+        "earlier.sh upgrade",
+        "planted-bugs.sh",
+    ] {
         let is_run = all.iter().any(|command| command.contains(script));
         assert!(is_run, "tests/long.sh --all does not run {script}");
     }

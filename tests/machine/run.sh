@@ -1,0 +1,39 @@
+#!/usr/bin/env bash
+# Tests the packages and power cuts on a whole machine: Debian in QEMU, without a network.
+#
+#   run.sh [ARGUMENT]...    passes the arguments to unittest, as in `-k power`
+#   run.sh --check          only prints what is missing
+#
+# STREAMGAUGE_BIN names the program, by default target/release/streamgauge. If root or a program is
+# missing, the tests are skipped, or fail if CI is set.
+set -euo pipefail
+repository=$(cd "$(dirname "$0")/../.." && pwd)
+PATH=$PATH:/usr/sbin
+
+missing() {
+  for program in apt-get buildah dpkg-shlibdeps jq mke2fs mmdebstrap objcopy python3 \
+    qemu-system-x86_64 systemctl; do
+    command -v $program >/dev/null || echo $program
+  done
+  [ "$(uname -m)" = x86_64 ] || echo x86-64
+  [ "$(id -u)" = 0 ] || echo root
+}
+
+if [ "${1-}" = --check ]; then
+  missing
+  exit
+fi
+if [ -n "$(missing)" ]; then
+  echo "!!! SKIPPED: no virtual machine was tested. Missing: $(missing | paste -sd,) !!!" >&2
+  [ -z "${CI+set}" ]
+  exit
+fi
+
+target=${CARGO_TARGET_DIR:-$repository/target}
+STREAMGAUGE_BIN=$(realpath -e "${STREAMGAUGE_BIN:-$target/release/streamgauge}")
+CACHE=$(realpath -m "${STREAMGAUGE_TEST_CACHE:-$repository/target/e2e-cache}")
+GUEST=$("$repository/tests/machine/bootstrap.sh" "$CACHE/machine")
+WORK=$(mktemp -d)
+trap 'rm -rf "$WORK"' EXIT
+export STREAMGAUGE_BIN CACHE GUEST WORK PYTHONDONTWRITEBYTECODE=1
+python3 -m unittest discover --verbose --start-directory "$repository/tests/machine" "$@"
