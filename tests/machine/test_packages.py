@@ -115,7 +115,8 @@ class Systemd(PackageTest):
         self.assertEqual(self.show("MainPID"), pid, "an upgrade has restarted the broker")
         machine.run("dpkg --purge streamgauge")
         self.assertEqual(self.show("ActiveState"), "inactive")
-        self.assertEqual(machine.run("find /etc -name streamgauge.service -o -name streamgauge"), "")
+        left = machine.run("find /etc -name streamgauge.service -o -name streamgauge")
+        self.assertEqual(left, "")
 
         machine.run("dpkg --install /payload/*.deb; systemctl start streamgauge")
         self.wait_until_ready()

@@ -162,11 +162,16 @@ class Power(unittest.TestCase):
 
     def read(self, topic: str) -> Log:
         options = "-e -q -X check.crcs=true -X fetch.wait.max.ms=10 -f '%p %o %s\\n'"
-        lines = self.machine.run(f"kcat -b 127.0.0.1:9092 -C -t {topic} {options}").splitlines()
+        # kcat waits for ever for a partition that is offline.
+        kcat = f"timeout 300 kcat -b 127.0.0.1:9092 -C -t {topic} {options}"
+        lines = self.machine.run(f"{kcat} || {{ tail /run/broker.log; false; }}").splitlines()
         fields = (line.split(" ", 2) for line in lines)
         return {(int(partition), int(offset)): value for partition, offset, value in fields}
 
     def check_records(self) -> None:
+        # The broker notices some losses itself, and takes those partitions offline.
+        if errors := self.machine.try_run("grep -m 5 ' ERROR ' /run/broker.log").stdout:
+            self.fail(f"the broker did not recover cleanly:\n{errors}")
         log = self.read("orders")
         if lost := sorted(place for place, it in self.promised.items() if log.get(place) != it):
             raise RecordsLost(
