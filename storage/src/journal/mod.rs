@@ -123,7 +123,7 @@ struct Files {
     last_queued: u64,
     is_checkpointing: bool,
     wants_checkpoint: bool,
-    /// See [`SharedJournal::retire`].
+    /// See [`Journal::retire`].
     is_retired: bool,
 }
 
@@ -140,32 +140,6 @@ pub(crate) struct JournalFile {
 impl JournalFile {
     fn is_spoiled(&self) -> bool {
         self.is_spoiled.load(Ordering::Acquire)
-    }
-}
-
-/// The methods of [`Journal`] that are no part of its released API.
-pub trait SharedJournal {
-    /// A handle for another shard.
-    fn share(&self) -> Journal;
-
-    /// Call this after any failed sync. No file is freed from then on, since it may have the only
-    /// good copy of some bytes. The other shards go on by syncing their segments.
-    fn retire(&self);
-}
-
-impl SharedJournal for Journal {
-    fn share(&self) -> Journal {
-        Journal {
-            shared: Arc::clone(&self.shared),
-            is_writing: false,
-        }
-    }
-
-    fn retire(&self) {
-        let mut files = lock(&self.shared.files);
-        files.is_retired = true;
-        // No checkpoint needs them, and they would keep the space of deleted segments.
-        files.segments.clear();
     }
 }
 
@@ -213,6 +187,24 @@ impl Journal {
             shared,
             is_writing: false,
         })
+    }
+
+    /// A handle for another shard.
+    #[must_use]
+    pub fn share(&self) -> Journal {
+        Journal {
+            shared: Arc::clone(&self.shared),
+            is_writing: false,
+        }
+    }
+
+    /// Call this after any failed sync. No file is freed from then on, since it may have the only
+    /// good copy of some bytes. The other shards go on by syncing their segments.
+    pub fn retire(&self) {
+        let mut files = lock(&self.shared.files);
+        files.is_retired = true;
+        // No checkpoint needs them, and they would keep the space of deleted segments.
+        files.segments.clear();
     }
 
     /// Whether this handle's ticket of [`Self::write`] is under way. Its next one must wait for it.

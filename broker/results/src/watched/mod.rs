@@ -130,7 +130,10 @@ impl Watched {
     }
 
     pub(super) fn is_of(&self, topic: &Arc<ResultTopic>) -> bool {
+        // Only a series view depends on more than its own topic.
+        let is_plain = |it: &ResultTopic| !it.plan.is_series_view();
         Arc::ptr_eq(&self.topic, topic)
+            || self.topic.derived == topic.derived && is_plain(&self.topic) && is_plain(topic)
     }
 
     pub(super) fn is_table(&self) -> bool {

@@ -13,7 +13,7 @@ use raft::eraftpb::Message;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::hard_state::{GroupKey, HardStates};
-use streamgauge_storage::journal::{self, Journal, SharedJournal, Unrestored};
+use streamgauge_storage::journal::{self, Journal, Unrestored};
 use streamgauge_storage::log::compaction::Swap;
 use tokio::sync::oneshot;
 

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 use streamgauge_storage::StorageError;
 use streamgauge_storage::hard_state::SavedState;
-use streamgauge_storage::journal::{Journal, SharedJournal};
+use streamgauge_storage::journal::Journal;
 use streamgauge_storage::log::{SyncCover, SyncTicket};
 
 use super::{IdSet, Shard, group_key};
