@@ -96,7 +96,8 @@ pub(crate) fn key_file(log_directory: &Path, key: u64) -> PathBuf {
 /// A shard's handle of the journal. It decides, and the tickets that it hands out do the work.
 pub struct Journal {
     shared: Arc<Shared>,
-    is_writing: bool,
+    /// The tickets of [`Self::write`] that are under way.
+    writing: usize,
 }
 
 pub(crate) struct Shared {
@@ -183,10 +184,7 @@ impl Journal {
             files: Mutex::new(files),
             durable: Mutex::new(Some(0)),
         });
-        Ok(Self {
-            shared,
-            is_writing: false,
-        })
+        Ok(Self { shared, writing: 0 })
     }
 
     /// A handle for another shard.
@@ -194,7 +192,7 @@ impl Journal {
     pub fn share(&self) -> Journal {
         Journal {
             shared: Arc::clone(&self.shared),
-            is_writing: false,
+            writing: 0,
         }
     }
 
@@ -207,12 +205,12 @@ impl Journal {
         files.segments.clear();
     }
 
-    /// Whether this handle's ticket of [`Self::write`] is under way. Its next one must wait for it.
+    /// Whether one of this handle's tickets of [`Self::write`] is under way.
     pub fn is_writing(&self) -> bool {
-        self.is_writing
+        self.writing > 0
     }
 
-    /// Each handle may add one block beyond the bound.
+    /// The blocks that are queued may take a file beyond its bound.
     pub fn has_room(&self) -> bool {
         let files = lock(&self.shared.files);
         files.end < self.shared.file_bytes.saturating_mul(GROWTH_MAX)
@@ -221,10 +219,10 @@ impl Journal {
     }
 
     /// Joins tickets that [fit](SyncTicket::fits_journal) into one. All earlier tickets of their
-    /// logs must have been run. Call [`Self::written`] after running the new one.
+    /// logs must have been run. Call [`Self::written`] after running the new one, which also makes
+    /// all earlier blocks durable.
     pub fn write(&mut self, tickets: Vec<SyncTicket>, now_ms: i64) -> SyncTicket {
-        assert!(!self.is_writing);
-        self.is_writing = true;
+        self.writing += 1;
         let mut block = block::Builder::new();
         let segments = Vec::from_iter(tickets.iter().map(|ticket| {
             let (name, tail, file) = ticket.for_journal().expect("the ticket fits");
@@ -244,7 +242,7 @@ impl Journal {
     }
 
     pub fn written(&mut self) {
-        self.is_writing = false;
+        self.writing = self.writing.saturating_sub(1);
     }
 
     /// Makes the next checkpoint due, so that the space of deleted logs is freed.

@@ -8,7 +8,7 @@
 //! Small appends go through the broker's [journal](streamgauge_storage::journal), which has one
 //! sync for all partitions. Large ones sync their own segment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
 
@@ -22,6 +22,10 @@ use crate::shard::event::{Effect, PartitionId, SyncOf};
 use crate::shard::partition::ReadyToken;
 use crate::shard::view::PartitionKey;
 
+/// A shard queues blocks also while the journal syncs, or its appends would miss the next sync.
+/// Beyond so many, they are gathered into one.
+const JOURNAL_BLOCKS_MAX: usize = 16;
+
 #[derive(Default)]
 pub(super) struct Syncs {
     /// The next sync of each partition that needs one.
@@ -29,8 +33,9 @@ pub(super) struct Syncs {
     /// Partitions whose next sync may be free to begin.
     due: IdSet,
     under_way: BTreeMap<PartitionId, Owed>,
-    /// Partitions in `under_way` whose appends the journal is writing.
-    in_journal: Vec<PartitionId>,
+    /// Partitions in `under_way` whose appends the journal is writing, by block. Blocks become
+    /// durable in this order.
+    in_journal: VecDeque<Vec<PartitionId>>,
     /// Partitions in `gathered` that wait for the journal's next block.
     awaiting_journal: IdSet,
     /// Partitions in `under_way` whose logs are synced, but not their states.
@@ -128,11 +133,9 @@ impl Shard {
     fn begin_syncs_of_logs(&mut self, now_ms: i64) {
         let may_journal = self.settings.may_journal.load(Ordering::Relaxed);
         let journal = self.journal.as_ref().filter(|_| may_journal);
-        let (is_writing, has_room) = journal.map_or((false, false), |journal| {
-            let has_room = journal.has_room() && !self.guard.is_tight();
-            (journal.is_writing(), has_room)
-        });
-        let mut small = Vec::new();
+        let has_room = journal.is_some_and(Journal::has_room) && !self.guard.is_tight();
+        let is_busy = self.syncs.in_journal.len() >= JOURNAL_BLOCKS_MAX;
+        let (mut small, mut ids) = (Vec::new(), Vec::new());
         while let Some(id) = self.syncs.due.pop() {
             if self.syncs.under_way.contains_key(&id) {
                 continue;
@@ -141,7 +144,7 @@ impl Shard {
                 continue;
             };
             let is_small = ticket.as_ref().is_some_and(SyncTicket::fits_journal);
-            if is_small && is_writing {
+            if is_small && is_busy {
                 self.syncs.gathered.insert(id, (ticket, owed));
                 self.syncs.awaiting_journal.insert(id);
                 continue;
@@ -150,7 +153,7 @@ impl Shard {
             let of = SyncOf::Log(id);
             match ticket {
                 Some(ticket) if is_small && has_room => {
-                    self.syncs.in_journal.push(id);
+                    ids.push(id);
                     small.push(ticket);
                 }
                 Some(ticket) => self.effects.push(Effect::Sync { of, ticket }),
@@ -159,6 +162,7 @@ impl Shard {
         }
         if let Some(journal) = self.journal.as_mut().filter(|_| !small.is_empty()) {
             let (of, ticket) = (SyncOf::Journal, journal.write(small, now_ms));
+            self.syncs.in_journal.push_back(ids);
             self.effects.push(Effect::Sync { of, ticket });
         }
     }
@@ -174,7 +178,7 @@ impl Shard {
             Effect::Sync {
                 of: SyncOf::Journal,
                 ..
-            } => self.syncs.in_journal.len(),
+            } => self.syncs.in_journal.back().map_or(0, Vec::len),
             _ => return false,
         };
         let under_way = &self.syncs.under_way;
@@ -195,7 +199,7 @@ impl Shard {
             SyncOf::Log(id) => self.settle(id, now_ms),
             SyncOf::Journal => {
                 self.journal.iter_mut().for_each(Journal::written);
-                for id in std::mem::take(&mut self.syncs.in_journal) {
+                for id in self.syncs.in_journal.pop_front().unwrap_or_default() {
                     self.settle(id, now_ms);
                 }
                 while let Some(id) = self.syncs.awaiting_journal.pop() {
