@@ -12,7 +12,7 @@ from pathlib import Path
 from machine import PROGRAM, REPOSITORY, WORK, Machine, make_payload, wait_until
 
 # The highest exposure that `systemd-analyze security` may find, from 0 to 10.
-EXPOSURE_MAX = 2.6
+EXPOSURE_MAX = 2.5
 DROP_INS = "/etc/systemd/system/streamgauge.service.d"
 SETTINGS = "/etc/streamgauge/streamgauge.yaml"
 JOB = """\
