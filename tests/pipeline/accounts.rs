@@ -155,5 +155,6 @@ fn apply_and_its_dry_run_name_the_field_that_bounds_the_state() {
         assert!(said.contains("set distinct.within"), "{command}: {said}");
     }
     let bounded = job(", within: 1h").replace("topic: u", "topic: v");
+    let bounded = bounded + "allowed_lateness: auto\n";
     assert_eq!(store.run("apply -f -", &bounded).stderr, "");
 }
