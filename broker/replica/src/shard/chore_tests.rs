@@ -163,7 +163,10 @@ fn small_appends_of_all_partitions_share_a_sync_and_survive_a_loss_of_power() {
     let mut rig = Rig::alone(20);
     let mut answers = rig.append_to_all(1);
     assert_eq!(answers.iter_mut().filter_map(offset).count(), 0);
-    assert_eq!(rig.run(|_| true), 2, "the first goes alone");
+    let before = rig.disk.operations();
+    rig.run(|_| true);
+    // A write and a sync for the blocks that the shard may queue, and again for the other appends.
+    assert_eq!(rig.disk.operations() - before, 4);
     assert_eq!(answers.iter_mut().filter_map(offset).count(), 20);
     rig.disk.crash(&mut || 0);
     let again = Rig::start(rig.disk, 0, &[0], 20);
