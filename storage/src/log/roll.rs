@@ -15,6 +15,8 @@ use crate::segment_index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 /// The least age and size of a segment that ends [early](Log::roll_early).
 const EARLY_MS: i64 = 30_000;
 const EARLY_BYTES: u64 = 64 << 10;
+/// The least size of a segment that ends because the log starts inside it.
+const PARTLY_DELETED_BYTES: u64 = 1 << 20;
 
 /// Why a segment ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,8 +113,14 @@ impl Log {
             _ => now_ms.saturating_sub(self.active_since_ms),
         };
         let is_old = waited_ms > self.config.segment_ms - self.jitter_ms()
-            || waited_ms > EARLY_MS && self.has_doubled();
+            || waited_ms > EARLY_MS && (self.has_doubled() || self.is_partly_deleted());
         is_old && !self.has_postponed_roll()
+    }
+
+    /// Only whole segments are removed, so deleted records would stay until the segment is full.
+    fn is_partly_deleted(&self) -> bool {
+        self.active.end() >= PARTLY_DELETED_BYTES
+            && self.log_start_offset() > self.active.base_offset()
     }
 
     /// See [`Self::roll_early`].

@@ -170,6 +170,32 @@ fn a_small_table_stays_small_and_a_growing_one_gets_few_segments() {
 }
 
 #[test]
+fn a_log_whose_start_follows_its_end_frees_its_disk_space() {
+    // As in a job's internal topic: 60 KB a minute, and then a checkpoint that replaces them.
+    for (moves_start, bytes_max, rolls) in [(true, 5 << 18, 3..=4), (false, u64::MAX, 0..=0)] {
+        let mut world = World::new();
+        world.log.configure(LogConfig::default());
+        world.log.age_by_write_time(false);
+        let mut base_offsets = vec![0];
+        for _ in 0..70 {
+            (0..3).for_each(|_| world.append(&"k".repeat(20_000), world.now_ms));
+            if moves_start {
+                let start = world.log.next_offset() - 1;
+                world.log.set_log_start_offset(start).unwrap();
+            }
+            world.check_after(60_000);
+            assert!(world.log.size_in_bytes() < bytes_max);
+            base_offsets.push(world.log.active_base_offset());
+        }
+        base_offsets.dedup();
+        assert!(
+            rolls.contains(&(base_offsets.len() - 1)),
+            "{base_offsets:?}"
+        );
+    }
+}
+
+#[test]
 fn records_without_a_saved_time_count_as_written_at_the_opening() {
     for is_lost in [false, true] {
         let mut world = World::new();
