@@ -326,13 +326,19 @@ proptest! {
 fn spilled_groups_are_emitted_with_one_read_for_twenty() {
     const GROUPS: u32 = 12_000;
     let topic = Topic::new(&events(&Vec::from_iter(0..GROUPS)), 1, 100);
-    let sql = "SELECT k, count(*), sum(v) FROM t GROUP BY k";
-    let (mut run, store) = (topic.start(sql, 200_000), Arc::new(CountedRuns::default()));
-    run.use_disk(store.clone(), 7);
-    let expected = topic.answer(&mut topic.start(sql, 64 << 20), 2);
-    assert_eq!(topic.answer(&mut run, 2), expected);
-    let reads = store.reads.load(Relaxed);
-    assert!((1..=GROUPS as usize / 20).contains(&reads), "{reads}");
+    for sql in [
+        "SELECT k, count(*), sum(v) FROM t GROUP BY k",
+        // The outer aggregation gets rows instead of partial aggregates, as it does after a join.
+        "SELECT k, max(n) FROM (SELECT k, v, count(*) AS n FROM t GROUP BY k, v) GROUP BY k",
+    ] {
+        let (mut run, store) = (topic.start(sql, 200_000), Arc::new(CountedRuns::default()));
+        run.use_disk(store.clone(), 7);
+        let expected = topic.answer(&mut topic.start(sql, 64 << 20), 2);
+        assert_eq!(topic.answer(&mut run, 2), expected);
+        let reads = store.reads.load(Relaxed);
+        let groups = GROUPS as usize * sql.matches("GROUP BY").count();
+        assert!((1..=groups / 20).contains(&reads), "{reads}: {sql}");
+    }
 }
 
 #[test]

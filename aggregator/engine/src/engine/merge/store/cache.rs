@@ -295,12 +295,29 @@ impl<C: Cell> Store<C> {
     #[inline]
     pub(super) fn load_first(&mut self, kind: TimerKind) {
         while let Some(key) = self.key_before_first(kind) {
-            self.load(self.hot.hash(&key), &key);
+            let hash = self.hot.hash(&key);
+            match self.copy_in_first_timer(kind) {
+                Some(copy) => self.adopt(hash, copy),
+                None => self.load(hash, &key),
+            };
             // If the timer is still before the first, then its cell no longer has it.
             if let (Some(_), Some(disk)) = (self.key_before_first(kind), &mut self.disk) {
                 disk.cold.pop_timer(kind, |key| self.hot.has(key));
             }
         }
+    }
+
+    /// The cell of the first stored timer, if the timer has a copy and the cell is not in memory.
+    fn copy_in_first_timer(&mut self, kind: TimerKind) -> Option<Loaded<C>> {
+        self.adopt_loaded();
+        let disk = self.disk.as_ref()?;
+        let timer = disk.cold.first_timer(kind)?;
+        if timer.value.is_empty() || self.hot.has(timer.key) {
+            return None;
+        }
+        let copy = disk.decoded(timer.key, timer.value)?;
+        disk.cold.note_loaded(copy.counted_bytes);
+        Some(copy)
     }
 
     /// The key of the first stored timer, if that is before all timers in memory.
@@ -416,6 +433,7 @@ impl<C: Cell> Cache for Store<C> {
 
     fn flush(&mut self, out: &mut Flush<'_>) {
         self.adopt_loaded();
+        out.copies_values = self.copies_values;
         while !out.is_full() {
             let disk = self.disk_mut();
             if let Some(id) = disk.added.pop_front() {

@@ -73,6 +73,8 @@ pub(super) struct Store<C> {
     reserved_bytes: usize,
     /// Unused once the store is attached.
     unsaved: Unsaved,
+    /// See [`Flush::copies_values`].
+    pub copies_values: bool,
 }
 
 /// The part of a store that does not depend on its cells.

@@ -358,6 +358,10 @@ impl Stage for AggregateStage {
         self.expired_to = time;
     }
 
+    fn report_once(&mut self) {
+        self.groups.copies_values = true;
+    }
+
     fn firing(&self) -> Firing {
         self.aggregate.firing
     }

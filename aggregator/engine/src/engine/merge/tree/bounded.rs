@@ -26,14 +26,14 @@ impl TreeOperator {
                 && !tree.is_in_table(node.parent);
             if tree.is_deferred(at) || revises {
                 self.deferred.push(at);
-                if let Some(totals) = stage.totals() {
-                    totals.report_once();
-                }
             }
             if tree.follows_deferred(at)
                 && let Some(lean) = without_retractions(node)
             {
                 *stage = lean;
+            }
+            if tree.is_deferred(at) {
+                stage.report_once();
             }
         }
     }

@@ -176,6 +176,9 @@ trait Stage: Debug + Send {
         None
     }
 
+    /// Declares that the stage belongs to a query, and that no row follows its first report.
+    fn report_once(&mut self) {}
+
     /// Adds a row that combine has pre-aggregated. See [`Operator::add`].
     fn add_partial(&mut self, _row: &RowBytes<'_>, _late_at: i64) -> Result<Added, CodecError> {
         Err(Reader::new("partial row", &[]).invalid("the job takes events"))

@@ -72,11 +72,6 @@ impl Totals {
         }
     }
 
-    /// Declares that no row follows the first report.
-    pub fn report_once(&mut self) {
-        self.groups.reports_once = true;
-    }
-
     /// Empties the distinct counts in memory. Passes on each with its group and its position.
     pub fn take_distinct(&mut self, mut take: impl FnMut(&[u8], usize, Tally)) {
         if self
@@ -200,6 +195,10 @@ impl Stage for Totals {
 
     fn totals(&mut self) -> Option<&mut Totals> {
         Some(self)
+    }
+
+    fn report_once(&mut self) {
+        self.groups.reports_once = true;
     }
 
     fn firing(&self) -> Firing {
