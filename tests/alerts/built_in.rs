@@ -153,6 +153,22 @@ fn apply_warns_of_a_rule_that_would_notify_nobody() {
 }
 
 #[test]
+fn apply_warns_once_that_there_are_no_receivers() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let broker = Broker::start_with("no-receivers", &[]);
+    let rules = String::from_iter((1..=7).map(|at| {
+        let rule = format!("{{ alert: R{at}, expr: n > {at} }}");
+        format!("---\ntopic: alerts-{at}\nfrom: {{ topic: counts }}\nrules: [{rule}]\n")
+    }));
+    let file = job("counts") + &rules;
+    let said = run_on(&broker.bootstrap(), &["apply", "-f", "-"], &file).stderr;
+    assert_eq!(said.matches("would notify nobody").count(), 1, "{said}");
+    assert!(said.contains("R1, R2, R3, R4, R5 and 2 more"), "{said}");
+}
+
+#[test]
 fn the_route_gets_the_alert_of_a_link_that_names_no_receiver() {
     if only_streamgauge("alerts") {
         return;

@@ -11,6 +11,7 @@ use streamgauge_engine::message::{not_found_or, with_help};
 use crate::ask;
 
 const ASK_TIME_MAX: Duration = Duration::from_secs(3);
+const NAMED_RULES_MAX: usize = 5;
 
 /// The warnings, each with the topic of its declaration. There are none if the broker does not
 /// answer in time, or the user may not list alerts.
@@ -22,6 +23,9 @@ pub async fn warnings(mut client: Client, jobs: &[Declaration]) -> Vec<(String, 
     let asking = async {
         jobs.iter().find(|job| !job.rules.is_empty())?;
         let known = receivers(&mut client).await?;
+        if known.is_empty() {
+            warnings.extend(without_receivers(jobs));
+        }
         for job in jobs {
             let mut warn = |text| warnings.push((job.topic.clone(), text));
             let named = BTreeSet::from_iter(job.rules.iter().flat_map(|it| notified(job, it)));
@@ -29,16 +33,6 @@ pub async fn warnings(mut client: Client, jobs: &[Declaration]) -> Vec<(String, 
                 warn(unknown_receiver(name, &known));
             }
             if known.is_empty() {
-                let unheard = job.rules.iter().filter(|it| notified(job, it).is_empty());
-                let names = Vec::from_iter(unheard.map(|it| &*it.alert.text)).join(", ");
-                if !names.is_empty() {
-                    let text =
-                        format!("rule {names} would notify nobody: no receivers are configured");
-                    warn(with_help(
-                        text,
-                        format!("add `notify: [ops]`, {}", first_receiver("ops")),
-                    ));
-                }
                 continue;
             }
             for rule in &job.rules {
@@ -55,6 +49,22 @@ pub async fn warnings(mut client: Client, jobs: &[Declaration]) -> Vec<(String, 
     };
     let _ = tokio::time::timeout(ASK_TIME_MAX, asking).await;
     warnings
+}
+
+/// One warning for all rules that name no receiver, with the topic of the first.
+fn without_receivers(jobs: &[Declaration]) -> Option<(String, String)> {
+    let rules = jobs
+        .iter()
+        .flat_map(|job| job.rules.iter().map(move |rule| (job, rule)));
+    let unheard = Vec::from_iter(rules.filter(|(job, rule)| notified(job, rule).is_empty()));
+    let names = unheard.iter().take(NAMED_RULES_MAX);
+    let mut names = Vec::from_iter(names.map(|(_, rule)| &*rule.alert.text)).join(", ");
+    if let more @ 1.. = unheard.len().saturating_sub(NAMED_RULES_MAX) {
+        names += &format!(" and {more} more");
+    }
+    let text = format!("rule {names} would notify nobody: no receivers are configured");
+    let help = format!("add `notify: [ops]`, {}", first_receiver("ops"));
+    Some((unheard.first()?.0.topic.clone(), with_help(text, help)))
 }
 
 pub fn unknown_receiver<S: AsRef<str>>(name: &str, known: &[S]) -> String {
