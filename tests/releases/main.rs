@@ -37,6 +37,9 @@ use streamgauge_tests::wire::Wire;
 /// On a busy machine, an unoptimised broker takes most of a minute to start a hundred jobs.
 const TIME_MAX: Duration = Duration::from_secs(180);
 
+/// The variable with the level of the release whose data `earlier.sh` keeps.
+const KEPT_LEVEL: &str = "STREAMGAUGE_KEPT_LEVEL";
+
 /// One partition of everything keeps the directory small. Nothing in it gets too old.
 const SETTINGS: [&str; 6] = [
     "streamgauge.shards=1",
@@ -101,6 +104,15 @@ fn say(broker: &Broker, arguments: &str, input: &str) -> String {
     let mut command = streamgauge();
     command.args(arguments.split(' '));
     command.args(["--bootstrap-server", &broker.bootstrap()]);
+    // A file becomes one batch, while a pipe is cut wherever its reader stalls. The batches decide
+    // whether a revision precedes the next window's result. Files came with level 31.
+    let takes_files = !matches!(env::var(KEPT_LEVEL).as_deref(), Ok("legacy" | "29" | "30"));
+    if arguments.starts_with("produce ") && takes_files {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        fs::write(&file, input).expect("the file can be written");
+        command.arg(file.path());
+        return run(command, TIME_MAX).expect_success(arguments);
+    }
     run_with_input(command, input.as_bytes(), TIME_MAX).expect_success(arguments)
 }
 
@@ -178,7 +190,7 @@ fn levels_from(first: i16) -> impl Iterator<Item = i16> {
 
 /// The level of the release whose data is to be written.
 fn kept_level() -> i16 {
-    let level = env::var("STREAMGAUGE_KEPT_LEVEL").expect("STREAMGAUGE_KEPT_LEVEL is set");
+    let level = env::var(KEPT_LEVEL).expect("STREAMGAUGE_KEPT_LEVEL is set");
     level.parse().expect("a level")
 }
 

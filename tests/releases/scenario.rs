@@ -117,11 +117,12 @@ impl Scenario {
         });
         assert!(
             done.is_some(),
-            "{jobs}\n{} of {} outputs; missing:\n{}\nunexpected:\n{}",
+            "{jobs}\n{} of {} outputs; missing:\n{}\nunexpected:\n{}\nfirst difference: {:?}",
             outputs.lines().count(),
             expected.lines().count(),
             only_in(&expected, &outputs),
             only_in(&outputs, &expected),
+            (outputs.lines().zip(expected.lines())).find(|(got, wanted)| got != wanted),
         );
     }
 
