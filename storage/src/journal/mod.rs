@@ -4,13 +4,13 @@
 //! into one block of the journal, and only that is synced. After a crash, [`replay`] writes them
 //! into the segments again, before any log is opened.
 //!
-//! Each shard has a handle. It queues a block, and gets a ticket for it. A ticket that is run writes
+//! Each shard has a handle. It queues a block, and gets a ticket for it. Running a ticket writes
 //! and syncs the queued blocks of all shards, so the syncs do not grow with the number of shards.
 //!
 //! There are two files. One takes blocks, while a *checkpoint* syncs the segments that the other
 //! one stands in for. Then they change places. They are written over in place, so that a sync need
-//! not wait for the file system's own journal. A checkpoint costs a sync for each segment, so a file
-//! that stands in for many segments grows larger first. It also grows while a checkpoint runs.
+//! not wait for the file system's own journal. A checkpoint costs a sync for each segment, so a
+//! file that stands in for many segments grows larger first. It also grows during a checkpoint.
 //!
 //! A copy counts only while the directory of its log holds an empty file with the copy's *key* in
 //! its name. A log syncs its segment and changes its key before it does anything but append. So a

@@ -150,7 +150,7 @@ pub fn source_warnings(
     find: impl Fn(&str) -> SourceTopic,
     is_compacted: impl Fn(&str) -> bool,
 ) -> Vec<String> {
-    let Ok(plan) = Plan::compile(declaration) else {
+    let Ok(plan) = super::catalogue::plan_of(declaration) else {
         return Vec::new();
     };
     let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use super::catalogue::SourceTopic;
-use super::catalogue::{self, Definition, writer_of};
+use super::catalogue::{self, Definition, plan_of, writer_of};
 use super::change::{Change, check_change};
 pub use super::changelog::source_warnings;
 use super::changelog::upserts_of;
@@ -196,9 +196,10 @@ pub fn compile_over(
             job.topic
         )));
     }
-    definition
-        .own_plan()
-        .map_or_else(|| rules_over_source(job, &find), Ok)
+    definition.own_plan().map(Ok).unwrap_or_else(|| {
+        let rules = definition.view(&find, |_| true, |find| rules_over_source(job, &find));
+        Result::clone(&rules)
+    })
 }
 
 /// Like [`compile_over`], for stored rules whose source may have changed. Rules and annotations
@@ -304,29 +305,31 @@ pub fn rules_plan(
     source: &Declaration,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, Vec<Diagnostic>> {
-    compile_rules_over(alerts, source, &|topic| job_of(find(topic)), |plan| {
+    compile_rules_over(alerts, source, &|topic| job_of(find(topic)), || {
+        let plan = plan_of(source)?;
         let disorder_ms = source_disorder_ms(&plan, find, &Cell::new(CHAIN_JOBS_MAX));
-        (with_stored_layout(plan, source), disorder_ms)
+        Ok((with_stored_layout(&plan, source), disorder_ms))
     })
 }
 
 /// The plan by which charts and PromQL read the results of a job. It shows the job's key as
 /// `group_by`, and must not be run. An error says why the rows are no time series, and what to add.
 pub fn series_plan(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> Result<Plan, String> {
-    let plan = Plan::compile(job).map_err(|mistakes| in_lines(&mistakes).to_string())?;
-    with_stored_layout(plan, job).into_series(job, &|topic| job_of(find(topic)))
+    let plan = plan_of(job).map_err(|mistakes| in_lines(&mistakes).to_string())?;
+    with_stored_layout(&plan, job).into_series(job, &|topic| job_of(find(topic)))
 }
 
 /// The layout tells whether several tasks write the rows of a series to one partition.
-fn with_stored_layout(plan: Plan, job: &Declaration) -> Plan {
-    match plan.writes_records() {
-        true => plan.clone().laid_out(&job.text).unwrap_or(plan),
-        false => plan,
-    }
+fn with_stored_layout(plan: &Plan, job: &Declaration) -> Plan {
+    let laid_out = plan
+        .writes_records()
+        .then(|| plan.clone().laid_out(&job.text).ok());
+    laid_out.flatten().unwrap_or_else(|| plan.clone())
 }
 
-fn job_of(topic: SourceTopic) -> Option<Declaration> {
-    writer_of(&topic)?.job().map(|job| Declaration::clone(job))
+fn job_of(topic: SourceTopic) -> Option<(Arc<Declaration>, Arc<Plan>)> {
+    let writer = writer_of(&topic)?;
+    writer.job().cloned().zip(writer.plan().cloned())
 }
 
 /// Compiles a job without rules so that it takes the revisions of its source, if that has any.

@@ -32,7 +32,10 @@ enum Growth<'p> {
 /// A warning for all state that grows without a bound, with the field that bounds it. A declared
 /// limit that stops the growth counts as a bound.
 pub fn state_warnings(job: &Declaration) -> Vec<Diagnostic> {
-    let plan = job.rules.is_empty().then(|| Plan::compile(job).ok());
+    let plan = job
+        .rules
+        .is_empty()
+        .then(|| super::catalogue::plan_of(job).ok());
     let Some(plan) = plan.flatten() else {
         return Vec::new();
     };

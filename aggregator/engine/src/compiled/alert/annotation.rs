@@ -14,7 +14,7 @@ pub(super) struct Names<'n> {
     pub columns: Option<&'n [&'n str]>,
 }
 
-/// What stands for the names. Anything may be missing.
+/// The values of the names. Any of them may be missing.
 #[derive(Default)]
 pub(super) struct Values<'v> {
     pub labels: BTreeMap<&'v str, &'v str>,

@@ -179,7 +179,9 @@ pub fn compile_rules(
     declaration: &Declaration,
     source: &Declaration,
 ) -> Result<Plan, Vec<Diagnostic>> {
-    compile_rules_over(declaration, source, &|_| None, |source| (source, 0))
+    compile_rules_over(declaration, source, &|_| None, || {
+        Ok((Plan::compile(source)?, 0))
+    })
 }
 
 /// Finds the errors in alert rules that show among some declarations, without a broker.
@@ -192,19 +194,23 @@ pub fn check_rules_among<'d>(
     };
     // The broker will check rules that depend on a job which only it knows.
     let is_known = |topic: &str| declared(topic).is_some();
-    if Plan::compile(source).is_ok_and(|plan| plan.unknown_results(is_known).is_some()) {
+    let plan = Plan::compile(source);
+    if (plan.as_ref()).is_ok_and(|plan| plan.unknown_results(is_known).is_some()) {
         return Ok(());
     }
-    let find = |topic: &str| declared(topic).cloned();
-    compile_rules_over(alerts, source, &find, |source| (source, 0)).map(drop)
+    let find = |topic: &str| {
+        let job = declared(topic)?;
+        Some((Arc::new(job.clone()), Arc::new(Plan::compile(job).ok()?)))
+    };
+    compile_rules_over(alerts, source, &find, || Ok((plan?, 0))).map(drop)
 }
 
-/// `complete` gives the plan of the source its layout, and tells the disorder of that job's input.
+/// `source_plan` returns the plan of `source` with its layout, and the disorder of its input.
 pub(crate) fn compile_rules_over(
     declaration: &Declaration,
     source: &Declaration,
     find: FindJob<'_>,
-    complete: impl FnOnce(Plan) -> (Plan, i64),
+    source_plan: impl FnOnce() -> Result<(Plan, i64), Vec<Diagnostic>>,
 ) -> Result<Plan, Vec<Diagnostic>> {
     let refuse = |reason: String| {
         let place = declaration.rules.first().map(|rule| rule.alert.clone());
@@ -216,7 +222,7 @@ pub(crate) fn compile_rules_over(
             source.topic
         )));
     }
-    let (plan, source_disorder_ms) = complete(Plan::compile(source)?);
+    let (plan, source_disorder_ms) = source_plan()?;
     let series = plan.into_series(source, find).map_err(refuse)?;
     Plan::compile_rules(declaration, &series, source_disorder_ms)
 }

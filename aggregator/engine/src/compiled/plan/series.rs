@@ -22,8 +22,8 @@ use crate::windowing::window::WindowAssigner;
 /// Readers take rows that come at any time for sessions with this gap.
 const GAP_MS: i64 = 1_000;
 
-/// Looks up the declaration of the job that makes a topic.
-pub(crate) type FindJob<'f> = &'f dyn Fn(&str) -> Option<Declaration>;
+/// Looks up the job that writes a topic. Alert rules count as none.
+pub(crate) type FindJob<'f> = &'f dyn Fn(&str) -> Option<(Arc<Declaration>, Arc<Plan>)>;
 
 /// The time series of a job that is no aggregation, for rules, charts and PromQL.
 #[derive(Debug)]
@@ -303,9 +303,9 @@ impl Chain<'_> {
 
     /// `None` unless a job makes the topic, and its rows are time series.
     fn series_of(&self, topic: &str) -> Option<Series> {
-        let job = (self.find)(topic).filter(|job| job.topic == topic)?;
+        let found = (self.find)(topic).filter(|(job, _)| job.topic == topic)?;
         self.jobs_left.set(self.jobs_left.get().checked_sub(1)?);
-        let plan = Plan::compile(&job).ok().filter(|it| !it.writes_table())?;
+        let (job, plan) = Some(found).filter(|(_, plan)| !plan.writes_table())?;
         (self.declarations.borrow_mut()).insert(topic.to_owned(), job.text.clone());
         if plan.emission != Emission::OnClose {
             self.early.set(Some(plan.emission));

@@ -14,12 +14,12 @@ use crate::types::regexp::{RegexBudget, from_go};
 const NAMES: &str = "and or not eq ne lt le gt ge len index print printf urlquery toUpper toLower \
                      title trimSpace join match reReplaceAll safeHtml stringSlice date tz humanize \
                      humanize1024 humanizeDuration humanizePercentage humanizeTimestamp";
-/// What is encoded in a part of a URL.
+/// The characters that are percent-encoded in a URL component.
 pub const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 /// For the functions whose result can be a multiple of their arguments.
 const RESULT_BYTES_MAX: usize = 4 << 20;
 
-/// What follows a `%` in `printf`: flags, width, precision and verb.
+/// A format specifier of `printf`: flags, width, precision and verb.
 static VERB: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"^([-+0 ]*)([0-9]{0,2})(\.[0-9]{0,2}|)([%svdqefg])").expect("the pattern is valid")
 });

@@ -23,7 +23,7 @@ pub enum Value<'m> {
     Number(f64),
     /// Functions get the exact number, and the output gets the text.
     Rounded(f64, String),
-    /// A missing value, with its text. It is false, and neither equal to nor ordered with any other.
+    /// A missing value, with its text. It is false, and compares with no other value.
     NoData(&'static str),
     Bool(bool),
     Time(Zoned),

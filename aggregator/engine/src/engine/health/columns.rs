@@ -3,19 +3,18 @@
 use super::fields::{listed, missing_in, paths};
 use super::{Warning, WarningKind};
 use crate::compiled::observed::Observed;
-use crate::compiled::plan::Plan;
 use crate::formats::decode::PathStep;
 use crate::query::declaration::Declaration;
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::diagnostic::did_you_mean;
-use crate::validation::catalogue::{SourceTopic, writer_of};
+use crate::validation::catalogue::{SourceTopic, plan_of, writer_of};
 
 /// Each such field, with its warning. It needs no records.
 pub fn unknown_columns(
     job: &Declaration,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Vec<(String, Warning)> {
-    let Some(plan) = Plan::compile(job).ok().filter(|_| job.rules.is_empty()) else {
+    let Some(plan) = plan_of(job).ok().filter(|_| job.rules.is_empty()) else {
         return Vec::new();
     };
     let (mut observed, mut unknown) = (Observed::default(), Vec::<(String, Warning)>::new());

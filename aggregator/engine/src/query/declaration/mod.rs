@@ -241,7 +241,7 @@ pub struct Declaration {
     /// The lines and columns that `text` puts before SQL that was written without YAML.
     #[schemars(skip)]
     pub(crate) margin: Option<(usize, usize)>,
-    /// What the last comment of the text says.
+    /// The bindings in the trailing comment of the text.
     #[schemars(skip)]
     pub(crate) bindings: bindings::Bindings,
 }

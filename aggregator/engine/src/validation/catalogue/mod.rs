@@ -5,23 +5,26 @@
 //! It lives as long as somebody holds it. A broker's metadata image holds those of all versions of
 //! its jobs. The catalogue itself holds only the newest few, for texts that are being validated.
 
-use std::any::{Any, TypeId};
+use std::any::Any;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use super::documents::{CompileFailure, FILE_NAME, in_lines, parse_with_plans};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, Format, Source};
+use crate::types::diagnostic::Diagnostic;
 
 /// Bounds of the definitions that nobody holds. A definition is many times as large as its text.
 const NEWEST_MAX: usize = 48;
 const NEWEST_TEXT_BYTES_MAX: usize = 48 << 10;
+/// A definition keeps this many views. Rules have one for each version of their source.
+const VIEWS_MAX: usize = 8;
 
 static CATALOGUE: LazyLock<Mutex<Catalogue>> = LazyLock::new(Mutex::default);
 
-/// What is known of the topic that alert rules are judged on.
+/// The state of a topic that a job reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SourceTopic {
     Missing,
@@ -51,6 +54,20 @@ pub fn plan(text: &str) -> Option<Arc<Plan>> {
     Definition::of(text).plan().cloned()
 }
 
+/// The plan of a job, only for inspection. A declaration that is not the catalogue's own, such as
+/// one from a submitted file, is compiled.
+pub(crate) fn plan_of(job: &Declaration) -> Result<Arc<Plan>, Vec<Diagnostic>> {
+    let known = lock(&CATALOGUE).get(&job.text);
+    let compiled = known
+        .as_ref()
+        .and_then(|it| it.compiled.get()?.as_ref().ok());
+    let own = compiled.filter(|it| std::ptr::eq(&*it.declaration, job));
+    match own.and_then(|it| it.plan.clone()) {
+        Some(plan) => Ok(plan),
+        None => Plan::compile(job).map(Arc::new),
+    }
+}
+
 pub(super) fn bindings(text: &str) -> Bindings {
     Definition::of(text).bindings.clone()
 }
@@ -68,7 +85,8 @@ pub struct Definition {
     text: Arc<str>,
     pub(crate) bindings: Bindings,
     compiled: OnceLock<Result<Compiled, CompileFailure>>,
-    views: Mutex<BTreeMap<TypeId, Arc<View>>>,
+    /// The newest comes first.
+    views: Mutex<VecDeque<Arc<View>>>,
 }
 
 struct Compiled {
@@ -79,8 +97,8 @@ struct Compiled {
 /// See [`Definition::view`].
 struct View {
     value: Arc<dyn Any + Send + Sync>,
-    /// The topics that were looked up for the value, as they were then.
-    sources: BTreeMap<String, SourceTopic>,
+    /// The topics that were looked up for the value, in that order and as they were then.
+    sources: Vec<(String, SourceTopic)>,
 }
 
 impl Definition {
@@ -110,8 +128,8 @@ impl Definition {
         self.compiled().as_ref().ok()?.plan.as_ref()
     }
 
-    /// A plan to run. One that caches the schemas of a registry is compiled anew, since the brokers
-    /// of one process may have different registries.
+    /// A plan to run. A plan that caches schemas is compiled again, since the brokers of one
+    /// process may have different registries.
     pub(super) fn own_plan(&self) -> Option<Plan> {
         let has_schemas = |source: &Source| {
             let mut formats = source.key_format.iter().chain([&source.format]);
@@ -131,20 +149,29 @@ impl Definition {
         fits: impl Fn(&T) -> bool,
         make: impl FnOnce(&dyn Fn(&str) -> SourceTopic) -> T,
     ) -> Arc<T> {
-        let known = lock(&self.views).get(&TypeId::of::<T>()).cloned();
-        let known = known.filter(|it| it.sources.iter().all(|(name, was)| find(name) == *was));
-        let known = known.and_then(|it| Arc::clone(&it.value).downcast::<T>().ok());
-        if let Some(known) = known.filter(|it| fits(it)) {
-            return known;
+        let known = lock(&self.views).clone();
+        let current = known.into_iter().find_map(|view| {
+            let value = Arc::clone(&view.value).downcast::<T>().ok()?;
+            let is_unchanged = |(name, was): &(String, _)| find(name) == *was;
+            (fits(&value) && view.sources.iter().all(is_unchanged)).then_some(value)
+        });
+        if let Some(current) = current {
+            return current;
         }
-        let sources = RefCell::new(BTreeMap::new());
+        let sources = RefCell::new(Vec::<(String, SourceTopic)>::new());
         let made = Arc::new(make(&|name| {
             let mut sources = sources.borrow_mut();
-            let found = sources.entry(name.to_owned());
-            found.or_insert_with(|| find(name)).clone()
+            if let Some((_, found)) = sources.iter().find(|(known, _)| known == name) {
+                return found.clone();
+            }
+            let found = find(name);
+            sources.push((name.to_owned(), found.clone()));
+            found
         }));
         let (value, sources) = (made.clone(), sources.into_inner());
-        lock(&self.views).insert(TypeId::of::<T>(), Arc::new(View { value, sources }));
+        let mut views = lock(&self.views);
+        views.push_front(Arc::new(View { value, sources }));
+        views.truncate(VIEWS_MAX);
         made
     }
 
@@ -184,8 +211,12 @@ struct Catalogue {
 }
 
 impl Catalogue {
+    fn get(&self, text: &str) -> Option<Arc<Definition>> {
+        self.by_text.get(text)?.upgrade()
+    }
+
     fn get_or_insert(&mut self, text: &str) -> Arc<Definition> {
-        if let Some(known) = self.by_text.get(text).and_then(Weak::upgrade) {
+        if let Some(known) = self.get(text) {
             return known;
         }
         if self.by_text.len() == self.by_text.capacity() {

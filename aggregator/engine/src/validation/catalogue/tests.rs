@@ -2,7 +2,7 @@ use std::cell::Cell;
 
 use super::*;
 use crate::formats::decode::DecodeError;
-use crate::validation::check::compile;
+use crate::validation::check::{compile, compile_over};
 
 fn text(topic: &str, format: &str) -> String {
     format!(
@@ -62,5 +62,36 @@ fn a_view_is_made_again_only_after_a_change_of_what_it_has_looked_up() {
     assert_eq!(view("", true), (true, 1));
     assert_eq!(view("other", true), (true, 1));
     assert_eq!(view("s", true), (false, 2));
+    assert_eq!(view("", true), (true, 2));
     assert_eq!(view("s", false), (false, 3));
+    for _ in 0..2 * VIEWS_MAX {
+        view("s", false);
+    }
+    assert_eq!(lock(&definition.views).len(), VIEWS_MAX);
+}
+
+#[test]
+fn rules_are_compiled_once_for_each_version_of_their_source() {
+    let rules = "topic: once\nfrom: { topic: t }\nrules: [{ alert: High, expr: n > 1 }]\n";
+    let _held = Definition::of(rules);
+    let over = |source: &str| {
+        let plan = compile_over("once", rules, |_| SourceTopic::of(Some(source)));
+        plan.map(|plan| plan.rules.unwrap())
+    };
+    let (present, next) = (text("t", "json"), text("t", "json").replace("1m", "5m"));
+    let [first, second] = [&present, &next].map(|source| over(source).unwrap());
+    assert!(!Arc::ptr_eq(&first, &second));
+    assert!(over(&present.replace("n: sum", "m: sum")).is_err());
+    assert!(Arc::ptr_eq(&first, &over(&present).unwrap()));
+    assert!(Arc::ptr_eq(&second, &over(&next).unwrap()));
+}
+
+#[test]
+fn only_the_stored_declaration_gets_the_stored_plan() {
+    let stored = Definition::of(&text("stored", "json"));
+    let job = stored.job().unwrap();
+    assert!(Arc::ptr_eq(&plan_of(job).unwrap(), stored.plan().unwrap()));
+    let mut edited = Declaration::clone(job);
+    edited.topic = "edited".to_owned();
+    assert_eq!(plan_of(&edited).unwrap().topic, "edited");
 }

@@ -12,17 +12,16 @@ pub mod fold;
 pub mod merge;
 mod tables;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
+use streamgauge_engine::catalogue::{Definition, SourceTopic};
 use streamgauge_engine::check::compile;
 use streamgauge_engine::plan::Plan;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use crate::config::JobsConfig;
 use crate::partitions::cluster::JobCluster;
@@ -33,8 +32,6 @@ use tables::GuestTables;
 
 /// How long a request may take, beside the time for which it asks to be held.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// A plan that no request has named for this long is dropped.
-const PLAN_KEPT_FOR: Duration = Duration::from_secs(60);
 const QUEUED_MAX: usize = 256;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,8 +68,8 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 struct Host {
     cluster: Arc<dyn JobCluster>,
     config: JobsConfig,
-    /// By declaration, each with the time of its last use.
-    plans: Mutex<BTreeMap<String, (Arc<Plan>, Instant)>>,
+    /// Identifies this broker's plans in the catalogue, since they cache its registry's schemas.
+    identity: Arc<()>,
     merges: GuestMerges,
     tables: GuestTables,
 }
@@ -88,7 +85,7 @@ pub async fn serve(
     let host = Arc::new(Host {
         cluster,
         config,
-        plans: Mutex::default(),
+        identity: Arc::default(),
         merges: GuestMerges::default(),
         tables: GuestTables::default(),
     });
@@ -127,14 +124,14 @@ impl Host {
         if let Some(reason) = self.cluster.pause_reason(topic) {
             return Err(reason);
         }
-        let mut plans = self.plans.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((plan, used_at)) = plans.get_mut(declaration) {
-            *used_at = Instant::now();
-            return Ok(Arc::clone(plan));
-        }
-        plans.retain(|_, (_, used_at)| used_at.elapsed() < PLAN_KEPT_FOR);
-        let plan = Arc::new(compile(topic, declaration)?.laid_out(declaration)?);
-        plans.insert(declaration.to_owned(), (Arc::clone(&plan), Instant::now()));
-        Ok(plan)
+        let view = Definition::of(declaration).view(
+            &|_| SourceTopic::Missing,
+            |(owner, _): &(Arc<()>, _)| Arc::ptr_eq(owner, &self.identity),
+            |_| {
+                let plan = compile(topic, declaration).and_then(|it| it.laid_out(declaration));
+                (Arc::clone(&self.identity), plan.map(Arc::new))
+            },
+        );
+        view.1.clone()
     }
 }
