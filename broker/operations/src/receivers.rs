@@ -62,7 +62,8 @@ fn without_receivers(jobs: &[Declaration]) -> Option<(String, String)> {
     if let more @ 1.. = unheard.len().saturating_sub(NAMED_RULES_MAX) {
         names += &format!(" and {more} more");
     }
-    let text = format!("rule {names} would notify nobody: no receivers are configured");
+    let noun = if unheard.len() == 1 { "rule" } else { "rules" };
+    let text = format!("{noun} {names} would notify nobody: no receivers are configured");
     let help = format!("add `notify: [ops]`, {}", first_receiver("ops"));
     Some((unheard.first()?.0.topic.clone(), with_help(text, help)))
 }

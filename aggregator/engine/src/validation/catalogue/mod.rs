@@ -19,7 +19,8 @@ use crate::types::diagnostic::Diagnostic;
 /// Bounds of the definitions that nobody holds. A definition is many times as large as its text.
 const NEWEST_MAX: usize = 48;
 const NEWEST_TEXT_BYTES_MAX: usize = 48 << 10;
-/// A definition keeps this many views. Rules have one for each version of their source.
+/// A definition keeps this many views of all types, and evicts the least recently used. Rules have
+/// one for each version of their source.
 const VIEWS_MAX: usize = 8;
 
 static CATALOGUE: LazyLock<Mutex<Catalogue>> = LazyLock::new(Mutex::default);
@@ -85,7 +86,7 @@ pub struct Definition {
     text: Arc<str>,
     pub(crate) bindings: Bindings,
     compiled: OnceLock<Result<Compiled, CompileFailure>>,
-    /// The newest comes first.
+    /// The most recently used comes first.
     views: Mutex<VecDeque<Arc<View>>>,
 }
 
@@ -143,36 +144,32 @@ impl Definition {
 
     /// A value that depends on this job and on the topics that `make` looks up, such as the plan of
     /// alert rules. It is made again when one of these topics has changed, or if `fits` rejects it.
+    /// Two threads may each make one, and a view may be evicted, so its identity is not stable.
     pub fn view<T: Any + Send + Sync>(
         &self,
         find: &dyn Fn(&str) -> SourceTopic,
         fits: impl Fn(&T) -> bool,
         make: impl FnOnce(&dyn Fn(&str) -> SourceTopic) -> T,
     ) -> Arc<T> {
+        // Each topic is looked up once, so that the caller sees the topics that the value has.
+        let (found, used) = (RefCell::default(), RefCell::default());
+        let find = |name: &str| remembered(&found, name, find);
         let known = lock(&self.views).clone();
         let current = known.into_iter().find_map(|view| {
             let value = Arc::clone(&view.value).downcast::<T>().ok()?;
             let is_unchanged = |(name, was): &(String, _)| find(name) == *was;
-            (fits(&value) && view.sources.iter().all(is_unchanged)).then_some(value)
+            (fits(&value) && view.sources.iter().all(is_unchanged)).then_some((view, value))
         });
-        if let Some(current) = current {
-            return current;
-        }
-        let sources = RefCell::new(Vec::<(String, SourceTopic)>::new());
-        let made = Arc::new(make(&|name| {
-            let mut sources = sources.borrow_mut();
-            if let Some((_, found)) = sources.iter().find(|(known, _)| known == name) {
-                return found.clone();
-            }
-            let found = find(name);
-            sources.push((name.to_owned(), found.clone()));
-            found
-        }));
-        let (value, sources) = (made.clone(), sources.into_inner());
+        let (view, value) = current.unwrap_or_else(|| {
+            let made = Arc::new(make(&|name| remembered(&used, name, &find)));
+            let (value, sources) = (made.clone(), used.take());
+            (Arc::new(View { value, sources }), made)
+        });
         let mut views = lock(&self.views);
-        views.push_front(Arc::new(View { value, sources }));
+        views.retain(|it| !Arc::ptr_eq(it, &view));
+        views.push_front(view);
         views.truncate(VIEWS_MAX);
-        made
+        value
     }
 
     fn compiled(&self) -> &Result<Compiled, CompileFailure> {
@@ -190,6 +187,20 @@ impl Definition {
             }
         })
     }
+}
+
+/// Looks a topic up unless `known` has it, and adds it there.
+fn remembered(
+    known: &RefCell<Vec<(String, SourceTopic)>>,
+    name: &str,
+    find: &dyn Fn(&str) -> SourceTopic,
+) -> SourceTopic {
+    if let Some((_, topic)) = known.borrow().iter().find(|(it, _)| it == name) {
+        return topic.clone();
+    }
+    let topic = find(name);
+    known.borrow_mut().push((name.to_owned(), topic.clone()));
+    topic
 }
 
 impl PartialEq for Definition {

@@ -65,7 +65,8 @@ fn a_view_is_made_again_only_after_a_change_of_what_it_has_looked_up() {
     assert_eq!(view("", true), (true, 2));
     assert_eq!(view("s", false), (false, 3));
     for _ in 0..2 * VIEWS_MAX {
-        view("s", false);
+        let (_, before) = view("s", false);
+        assert_eq!(view("", true), (true, before), "a view in use stays");
     }
     assert_eq!(lock(&definition.views).len(), VIEWS_MAX);
 }

@@ -126,12 +126,18 @@ impl Host {
         }
         let view = Definition::of(declaration).view(
             &|_| SourceTopic::Missing,
-            |(owner, _): &(Arc<()>, _)| Arc::ptr_eq(owner, &self.identity),
+            |(owner, name, _): &(Arc<()>, String, _)| {
+                Arc::ptr_eq(owner, &self.identity) && name == topic
+            },
             |_| {
                 let plan = compile(topic, declaration).and_then(|it| it.laid_out(declaration));
-                (Arc::clone(&self.identity), plan.map(Arc::new))
+                (
+                    Arc::clone(&self.identity),
+                    topic.to_owned(),
+                    plan.map(Arc::new),
+                )
             },
         );
-        view.1.clone()
+        view.2.clone()
     }
 }

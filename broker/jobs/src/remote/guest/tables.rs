@@ -20,7 +20,7 @@ pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct GuestTables(Mutex<BTreeMap<(Uuid, String), (Shared, Instant)>>);
 
-type Shared = Arc<tokio::sync::Mutex<(TableLoader, TableMemory)>>;
+type Shared = Arc<tokio::sync::Mutex<(Arc<Plan>, TableLoader, TableMemory)>>;
 
 impl GuestTables {
     pub fn expire(&self) {
@@ -47,15 +47,17 @@ pub(super) async fn provide(
     let job = (internal.topic_id, request.declaration.clone());
     let new = || {
         let memory = TableMemory::new(&host.cluster, &request.topic);
-        let tables = (TableLoader::new(Arc::clone(plan)), memory);
+        let tables = (Arc::clone(plan), TableLoader::new(Arc::clone(plan)), memory);
         (Arc::new(tokio::sync::Mutex::new(tables)), Instant::now())
     };
     let shared = Arc::clone(&host.tables.lock().entry(job.clone()).or_insert_with(new).0);
     let mut held = shared.lock_owned().await;
-    let (loader, memory) = &mut *held;
+    // The loader reads the schemas of its own plan, which need not be that of this request.
+    let (plan, loader, memory) = &mut *held;
+    plan.schemas.forget_unknown();
     loader.seek(extents, watermark);
     let registry = &*host.config.registry;
-    let loading = tables::load(loader, (plan, &request.inputs), registry, memory);
+    let loading = tables::load(loader, (&*plan, &request.inputs), registry, memory);
     loading.await.map_err(|error| error.to_string())?;
     loader.verify();
     memory.count(loader.tables());

@@ -176,7 +176,8 @@ trait Stage: Debug + Send {
         None
     }
 
-    /// Declares that the stage belongs to a query, and that no row follows its first report.
+    /// Declares that the stage belongs to a query, and gets no row after its first report. It may
+    /// then spill its groups in the order of that report.
     fn report_once(&mut self) {}
 
     /// Adds a row that combine has pre-aggregated. See [`Operator::add`].

@@ -285,10 +285,12 @@ proptest! {
     fn a_store_over_runs_behaves_like_a_map_with_timers(
         actions in prop::collection::vec(action(), 0..300),
         chunk_bytes in prop_oneof![Just(24), Just(300), Just(1 << 18)],
+        copies_values: bool,
     ) {
         let (mut rig, mut model) = (Rig::new(chunk_bytes), Model::default());
         let last = [Action::Reopen, Action::Scan, Action::Expire(9)];
         for (number, action) in actions.into_iter().chain(last).enumerate() {
+            rig.store.copies_values = copies_values;
             act(&mut rig, &mut model, number, action);
             // A later run may have a key that this finds to be absent.
             rig.store.prefetch(&[&[(number % 24) as u8], &[(number * 7 % 24) as u8]]);
