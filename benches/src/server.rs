@@ -127,15 +127,17 @@ impl Server {
 
     /// The same with another build of Streamgauge, if one is named.
     pub fn start_binary(peer: Peer, binary: Option<&Path>, settings: &[String]) -> Option<Server> {
-        Self::start_in_environment(peer, binary, settings, Vec::new())
+        Self::start_in_environment(peer, binary, settings, Vec::new(), "benches")
     }
 
-    /// The same with further environment variables.
+    /// The same with further environment variables. `parent` gets the broker's directory, and is
+    /// below the target directory unless it is absolute.
     pub fn start_in_environment(
         peer: Peer,
         binary: Option<&Path>,
         settings: &[String],
         environment: Vec<(&'static str, PathBuf)>,
+        parent: &str,
     ) -> Option<Server> {
         let mut settings = settings.to_vec();
         let (kind, program): (_, Program) = match peer {
@@ -157,7 +159,7 @@ impl Server {
         });
         static STARTED: AtomicUsize = AtomicUsize::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
-        let directory = empty_directory("benches", &format!("{}-{number}", peer.name()));
+        let directory = empty_directory(parent, &format!("{}-{number}", peer.name()));
         let broker = Broker::start_in(directory, kind, program, settings);
         Some(Server { peer, broker })
     }

@@ -21,6 +21,9 @@ const TOPIC: &str = "load";
 const TIME_MAX: Duration = Duration::from_secs(120);
 /// As in `slow_disk.c`.
 const SYNC_MS: f64 = 1.5;
+/// An emulated sync writes nothing back. On a real disk, the kernel would later write a gigabyte
+/// at once, and that stall would decide the p99.
+const DATA_PARENT: &str = "/dev/shm/streamgauge-benches";
 
 type Figures = Vec<(String, f64)>;
 type Part = fn(&Volume, Peer, Column) -> Option<Figures>;
@@ -141,7 +144,7 @@ impl Volume {
             ("LD_PRELOAD", self.library.clone()),
             ("SLOW_DISK_COUNTER", self.counter.clone()),
         ];
-        let server = Server::start_in_environment(peer, None, settings, environment)?;
+        let server = Server::start_in_environment(peer, None, settings, environment, DATA_PARENT)?;
         let mut create = streamgauge();
         create.args([
             "topic",
