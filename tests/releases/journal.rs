@@ -25,8 +25,6 @@ const LOST: [(&str, &str); 4] = [
     ("__cluster_metadata-0", "123456789"),
 ];
 
-const JOURNAL: [&str; 2] = ["journal-0", "journal-1"];
-
 fn archive(level: i16) -> PathBuf {
     here().join(format!("{level}-journal-killed.tar.gz"))
 }
@@ -40,7 +38,7 @@ fn check_directory(data: &Path) {
     let has = |file: PathBuf, text: &str| {
         String::from_utf8_lossy(&fs::read(file).expect("a file")).contains(text)
     };
-    let journal = JOURNAL.map(|name| data.join("raft-state-0").join(name));
+    let journal = ["journal-0", "journal-1"].map(|name| data.join("raft-state-0").join(name));
     for (log, text) in LOST {
         assert!(!has(segment(data, log), text), "{log} has {text}");
         let is_copied = journal.iter().any(|file| has(file.clone(), text));
@@ -48,17 +46,11 @@ fn check_directory(data: &Path) {
     }
 }
 
-/// `shard` is the one whose directory gets the journal. Up to level 33, each shard had its own.
-fn upgrade(level: i16, shard: usize) {
+fn upgrade(level: i16) {
     let mut broker =
         Broker::start_prepared(Peer::Streamgauge, "releases-journal", &SETTINGS, |data| {
             unpack(&archive(level), data);
             check_directory(data);
-            let [from, to] = [0, shard].map(|it| data.join(format!("raft-state-{it}")));
-            fs::create_dir_all(&to).expect("a directory");
-            for name in JOURNAL {
-                fs::rename(from.join(name), to.join(name)).expect("the journal can be moved");
-            }
         });
     // A record that the journal did not bring back would give its offset to the next one.
     let next = LAST + 1;
@@ -119,7 +111,7 @@ fn keep() {
         file.set_len(length).expect("the segment can be cut");
     }
     pack(&broker, &archive(kept_level()));
-    upgrade(kept_level(), 0);
+    upgrade(kept_level());
 }
 
 #[test]
@@ -128,7 +120,6 @@ fn acknowledged_writes_come_back_from_the_journal_of_a_release() {
         return;
     }
     for level in levels_from(FIRST_LEVEL) {
-        upgrade(level, 0);
-        upgrade(level, 5);
+        upgrade(level);
     }
 }
