@@ -177,6 +177,31 @@ fn a_late_record_is_shown_with_the_watermark_that_it_missed() {
 }
 
 #[test]
+fn a_job_that_is_created_again_at_once_shows_nothing_of_the_deleted_one() {
+    let mut world = World::new(1, 1, 1);
+    world.close();
+    let text = format!("{{\"t\":{BASE_MS},\"k\":\"a\",\"v\":1}}");
+    let late = BatchBuilder::new().record(BASE_MS, None, Some(text.as_bytes()));
+    let log = world.cluster.partition("events", 0);
+    log.append_committed(late.build().unwrap());
+    let cluster = Arc::clone(&world.cluster);
+    world.live(|statuses, _, _| async move {
+        status_when(&statuses, |job| job.summary().late == 1).await;
+        for topic in ["sums", "sums-late", "sums-dead"] {
+            cluster.delete(topic);
+        }
+        cluster.create("sums", 1, Some(DECLARATION));
+        let job = status_when(&statuses, |job| job.state != JobState::Running).await;
+        assert_eq!(job.state, JobState::Waiting);
+        assert_eq!((job.summary().late, job.latest_late), (0, None));
+        assert!(job.merges.is_empty() && job.sources.is_empty());
+
+        let job = status_when(&statuses, |job| job.summary().late == 1).await;
+        assert_eq!((job.restarts, job.last_failure), (0, None));
+    });
+}
+
+#[test]
 fn a_declaration_that_this_version_refuses_is_listed_with_its_mistakes() {
     let world = World::new(1, 1, 1);
     world

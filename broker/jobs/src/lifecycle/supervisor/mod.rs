@@ -17,6 +17,7 @@ use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, j
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::discovery::report_new_topics;
 use super::job::run_job;
@@ -146,6 +147,8 @@ struct Supervisor {
 }
 
 struct SupervisedJob {
+    /// The derived topic. It changes when a topic is deleted and created again.
+    topic_id: Uuid,
     compiled: Compiled,
     /// Since when the version, which is to end, has been waiting.
     stuck_since: Option<Instant>,
@@ -173,7 +176,7 @@ impl Supervisor {
         let declared = self.cluster.derived_topics();
         // Compile all of them first: a job needs to know the one that makes its source topic.
         for (key, topic, version) in versions(&declared) {
-            self.compile(&key, version);
+            self.compile(&key, topic, version);
             let changelog = self
                 .jobs
                 .get(&key)
@@ -195,12 +198,21 @@ impl Supervisor {
         self.drop_undeclared(&keys(&declared)).await;
     }
 
-    fn compile(&mut self, key: &JobKey, version: &Version) {
+    fn compile(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
         let compile = || Compiled::new(&*self.cluster, &key.0, version);
         let job = self
             .jobs
             .entry(key.clone())
-            .or_insert_with(|| SupervisedJob::new(compile()));
+            .or_insert_with(|| SupervisedJob::new(topic.topic_id, compile()));
+        if job.topic_id != topic.topic_id {
+            // The deleted topic's job keeps its own status while it stops.
+            self.statuses.remove(key);
+            job.stop.send_replace(true);
+            *job = SupervisedJob {
+                running: job.running.take(),
+                ..SupervisedJob::new(topic.topic_id, compile())
+            };
+        }
         if !job.compiled.is_current(&*self.cluster, version) {
             self.statuses.cell(key).forget_unused_records();
             job.compiled = compile();
@@ -211,7 +223,7 @@ impl Supervisor {
 
     async fn reconcile_job(&mut self, key: &JobKey, topic: &DerivedTopic, version: &Version) {
         // A source may have been created while the jobs before this one were prepared.
-        self.compile(key, version);
+        self.compile(key, topic, version);
         let Some(job) = self.jobs.get_mut(key) else {
             return;
         };
@@ -403,6 +415,9 @@ impl Supervisor {
             return;
         };
         let spec = job.running.take();
+        if (spec.as_ref()).is_some_and(|spec| spec.derived.topic_id != job.topic_id) {
+            return;
+        }
         let status = self.statuses.cell(&key);
         let (name, version) = key;
         if spec
@@ -446,6 +461,8 @@ impl Supervisor {
                             .map_err(JobError::Retry)
                     });
                 }
+                status.set(JobState::Waiting, Some(&error.to_string()));
+                return;
             }
         }
         let reason = error.to_string();
@@ -516,8 +533,9 @@ impl Supervisor {
 }
 
 impl SupervisedJob {
-    fn new(compiled: Compiled) -> SupervisedJob {
+    fn new(topic_id: Uuid, compiled: Compiled) -> SupervisedJob {
         SupervisedJob {
+            topic_id,
             compiled,
             stuck_since: None,
             running: None,
