@@ -119,7 +119,8 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     text_of(&bytes).map_err(io::Error::other)
 }
 
-/// The text of a file in UTF-8 or UTF-16, without its byte order mark.
+/// The text of a file in UTF-8 or UTF-16, without its byte order mark. If all lines end in CR
+/// alone, they get LF instead.
 pub(super) fn text_of(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |unit_of: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
@@ -136,5 +137,9 @@ pub(super) fn text_of(bytes: &[u8]) -> Result<String, String> {
             format!("line {line} is not UTF-8; save the file as UTF-8")
         })?,
     };
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    let text = text.trim_start_matches('\u{feff}');
+    Ok(match text.contains('\n') {
+        true => text.to_owned(),
+        false => text.replace('\r', "\n"),
+    })
 }

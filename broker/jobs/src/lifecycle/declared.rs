@@ -381,6 +381,16 @@ mod tests {
     }
 
     #[test]
+    fn lines_may_end_in_a_carriage_return_alone() {
+        let text = format!("# Two jobs\n{TEXT}---\n{}", TEXT.replace(": a\n", ": b\n"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, text.replace('\n', "\r")).unwrap();
+        let declared = Declared::read(&[file.path().to_owned()]).declarations;
+        let texts = Vec::from_iter(declared.iter().map(|(_, job)| job.text.as_str()));
+        assert_eq!((texts.len(), texts.concat()), (2, text));
+    }
+
+    #[test]
     fn only_what_differs_is_changed() {
         let declaration = Declaration::parse_all(TEXT, "f").unwrap().remove(0);
         let mut in_force = configs_of(&declaration);
