@@ -51,7 +51,7 @@ pub async fn warnings(mut client: Client, jobs: &[Declaration]) -> Vec<(String, 
     warnings
 }
 
-/// One warning for all rules that name no receiver, with the topic of the first.
+/// The rules that name no receiver get one warning, under the topic of the first.
 fn without_receivers(jobs: &[Declaration]) -> Option<(String, String)> {
     let rules = jobs
         .iter()
