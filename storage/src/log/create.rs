@@ -116,10 +116,6 @@ impl Log {
         // The snapshot describes what the group has committed, so it is true of the old log, too,
         // if a crash comes now.
         self.write_producer_snapshot(producers, checkpoint.producers_offset)?;
-        // The checkpoint's name must not reach the disk without the snapshot's.
-        self.disk
-            .sync_dir(&self.directory)
-            .map_err(|error| self.io_error("sync", error))?;
         checkpoint.write(&*self.disk, &self.directory)?;
         // From here on there is no way back to the old log.
         self.failed = true;

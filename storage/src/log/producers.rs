@@ -25,7 +25,8 @@ struct Replay {
 }
 
 impl Log {
-    /// Saves the state at `offset`, up to which all batches have been applied to it.
+    /// Saves the state at `offset`, up to which all batches have been applied to it. It is durable
+    /// when this returns, so that older snapshots and segments can be removed.
     pub fn write_producer_snapshot(
         &self,
         state: &ProducerState,
@@ -35,6 +36,7 @@ impl Log {
         self.save_aborted()?;
         let path = self.directory.join(file_name(offset, SUFFIX));
         replace_file(&*self.disk, &path, &state.to_snapshot())
+            .and_then(|()| self.disk.sync_dir(&self.directory))
             .map_err(|error| StorageError::io("write", &path, error))?;
         let mut offsets = self.snapshot_offsets()?;
         offsets.truncate(offsets.len().saturating_sub(SNAPSHOTS_KEPT));

@@ -630,7 +630,6 @@ fn a_snapshot_of_producers_that_the_power_took_is_removed() {
     append(&mut log, 1, 2);
     let state = ProducerState::new();
     log.write_producer_snapshot(&state, 4).unwrap();
-    shared.sync_dir(&directory).unwrap();
     disk.crash(&mut || 0);
 
     let (mut log, _) = open(&shared, &directory);
@@ -641,6 +640,25 @@ fn a_snapshot_of_producers_that_the_power_took_is_removed() {
     disk.crash(&mut || 0);
     let (log, _) = open(&shared, &directory);
     assert_eq!(log.producer_snapshot_offset().unwrap(), -1);
+}
+
+#[test]
+fn a_snapshot_of_producers_survives_a_power_failure() {
+    for newest in 1..=3 {
+        let (disk, shared) = sim();
+        let directory = directory();
+        let mut log = create(&shared, &directory);
+        append(&mut log, 1, 4);
+        sync(&mut log);
+        for offset in 1..=newest {
+            log.write_producer_snapshot(&ProducerState::new(), offset)
+                .unwrap();
+        }
+        // No name survives unless it was synced.
+        disk.crash(&mut || 1);
+        let (log, _) = open(&shared, &directory);
+        assert_eq!(log.producer_snapshot_offset().unwrap(), newest);
+    }
 }
 
 #[test]
