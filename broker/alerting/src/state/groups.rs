@@ -122,6 +122,7 @@ impl State {
         (told.at, told.tried_at) = (told.at.min(now_ms), told.tried_at.min(now_ms));
         for id in members.iter() {
             if let Some(alert) = self.alerts.get_mut(id) {
+                (self.inhibitions).clamp_times(&self.routing.inhibit_rules, *id, alert, now_ms);
                 alert.changed_at = alert.changed_at.min(now_ms);
             }
         }

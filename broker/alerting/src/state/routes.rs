@@ -9,7 +9,7 @@ use super::intake::Latest;
 use crate::alert::{AlertId, Change, State as AlertState};
 use crate::policy::{Manner, Policy};
 use crate::records::{Alert, GroupKey};
-use crate::routing::inhibition::{Source, Sources};
+use crate::routing::inhibition::{InhibitRule, Source, Sources};
 use crate::routing::{Destination, Route};
 
 #[derive(Debug, Default)]
@@ -34,6 +34,26 @@ pub(super) enum Inhibited {
         at_ms: i64,
         began_ms: i64,
     },
+}
+
+impl Inhibitions {
+    /// Lowers the times that are kept of an alert to `now_ms`. Call this before lowering its own.
+    pub fn clamp_times(&mut self, rules: &[InhibitRule], id: AlertId, alert: &Alert, now_ms: i64) {
+        if alert.changed_at > now_ms && alert.change.state.is_firing() {
+            for (since_ms, is_firing) in [(alert.changed_at, false), (now_ms, true)] {
+                (self.sources).set(rules, Source { since_ms, id }, &alert.change, is_firing);
+            }
+        }
+        if let Some(
+            Inhibited::Since {
+                since_ms: at_ms, ..
+            }
+            | Inhibited::Ended { at_ms, .. },
+        ) = self.targets.get_mut(&id)
+        {
+            *at_ms = now_ms.min(*at_ms);
+        }
+    }
 }
 
 impl State {

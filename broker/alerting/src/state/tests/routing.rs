@@ -253,6 +253,25 @@ fn an_alertmanager_keeps_only_the_inhibited_alerts_that_it_had() {
 }
 
 #[test]
+fn an_inhibition_lasts_as_long_as_its_source_after_the_clock_was_fast() {
+    for changes_leader in [false, true] {
+        let mut world = World::routed(&["route: { receiver: am, routes: [] }", INHIBIT]);
+        world.now += HOUR;
+        world.set(&["db-page", "db-ticket"], Firing);
+        world.now -= HOUR;
+        match changes_leader {
+            true => world.restart(),
+            false => world.step(Event::Tick),
+        }
+        world.pass(10 * MINUTE);
+        assert_eq!(Vec::from_iter(&world.known["am"]), ["db-page"]);
+        world.set(&["db-page"], Resolved);
+        world.pass(2 * MINUTE);
+        assert_eq!(Vec::from_iter(&world.known["am"]), ["db-ticket"]);
+    }
+}
+
+#[test]
 fn an_alertmanager_keeps_an_alert_that_a_new_rule_inhibits() {
     let to_am = "route: { receiver: am, routes: [] }";
     let reload: &dyn Fn(&mut World) = &|world| world.reload(&[to_am, INHIBIT]);
