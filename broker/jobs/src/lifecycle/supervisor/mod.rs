@@ -257,8 +257,10 @@ impl Supervisor {
         if let Err(reason) = self.check_bindings(key, topic, version).await {
             return self.hold(key, reason, &status);
         }
-        if self.asks_for_replan(key, topic, version).await {
-            return;
+        match self.asks_for_replan(key, topic, version).await {
+            Ok(false) => {}
+            Ok(true) => return,
+            Err(reason) => return self.hold(key, reason, &status),
         }
         if let Some(reason) = misfit {
             return self.hold(key, NotYet::Failed(reason), &status);
@@ -455,10 +457,15 @@ impl Supervisor {
                     let cluster = Arc::clone(&self.cluster);
                     let internal = spec.internal.topic_id;
                     self.tasks.spawn(async move {
-                        cluster
-                            .delete_topic(internal)
-                            .await
-                            .map_err(JobError::Retry)
+                        if let Err(reason) = cluster.delete_topic(internal).await {
+                            let topic = spec.internal_name();
+                            logging::warn!(
+                                topic,
+                                reason,
+                                "internal topic of a deleted topic cannot be deleted"
+                            );
+                        }
+                        Ok(())
                     });
                 }
                 status.set(JobState::Waiting, Some(&error.to_string()));

@@ -85,13 +85,14 @@ impl Supervisor {
         }
     }
 
-    /// Returns true if the controller has replaced the version; see [`replan`].
+    /// Returns true if the controller has replaced the version; see [`replan`]. A version that has not
+    /// begun waits for that answer, since it would count each revision as a new record.
     pub(super) async fn asks_for_replan(
         &mut self,
         key: &JobKey,
         topic: &DerivedTopic,
         version: &Version,
-    ) -> bool {
+    ) -> Result<bool, NotYet> {
         let compiled = self.jobs.get(key).map(|job| &job.compiled);
         let compiled = compiled.filter(|_| topic.versions.all().last() == Some(version));
         let Some(Compiled {
@@ -100,7 +101,7 @@ impl Supervisor {
             ..
         }) = compiled
         else {
-            return false;
+            return Ok(false);
         };
         let asking = async {
             let now_ms = (self.config.clock)();
@@ -119,13 +120,17 @@ impl Supervisor {
         if asked != Ok(false) {
             self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
         }
-        asked.unwrap_or_else(|reason| {
+        asked.or_else(|reason| {
+            let internal = aggregation_topic(&topic.name, version.number);
+            if topic.versions.is_only(version.number) && self.cluster.topic(&internal).is_none() {
+                return Err(NotYet::Waiting(reason));
+            }
             logging::warn!(
                 topic = topic.name,
                 reason,
                 "no new version can take the source's revisions"
             );
-            false
+            Ok(false)
         })
     }
 
