@@ -133,7 +133,8 @@ pub(super) fn text_of(bytes: &[u8]) -> Result<String, String> {
         [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes)?,
         _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
             let before = bytes.iter().take(error.utf8_error().valid_up_to());
-            let line = before.filter(|byte| **byte == b'\n').count() + 1;
+            let line_end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
+            let line = before.filter(|byte| **byte == line_end).count() + 1;
             format!("line {line} is not UTF-8; save the file as UTF-8")
         })?,
     };

@@ -388,6 +388,8 @@ mod tests {
         let declared = Declared::read(&[file.path().to_owned()]).declarations;
         let texts = Vec::from_iter(declared.iter().map(|(_, job)| job.text.as_str()));
         assert_eq!((texts.len(), texts.concat()), (2, text));
+        let latin1 = text_of(b"topic: a\r# K\xf6ln\r").unwrap_err();
+        assert!(latin1.starts_with("line 2 "), "{latin1}");
     }
 
     #[test]
