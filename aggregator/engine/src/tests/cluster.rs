@@ -23,6 +23,8 @@ pub struct Cluster {
     runs: Option<Arc<MemoryRuns>>,
     pub mergers: Vec<Merger<Plan>>,
     logs: Vec<Vec<Vec<Bytes>>>,
+    /// The first times in the batches' tallies, by partition and offset.
+    first_times: BTreeMap<(usize, i64), i64>,
     /// For each partition: the offset up to which it has been applied, also before a restore.
     reached: Vec<i64>,
     /// For each partition: a snapshot of everything, and those of the changes since.
@@ -53,6 +55,7 @@ impl Cluster {
             runs: (seed % 4 == 1).then(|| Arc::new(MemoryRuns::new(200))),
             mergers: Vec::new(),
             logs: vec![Vec::new(); count],
+            first_times: BTreeMap::new(),
             reached: vec![0; count],
             snapshots: vec![Vec::new(); count],
             written: BTreeMap::new(),
@@ -61,6 +64,13 @@ impl Cluster {
         };
         cluster.mergers = (0..count).map(|at| cluster.restore(at)).collect();
         cluster
+    }
+
+    /// See [`Merger::note_first_time`]. The time belongs to the batch that is appended next.
+    pub fn note_first_time(&mut self, partition: i32, time_ms: Option<i64>) {
+        let at = partition as usize;
+        let place = (at, self.logs[at].len() as i64);
+        self.first_times.extend(time_ms.map(|it| (place, it)));
     }
 
     pub fn append(&mut self, partition: i32, records: Vec<Bytes>) {
@@ -132,6 +142,8 @@ impl Cluster {
     fn apply(&mut self, at: usize) {
         let offset = self.mergers[at].next_offset();
         self.reached[at] = self.reached[at].max(offset + 1);
+        let times = self.first_times.range((at, 0)..=(at, offset));
+        self.mergers[at].note_first_time(times.map(|(_, time)| *time).min());
         let records = self.logs[at][offset as usize].clone();
         let values = Vec::from_iter(records.iter().map(|record| &record[..]));
         let mut next = Some(self.mergers[at].apply(offset, offset + 1, &values).unwrap());

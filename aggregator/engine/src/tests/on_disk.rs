@@ -73,6 +73,14 @@ impl OnDisk {
         on_disk
     }
 
+    /// See [`Merger::note_first_time`].
+    pub fn note_first_time(&mut self, time_ms: Option<i64>) {
+        self.merger.note_first_time(time_ms);
+        if let Some(sliced) = &mut self.sliced {
+            sliced.note_first_time(time_ms);
+        }
+    }
+
     /// Applies a batch that has given `expected` in `other`.
     pub fn check(&mut self, records: &[Bytes], expected: &Outputs, other: &Merger<Plan>) {
         if let Some(sliced) = &mut self.sliced {

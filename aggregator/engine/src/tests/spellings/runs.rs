@@ -11,6 +11,7 @@ use super::Case;
 use crate::compiled::flow::{source_id, split_source};
 use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
+use crate::engine::combine::tally::first_time_in;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::health::{Warning, WarningKind};
 use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs, ResultRecord};
@@ -254,6 +255,8 @@ impl Runtime {
                 self.combiner.note_awaited(partition, awaited);
             }
             for batch in self.combiner.flush(now_ms) {
+                let tallies = self.combiner.flushed_tallies(batch.internal_partition);
+                cluster.note_first_time(batch.internal_partition, tallies.and_then(first_time_in));
                 cluster.append(batch.internal_partition, batch.records);
             }
             return cluster.work(false);
@@ -266,12 +269,15 @@ impl Runtime {
             let merger = &mut self.mergers[partition];
             let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
             let offset = merger.next_offset();
+            let tallies = self.combiner.flushed_tallies(batch.internal_partition);
+            let first_ms = merger.note_first_time(tallies.and_then(first_time_in));
             let mut outputs = merger.apply(offset, offset + 1, &values).unwrap();
             assert_eq!(outputs.refused, None);
             while !merger.is_done() {
                 gather(&mut outputs, merger.go_on().unwrap());
             }
             if let Some(on_disk) = &mut self.on_disk[partition] {
+                on_disk.note_first_time(first_ms);
                 on_disk.check(&batch.records, &outputs, merger);
             }
             let results = outputs.results.iter_mut();
