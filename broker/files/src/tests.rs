@@ -433,7 +433,9 @@ proptest! {
             json!("never"), json!("NA"), json!(""), json!("1.200"), json!(7), json!(true), json!(null),
         ]), 1..4),
     ) {
-        let rows = Vec::from_iter(values.iter().map(|it| json!({ "time": "2026-01-01T00:00:00Z", "x": it })));
+        // A constant time would make `x` the event time, which is converted.
+        let row = |(at, value)| json!({ "time": format!("2026-01-01T00:00:0{at}Z"), "x": value });
+        let rows = Vec::from_iter(values.iter().enumerate().map(row));
         let file = String::from_iter(rows.iter().map(|it| format!("{it}\n")));
         prop_assert_eq!(read(file, "").unwrap().records, rows);
     }
