@@ -3,6 +3,8 @@
 //! - Once a window in which a rule fires is complete, the receiver hears of that alert within
 //!   [`BOUND_MS`]. Or else it takes the rule for blind from then on, until it does hear of the
 //!   alert, or an operator who was told of the blindness gives those records up.
+//! - A group with a firing alert takes a stall for an outage. Its windows may then wait for the
+//!   senders' backlogs, for up to [`RECOVERY_MS`] after the repair.
 //! - The receiver hears of nothing new without a cause within the last [`BOUND_MS`].
 //!
 //! Times are by the world's clock.
@@ -15,6 +17,7 @@ use super::pipeline::{RULES, Reading, WINDOW_MS};
 use crate::tally::Tally;
 
 pub const BOUND_MS: i64 = 60_000;
+const RECOVERY_MS: i64 = 120_000;
 const BLIND: &str = "RuleBlind";
 
 /// An alert's name and labels.
@@ -111,7 +114,9 @@ impl Model {
         let is_recent = |at_ms: &i64| now_ms <= at_ms.saturating_add(BOUND_MS);
         let was_wrong = |rule: &str| self.wrong_until_ms.get(rule).is_some_and(is_recent);
         let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
+        let is_owed = |it: &Unheard| it.rule == name && it.key == label("k");
         match RULES.into_iter().find(|rule| rule == name) {
+            Some(_) if self.unheard.iter().any(is_owed) => true,
             Some(rule) => (self.fired_at_ms.get(&(rule, label("k"))))
                 .is_some_and(|at_ms| is_recent(at_ms) || was_wrong(rule)),
             None if name == BLIND => was_wrong(&label("rule")),
@@ -159,6 +164,12 @@ impl Model {
         (self.unheard).retain(|it| !has(firing, BLIND, "rule", it.rule));
     }
 
+    fn awaits_backlog(&self, unheard: &Unheard, now_ms: i64) -> bool {
+        let is_recent = |at_ms: &i64| *at_ms <= now_ms && now_ms - at_ms <= RECOVERY_MS;
+        let is_firing = |rule: &&str| has(&self.firing, rule, "k", &unheard.key);
+        self.wrong_until_ms.get(unheard.rule).is_some_and(is_recent) && RULES.iter().any(is_firing)
+    }
+
     pub fn check(&self, now_ms: i64) -> Result<(), String> {
         if let Some(violation) = &self.violation {
             return Err(violation.clone());
@@ -166,6 +177,7 @@ impl Model {
         let is_missed = |it: &&Unheard| {
             (it.complete_at_ms).is_some_and(|at_ms| self.is_overdue(at_ms, now_ms))
                 && !self.is_blind(it.rule)
+                && !self.awaits_backlog(it, now_ms)
         };
         match self.unheard.iter().find(is_missed) {
             Some(it) => Err(format!("neither the alert nor {BLIND} is heard: {it:?}")),
