@@ -83,8 +83,10 @@ fn check(exporter: &str, settings: impl Fn(&Broker, &str) -> Value) {
         &format!("apply -f {}", path("opentelemetry").display()),
     );
 
-    // This changes only addresses, the interval and the exporters.
-    let pipeline = json!({ "exporters": [exporter, "file"] });
+    // This changes only addresses, the interval and the exporters. A file exporter that several
+    // pipelines share can panic when the Collector stops.
+    let pipeline = |signal: &str| json!({ "exporters": [exporter, format!("file/{signal}")] });
+    let file = |signal: &str| json!({ "path": path(signal), "append": true });
     let changes = json!({
         "receivers": {
             "otlp": { "protocols": {
@@ -95,10 +97,15 @@ fn check(exporter: &str, settings: impl Fn(&Broker, &str) -> Value) {
         },
         "exporters": {
             exporter: settings(&broker, &grpc),
-            "file": { "path": path("sent.jsonl"), "append": true },
+            "file/traces": file("traces"),
+            "file/metrics": file("metrics"),
         },
         "service": {
-            "pipelines": { "traces": pipeline, "metrics": pipeline, "logs": pipeline },
+            "pipelines": {
+                "traces": pipeline("traces"),
+                "metrics": pipeline("metrics"),
+                "logs": { "exporters": [exporter] },
+            },
             "telemetry": { "metrics": { "level": "none" } },
         },
     });
@@ -171,7 +178,8 @@ fn check(exporter: &str, settings: impl Fn(&Broker, &str) -> Value) {
     assert_eq!(host, Some(json!({ "host": "web-1" })));
     stop(child);
 
-    let sent = fs::read_to_string(path("sent.jsonl")).unwrap();
+    let sent = ["traces", "metrics"].map(|it| fs::read_to_string(path(it)).unwrap());
+    let sent = sent.concat();
     let (mut routes, mut memory) = (BTreeMap::<_, [i64; 2]>::new(), BTreeMap::new());
     for request in sent.lines().map(|line| serde_json::from_str(line).unwrap()) {
         for span in below(&request, &["resourceSpans", "scopeSpans", "spans"]) {
