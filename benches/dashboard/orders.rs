@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions};
 use streamgauge_benches::load::{Connection, produce_request};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_tests::process::poll;
 

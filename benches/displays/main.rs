@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions};
 use streamgauge_benches::load::{Connection, batch, produce_request};
 use streamgauge_benches::server::{Column, Peer, Server};
 use streamgauge_benches::table::Table;
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_tests::http;
 use streamgauge_tests::process::poll;
 

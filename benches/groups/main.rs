@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use member::Group;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions};
 use streamgauge_benches::server::{Peer, Server};
 use streamgauge_benches::table::Table;
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions};
 
 const PARTITIONS: usize = 1_000;
 const MEMBERS: usize = 100;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge::client::ClientOptions;
-use streamgauge::client::connection::Connection;
+use streamgauge_client::ClientOptions;
+use streamgauge_client::connection::Connection;
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use streamgauge_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use streamgauge_protocol::messages::{ConsumerGroupHeartbeatRequest, FindCoordinatorRequest};

@@ -4,11 +4,11 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions};
 use streamgauge_benches::load::{Connection, batch, order, produce_request};
 use streamgauge_benches::server::{Peer, Server, settle};
 use streamgauge_benches::table::{cell, spread};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_tests::process::poll;
 
 /// Records per request, and requests per round.

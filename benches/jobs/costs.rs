@@ -1,8 +1,8 @@
 //! The CPU of other jobs in units of W: that of a windowed count over the same records.
 
-use streamgauge::client::{Consumer, ConsumerOptions, TopicPartition};
 use streamgauge_benches::nexmark::jobs::each;
 use streamgauge_benches::server::{Server, settle};
+use streamgauge_client::{Consumer, ConsumerOptions, TopicPartition};
 
 use crate::backlog::merges_at;
 use crate::events::{CLOSING_MS, PLAIN, TOPIC, mix};

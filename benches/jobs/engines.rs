@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use streamgauge_aggregator::declaration::Declaration;
 use streamgauge_benches::flink::Flink;
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Server, settle};
 use streamgauge_benches::table::record;
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_tests::fetch::python_with;
 use streamgauge_tests::process::run;
 

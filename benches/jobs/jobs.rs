@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
 
 use crate::events::{Event, Stream, TOPIC};
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use serde_json::json;
-use streamgauge::client::{Consumer, ConsumerOptions, TopicPartition};
 use streamgauge_benches::load::produce_request;
+use streamgauge_client::{Consumer, ConsumerOptions, TopicPartition};
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::messages::DescribeLogDirsRequest;
 use streamgauge_tests::cluster::ask;

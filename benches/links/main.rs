@@ -13,10 +13,10 @@ mod partition;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions};
 use streamgauge_benches::server::{Peer, Server, cpu_seconds_without_jit, settle};
 use streamgauge_benches::table::Table;
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_tests::broker::free_port;
 
 use mirror_maker::MirrorMaker;

@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{
-    Client, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
-};
 use streamgauge_benches::cluster::Cluster;
 use streamgauge_benches::load::Connection;
 use streamgauge_benches::server::{Peer, Server};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{
+    Client, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
+};
 use streamgauge_protocol::messages::DescribeLogDirsRequest;
 use streamgauge_tests::broker::{empty_directory, streamgauge};
 use streamgauge_tests::cluster::ask;

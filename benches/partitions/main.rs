@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustix::fs::{Advice, fadvise};
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions};
 use streamgauge_benches::cluster::Cluster;
 use streamgauge_benches::load::{Connection, batch, latencies, produce_request, produce_to_all};
 use streamgauge_benches::server::{Column, Peer, Server, files_below, memory_mib, settle};
 use streamgauge_benches::table::Table;
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_tests::process::poll;
 
 const TOPIC: &str = "load";

@@ -6,9 +6,9 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::process::Command;
 
-use streamgauge_aggregator::plan::timestamp_text;
 use streamgauge_benches::server::{Peer, Server};
 use streamgauge_benches::table::{cell, record, spread};
+use streamgauge_engine::plan::timestamp_text;
 use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::process::run;
 

@@ -6,18 +6,18 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions};
-use streamgauge::security::acl::{Acl, PatternType, Permission, ResourceType};
-use streamgauge::security::{Operation, Principal};
-use streamgauge::tls::Trust;
-use streamgauge::tls::authority::{AUTHORITY_FILE, Authority};
 use streamgauge_benches::load::{Connection, batch, produce_request};
 use streamgauge_benches::server::{Peer, Server, settle};
 use streamgauge_benches::table::Table;
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions};
+use streamgauge_security::acl::{Acl, PatternType, Permission, ResourceType};
+use streamgauge_security::{Operation, Principal};
 use streamgauge_tests::broker::free_port;
 use streamgauge_tests::fetch::target_dir;
 use streamgauge_tests::process::poll;
+use streamgauge_transport::tls::Trust;
+use streamgauge_transport::tls::authority::{AUTHORITY_FILE, Authority};
 
 const ACLS: usize = 10_000;
 const BATCHES: usize = 4_096;

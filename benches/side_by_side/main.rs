@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_benches::load::{Connection, batch, latencies, produce_request};
 use streamgauge_benches::server::{Column, Peer, Server, settle};
 use streamgauge_benches::table::{Table, cell, spread};
 use streamgauge_benches::variables::{number, selects};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_tests::process::poll;
 
 const IN_FLIGHT: usize = 5;

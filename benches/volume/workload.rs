@@ -54,7 +54,7 @@ impl Workload {
     pub fn run(self, server: &Server, volume: &Volume) -> Measured {
         settle();
         let value = vec![b'x'; self.batch_bytes];
-        let batch = batch(1, streamgauge::clock::now_ms(), |_| value.clone());
+        let batch = batch(1, streamgauge_process::clock::now_ms(), |_| value.clone());
         let requests =
             Vec::from_iter((0..self.partitions).map(|it| produce_request(TOPIC, it, &batch)));
         let (address, is_over) = (server.address(), AtomicBool::new(false));

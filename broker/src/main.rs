@@ -30,7 +30,7 @@ fn is_memory_limited() -> bool {
 
 fn main() -> ExitCode {
     if is_memory_limited() {
-        streamgauge::heap::save_address_space();
+        streamgauge_process::heap::save_address_space();
     }
     streamgauge::cli::main_with_commit(streamgauge_commit::commit!())
 }

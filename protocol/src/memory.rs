@@ -60,7 +60,6 @@ struct Ledger {
 
 /// The state of a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     pub limit_bytes: usize,
     pub used_bytes: usize,
@@ -69,7 +68,6 @@ pub struct Usage {
 
 /// Whether a thread blocks while the budget is used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Wait {
     /// For async tasks, and for whoever holds a reservation.
     Never,
@@ -81,7 +79,6 @@ pub enum Wait {
 
 /// Why memory was not granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Shortage {
     #[error("other work holds the memory of {SETTING} ({} MiB); retry later", .limit >> 20)]
     Busy { bytes: usize, limit: usize },

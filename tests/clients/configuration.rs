@@ -111,7 +111,7 @@ fn three_brokers_form_a_cluster_from_kafkas_file_and_variables() {
             );
             let said = fs::read_to_string(log(id)).unwrap();
             assert!(
-                said.contains("DEBUG streamgauge::api::list_transactions"),
+                said.contains("DEBUG streamgauge_server::api::list_transactions"),
                 "{said}"
             );
         }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use streamgauge::controller::levels::KNOWN;
+use streamgauge_cluster::controller::levels::KNOWN;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::messages::update_features_request::FeatureUpdateKey;
 use streamgauge_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};

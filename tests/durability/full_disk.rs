@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{
     Client, ClientError, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
 };
 use streamgauge_protocol::batch::BatchBuilder;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use streamgauge::client::{Client, ClientOptions, TopicPartition};
+use streamgauge_client::{Client, ClientOptions, TopicPartition};
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::error::{ErrorCode, ParseResponseErrorCode};
 use streamgauge_protocol::messages::delete_records_request::{
@@ -320,7 +320,7 @@ fn free(remedy: Remedy, leader: impl Fn() -> SocketAddr, disks: &[PathBuf]) {
 }
 
 fn write(address: SocketAddr, bytes: usize) -> Result<(), (ErrorCode, String)> {
-    let now_ms = streamgauge::clock::now_ms();
+    let now_ms = streamgauge_process::clock::now_ms();
     let batch = BatchBuilder::new().record(now_ms, Some(b"key"), Some(&vec![7; bytes]));
     let request = requests::produce(TOPIC, 0, batch.build().expect("a good batch"));
     let response = Wire::connect(address).ask(9, &request.with_timeout_ms(5_000));
@@ -359,7 +359,7 @@ fn begin_transaction(address: SocketAddr) -> impl FnOnce() {
     let batch = BatchBuilder::new()
         .producer(producer.producer_id.0, producer.producer_epoch, 0)
         .transactional()
-        .record(streamgauge::clock::now_ms(), None, Some(b"value"));
+        .record(streamgauge_process::clock::now_ms(), None, Some(b"value"));
     command(address, "topic create held --partitions 1");
     let produce = requests::produce("held", 0, batch.build().expect("a good batch"));
     let produce = produce.with_transactional_id(Some(text(id)));

@@ -3,8 +3,8 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Producer, ProducerOptions, ProducerRecord};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Producer, ProducerOptions, ProducerRecord};
 use streamgauge_tests::broker::Broker;
 use streamgauge_tests::http;
 

@@ -24,8 +24,8 @@ use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::process::run_with_input;
 use streamgauge_tests::random::Random;

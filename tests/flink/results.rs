@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
-use streamgauge::client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
 
 use crate::column::Equality;
 use crate::job::Job;
@@ -61,7 +61,7 @@ pub async fn of_the_broker(job: &Job, groups: usize, theirs: &Results, bootstrap
 pub async fn of_flink(job: &Job, bootstrap: &str) -> Results {
     let mut consumer = consumer(&job.flink(), bootstrap).await;
     let mut results = Results::new();
-    let end = streamgauge::client::TopicPartition::new(&job.flink(), 0);
+    let end = streamgauge_client::TopicPartition::new(&job.flink(), 0);
     let end = consumer.end_offset(&end).await.expect("an offset");
     let mut next = 0;
     while next < end {

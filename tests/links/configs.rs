@@ -1,8 +1,8 @@
 //! A mirror follows the configs of its source, and keeps the records that the source keeps.
 
 use serde_json::json;
-use streamgauge::client::list_offsets::EARLIEST_TIMESTAMP;
-use streamgauge::client::{Client, ClientOptions};
+use streamgauge_client::list_offsets::EARLIEST_TIMESTAMP;
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_protocol::messages::DeleteRecordsRequest;
 use streamgauge_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,

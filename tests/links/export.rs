@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge::client::{
+use streamgauge_client::{
     Client, ClientOptions, Consumer, ConsumerOptions, StartOffset, TopicPartition,
 };
 

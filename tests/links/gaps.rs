@@ -1,8 +1,8 @@
 //! Records and tombstones that are gone before a link has copied them.
 
 use serde_json::{Value, json};
-use streamgauge::client::list_offsets::EARLIEST_TIMESTAMP;
-use streamgauge::client::{Client, ClientOptions};
+use streamgauge_client::list_offsets::EARLIEST_TIMESTAMP;
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_tests::broker::only_streamgauge;
 
 use crate::local::Local;

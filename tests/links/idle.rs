@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use streamgauge::client::{Client, ClientOptions};
+use streamgauge_client::{Client, ClientOptions};
 use streamgauge_tests::broker::only_streamgauge;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;

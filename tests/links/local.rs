@@ -6,8 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge::client::{Client, ClientError, ClientOptions, TopicPartition};
-use streamgauge::client::{Consumer, ConsumerOptions, StartOffset};
+use streamgauge_client::{Client, ClientError, ClientOptions, TopicPartition};
+use streamgauge_client::{Consumer, ConsumerOptions, StartOffset};
 use streamgauge_tests::broker::{Broker, Peer, empty_directory, streamgauge};
 use streamgauge_tests::http;
 use streamgauge_tests::process::{Finished, run_with_input};

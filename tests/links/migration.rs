@@ -1,7 +1,7 @@
 //! A Java consumer group and a producer move from Apache Kafka to a promoted mirror.
 
 use serde_json::json;
-use streamgauge::client::{Client, ClientOptions, CommittedOffset, TopicPartition};
+use streamgauge_client::{Client, ClientOptions, CommittedOffset, TopicPartition};
 
 use crate::driver::numbered;
 use crate::kafka::Kafka;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use streamgauge::client::{Client, ClientOptions, CommittedOffset, TopicPartition};
+use streamgauge_client::{Client, ClientOptions, CommittedOffset, TopicPartition};
 use streamgauge_tests::broker::{empty_directory, only_streamgauge};
 use streamgauge_tests::cluster::{Cluster, NODES};
 use streamgauge_tests::http;

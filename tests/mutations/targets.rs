@@ -1,16 +1,16 @@
 //! The bodies of the fuzz targets for jobs and queries. No input may cause a panic.
 
-use streamgauge::results::promql::{Query, Selector};
-use streamgauge_aggregator::check::compile_rules;
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::decode::WriterSchema;
-use streamgauge_aggregator::explain::explain;
-use streamgauge_aggregator::export::{ExportOptions, to_flink};
-use streamgauge_aggregator::flow::source_id;
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::schema::{SchemaText, SchemaType};
-use streamgauge_aggregator::trial::Trial;
+use streamgauge_engine::check::compile_rules;
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::decode::WriterSchema;
+use streamgauge_engine::explain::explain;
+use streamgauge_engine::export::{ExportOptions, to_flink};
+use streamgauge_engine::flow::source_id;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::schema::{SchemaText, SchemaType};
+use streamgauge_engine::trial::Trial;
 use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_results::promql::{Query, Selector};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 
@@ -140,7 +140,7 @@ fn plans(format: &str) -> [Plan; 3] {
     ]
     .map(|job| {
         let text = format!("topic: results\nfrom: {{ topic: s, format: {format} }}\n{job}");
-        streamgauge_aggregator::check::compile("results", &text).expect("a valid declaration")
+        streamgauge_engine::check::compile("results", &text).expect("a valid declaration")
     })
 }
 

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
 use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::cluster::Cluster;
 use streamgauge_tests::fetch;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::trial::Trial;
+use streamgauge_engine::check::compile;
+use streamgauge_engine::trial::Trial;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_tests::broker::{free_port, only_streamgauge, streamgauge};
 use streamgauge_tests::process::{poll, run, spawn};

@@ -1,6 +1,6 @@
 //! The tables of `metrics.md`, from the metric families.
 
-use streamgauge::metrics::families::{Family, GROUPS, Kind};
+use streamgauge_web::metrics::families::{Family, GROUPS, Kind};
 
 use crate::markdown::{code, codes, table, text};
 use crate::page;

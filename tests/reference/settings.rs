@@ -1,8 +1,8 @@
 //! The tables of `settings.md`, from the definitions of all settings.
 
-use streamgauge::config::client_metrics::CLIENT_METRICS_DEFINITIONS;
-use streamgauge::config::group::GROUP_DEFINITIONS;
-use streamgauge::config::{
+use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
+use streamgauge_config::group::GROUP_DEFINITIONS;
+use streamgauge_config::{
     ALIASES, BROKER_DEFINITIONS, ConfigType, Definition, TOPIC_DEFINITIONS, Validator, has_effect,
     is_dynamic, is_of_listeners,
 };

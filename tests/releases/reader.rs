@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use streamgauge::client::{
+use streamgauge_client::{
     Client, ClientError, ClientOptions, ConsumedRecord, Consumer, ConsumerOptions, StartOffset,
     TopicPartition,
 };

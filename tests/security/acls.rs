@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use streamgauge::security::acl::{CLUSTER_NAME, ResourceType};
-use streamgauge::security::{Operation, Resource};
 use streamgauge_protocol::messages::create_acls_request::AclCreation;
 use streamgauge_protocol::messages::{
     CreateAclsRequest, DeleteTopicsRequest, FindCoordinatorRequest,
 };
 use streamgauge_protocol::versions::APIS;
+use streamgauge_security::acl::{CLUSTER_NAME, ResourceType};
+use streamgauge_security::{Operation, Resource};
 use streamgauge_tests::broker::{Broker, Peer, free_port};
 use streamgauge_tests::fetch::java;
 use streamgauge_tests::process::poll;

@@ -7,17 +7,18 @@ use std::{fs, thread};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use serde_json::json;
-use streamgauge::security::scram::{self, Hash};
-use streamgauge::tls::Trust;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::{
     ApiVersionsRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use streamgauge_protocol::versions::APIS;
+use streamgauge_security::scram;
+use streamgauge_security::scram::Hash;
 use streamgauge_tests::broker::free_port;
 use streamgauge_tests::process::poll;
 use streamgauge_tests::random::Random;
 use streamgauge_tests::wire::Wire;
+use streamgauge_transport::tls::Trust;
 use tokio_rustls::rustls::ClientConnection;
 
 use crate::secured::*;

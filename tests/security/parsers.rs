@@ -1,11 +1,11 @@
 //! Gives the same bytes to all parsers of `security`. None may panic, and none may let anybody in.
 //! This is also the body of the fuzz target in `broker/fuzz`.
 
-use streamgauge::security::sasl::{Bearer, Plain};
-use streamgauge::security::scram::{ClientFirst, Credential, Hash};
-use streamgauge::security::subject::{MappingRules, subject_of};
-use streamgauge::security::token::{Expected, KeySet};
-use streamgauge::security::{Principal, jaas};
+use streamgauge_security::sasl::{Bearer, Plain};
+use streamgauge_security::scram::{ClientFirst, Credential, Hash};
+use streamgauge_security::subject::{MappingRules, subject_of};
+use streamgauge_security::token::{Expected, KeySet};
+use streamgauge_security::{Principal, jaas};
 
 /// The public key of RFC 8037.
 pub const KEYS: &str =

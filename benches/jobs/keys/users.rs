@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use streamgauge::client::{Consumer, ConsumerOptions, StartOffset, TopicPartition};
 use streamgauge_benches::load::{batch, produce_request};
 use streamgauge_benches::server::{Server, settle};
+use streamgauge_client::{Consumer, ConsumerOptions, StartOffset, TopicPartition};
 
 use super::assert_in_time;
 use crate::backlog::merges_at;

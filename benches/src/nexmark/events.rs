@@ -3,8 +3,8 @@
 use nexmark::EventGenerator;
 use nexmark::config::NexmarkConfig;
 use nexmark::event::Event;
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Producer, ProducerOptions, ProducerRecord};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Producer, ProducerOptions, ProducerRecord};
 
 use super::connect;
 use crate::server::Server;

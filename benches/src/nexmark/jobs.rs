@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::process::run;
 

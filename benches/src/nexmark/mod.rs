@@ -6,7 +6,7 @@ pub mod rows;
 
 use std::net::SocketAddr;
 
-use streamgauge::client::{Client, ClientOptions};
+use streamgauge_client::{Client, ClientOptions};
 
 use crate::server::Server;
 

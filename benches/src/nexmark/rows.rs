@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use streamgauge::client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
-use streamgauge_aggregator::declaration::Declaration;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
+use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::plan::Plan;
 
 use super::connect_to;
 use super::events::END_MS;

@@ -15,7 +15,6 @@ use super::state::State;
 
 /// Where an alert goes. Times are in milliseconds since the epoch.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Recipients {
     pub receivers: Vec<Recipient>,
     pub inhibited_by: Option<Inhibitor>,
@@ -24,7 +23,6 @@ pub struct Recipients {
 }
 
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Recipient {
     pub name: String,
     /// The matchers of the route and its ancestors; `None` if the rule names the receiver.
@@ -42,7 +40,6 @@ pub struct Recipient {
 /// The first that applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Status {
     Missing,
     Discarded,
@@ -58,7 +55,6 @@ pub enum Status {
 }
 
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Grouping {
     pub group_by: Vec<String>,
     pub group_wait_ms: i64,
@@ -67,7 +63,6 @@ pub struct Grouping {
 }
 
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Inhibitor {
     pub alert: String,
     pub labels: BTreeMap<String, String>,

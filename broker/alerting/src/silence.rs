@@ -25,7 +25,6 @@ pub struct Silence {
 
 /// The active alerts that a silence would match.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Matched {
     pub count: usize,
     /// Some of them, if there are many.

@@ -67,7 +67,6 @@ impl Client {
     }
 
     /// Gets `target` from the leader of a partition. A few attempts follow a change of the leader.
-    #[doc(hidden)]
     pub async fn ask_leader(
         &mut self,
         partition: &TopicPartition,

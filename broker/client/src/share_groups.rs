@@ -22,7 +22,6 @@ use super::retry::retrying;
 
 /// How far a share group is in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShareOffset {
     /// The first offset that is not finished. `None` before the group's first fetch.
     pub start_offset: Option<i64>,

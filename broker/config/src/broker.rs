@@ -151,7 +151,6 @@ pub enum LogFormat {
 
 /// See [`BrokerConfig::self_monitoring`].
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct SelfMonitoringConfig {
     pub alert_delay_ms: i64,
     pub alert_disk_percent: u64,
@@ -231,7 +230,6 @@ impl BrokerConfig {
     }
 
     /// The settings of tiered storage.
-    #[doc(hidden)]
     pub fn remote(&self) -> super::remote::RemoteConfig {
         let read = Reader {
             settings: &self.settings,
@@ -241,7 +239,6 @@ impl BrokerConfig {
     }
 
     /// The settings of share groups.
-    #[doc(hidden)]
     pub fn share(&self) -> super::share::ShareConfig {
         let read = Reader {
             settings: &self.settings,

@@ -3,7 +3,6 @@
 use super::broker::{Listener, Reader};
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct IngestConfig {
     pub is_enabled: bool,
     pub body_bytes_max: usize,

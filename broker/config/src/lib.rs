@@ -14,10 +14,8 @@ mod kafka;
 pub mod load;
 pub mod query;
 pub mod registry;
-#[doc(hidden)]
 pub mod remote;
 pub mod security;
-#[doc(hidden)]
 pub mod share;
 
 pub mod client_metrics;

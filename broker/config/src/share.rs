@@ -7,7 +7,6 @@ use super::settings::{BrokerLayers, ConfigImage, ConfigMap, StaticSettings, dyna
 
 /// A broker's settings for share groups. Reading them parses text, so keep the result.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ShareConfig {
     /// The most members of one group.
     pub group_size_max: usize,
@@ -29,7 +28,6 @@ pub struct ShareConfig {
 
 /// The settings in force for one share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShareGroupConfig {
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
@@ -50,7 +48,6 @@ pub struct ShareGroupConfig {
 
 /// What the broker demands of dead-letter topics (KIP-1191).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeadLetterPolicy {
     /// Empty if any name will do.
     pub topic_prefix: String,

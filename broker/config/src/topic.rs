@@ -59,7 +59,6 @@ pub struct TopicConfig {
 
 /// A topic's settings of tiered storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tiering {
     pub is_enabled: bool,
     pub is_copy_disabled: bool,

@@ -40,7 +40,6 @@ mod topic_configs;
 
 mod board;
 pub mod config;
-#[doc(hidden)]
 pub mod padding;
 mod tasks;
 

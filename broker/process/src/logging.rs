@@ -4,7 +4,6 @@
 //! the module's path in the `streamgauge` library, such as `streamgauge::shard::core`, and is
 //! computed at compile time.
 
-#[doc(hidden)]
 pub use tracing;
 
 pub use crate::{
@@ -49,7 +48,6 @@ const PREFIXES: &[(&str, &str)] = &[
 const TARGET_BYTES_MAX: usize = 96;
 
 /// The log target of a module.
-#[doc(hidden)]
 pub struct Target {
     bytes: [u8; TARGET_BYTES_MAX],
     length: usize,
@@ -100,7 +98,6 @@ const fn strip_module<'a>(path: &'a [u8], module: &[u8]) -> Option<&'a [u8]> {
     Some(rest)
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_at {
     ($level:ident, $($arguments:tt)+) => {{
@@ -109,31 +106,26 @@ macro_rules! log_at {
     }};
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_error {
     ($($arguments:tt)+) => { $crate::log_at!(error, $($arguments)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_warn {
     ($($arguments:tt)+) => { $crate::log_at!(warn, $($arguments)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_info {
     ($($arguments:tt)+) => { $crate::log_at!(info, $($arguments)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_debug {
     ($($arguments:tt)+) => { $crate::log_at!(debug, $($arguments)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_trace {
     ($($arguments:tt)+) => { $crate::log_at!(trace, $($arguments)+) };

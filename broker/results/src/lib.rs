@@ -120,7 +120,6 @@ pub enum ResultsError {
 
 /// Why a topic has no chart.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum NoSeries {
     #[error(transparent)]
     Results(#[from] ResultsError),

@@ -5,7 +5,6 @@ use streamgauge_process::meters::Counter;
 use crate::partition::{AckType, Counts};
 
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Meters {
     pub acquired: Counter,
     acknowledged: [Counter; AckType::ALL.len()],

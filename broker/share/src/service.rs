@@ -33,7 +33,6 @@ pub struct SharePartitions {
 
 /// How far a group is in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Summary {
     /// The first offset that is not finished. `None` before the group's first fetch. It may lie
     /// below the log's start until the next fetch.

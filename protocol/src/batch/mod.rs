@@ -2,7 +2,6 @@
 
 pub mod builder;
 pub mod control;
-#[doc(hidden)]
 pub mod excerpt;
 pub mod header;
 pub mod iter;

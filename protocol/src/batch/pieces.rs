@@ -27,7 +27,6 @@ const STREAM_BYTES: usize = 16 << 20;
 
 /// Why a batch cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     #[error(transparent)]
     Batch(BatchError),

@@ -46,7 +46,6 @@ pub mod producers;
 mod property_tests;
 mod read;
 mod recovery;
-#[doc(hidden)]
 pub mod remote;
 mod retention;
 mod roll;

@@ -81,7 +81,6 @@ impl LogReader {
 
     /// A reader of the segments that the log has now. It sees appends until the next roll, but
     /// neither retention nor compaction: removed files keep their disk space until it is dropped.
-    #[doc(hidden)]
     pub fn snapshot(&self) -> Self {
         let segments = Vec::clone(&self.shared.segments.load());
         Self::new(Arc::new(Shared::new(segments, self.log_start_offset())))

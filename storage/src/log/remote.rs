@@ -265,7 +265,6 @@ impl Shared {
     }
 }
 
-#[doc(hidden)]
 impl Log {
     /// The newest state that this replica has applied, in any phase.
     pub fn remote(&self) -> Option<Arc<RemoteLog>> {
@@ -343,7 +342,6 @@ impl Log {
     }
 }
 
-#[doc(hidden)]
 impl LogReader {
     /// See [`Log::remote`].
     pub fn remote(&self) -> Option<Arc<RemoteLog>> {

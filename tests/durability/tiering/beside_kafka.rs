@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use streamgauge::clock::now_ms;
+use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -5,7 +5,7 @@ use std::fs;
 use std::ops::Range;
 
 use serde_json::Value;
-use streamgauge::clock::now_ms;
+use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

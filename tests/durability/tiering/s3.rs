@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use streamgauge::tls::authority::{AUTHORITY_FILE, Authority};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_tests::broker::{Broker, empty_directory, free_port, only_streamgauge};
 use streamgauge_tests::cluster::Cluster;
 use streamgauge_tests::link::Link;
 use streamgauge_tests::minio::Minio;
+use streamgauge_transport::tls::authority::{AUTHORITY_FILE, Authority};
 
 use super::cluster::leader_from;
 use super::{

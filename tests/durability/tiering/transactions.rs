@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use streamgauge::client::consumer::Aborted;
+use streamgauge_client::consumer::Aborted;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
 use streamgauge_protocol::messages::{
     EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, InitProducerIdResponse,

@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{
     Client, ClientOptions, Producer, ProducerOptions, ProducerRecord, TopicPartition,
 };
 use streamgauge_tests::broker::streamgauge;

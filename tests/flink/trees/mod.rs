@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use streamgauge::client::{ConsumedRecord, Consumer, TopicPartition};
+use streamgauge_client::{ConsumedRecord, Consumer, TopicPartition};
 use streamgauge_tests::random::Random;
 
 use crate::flink::Flink;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use streamgauge::client::admin::NewTopic;
-use streamgauge::client::{Producer, ProducerOptions, ProducerRecord};
+use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Producer, ProducerOptions, ProducerRecord};
 use streamgauge_tests::random::Random;
 
 /// The most by which a record of `l` is out of order. None is late.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use streamgauge::client::ConsumedRecord;
+use streamgauge_client::ConsumedRecord;
 use streamgauge_tests::broker::Broker;
 
 use crate::reader::Reader;

@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use streamgauge::cluster::ClusterRequest;
-use streamgauge::jobs::partition_request::{self, Operation};
-use streamgauge::peers::GroupMessage;
+use streamgauge_cluster::cluster::ClusterRequest;
+use streamgauge_jobs::partition_request;
+use streamgauge_jobs::partition_request::Operation;
 use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::messages::EndTxnRequest;
+use streamgauge_replica::peers::GroupMessage;
 use streamgauge_tests::random::Random;
 use uuid::Uuid;
 

@@ -35,7 +35,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use streamgauge::replication::membership::Membership;
+use streamgauge_replica::replication::membership::Membership;
 use tally::{Ended, Tally};
 use world::{World, watch_panics};
 

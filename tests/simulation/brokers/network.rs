@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge::cluster::Transport;
-use streamgauge::peers::{GroupMessage, PeerError};
-use streamgauge::replication::hibernation::Mark;
+use streamgauge_cluster::cluster::Transport;
+use streamgauge_replica::peers::{GroupMessage, PeerError};
+use streamgauge_replica::replication::hibernation::Mark;
 use tokio::sync::oneshot;
 
 use crate::aimed::{Aims, Delivery};

@@ -8,24 +8,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use streamgauge::api;
-use streamgauge::api::Peer;
-use streamgauge::cluster::{Cluster, Transport};
-use streamgauge::config::{BrokerConfig, ConfigLoader};
-use streamgauge::controller::image::Endpoint;
-use streamgauge::fatal::Failures;
-use streamgauge::jobs::status::JobStatus;
-use streamgauge::jobs::{BrokerCluster, CheckpointPolicy, JobsConfig, SharedReads, supervise};
-use streamgauge::notifier::receivers::Receivers;
-use streamgauge::peers::{GroupMessage, Inbox};
-use streamgauge::server::core::{self, Ground, jobs_config, shard_directory};
-use streamgauge::services::Broker;
-use streamgauge::shard::core::{Shard, ShardSettings};
-use streamgauge::shard::event::{Effect, Event};
-use streamgauge::shard::handle::ShardHandle;
+use streamgauge_alerting::receivers::Receivers;
+use streamgauge_cluster::cluster::{Cluster, Transport};
+use streamgauge_cluster::controller::image::Endpoint;
+use streamgauge_config::{BrokerConfig, ConfigLoader};
+use streamgauge_jobs::status::JobStatus;
+use streamgauge_jobs::{BrokerCluster, CheckpointPolicy, JobsConfig, SharedReads, supervise};
+use streamgauge_node::services::Broker;
 use streamgauge_process::clock::{self, Clock};
+use streamgauge_process::fatal::Failures;
+use streamgauge_replica::peers::{GroupMessage, Inbox};
 use streamgauge_replica::shard::core::open_shards;
+use streamgauge_replica::shard::core::{Shard, ShardSettings};
+use streamgauge_replica::shard::event::{Effect, Event};
+use streamgauge_replica::shard::handle::ShardHandle;
+use streamgauge_server::api;
+use streamgauge_server::api::Peer;
+use streamgauge_server::server::core;
 use streamgauge_server::server::core::start_with_store;
+use streamgauge_server::server::core::{Ground, jobs_config, shard_directory};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
@@ -499,7 +500,7 @@ impl Node {
         let properties = MetaProperties {
             cluster_id,
             node_id: broker_id(self.index),
-            directory_id: streamgauge::ids::to_base64(directory_id),
+            directory_id: streamgauge_process::ids::to_base64(directory_id),
         };
         properties.write(&self.disk, directory).expect("a new disk");
     }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
-use streamgauge::shard::handle::PartitionHandle;
 use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 use streamgauge_protocol::messages::produce_request::PartitionProduceData;
+use streamgauge_replica::shard::handle::PartitionHandle;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;

@@ -1,7 +1,7 @@
 //! Stands in for a pool of threads: effects run in any order, and the shard may hear of their ends
 //! later and in another order.
 
-use streamgauge::shard::event::{Effect, Event};
+use streamgauge_replica::shard::event::{Effect, Event};
 use streamgauge_tests::random::Random;
 
 #[derive(Default)]

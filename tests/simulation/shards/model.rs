@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge::config::{Flush, TopicConfig};
-use streamgauge::shard::event::{
-    Acks, AppendError, Appended, DeleteRecordsError, PartitionId, TimeBound, TimeBoundError,
-};
-use streamgauge::shard::view::{PartitionKey, PartitionView};
+use streamgauge_config::{Flush, TopicConfig};
 use streamgauge_protocol::batch::{
     BatchHeader, BatchIter, BatchRecords, RecordRef, TimestampType, TransactionMarker,
     TransactionResult,
 };
+use streamgauge_replica::shard::event::{
+    Acks, AppendError, Appended, DeleteRecordsError, PartitionId, TimeBound, TimeBoundError,
+};
+use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
 use streamgauge_storage::producer_state::Verification;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;

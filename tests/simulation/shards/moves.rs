@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use streamgauge::controller::image::Topic as Declared;
-use streamgauge::replication::membership::Target;
-use streamgauge::replication::voter_ids;
-use streamgauge::shard::event::Event;
+use streamgauge_cluster::controller::image::Topic as Declared;
+use streamgauge_replica::replication::membership::Target;
+use streamgauge_replica::replication::voter_ids;
+use streamgauge_replica::shard::event::Event;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 

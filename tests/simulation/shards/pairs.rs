@@ -2,8 +2,8 @@
 //! hold for them. In addition, a partition whose leader names both replicas as in sync must take
 //! writes after any one broker has failed.
 
-use streamgauge::shard::event::Event;
-use streamgauge::shard::view::PartitionView;
+use streamgauge_replica::shard::event::Event;
+use streamgauge_replica::shard::view::PartitionView;
 
 use crate::world::{Trouble, World};
 

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use streamgauge::config::TopicConfig;
-use streamgauge::shard::event::Event;
-use streamgauge::space::Space;
+use streamgauge_config::TopicConfig;
+use streamgauge_replica::shard::event::Event;
+use streamgauge_replica::space::Space;
 use streamgauge_storage::disk::sim::Faults;
 use tokio::sync::oneshot;
 

@@ -9,20 +9,20 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use streamgauge::config::{ConfigLoader, Flush, ThrottledReplicas, TimestampType, TopicConfig};
-use streamgauge::replication::hibernation::Mark;
-use streamgauge::replication::log_storage::fate_of_internal;
-use streamgauge::replication::throttle::{Rates, ReplicationQuotas};
-use streamgauge::replication::{is_witness, raft_id};
-use streamgauge::shard::backlogs::Backlogs;
-use streamgauge::shard::core::{Shard, ShardSettings};
-use streamgauge::shard::event::{
+use streamgauge_config::{ConfigLoader, Flush, ThrottledReplicas, TimestampType, TopicConfig};
+use streamgauge_protocol::batch::{BatchBuilder, Header, TransactionMarker, TransactionResult};
+use streamgauge_replica::replication::hibernation::Mark;
+use streamgauge_replica::replication::log_storage::fate_of_internal;
+use streamgauge_replica::replication::throttle::{Rates, ReplicationQuotas};
+use streamgauge_replica::replication::{is_witness, raft_id};
+use streamgauge_replica::shard::backlogs::Backlogs;
+use streamgauge_replica::shard::core::{Shard, ShardSettings};
+use streamgauge_replica::shard::event::{
     Acks, Append, AppendError, Effect, Event, GroupMessage, OpenPartition, PartitionId,
     WitnessEvent,
 };
-use streamgauge::shard::view::PartitionKey;
-use streamgauge::space::Space;
-use streamgauge_protocol::batch::{BatchBuilder, Header, TransactionMarker, TransactionResult};
+use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::space::Space;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::sim::{Faults, SimDisk};

@@ -22,7 +22,6 @@ pub struct Failures {
 
 /// A reason why a result that was written may differ from its query.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Inaccuracy {
     /// Only earlier releases count this. Such rows are [losses](crate::engine::merge::Dropped).
     OutOfOrder,
@@ -39,7 +38,6 @@ pub enum Inaccuracy {
 /// state, and go down when the rows are read after all.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ChangeFaults {
     /// The deletes and patches that match no row.
     pub unmatched: u64,

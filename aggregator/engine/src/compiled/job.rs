@@ -179,7 +179,6 @@ pub trait Job {
     }
 
     /// Like [`Job::split`], with the keys of the first rows if those have their own.
-    #[doc(hidden)]
     fn split_with_keys<'a>(
         &self,
         source_partition: i32,
@@ -212,13 +211,11 @@ pub trait Job {
 
     /// The event time and the group of the record that was last read, as far as it tells them
     /// although it is unreadable.
-    #[doc(hidden)]
     fn trace(&self, _scratch: &Self::Scratch<'_>) -> (Option<i64>, Option<Vec<u8>>) {
         (None, None)
     }
 
     /// The columns of a group that [`Job::read`] has given, as a JSON object.
-    #[doc(hidden)]
     fn group_columns(&self, _source_partition: i32, _group: &[u8]) -> Option<String> {
         None
     }

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// The stages of a version, and the partitions of each. [`super::plan::Plan::layout_for`] makes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Layout {
     /// The number of partitions among which an operator with a key is divided.
     pub parallelism: i32,

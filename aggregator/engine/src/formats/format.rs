@@ -23,7 +23,6 @@ pub enum Format {
 
 /// A format in which a value has rows with named parts, mostly one in each line of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LineFormat {
     Influx,
     Logfmt,

@@ -86,7 +86,6 @@ pub fn documents(text: &str) -> Result<Vec<Document>, YamlError> {
 }
 
 /// Like [`documents`] for an operator's file, which may have aliases and merge keys (`<<`).
-#[doc(hidden)]
 pub fn config_documents(text: &str) -> Result<Vec<Document>, YamlError> {
     read_documents(text.trim_start_matches('\u{feff}'), true)
 }

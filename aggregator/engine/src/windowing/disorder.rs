@@ -11,7 +11,6 @@ use crate::types::codec::{CodecError, Reader, put_bool, put_signed};
 /// The extremes among some records. Adding the same records again changes nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Disorder {
     /// The most by which a record was behind the latest event time before it, among those that a
     /// watermark can make late. With this bound on out-of-orderness, none of them is late.
@@ -25,7 +24,6 @@ pub struct Disorder {
 /// A record whose event time was in the future when it was read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct RecordAhead {
     /// The partition, numbered among those of all inputs.
     pub source: i32,

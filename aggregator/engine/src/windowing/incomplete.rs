@@ -18,7 +18,6 @@ const TIMES: std::ops::Range<i64> = -62_167_219_200_000..253_402_300_799_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Loss {
     /// Records, updates or deletions have arrived after their windows were final.
     Late,
@@ -53,7 +52,6 @@ impl Loss {
 
 /// The times `from..to`, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LostRange {
     pub cause: Loss,
     pub from: i64,

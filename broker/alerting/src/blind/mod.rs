@@ -67,7 +67,6 @@ pub type Jobs = BTreeMap<String, JobSummary>;
 
 /// Why a rule cannot be called healthy.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Fault {
     /// The alert topic.
     pub topic: String,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 /// The latest reading of a broker's machine, with that broker's thresholds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Machine {
     /// That of the data directory; `None` if it cannot be read.
     pub disk: Option<DiskUsage>,
@@ -26,7 +25,6 @@ pub struct Machine {
 
 /// Blocks that are reserved for root count as neither used nor available.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DiskUsage {
     pub used_bytes: u64,
     pub available_bytes: u64,
@@ -46,7 +44,6 @@ impl DiskUsage {
 
 /// A certificate that a listener serves, or verifies its peers with.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Certificate {
     pub listener: String,
     /// `keystore` or `truststore`.

@@ -207,7 +207,6 @@ impl Receivers {
     }
 
     /// Replaces the sending of notifications, for the simulator.
-    #[doc(hidden)]
     pub fn set_sender(&mut self, sender: Sender) {
         self.sender = Some(sender);
     }

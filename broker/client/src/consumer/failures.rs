@@ -14,7 +14,6 @@ const TRANSIENT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Why a partition is not read. The consumer keeps trying.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReadFailure {
     pub partition: TopicPartition,
     pub offset: i64,

@@ -11,7 +11,6 @@ use crate::error::ClientError;
 
 /// The first records of a fetch.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct FirstRecords {
     /// Each partition's records are adjacent, and in order.
     pub records: Vec<ConsumedRecord>,

@@ -27,7 +27,6 @@ pub mod rejoin;
 mod relay;
 pub mod replica_count;
 mod request;
-#[doc(hidden)]
 pub mod restored_jobs;
 pub mod restored_metadata;
 pub mod save_points;

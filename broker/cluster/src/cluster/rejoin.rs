@@ -39,7 +39,6 @@ struct Request {
 /// The answer to a [`request`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Answer {
     /// The other broker knows of no broker with this node id.
     Unknown,

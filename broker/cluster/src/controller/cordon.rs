@@ -32,7 +32,6 @@ pub(super) fn explain(image: &Image, mut refusal: Refusal) -> Refusal {
 
 /// The partitions that depend on a broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Assigned {
     pub cordoned: bool,
     /// Includes replicas that a reassignment adds or removes.

@@ -20,7 +20,6 @@ use super::record::MetadataRecord;
 const GAPS_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Gap {
     pub link: String,
     pub kind: GapKind,
@@ -32,7 +31,6 @@ pub struct Gap {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum GapKind {
     /// The source deleted the records before the mirror had them.
     MirrorRecords,
@@ -46,7 +44,6 @@ pub enum GapKind {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum GapChange {
     /// Offsets that a gap already covers change nothing, so this can be repeated.
     Add {

@@ -684,7 +684,6 @@ impl Image {
         &self.cluster_id
     }
 
-    #[doc(hidden)]
     pub fn store_claim(&self) -> &StoreClaim {
         &self.store_claim
     }

@@ -52,7 +52,6 @@ struct SourceGap {
 
 /// What a job has missed of one source partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MissedInput {
     #[serde(with = "base64")]
     pub topic_id: Uuid,
@@ -65,7 +64,6 @@ pub struct MissedInput {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum JobGapChange {
     /// All that a version has missed since it began, so a report can be repeated.
     Report {

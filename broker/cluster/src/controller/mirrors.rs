@@ -47,7 +47,6 @@ pub struct Mirror {
 
 /// The configs that the link has set on a mirror. Any other value is an operator's.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ManagedConfigs {
     pub from_source: ConfigMap,
     pub from_link: ConfigMap,

@@ -32,7 +32,6 @@ pub(crate) mod rejoin;
 mod reopen;
 mod shared_image;
 pub mod snapshot;
-#[doc(hidden)]
 pub mod store_claim;
 pub mod witnesses;
 mod writer;

@@ -23,7 +23,6 @@ mod report;
 pub mod service;
 pub mod service_consumer;
 pub mod service_offsets;
-#[doc(hidden)]
 pub mod share;
 pub mod topics;
 

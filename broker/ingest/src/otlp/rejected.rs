@@ -14,7 +14,6 @@ use crate::error::{Error, Fault};
 
 /// The items of a request that were left out.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Rejected {
     /// Zero if the request has nothing that OTLP knows.
     pub items: usize,

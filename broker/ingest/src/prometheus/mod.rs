@@ -29,7 +29,6 @@ use writer::Writer;
 
 /// The version of the protocol, which the request's `Content-Type` names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Version {
     /// `prometheus.WriteRequest`
     V1,
@@ -40,7 +39,6 @@ pub enum Version {
 /// The parts of a request that were accepted, for the `X-Prometheus-Remote-Write-*-Written`
 /// response headers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Accepted {
     pub samples: usize,
     pub histograms: usize,

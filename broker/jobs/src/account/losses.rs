@@ -49,7 +49,6 @@ pub struct Filtered {
 /// How many of some records were late.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LateShare {
     pub late: u64,
     pub records: u64,

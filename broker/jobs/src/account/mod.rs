@@ -21,7 +21,6 @@ pub use reasons::{RecordExample, UnreadableRecords};
 /// `end_offset`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Account {
     /// Offsets before the start of this version of the job.
     pub before_start: u64,

@@ -237,7 +237,6 @@ impl SharedReads {
     }
 
     /// For simulations: a few records are a backlog, and it is read ahead on any machine.
-    #[doc(hidden)]
     pub fn in_small_chunks() -> SharedReads {
         let shared = SharedReads::default();
         shared.lock().sizes = Sizes {

@@ -19,7 +19,6 @@ const WITHOUT_RESULTS: &str = "cannot use some records, and has no more results"
 /// Why a rule cannot see some groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct BlindRule {
     /// It quotes no record.
     pub reason: String,

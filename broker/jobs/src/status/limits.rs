@@ -40,7 +40,6 @@ impl LimitStatus {
 /// Where the state of an internal partition is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StateStorage {
     /// The cache, and what must stay in memory.
     pub memory_bytes: usize,
@@ -74,7 +73,6 @@ impl MergeStatus {
 /// How much a job uses of a limit at which it would wait.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LimitUse {
     /// The declaration's field, or the broker's setting.
     pub limit: String,

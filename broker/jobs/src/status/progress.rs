@@ -28,7 +28,6 @@ const WORK_OFF_MS_MIN: i64 = 60_000;
 /// How far a job has come. Durations are as of the moment of the report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Progress {
     /// For how long some stage has had work and done none. `None` until the job has begun to read.
     pub stalled_ms: Option<i64>,
@@ -114,7 +113,6 @@ impl Progress {
 /// A merge task's part of [`Progress`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MergeProgress {
     /// The watermark at which there is next something to emit.
     pub due_ms: Option<i64>,

@@ -38,7 +38,6 @@ pub struct LinkConfig {
 }
 
 /// Reaches a source without sockets, as the simulator needs it.
-#[doc(hidden)]
 pub trait Connector: std::fmt::Debug + Send + Sync {
     fn connect(&self, address: &str) -> Arc<dyn Transport>;
 }
@@ -81,7 +80,6 @@ impl Pattern {
 }
 
 impl LinkConfig {
-    #[doc(hidden)]
     pub fn set_connector(&mut self, connector: Arc<dyn Connector>) {
         self.connector = Some(connector);
     }

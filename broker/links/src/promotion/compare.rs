@@ -12,7 +12,6 @@ use crate::topic_configs::{self, Layers, Phase, Plan, limit};
 
 /// How a mirror differs from its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Findings {
     /// Records or positions that a promotion would lose. Only a forced one goes on.
     pub losses: Vec<String>,

@@ -27,7 +27,6 @@ pub use compare::Findings;
 /// The body of `POST /api/mirrors/promote`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PromotionRequest {
     /// Names of mirrors, or patterns. What is a valid topic name is no pattern.
     pub topics: Vec<String>,
@@ -39,7 +38,6 @@ pub struct PromotionRequest {
 
 /// The outcome of one attempt.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PromotionReport {
     pub topics: Vec<TopicPromotion>,
     /// What concerns a whole link.
@@ -47,7 +45,6 @@ pub struct PromotionReport {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TopicPromotion {
     pub topic: String,
     pub promoted: bool,

@@ -26,7 +26,6 @@ const STATES_READ_AT_ONCE: usize = 4_096;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum GroupType {
     /// Of either protocol.
     #[default]
@@ -36,7 +35,6 @@ pub enum GroupType {
 
 /// A group and how far it has read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupProgress {
     pub group_id: String,
     pub group_type: GroupType,
@@ -48,7 +46,6 @@ pub struct GroupProgress {
 
 /// How far a group has read one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionProgress {
     pub topic: Arc<str>,
     pub partition: i32,

@@ -45,7 +45,6 @@ pub struct GroupLine {
 
 /// A [`GroupLine`] with the type of its group, and with what its figures leave out.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct GroupEntry {
     #[serde(flatten)]
     pub line: GroupLine,

@@ -12,7 +12,6 @@ pub mod alerts;
 mod audit;
 pub mod auto_creation;
 pub mod coordinators;
-#[doc(hidden)]
 pub mod dead_letters;
 pub mod fetch_sessions;
 pub mod flows;
@@ -25,7 +24,6 @@ mod metrics_topic;
 pub mod plans;
 pub mod produce;
 pub mod records;
-#[doc(hidden)]
 pub mod share_store;
 pub mod tail;
 pub mod verify;

@@ -38,7 +38,6 @@ pub struct TopicFields {
 
 /// The fields of a topic, and what a job needs to read them.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Description {
     #[serde(flatten)]
     pub sample: TopicFields,

@@ -88,7 +88,6 @@ impl Session {
     }
 
     /// Says that the session's registry is that of the brokers.
-    #[doc(hidden)]
     pub fn note_brokers_registry(&mut self) {
         self.has_brokers_schemas = true;
     }

@@ -33,7 +33,6 @@ pub struct Guest<'a> {
 
 /// How another broker has responded to a guest.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Response {
     Answered(Bytes),
     /// The other broker is a guest too, or its settings contradict this one's.

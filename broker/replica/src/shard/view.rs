@@ -179,7 +179,6 @@ impl PartitionView {
         self.follows.load(Ordering::Acquire)
     }
 
-    #[doc(hidden)]
     pub fn publish_follows(&self, follows: bool) {
         self.follows.store(follows, Ordering::Release);
     }
@@ -285,7 +284,6 @@ impl PartitionView {
         self.waiters.notify();
     }
 
-    #[doc(hidden)]
     pub fn publish_leadership(&self, leader: i32, leader_epoch: i32, serving: bool) {
         self.leader.store(leader, Ordering::Release);
         self.leader_epoch.store(leader_epoch, Ordering::Release);

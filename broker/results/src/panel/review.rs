@@ -75,7 +75,6 @@ impl ChartedTopic {
 
 /// See the top of this file.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Review {
     /// The dashboard must be refused if there are any.
     pub errors: Vec<Diagnostic>,

@@ -15,7 +15,6 @@ const GROUPING_SET: &str = "$set";
 
 /// What a chart asks of its topic. The fields are those of a dashboard's chart.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct PanelOptions {
     pub kind: ChartType,
     pub columns: Vec<String>,

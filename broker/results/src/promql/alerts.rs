@@ -22,7 +22,6 @@ const SAMPLE_INTERVAL_MS: i64 = 60_000;
 
 /// A time in which an alert was in one state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AlertSpan {
     /// The labels of its series.
     pub labels: Labels,

@@ -18,7 +18,6 @@ use crate::watched::Contents;
 
 /// What a query is evaluated for.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Request {
     pub times: Times,
     /// The time of `@ end()`, which may lie after the last step.
@@ -45,7 +44,6 @@ impl Request {
 
 /// The outcome of a query.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Evaluation {
     pub data: Data,
     /// Why the data may be incomplete, or not what the query's author means.

@@ -18,7 +18,6 @@ pub(super) const TEXT_OVERHEAD_BYTES: usize = 16;
 
 /// A place among the queries that may run at a time. It is free once all its clones are dropped.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct QueryPermit {
     _permit: Arc<Option<OwnedSemaphorePermit>>,
     memory: Arc<Memory>,

@@ -24,7 +24,6 @@ pub struct Series {
 
 /// The samples of one combination of labels, in the order of their times.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct RangeSeries {
     pub labels: Labels,
     pub times_ms: Vec<i64>,
@@ -41,7 +40,6 @@ pub enum Value {
 
 /// The value of any query. Range vectors and strings can only be evaluated at a single time.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Data {
     Instant(Value),
     Range(Vec<RangeSeries>),

@@ -9,7 +9,6 @@ const CERTIFICATES_MAX: usize = 16;
 
 /// The end of a certificate's validity.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Expiry {
     /// `keystore` for a certificate that is served, `truststore` for one that verifies peers.
     pub store: &'static str,

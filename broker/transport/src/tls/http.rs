@@ -116,7 +116,6 @@ impl Client {
 
     /// A client that keeps its connections, for a server that gets many requests. It follows no
     /// redirects.
-    #[doc(hidden)]
     pub async fn pooled(&self, needs_tls: bool) -> Result<reqwest::Client, String> {
         let tls = match needs_tls {
             true => ClientConfig::clone(&*self.trust.config().await?),
@@ -189,7 +188,6 @@ fn trusting_nobody() -> Result<ClientConfig, String> {
 }
 
 /// The innermost cause. The outer ones only name the layers of the client.
-#[doc(hidden)]
 pub fn cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     match std::iter::successors(error.source(), |&source| source.source()).last() {

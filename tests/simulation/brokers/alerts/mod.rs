@@ -10,8 +10,8 @@ pub mod routing;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use streamgauge::notifier::receivers::Receivers;
-use streamgauge::notifier::state::{Delivery, Failure};
+use streamgauge_alerting::receivers::Receivers;
+use streamgauge_alerting::state::{Delivery, Failure};
 use streamgauge_tests::random::Random;
 
 use crate::client::Client;

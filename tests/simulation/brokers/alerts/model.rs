@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge::notifier::state::Reported;
+use streamgauge_alerting::state::Reported;
 
 use super::pipeline::{RULES, Reading, WINDOW_MS};
 use crate::tally::Tally;

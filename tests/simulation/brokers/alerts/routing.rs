@@ -10,9 +10,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde_json::json;
-use streamgauge::notifier::alert::Time;
-use streamgauge::notifier::receivers::Receivers;
-use streamgauge::notifier::state::{Delivery, Failure};
+use streamgauge_alerting::alert::Time;
+use streamgauge_alerting::receivers::Receivers;
+use streamgauge_alerting::state::{Delivery, Failure};
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::messages::produce_request::PartitionProduceData;
 use streamgauge_tests::random::Random;

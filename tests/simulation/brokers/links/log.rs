@@ -93,7 +93,7 @@ impl Log {
         }
         for (key, value) in records {
             let value = value.as_deref().map(str::as_bytes);
-            let now_ms = streamgauge::clock::now_ms();
+            let now_ms = streamgauge_process::clock::now_ms();
             builder.push(now_ms, Some(key.as_bytes()), value, &[]);
         }
         self.push(builder.build().expect("a batch"), None);

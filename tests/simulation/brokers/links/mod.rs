@@ -9,10 +9,10 @@ mod log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use streamgauge::config::ConfigLoader;
-use streamgauge::controller::mirrors::{Mirror, MirrorState};
-use streamgauge::security::Caller;
-use streamgauge::services::Broker;
+use streamgauge_cluster::controller::mirrors::{Mirror, MirrorState};
+use streamgauge_config::ConfigLoader;
+use streamgauge_node::services::Broker;
+use streamgauge_security::Caller;
 
 use crate::tally::Tally;
 use crate::world::World;
@@ -36,11 +36,11 @@ pub fn start(broker: &Arc<Broker>, source: Source) {
     let mut loader = ConfigLoader::new();
     loader.program("streamgauge.links.file", FILE);
     let config = loader.finish("simulation").expect("valid settings");
-    let mut configs = streamgauge::links::config::load(&config).expect("a valid file");
+    let mut configs = streamgauge_links::config::load(&config).expect("a valid file");
     for link in configs.values_mut() {
         link.set_connector(Arc::new(source.clone()));
     }
-    drop(tokio::spawn(streamgauge::links::run(
+    drop(tokio::spawn(streamgauge_links::run(
         Arc::clone(&broker.links),
         configs,
         Arc::clone(&broker.node),

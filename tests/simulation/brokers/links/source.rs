@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 
 use bytes::Bytes;
-use streamgauge::client::Transport;
-use streamgauge::links::config::Connector;
+use streamgauge_client::Transport;
+use streamgauge_links::config::Connector;
 use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::frame::{

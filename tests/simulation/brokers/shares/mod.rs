@@ -11,7 +11,7 @@ mod fate;
 
 use std::sync::Arc;
 
-use streamgauge::topics::SHARE_STATE_TOPIC;
+use streamgauge_replica::topics::SHARE_STATE_TOPIC;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use streamgauge::services::Broker;
+use streamgauge_node::services::Broker;
 use streamgauge_protocol::batch::{BatchIter, BatchRecords, RecordView};
 use streamgauge_protocol::messages::share_fetch_response::PartitionData;
 

@@ -4,11 +4,11 @@
 //! - `ClockSkewed` is heard while one clock is wrong, and resolves afterwards.
 //! - After the correction, retention goes on, and a shop that closes is paged.
 
-use streamgauge::notifier::matcher::Matcher;
-use streamgauge::notifier::silence::Silence;
-use streamgauge::shard::handle::PartitionHandle;
+use streamgauge_alerting::matcher::Matcher;
+use streamgauge_alerting::silence::Silence;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::messages::produce_request::PartitionProduceData;
+use streamgauge_replica::shard::handle::PartitionHandle;
 
 use super::model::Model;
 use super::pipeline::{JOBS, SILENT, SOURCE};

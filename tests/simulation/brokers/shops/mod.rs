@@ -10,7 +10,7 @@ mod pipeline;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use streamgauge::notifier::receivers::Receivers;
+use streamgauge_alerting::receivers::Receivers;
 use streamgauge_tests::random::Random;
 
 use crate::alerts::{RECEIVERS, note};

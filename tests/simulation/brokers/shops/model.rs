@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge::jobs::status::{JobState, JobStatus};
-use streamgauge::notifier::state::Reported;
+use streamgauge_alerting::state::Reported;
+use streamgauge_jobs::status::{JobState, JobStatus};
 
 use super::pipeline::{JOBS, SHOPS, SILENT, SPIKE};
 use crate::alerts::note;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge::shard::view::PartitionKey;
+use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::remote::{Extent, RemoteLog};
 use streamgauge_tiering::{Folder, decode_page};
 

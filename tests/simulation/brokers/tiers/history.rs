@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use streamgauge::shard::view::PartitionView;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter, TransactionMarker, TransactionResult};
+use streamgauge_replica::shard::view::PartitionView;
 
 #[derive(Default)]
 pub struct History {

@@ -15,8 +15,8 @@ mod store;
 
 use std::sync::Arc;
 
-use streamgauge::ids::to_base64;
-use streamgauge::services::Broker;
+use streamgauge_node::services::Broker;
+use streamgauge_process::ids::to_base64;
 use streamgauge_tiering::Sizes;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;

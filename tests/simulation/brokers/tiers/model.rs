@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use streamgauge::ids::to_base64;
-use streamgauge::services::Broker;
-use streamgauge::shard::view::{PartitionKey, PartitionView};
+use streamgauge_node::services::Broker;
+use streamgauge_process::ids::to_base64;
+use streamgauge_replica::shard::view::{PartitionKey, PartitionView};
 use streamgauge_tiering::restore::Choice;
 use uuid::Uuid;
 

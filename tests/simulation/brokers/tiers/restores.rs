@@ -7,8 +7,8 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use streamgauge::shard::view::PartitionKey;
 use streamgauge_protocol::batch::{BATCH_HEADER_BYTES, BatchIter};
+use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_tiering::restore::{Choice, Chosen, Download, choose, choose_partition};
 

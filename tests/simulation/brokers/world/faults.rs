@@ -1,8 +1,9 @@
 //! Starts and kills brokers, spoils their disks, and cuts their links.
 
-use streamgauge::cluster::rejoin::{self, Answer};
-use streamgauge::shard::handle::PartitionHandle;
-use streamgauge::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use streamgauge_cluster::cluster::rejoin;
+use streamgauge_cluster::cluster::rejoin::Answer;
+use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use streamgauge_storage::disk::sim::Faults;
 use uuid::Uuid;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge::controller::METADATA_TOPIC;
-use streamgauge::controller::image::{Image, Topic};
-use streamgauge::services::Broker;
-use streamgauge::shard::handle::PartitionHandle;
+use streamgauge_cluster::controller::METADATA_TOPIC;
+use streamgauge_cluster::controller::image::{Image, Topic};
+use streamgauge_node::services::Broker;
 use streamgauge_protocol::batch::{BatchIter, BatchRecords};
+use streamgauge_replica::shard::handle::PartitionHandle;
 use uuid::Uuid;
 
 use super::World;

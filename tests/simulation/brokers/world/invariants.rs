@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use streamgauge::controller::image::Topic;
-use streamgauge::services::Broker;
-use streamgauge::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use streamgauge_cluster::controller::image::Topic;
+use streamgauge_node::services::Broker;
+use streamgauge_replica::topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 
 use super::World;
 use crate::node::{OFFSETS_PARTITIONS, STATE_PARTITIONS};

@@ -11,7 +11,7 @@ mod promises;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use streamgauge::notifier::receivers::Receivers;
+use streamgauge_alerting::receivers::Receivers;
 use streamgauge_storage::disk::sim::SimDisk;
 use streamgauge_tests::random::Random;
 use tokio::runtime::Runtime;

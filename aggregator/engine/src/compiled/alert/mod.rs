@@ -59,7 +59,6 @@ pub use judge::{Judge, Said};
 pub use rule::{Limit, Rule, rule_title};
 pub use state::{AlertState, Patience, Phase, Verdict};
 pub(crate) use table::RowAlerts;
-#[doc(hidden)]
 pub use timing::BatchTimes;
 pub(crate) use timing::{Target, Timing};
 pub use visibility::Coverage;

@@ -53,7 +53,6 @@ const AT_ONCE_MS: i64 = -(1 << 48);
 
 /// The times of the batch that merge applies.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct BatchTimes {
     /// The watermark before the batch.
     pub(crate) watermark: i64,

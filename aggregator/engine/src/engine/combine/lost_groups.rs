@@ -51,7 +51,6 @@ pub struct LostGroup {
 
 /// A group that has lost every record for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BlindGroup {
     /// A JSON object.
     pub columns: String,

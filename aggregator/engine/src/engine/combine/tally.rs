@@ -30,7 +30,6 @@ use crate::windowing::pane_counts::PaneCounts;
 
 /// The tallies of one batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tallies {
     pub by_source: BTreeMap<i32, Tally>,
     /// Records with several rows, by source partition and offset, that merge must not count as
@@ -66,7 +65,6 @@ pub fn skipped_in(tallies: &Tallies) -> u64 {
 /// Counts of the records in some offsets of a source partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Tally {
     /// Passed to merge, which may still find them late or unreadable.
     pub sent: u64,
@@ -94,7 +92,6 @@ pub struct Missed([u64; 4]);
 
 /// Why records were missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     /// Retention or DeleteRecords.
     Deleted,

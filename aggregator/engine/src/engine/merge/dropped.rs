@@ -6,7 +6,6 @@ use crate::windowing::incomplete::{Incomplete, Loss};
 
 /// See the top of this file.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Dropped {
     pub count: u64,
     /// The event times of the results.

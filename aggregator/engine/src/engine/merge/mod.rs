@@ -125,7 +125,6 @@ use steps::{Row, Step, Steps, Undecided};
 use table_alerts::AlertsOfRow;
 use timeline::Timeline;
 use tree::{LatestOperator, TreeOperator};
-#[doc(hidden)]
 pub use usage::{ClosedState, MergeObserved};
 pub(crate) use windows::PaneSpill;
 use windows::Windows;

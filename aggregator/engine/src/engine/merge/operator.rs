@@ -49,7 +49,6 @@ pub trait Operator: Debug + Send {
     }
 
     /// Adds a row or a partial that an earlier stage has made, or notes the barrier of their round.
-    #[doc(hidden)]
     fn add_exchanged(&mut self, _item: &Item<'_>) -> Result<(), CodecError> {
         Err(CodecError::Invalid {
             what: "exchanged item",
@@ -66,32 +65,26 @@ pub trait Operator: Debug + Send {
 
     /// Gives the watermark of the next report, or that of the state which is being restored. With a
     /// floor, `late_at` does not tell it.
-    #[doc(hidden)]
     fn set_watermark(&mut self, _watermark: i64) {}
 
     /// Gives the times of the next rows and reports, if rules evaluate each group in its own time.
-    #[doc(hidden)]
     fn set_times(&mut self, _times: Option<BatchTimes>) {}
 
     /// Gives rules the losses that are known at the next reports.
-    #[doc(hidden)]
     fn set_losses(&mut self, _losses: Option<LossMark>) {}
 
     /// See [`super::Merger::coverage`].
-    #[doc(hidden)]
     fn coverage(&self) -> Vec<Coverage> {
         Vec::new()
     }
 
     /// The state that only the floor frees.
-    #[doc(hidden)]
     fn closed_state(&self) -> super::ClosedState {
         Default::default()
     }
 
     /// The event time from which the job has all records of its sources. A counter that has started
     /// since then counts from zero.
-    #[doc(hidden)]
     fn set_read_from(&mut self, _time_ms: i64) {}
 
     /// Says whether the batch that is applied next is part of a backlog. Rows that the next batch
@@ -99,7 +92,6 @@ pub trait Operator: Debug + Send {
     fn set_backlog(&mut self, _is_backlog: bool) {}
 
     /// In a tree: the latest event time of the duplicates that combine has dropped, or `i64::MIN`.
-    #[doc(hidden)]
     fn duplicates_to(&mut self) -> Option<&mut i64> {
         None
     }
@@ -110,18 +102,15 @@ pub trait Operator: Debug + Send {
 
     /// Empties each `count(DISTINCT x)` that a deferred total has in memory, and passes on a name
     /// for it with its values.
-    #[doc(hidden)]
     fn take_distinct(&mut self, _take: &mut dyn FnMut(&[u8], Tally)) {}
 
     /// Gives the count with such a name its result. `None` if there is no such count.
-    #[doc(hidden)]
     fn set_distinct(&mut self, _name: &[u8], _count: u64) -> Option<()> {
         None
     }
 
     /// For a query that ends: moves the panes of windows to disk, unless some were reported.
     /// `write_key` must be that of the reporter.
-    #[doc(hidden)]
     fn spill_panes(
         &mut self,
         _to: &mut PaneSpill,
@@ -161,7 +150,6 @@ pub trait Operator: Debug + Send {
     fn size(&self) -> StateSize;
 
     /// The part of [`Operator::size`] that is in the store of a tree's node.
-    #[doc(hidden)]
     fn bytes_of_node(&self, _node: usize) -> usize {
         0
     }
@@ -219,16 +207,13 @@ pub trait Operator: Debug + Send {
     fn finish_restore(&mut self);
 
     /// Makes the operator's stores caches over runs. Their cells are then in no snapshot.
-    #[doc(hidden)]
     fn attach(&mut self, _backing: &Backing) {}
 
     /// The sum over those caches. The rest of [`Operator::size`] cannot leave memory.
-    #[doc(hidden)]
     fn cached(&self) -> Cached {
         Cached::default()
     }
 
-    #[doc(hidden)]
     fn caches(&mut self, _visit: &mut dyn FnMut(&mut dyn Cache)) {}
 }
 
@@ -303,40 +288,33 @@ pub trait Reporter {
     fn late(&mut self, _record: SourceRecord, _window: Window) {}
 
     /// Reports changes that a closed window has missed; see [`super::Dropped`].
-    #[doc(hidden)]
     fn dropped(&mut self, time: i64, count: u64) {
         self.mark(Loss::Late, time..time.saturating_add(1), count);
     }
 
     /// Like [`Reporter::dropped`], for the results of a period.
-    #[doc(hidden)]
     fn mark(&mut self, _cause: Loss, _times: Range<i64>, _count: u64) {}
 
     /// See [`super::Dropped::session_ms`].
-    #[doc(hidden)]
     fn note_session(&mut self, _session: Window) {}
 
     /// Tells of so many values that could not be computed, and are NULL.
     fn failed(&mut self, _count: u64, _example: &str) {}
 
     /// Fails a query that ends, because its rows allow no right answer.
-    #[doc(hidden)]
     fn fail_query(&mut self, _reason: &str) {}
 
     /// Tells of a result with a counter that seems to be several series.
     fn mixed_series(&mut self) {}
 
-    #[doc(hidden)]
     fn inaccurate(&mut self, _kind: Inaccuracy) {}
 
     /// The source record of a straggler that an operator may still find late.
-    #[doc(hidden)]
     fn undecided(&self, _position: Position) -> Option<SourceRecord> {
         None
     }
 
     /// Takes the rows for later stages; `None` if the job has one stage.
-    #[doc(hidden)]
     fn outbox(&mut self) -> Option<&mut Outbox> {
         None
     }

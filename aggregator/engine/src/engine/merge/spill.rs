@@ -49,7 +49,6 @@ impl<J: Job> Merger<J> {
 
     /// Lets later flushes write expiring cells with their ends instead of timers. Brokers below
     /// `metadata.version` 33 cannot restore these. Call this once the merger uses runs.
-    #[doc(hidden)]
     pub fn allow_time_slices(&mut self) {
         if let Some(runs) = &self.spill.runs {
             runs.backing.allow_ends();
@@ -204,7 +203,6 @@ impl<J: Job> Merger<J> {
     }
 
     /// True if runs have dead cells although no flush is to come, as after time slices have ended.
-    #[doc(hidden)]
     pub fn has_ended_cells(&mut self) -> bool {
         let mut has_any = false;
         self.operator.caches(&mut |cache| {

@@ -22,7 +22,6 @@ pub struct MergeObserved {
 
 /// The state that an operator keeps down to the floor. It counts towards no limit.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct ClosedState {
     pub(crate) bytes: usize,
     /// The lowest floor that frees some of it.

@@ -105,7 +105,6 @@ pub trait RunSource: Debug + Send + Sync {
 
 /// Why state could not be read from a run.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum RunError {
     #[error("chunk {chunk} of run {run} cannot be read: {cause}")]
     Unreadable {
@@ -127,7 +126,6 @@ pub enum RunError {
 
 /// The size of a merger's state, by where it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StateBytes {
     /// The memory that the state would take if none of it were on disk. Declared limits go by this.
     pub logical: usize,

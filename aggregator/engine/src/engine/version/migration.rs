@@ -24,7 +24,6 @@ const MISREAD: &str = "its query was misread, and its results may be wrong";
 
 /// How a version gets to the current planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Migration {
     /// The version goes on with its state, and only loses its mark.
     InPlace,

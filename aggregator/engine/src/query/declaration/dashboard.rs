@@ -26,7 +26,6 @@ pub const NAMES_MAX: usize = 10;
 /// A selection of charts of derived topics, with its own page in the web UI.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Dashboard {
     /// The name of the dashboard, which is the last part of its URL.
     #[schemars(rename = "dashboard")]
@@ -51,7 +50,6 @@ pub struct Dashboard {
 /// A chart of a dashboard.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 #[schemars(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct DashboardChart {
     /// The derived topic to plot.
     pub topic: String,
@@ -101,7 +99,6 @@ pub struct DashboardChart {
 
 /// The fields of a dashboard that change only how the web UI presents it. See [`Dashboard::view`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
-#[non_exhaustive]
 pub struct DashboardView {
     /// The time range with which the dashboard opens: a duration up to now, such as `6h`, or two
     /// times.
@@ -114,7 +111,6 @@ pub struct DashboardView {
 
 /// Milliseconds since the epoch. Zero and negative numbers count from now, as in the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct DashboardRange {
     pub from: i64,
     pub to: i64,
@@ -135,7 +131,6 @@ fn range_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
 
 /// The part of [`DashboardView`] for one chart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema, Serialize)]
-#[non_exhaustive]
 pub struct ChartView {
     /// Whether the axis of a line chart includes zero. Default: true.
     pub zero: bool,
@@ -146,7 +141,6 @@ pub struct ChartView {
 /// How a chart shows its values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum ChartType {
     #[default]
     Line,
@@ -168,7 +162,6 @@ impl ChartType {
 /// How the windows of a time range become one value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum ChartReduce {
     #[default]
     Auto,
@@ -184,7 +177,6 @@ impl ChartReduce {
 /// The units of a chart's columns.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema, Serialize)]
 #[serde(untagged)]
-#[non_exhaustive]
 pub enum ChartUnit {
     All(String),
     ByColumn(IndexMap<String, String>),

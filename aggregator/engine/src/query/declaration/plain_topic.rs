@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 /// A topic that applications write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[schemars(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PlainTopic {
     /// The name of the topic.
     pub topic: String,

@@ -7,7 +7,6 @@ use crate::types::declared::DeclaredType;
 
 /// The type that the statement gives to a column. Undeclared fields have that of their values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SqlType {
     Boolean,
     Integer,

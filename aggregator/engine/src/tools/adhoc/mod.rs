@@ -17,7 +17,6 @@ mod rows;
 mod run;
 mod scan;
 mod sieve;
-#[doc(hidden)]
 pub mod skipping;
 mod spill;
 mod time_pattern;

@@ -19,7 +19,6 @@ use trace::Selection;
 
 /// A query for some of the records behind a value.
 #[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
 pub struct SourceQuery {
     /// The filter of one of the value's aggregates. `None` for all records of the group.
     pub filter: Option<String>,

@@ -15,7 +15,6 @@ use crate::types::value::Value;
 
 /// A statistic of pairs of numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Statistic {
     Correlation,
     CovariancePop,

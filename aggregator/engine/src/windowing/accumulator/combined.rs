@@ -13,7 +13,6 @@ use crate::types::codec::{CodecError, Reader};
 use crate::types::value::{Value, write_json_string};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Combination {
     /// `listagg`. Each value is a text that begins with the separator, which has this length.
     Text {

@@ -18,7 +18,6 @@ pub(crate) const DESCENDING: u8 = 1;
 pub(crate) const NULLS_FIRST: u8 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum MultisetFunction {
     /// The first value with at least this share of all values up to it.
     PercentileDisc(Share),

@@ -35,7 +35,6 @@ pub(crate) struct Marks {
 
 /// What rules need to tell a blind group from a silent one; see `alert/visibility.rs`.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct LossMark {
     /// A bit for each rule whose columns are expected to have values.
     pub(crate) expecting_rules: u64,

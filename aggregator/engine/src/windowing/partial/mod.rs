@@ -64,7 +64,6 @@ use crate::types::codec::{
 use crate::types::levels::{self, Format, Levels};
 
 pub use event::{Event, Events, Straggler};
-#[doc(hidden)]
 pub use marks::LossMark;
 pub(crate) use marks::{FloorMark, Flush, Marks, RuleMark, put_flush_id, read_flush_id};
 pub(crate) use upsert::Upsert;

@@ -42,7 +42,6 @@ pub trait ShareStore: Send + Sync + 'static {
 
 /// A topic for which a share group has been assigned partitions, or has had offsets set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KnownTopic {
     pub name: String,
     pub id: Uuid,

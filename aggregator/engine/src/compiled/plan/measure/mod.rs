@@ -34,7 +34,6 @@ pub enum Fold {
 
 /// Computes a column for several results.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Recipe {
     pub parts: Vec<RecipePart>,
     /// The equivalent fold; `None` for a mean, a ratio or any other expression.
@@ -46,7 +45,6 @@ pub struct Recipe {
 
 /// A column that is folded over the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecipePart {
     pub column: usize,
     pub fold: Fold,

@@ -27,7 +27,6 @@ pub(super) struct Table {
 
 /// Why merge does all lookups in a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Fallback {
     #[error("the table takes more than 128 MiB")]
     TooLarge,

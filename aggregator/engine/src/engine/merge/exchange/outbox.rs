@@ -16,7 +16,6 @@ const RECORD_BYTES: usize = if cfg!(test) { 100 } else { 32 << 10 };
 /// Records for a peer, or for a partition of a later stage. They have no keys, and may be appended
 /// in any batches that keep their order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExchangeBatch {
     pub internal_partition: i32,
     pub records: Vec<Bytes>,

@@ -10,7 +10,6 @@ const TABLE_NAME_CHARS_MAX: usize = 200;
 
 /// The files of a statement. A caller that may read them supplies each as a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileTables {
     /// The statement with a table's name for each path, padded so that errors keep their places.
     pub sql: String,

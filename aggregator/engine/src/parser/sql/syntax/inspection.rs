@@ -10,7 +10,6 @@ use crate::query::declaration::Text;
 
 /// A statement that a client answers from metadata or a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Inspection {
     /// `SHOW TABLES` or `SHOW TOPICS`.
     ShowTables,

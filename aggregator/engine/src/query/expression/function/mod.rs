@@ -208,7 +208,6 @@ pub fn scalar_functions() -> impl Iterator<Item = Signature> {
 
 /// The documentation of one form of a scalar function.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct FunctionReference {
     /// The section of the reference page, such as `string`.
     pub section: &'static str,

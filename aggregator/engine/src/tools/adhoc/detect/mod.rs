@@ -35,7 +35,6 @@ const LINE_FORMATS: [(&str, IsTypical); 5] = [
 
 /// The detected format of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Detection {
     /// As a declaration spells it.
     pub format: String,

@@ -102,7 +102,6 @@ pub enum Need {
 
 /// The records of a pass.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Choice {
     /// By source, the offsets not to read. They ascend, and do not touch.
     pub skipped: BTreeMap<i32, Vec<Range<i64>>>,

@@ -1,8 +1,8 @@
 //! The usual event in the formats beside JSON.
 
-use streamgauge_aggregator::codec::{put_bytes, put_signed, put_unsigned};
-use streamgauge_aggregator::decode::{Schemas, WriterSchema};
-use streamgauge_aggregator::schema::{SchemaText, SchemaType};
+use streamgauge_engine::codec::{put_bytes, put_signed, put_unsigned};
+use streamgauge_engine::decode::{Schemas, WriterSchema};
+use streamgauge_engine::schema::{SchemaText, SchemaType};
 
 use super::Event;
 

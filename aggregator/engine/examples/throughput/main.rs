@@ -22,13 +22,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use streamgauge_aggregator::check;
-use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
-use streamgauge_aggregator::decode::columns::ColumnDecoder;
-use streamgauge_aggregator::merge::operator::Extent;
-use streamgauge_aggregator::merge::{Merger, MergerConfig};
-use streamgauge_aggregator::partial::PartialBatch;
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::check;
+use streamgauge_engine::combine::{Combiner, CombinerConfig};
+use streamgauge_engine::decode::columns::ColumnDecoder;
+use streamgauge_engine::merge::operator::Extent;
+use streamgauge_engine::merge::{Merger, MergerConfig};
+use streamgauge_engine::partial::PartialBatch;
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use formats::Avro;

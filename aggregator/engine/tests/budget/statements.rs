@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use streamgauge_aggregator::declaration::Declaration;
+use streamgauge_engine::declaration::Declaration;
 
 use crate::{MIB, allocator};
 

@@ -8,12 +8,12 @@ mod statements;
 
 use std::sync::Arc;
 
-use streamgauge_aggregator::check::compile;
-use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
-use streamgauge_aggregator::merge::operator::Extent;
-use streamgauge_aggregator::merge::{Merger, MergerConfig};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::trial::Trial;
+use streamgauge_engine::check::compile;
+use streamgauge_engine::combine::{Combiner, CombinerConfig};
+use streamgauge_engine::merge::operator::Extent;
+use streamgauge_engine::merge::{Merger, MergerConfig};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::trial::Trial;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 use streamgauge_protocol::compression::{Compression, compress, decompress};
 

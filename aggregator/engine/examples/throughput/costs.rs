@@ -5,13 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::check;
-use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
-use streamgauge_aggregator::declaration::planner;
-use streamgauge_aggregator::decode::columns::ColumnDecoder;
-use streamgauge_aggregator::flow::{source_id, split_source};
-use streamgauge_aggregator::merge::{Merger, MergerConfig};
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::check;
+use streamgauge_engine::combine::{Combiner, CombinerConfig};
+use streamgauge_engine::declaration::planner;
+use streamgauge_engine::decode::columns::ColumnDecoder;
+use streamgauge_engine::flow::{source_id, split_source};
+use streamgauge_engine::merge::{Merger, MergerConfig};
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::{ALLOCATED_BYTES, Event, RECORDS_PER_CHUNK, TIME_ZERO_MS, plain, sorted_times};

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::check::{compile, parse};
-use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
-use streamgauge_aggregator::flow::source_id;
-use streamgauge_aggregator::merge::{MergeError, Merger, MergerConfig};
-use streamgauge_aggregator::plan::Plan;
+use streamgauge_engine::check::{compile, parse};
+use streamgauge_engine::combine::{Combiner, CombinerConfig};
+use streamgauge_engine::flow::source_id;
+use streamgauge_engine::merge::{MergeError, Merger, MergerConfig};
+use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use crate::allocator::peak_of;

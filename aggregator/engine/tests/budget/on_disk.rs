@@ -5,14 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_aggregator::check::{compile, parse};
-use streamgauge_aggregator::combine::{Combiner, CombinerConfig};
-use streamgauge_aggregator::merge::operator::Extent;
-use streamgauge_aggregator::merge::{MergeError, Merger, MergerConfig};
-use streamgauge_aggregator::plan::Plan;
-use streamgauge_aggregator::runs::{
-    CompactionScope, MemoryRuns, RunChunk, RunError, RunId, RunSource,
-};
+use streamgauge_engine::check::{compile, parse};
+use streamgauge_engine::combine::{Combiner, CombinerConfig};
+use streamgauge_engine::merge::operator::Extent;
+use streamgauge_engine::merge::{MergeError, Merger, MergerConfig};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::runs::{CompactionScope, MemoryRuns, RunChunk, RunError, RunId, RunSource};
 use streamgauge_protocol::batch::BatchBuilder;
 
 use crate::MIB;

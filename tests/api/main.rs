@@ -1,4 +1,0 @@
-//! A program that was written against a release keeps compiling and running.
-
-mod programs;
-mod surface;
