@@ -66,15 +66,17 @@ fn the_examples_keep_their_signatures() {
 
 /// Unlike the examples, these declarations never change, so an update cannot drop their pins.
 #[test]
-fn the_examples_of_the_last_release_keep_their_signatures() {
-    let text = fs::read_to_string(root().join("signatures/0.1.5.yaml")).unwrap();
-    let jobs = Declaration::parse_all(&text, "example").unwrap();
-    let jobs = BTreeMap::from_iter(jobs.into_iter().map(|job| (job.topic, job.text)));
-    let mut pins = Pins::open("0.1.5.txt");
-    for text in pins.sample(Vec::from_iter(jobs.values()), 12) {
-        pins.check(None, text, &jobs);
+fn the_examples_of_the_releases_keep_their_signatures() {
+    for release in ["0.1.5", "0.1.6"] {
+        let text = fs::read_to_string(root().join(format!("signatures/{release}.yaml"))).unwrap();
+        let jobs = Declaration::parse_all(&text, "example").unwrap();
+        let jobs = BTreeMap::from_iter(jobs.into_iter().map(|job| (job.topic, job.text)));
+        let mut pins = Pins::open(&format!("{release}.txt"));
+        for text in pins.sample(Vec::from_iter(jobs.values()), 6) {
+            pins.check(None, text, &jobs);
+        }
+        pins.conclude();
     }
-    pins.conclude();
 }
 
 #[test]
