@@ -1,6 +1,6 @@
 # The Streamgauge image. In the root of the repository:
 #
-#   docker build -f packaging/Dockerfile -t streamgauge:0.1.6 .
+#   docker build -f packaging/Dockerfile -t streamgauge:0.1.7 .
 #
 # build.sh builds only the last stage, and supplies its own `compiled` and `base`.
 

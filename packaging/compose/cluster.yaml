@@ -8,7 +8,7 @@
 name: streamgauge-cluster
 
 x-broker: &broker
-  image: streamgauge:0.1.6
+  image: streamgauge:0.1.7
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s

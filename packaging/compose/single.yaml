@@ -9,7 +9,7 @@ name: streamgauge
 
 services:
   streamgauge:
-    image: streamgauge:0.1.6
+    image: streamgauge:0.1.7
     pull_policy: never
     restart: unless-stopped
     stop_grace_period: 60s

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: streamgauge
 description: A Kafka-compatible broker with built-in stream processing
-version: 0.1.6
-appVersion: 0.1.6
+version: 0.1.7
+appVersion: 0.1.7
 kubeVersion: ">=1.25.0-0"
