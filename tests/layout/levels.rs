@@ -2,23 +2,15 @@
 
 use crate::{files, read, root};
 
-/// The released ways to ask for a level, which know no new feature.
-const RELEASED: [&str; 11] = [
-    "compat::Format",
-    "for_level(",
-    ".has_level_33(",
-    ".may_lay_out(",
-    ".may_migrate(",
-    ".may_partition_joins(",
-    ".may_store_gaps(",
-    ".may_write(",
-    ".may_write_rule_marks(",
-    ".may_write_runs(",
-    ".may_write_upserts(",
-];
+/// The most checks of a level. Those of the last release's levels are deleted, not kept.
+const CHECKS_MAX: usize = 15;
 
-/// The list of released items, and the adapter of the released trait `JobCluster`.
-const ADAPTERS: [&str; 2] = ["src/lib.rs", "jobs/src/partitions/cluster.rs"];
+/// The files that name levels: the table, and the rules by which old records are replayed.
+const NUMBERED: [&str; 3] = [
+    "controller/levels.rs",
+    "controller/job_producers.rs",
+    "controller/legacy_jobs.rs",
+];
 
 /// True if the line speaks of a level, and compares it with a number of metadata.version.
 fn compares_with_a_number(line: &str) -> bool {
@@ -35,22 +27,22 @@ fn compares_with_a_number(line: &str) -> bool {
 #[test]
 fn every_check_of_a_level_names_a_feature() {
     let broker = root().join("broker");
-    let mut wrong = Vec::new();
+    let (mut wrong, mut checks) = (Vec::new(), Vec::new());
     for file in files(&broker, "rs") {
         let name = file.strip_prefix(&broker).unwrap().to_string_lossy();
         let is_test = ["tests/", "tests.rs", "test_util"]
             .iter()
             .any(|it| name.contains(it));
-        if is_test || ADAPTERS.contains(&&*name) {
+        if is_test {
             continue;
         }
         let source = read(&file);
         let code = source.lines().take_while(|it| !it.ends_with("mod tests {"));
         for line in code.filter(|it| !it.trim_start().starts_with("//")) {
-            let is_allowed = line.contains("const FIRST");
-            if RELEASED.iter().any(|it| line.contains(it))
-                || compares_with_a_number(line) && !is_allowed
-            {
+            if line.contains(".supports(") {
+                checks.push(format!("{name}: {line}"));
+            }
+            if compares_with_a_number(line) && !NUMBERED.iter().any(|it| name.ends_with(it)) {
                 wrong.push(format!("{name}: {line}"));
             }
         }
@@ -59,6 +51,11 @@ fn every_check_of_a_level_names_a_feature() {
         wrong.is_empty(),
         "add a Feature, and call `supports`:\n{}",
         wrong.join("\n")
+    );
+    assert!(
+        checks.len() <= CHECKS_MAX,
+        "check a feature in fewer places:\n{}",
+        checks.join("\n")
     );
 }
 

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::combine::partitioner::partition_for_key;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
@@ -99,8 +98,6 @@ impl Writer {
         let jobs: Jobs = jobs.map(|job| (job.topic.clone(), job)).collect();
         let now_ms = clock::steady_ms();
         self.monitor.observe(&jobs, now_ms);
-        self.monitor.is_downgradable =
-            !self.cluster.metadata_version().supports(Feature::LossMarks);
         let chains = (topics.iter()).flat_map(|(topic, _)| blind::chain(&topic.name, &jobs));
         let declarations = chains.filter_map(|job| {
             let config = self.node.topics.by_name(&job.topic)?.config();

@@ -9,7 +9,7 @@
 //! {"sent":"ops"}                                            when a message last reached a receiver
 //! ```
 //!
-//! The value of a posted alert also has the member `posting`, from level 33 on.
+//! The value of a posted alert also has the member `posting`.
 //!
 //! A restore rewrites alerts and positions; see `internal_topics.rs` in `broker/tiering`.
 

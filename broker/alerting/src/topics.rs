@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::image::{DeclaredJobs, Image, Topic};
+use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;

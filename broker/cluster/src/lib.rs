@@ -2,7 +2,4 @@
 
 pub mod built_in_alert;
 pub mod cluster;
-
-pub mod compat;
-
 pub mod controller;

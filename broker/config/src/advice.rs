@@ -15,8 +15,7 @@ use super::topic_table::topic_definition;
 const NO_CLEANER: &str = "log.cleaner.enable is false or log.cleaner.threads is 0, so this broker \
      compacts nothing: compacted topics, and the offsets of consumer groups, grow without bound here";
 const TWO_REPLICAS: &str = "a topic with 2 replicas stops when either of its brokers does, until a \
-     third broker is its witness; that happens by itself once the cluster has three brokers and \
-     metadata.version 30";
+     third broker is its witness; that happens by itself once the cluster has three brokers";
 
 /// Advice about the settings that a broker is started with.
 pub fn on_broker(config: &BrokerConfig) -> Vec<String> {

@@ -146,7 +146,7 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("group.consumer.session.timeout.ms", Int, "45000", AtLeast(1),
         "The time without a heartbeat after which a member of the consumer protocol is removed."),
     setting("group.coordinator.rebalance.protocols", List, "classic,consumer,share", Any,
-        "Not needed: these protocols are enabled if metadata.version allows them. Kafka's \
+        "Not needed: these protocols are always enabled. Kafka's \
          default has streams in the place of share.").without_effect(),
     setting("group.initial.rebalance.delay.ms", Int, "3000", AtLeast(0),
         "How long a new consumer group waits for more members before its first rebalance. \

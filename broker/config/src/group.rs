@@ -178,11 +178,6 @@ pub fn group_definition(name: &str) -> Option<&'static Definition> {
     GROUP_DEFINITIONS.iter().find(|known| known.name == name)
 }
 
-/// Whether only share groups have this setting.
-pub fn is_of_share_groups(name: &str) -> bool {
-    group_definition(name).is_some() && !name.starts_with("consumer.")
-}
-
 /// The number that a group has set.
 pub fn own_value(overrides: &ConfigMap, name: &str) -> Option<i32> {
     overrides.get(name)?.trim().parse().ok()

@@ -86,19 +86,10 @@ pub trait ConfigImage {
         None
     }
 
-    /// Whether all brokers can read the settings of such subscriptions.
-    fn takes_subscriptions(&self) -> bool {
-        true
-    }
-
-    /// The settings of groups, by group id. `None` unless all brokers can read them.
-    fn group_overrides(&self) -> Option<&BTreeMap<String, ConfigMap>> {
-        None
-    }
-
-    /// Whether all brokers know share groups and their settings.
-    fn has_share_groups(&self) -> bool {
-        false
+    /// The settings of groups, by group id.
+    fn group_overrides(&self) -> &BTreeMap<String, ConfigMap> {
+        static NO_GROUPS: BTreeMap<String, ConfigMap> = BTreeMap::new();
+        &NO_GROUPS
     }
 }
 

@@ -75,9 +75,9 @@ impl ShareConfig {
     /// Takes a few map lookups, so it can be called for each request.
     pub fn of_group(&self, image: &dyn ConfigImage, group_id: &str) -> ShareGroupConfig {
         let none = ConfigMap::new();
-        let groups = image.group_overrides();
-        let mut config = self.resolve(groups.and_then(|it| it.get(group_id)).unwrap_or(&none));
-        let own = groups.and_then(|it| it.get(group_id)?.get(self.assignment_interval.name));
+        let overrides = image.group_overrides().get(group_id).unwrap_or(&none);
+        let mut config = self.resolve(overrides);
+        let own = overrides.get(self.assignment_interval.name);
         let dynamic = dynamic_long(image, self.node_id, group::ASSIGNMENT_INTERVAL.default);
         if let (None, Some(Ok(interval_ms))) = (own, dynamic.map(i32::try_from)) {
             config.assignment_interval_ms = interval_ms;
@@ -190,8 +190,8 @@ mod tests {
             broker.is_none().then_some(&self.defaults)
         }
 
-        fn group_overrides(&self) -> Option<&BTreeMap<String, ConfigMap>> {
-            Some(&self.groups)
+        fn group_overrides(&self) -> &BTreeMap<String, ConfigMap> {
+            &self.groups
         }
     }
 

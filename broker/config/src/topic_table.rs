@@ -57,14 +57,6 @@ pub fn is_job_setting(name: &str) -> bool {
     name.split('.').next() == Some(AGGREGATION)
 }
 
-/// The job settings of metadata.version 32. Use [`is_job_setting`] to recognize all.
-pub const JOB_SETTINGS: [&str; 4] = [
-    AGGREGATION,
-    AGGREGATION_PAUSED,
-    AGGREGATION_PAUSED_REASON,
-    AGGREGATION_RESET,
-];
-
 /// The topic setting that says from which time the age of a record counts.
 pub const RETENTION_CLOCK: &str = "retention.clock";
 

@@ -60,8 +60,7 @@ impl JobError {
                 JobError::Waits(format!("{error}; upgrade this broker, and the job resumes"))
             }
             LevelError::Older { .. } => JobError::Permanent(format!(
-                "{error}; to start over: `streamgauge job reset {topic} --from earliest`; below \
-                 metadata.version 30, delete topic '{topic}' and create it again"
+                "{error}; to start over: `streamgauge job reset {topic} --from earliest`"
             )),
         }
     }

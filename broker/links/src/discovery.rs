@@ -7,7 +7,6 @@ use streamgauge_client::Client;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::mirrors::{Mirror, MirrorChange, MirrorState};
 use streamgauge_config::ConfigMap;
 use streamgauge_process::{clock, ids, logging};
@@ -216,7 +215,6 @@ impl Discovery<'_> {
             false => EARLIEST_TIMESTAMP,
         };
         let plan = self.configs(name, rule).await?;
-        let has_gaps = node.controller.read(|it| it.supports(Feature::LinkGaps));
         let mirror = Mirror {
             link: self.link.name.clone(),
             source_cluster_id: self.cluster_id.clone(),
@@ -229,7 +227,7 @@ impl Discovery<'_> {
             source_topic: (local_name != name).then(|| name.to_owned()),
             managed_configs: plan.managed,
             is_forced: false,
-            created_ms: has_gaps.then(clock::now_ms),
+            created_ms: Some(clock::now_ms()),
         };
         let new = NewTopic {
             name: local_name.clone(),

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::gaps::{GapChange, GapKind};
 use uuid::Uuid;
 
@@ -73,8 +72,7 @@ pub fn written_in_outage(mirror: Range<i64>, seen_end: i64, source_end: i64) -> 
     is_behind.then_some(mirror.end..source_end)
 }
 
-/// Must succeed before a task moves past the gap. Below `metadata.version` 32, only the log and
-/// the link's last error have it.
+/// Must succeed before a task moves past the gap.
 pub async fn record(link: &Link, gap: OpenGap) -> Result<(), Error> {
     let added = GapChange::Add {
         partition: gap.partition,
@@ -102,9 +100,6 @@ async fn change(
     topic_id: Uuid,
     change: GapChange,
 ) -> Result<(), String> {
-    if !node.controller.read(|it| it.supports(Feature::LinkGaps)) {
-        return Ok(());
-    }
     let command = Command::Gaps {
         topic_id,
         link: link.to_owned(),

@@ -146,11 +146,9 @@ fn total(mut lags: impl Iterator<Item = Option<i64>>) -> Option<i64> {
 /// This broker's parts, by link.
 pub fn here(node: &Node, links: &Links) -> BTreeMap<String, Part> {
     let configured = lock(&links.by_name).clone();
-    let too_old = node.controller.read(|image| image.check_link_level()).err();
     let mut parts = BTreeMap::new();
     for (name, link) in &configured {
         let (mut reports, (errors_count, last_error)) = (link.board.reports(), link.board.errors());
-        reports.push(too_old.iter().map(Failure::of_link).collect());
         let throttled = link.board.throttled().into_keys();
         reports.push(Report {
             warnings: Vec::from_iter(throttled.map(|work| throttle_warning(&work, node))),
@@ -243,10 +241,7 @@ pub fn serve(node: &Node, links: &Links) -> Bytes {
 
 /// The parts of the other brokers that answer, by link.
 async fn of_others(node: &Node) -> Vec<BTreeMap<String, Part>> {
-    let others = node
-        .controller
-        .read(|image| image.check_link_level().map(|()| image.broker_ids()));
-    let mut others = others.unwrap_or_default();
+    let mut others = node.controller.read(|image| image.broker_ids());
     others.retain(|other| *other != node.id() && node.cluster.is_there(*other));
     let answers = join_all(others.into_iter().map(|other| async move {
         let answer = node

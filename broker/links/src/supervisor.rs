@@ -118,9 +118,6 @@ fn install(links: &Links, configs: LinkConfigs, node: &Arc<Node>, transport: &Ar
 
 fn work_here(link: &Link) -> Vec<Work> {
     let controller = &link.node.controller;
-    if controller.read(|image| image.check_link_level()).is_err() {
-        return Vec::new();
-    }
     let mut work = vec![Work::Mirrors, Work::Retention];
     if controller.is_active() {
         work.push(Work::Discovery);

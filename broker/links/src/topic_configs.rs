@@ -5,7 +5,6 @@
 
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::mirrors::ManagedConfigs;
 use streamgauge_config::{
     AGGREGATION, BrokerLayers, ConfigMap, ConfigValue, RETENTION_CLOCK, TOPIC_DEFINITIONS,
@@ -73,8 +72,7 @@ pub struct Plan {
     pub different: Vec<String>,
 }
 
-/// The values that a topic of this cluster has unless it sets others. A config that needs a higher
-/// `metadata.version` is left out.
+/// The values that a topic of this cluster has unless it sets others.
 pub fn defaults(node: &Node) -> ConfigMap {
     node.controller.read(|image| {
         let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
@@ -82,8 +80,6 @@ pub fn defaults(node: &Node) -> ConfigMap {
             let value = inherited_value(it, &layers).ok()?;
             Some((it.definition.name.to_owned(), value.to_string()))
         });
-        let has_clock = image.supports(Feature::RetentionClock);
-        let values = values.filter(|(name, _)| has_clock || name != RETENTION_CLOCK);
         values.collect()
     })
 }
@@ -187,11 +183,6 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
                     "the source's {name} is not taken: jobs do not move"
                 ));
             }
-            (RETENTION_CLOCK, _) if default.is_none() => {
-                if entry.is_own {
-                    leave("metadata.version is too low");
-                }
-            }
             (_, Err(invalid)) => leave(&invalid.reason),
             ("flush.messages" | "flush.ms", _) if !is_default => {
                 leave("here it could defer syncs, which by default precede each acknowledgement");
@@ -211,7 +202,7 @@ fn take(entries: &[ConfigEntry], defaults: &ConfigMap, phase: Phase) -> (ConfigM
     }
     // The source keeps a job's results by their write time, and the mirror gets no job.
     let is_job = |it: &ConfigEntry| it.name == AGGREGATION && it.is_own;
-    if entries.iter().any(is_job) && defaults.contains_key(RETENTION_CLOCK) {
+    if entries.iter().any(is_job) {
         let clock = taken.entry(RETENTION_CLOCK.to_owned()).or_default();
         if !matches!(clock.as_str(), "record" | "newest") {
             "write".clone_into(clock);

@@ -2,8 +2,6 @@
 
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_versions::FORCE;
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
@@ -124,13 +122,7 @@ pub async fn plan(
         change.configs.remove(AGGREGATION_RESET);
     }
     let in_place = in_place::describe(topic, old, &job.text, before.partitions);
-    let mut in_place = in_place.filter(|_| may_hand_over);
-    // Below this level, the broker accepts the change only if the job has not run yet.
-    if in_place.is_some()
-        && !(client.feature_level(METADATA_VERSION).await?).supports(Feature::ChangesInPlace)
-    {
-        in_place = None;
-    }
+    let in_place = in_place.filter(|_| may_hand_over);
     if let Some(from) = from {
         planned
             .effects

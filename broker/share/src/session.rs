@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 
 use streamgauge_cluster::controller::decide::Refusal;
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::SHARE_GROUPS_NEED_LEVEL;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -204,9 +202,6 @@ impl Drop for Connection {
 
 fn check(leader: &Leader, request: &SessionRequest<'_>) -> Result<(), Refusal> {
     let refuse = |code, message: &str| Err(Refusal::new(code, message));
-    if !(leader.node.controller).read(|image| image.supports(Feature::ShareGroups)) {
-        return refuse(ErrorCode::UnsupportedVersion, SHARE_GROUPS_NEED_LEVEL);
-    }
     if request.group.is_empty() {
         return refuse(ErrorCode::InvalidRequest, "the group id is empty");
     }

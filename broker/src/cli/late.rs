@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_client::Client;
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::METADATA_VERSION;
-use streamgauge_engine::binding::{with_default_lateness, with_defaults};
+use streamgauge_engine::binding::with_defaults;
 use streamgauge_engine::check::parse;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::health::on_dropping;
@@ -132,20 +130,13 @@ pub(super) async fn tell_of_dropping(
     if new.is_empty() {
         return;
     }
-    let level = client
-        .feature_level(METADATA_VERSION)
-        .await
-        .unwrap_or_default();
     let sources = Sources::look_up(client, all).await;
     let note = |job: &Declaration| {
         let text = sources.bound(job).ok()?.text;
-        let text = match level.supports(Feature::JobDefaults) {
-            true => with_defaults(text, &|it| sources.find(it)),
-            false => with_default_lateness(text),
-        };
+        let text = with_defaults(text, &|it| sources.find(it));
         on_dropping(&sources.plan_as_declared(&parse(&text).ok()?).ok()?)
     };
-    for job in new.iter().filter(|_| level.supports(Feature::AutoLateness)) {
+    for job in new {
         print_notes(&job.topic, note(job).as_slice());
     }
 }

@@ -5,15 +5,12 @@ use super::report::warn_about;
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_client::{Client, ClientError, TopicMetadata};
 use streamgauge_cluster::cluster::append_times::without_append_times;
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::{AGGREGATION, ConfigMap, advice};
 use streamgauge_engine::binding::{bind, unmatched_pattern};
 use streamgauge_engine::catalogue;
 use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::{Clock, Declaration, Within, planner};
+use streamgauge_engine::declaration::{Clock, Declaration, Within};
 use streamgauge_engine::message::not_found_or;
-use streamgauge_engine::version::{Begin, Migration, Version};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::METRICS_TOPIC;
 
@@ -51,27 +48,6 @@ pub(super) async fn tell_of(
         }
     }
     Ok(())
-}
-
-/// Names the jobs that get another plan than `job test` shows, because the cluster's level is low.
-pub(super) async fn tell_of_planner(client: &mut Client, jobs: &[Declaration]) {
-    let needed = Feature::Planner.level();
-    let level = client.feature_level(METADATA_VERSION).await;
-    if !level.is_ok_and(|level| !level.supports(Feature::Planner)) {
-        return;
-    }
-    for Declaration { topic, text, .. } in jobs {
-        let version = Version::new(planner::marked(text), 1, None, Begin::Declared);
-        let reset = match Migration::of(topic, &version, &|_| SourceTopic::Plain) {
-            None | Some(Migration::InPlace) => continue,
-            Some(Migration::Impossible(_)) => ", and then reset the job",
-            Some(_) => "",
-        };
-        eprintln!(
-            "{topic}: gets the planner of earlier releases, which lacks later corrections; raise \
-             {METADATA_VERSION} to {needed} with kafka-features{reset}"
-        );
-    }
 }
 
 /// Says so if the aggregation that makes `topic` cannot read one of its source topics.

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::image::{Image, Piece};
 use streamgauge_cluster::controller::levels::{KNOWN, METADATA_VERSION};
 use streamgauge_cluster::controller::record::MetadataRecord;
@@ -48,8 +47,7 @@ pub async fn run(
 ) {
     let mut published = Published::default();
     loop {
-        let may_write = (node.controller).read(|image| image.supports(Feature::TieredStorage));
-        let outcome = match may_write && node.controller.is_active() {
+        let outcome = match node.controller.is_active() {
             true => maintain(&node, &*access.store, &mut published, topics).await,
             false => Ok(()),
         };

@@ -231,7 +231,6 @@ impl Node {
             quotas: Arc::clone(&cluster.quotas),
             changes: Arc::clone(&cluster.changes),
             backlogs: Arc::clone(&cluster.backlogs),
-            may_journal: Arc::clone(&cluster.may_journal),
             journal_file_bytes: 20_000,
         });
         // Some brokers begin as earlier releases did, with a journal for each shard.

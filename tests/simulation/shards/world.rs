@@ -303,9 +303,9 @@ impl World {
             quotas: Arc::new(quotas),
             changes: Arc::default(),
             backlogs: Arc::new(backlogs),
-            // The appends here are all small, and syncs of segments must be tried, too.
-            may_journal: Arc::new(self.random.one_in(2).into()),
-            journal_file_bytes: 4_000,
+            // The appends here are all small, and syncs of segments must be tried, too. A journal
+            // of no size never has room.
+            journal_file_bytes: if self.random.one_in(2) { 4_000 } else { 0 },
         };
         let disk: Arc<dyn Disk> = Arc::new(self.nodes[node].disk.clone());
         let space = self.open_space(node);

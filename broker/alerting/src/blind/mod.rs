@@ -231,9 +231,7 @@ pub(crate) fn assess(
         resolved(before, summary, WITHDRAWN, now_ms)
     }));
     let of_losses = incomplete::decide(declaration, &chain, &assessment.faults, of_losses, now_ms);
-    if !monitor.is_downgradable {
-        assessment.changes.extend(of_losses);
-    }
+    assessment.changes.extend(of_losses);
     assessment
 }
 

@@ -37,9 +37,6 @@ pub(super) enum Pace {
 pub(crate) struct Monitor {
     jobs: BTreeMap<String, (Observed, Pace)>,
     observed_at_ms: i64,
-    /// True while a broker of an earlier release may take over, which would not resolve
-    /// `ResultsIncomplete`.
-    pub is_downgradable: bool,
     /// The jobs that read a column which their source lacks, each with the reason.
     pub misfits: BTreeMap<String, String>,
     /// By alert topic and rule title, while a job of its chain lacks a field.

@@ -60,7 +60,7 @@ pub struct LeftOut {
 #[derive(Debug)]
 pub enum Broker {
     Down,
-    /// A broker of an earlier release does not report on its machine.
+    /// `None` until the broker has measured its machine.
     Up(Option<Machine>),
 }
 

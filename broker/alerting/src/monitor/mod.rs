@@ -188,7 +188,6 @@ impl Monitor<'_> {
         let state = match leader.and_then(|leader| brokers.get(&leader)) {
             _ if leader == Some(id) => own,
             Some(Peer::Up(health)) => health.notifier.clone(),
-            Some(Peer::Older) => Some(Records::default()),
             Some(Peer::Down) | None => None,
         };
         match leader.zip(state) {
@@ -237,7 +236,7 @@ impl Monitor<'_> {
         let mut standby = self.notifier.shared().standby.clone();
         let candidates = brokers.iter().filter_map(|(id, peer)| match peer {
             Peer::Up(health) => Some((!health.is_standby, *id)),
-            Peer::Down | Peer::Older => None,
+            Peer::Down => None,
         });
         // A standby stays when a broker with a lower id returns.
         let (is_idle, chosen) = candidates.min().unwrap_or((true, id));
@@ -331,7 +330,6 @@ impl Monitor<'_> {
     ) -> Findings {
         let brokers = brokers.iter().map(|(id, peer)| match peer {
             Peer::Down => (*id, Broker::Down),
-            Peer::Older => (*id, Broker::Up(None)),
             Peer::Up(health) => (*id, Broker::Up(health.machine.clone())),
         });
         let (failing_receivers, left_out) = of_notifier.unzip();

@@ -9,7 +9,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_coordinators::coordinator::machine::LogRecord;
 
 use crate::built_in::Machine;
@@ -67,8 +66,6 @@ impl Records {
 pub enum Peer {
     /// It is not connected, or does not answer.
     Down,
-    /// It is connected, and runs a release without a monitor.
-    Older,
     Up(Health),
 }
 
@@ -80,11 +77,9 @@ pub async fn poll(node: &Node) -> BTreeMap<i32, Peer> {
     others.dedup();
     others.retain(|id| *id != node.id());
     let asked = others.into_iter().map(|id| async move {
-        let levels = node.registered(id).map(|known| known.known_levels());
-        let peer = match levels {
-            _ if !node.cluster.is_there(id) => None,
-            Some(levels) if !levels.max.supports(Feature::SelfMonitoring) => Some(Peer::Older),
-            _ => ask(node, id, &Question::Health).await.map(Peer::Up),
+        let peer = match node.cluster.is_there(id) {
+            true => ask(node, id, &Question::Health).await.map(Peer::Up),
+            false => None,
         };
         (id, peer.unwrap_or(Peer::Down))
     });

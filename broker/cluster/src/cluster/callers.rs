@@ -12,9 +12,7 @@ use streamgauge_security::{Caller, Operation, Policy, Resource, Rights};
 
 use super::node::Node;
 use crate::controller::decide::Refusal;
-use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
-use crate::controller::levels::METADATA_VERSION;
 use crate::controller::record::MetadataRecord;
 
 /// The most changes of the policy that one request may make, as in Kafka.
@@ -124,10 +122,6 @@ impl Node {
             let refuse = |code, reason: String| (Vec::new(), Err(Refusal::new(code, reason)));
             if changes.is_empty() {
                 (Vec::new(), Ok(answer))
-            } else if !image.supports(Feature::Security) {
-                let reason =
-                    format!("{METADATA_VERSION} is too low for this; raise it with kafka-features");
-                refuse(ErrorCode::UnsupportedVersion, reason)
             } else if changes.len() > CHANGES_MAX {
                 refuse(
                     ErrorCode::PolicyViolation,
@@ -153,7 +147,7 @@ fn new_owner(image: &Image, record: &MetadataRecord, caller: &Caller) -> Option<
         .topic_by_id(*topic_id)
         .and_then(|topic| topic.configs.get(AGGREGATION));
     let is_changed = Some(configs.get(AGGREGATION)?) != before;
-    (is_changed && image.supports(Feature::Security)).then(|| MetadataRecord::Owner {
+    is_changed.then(|| MetadataRecord::Owner {
         topic_id: *topic_id,
         owner: caller.clone(),
     })

@@ -17,14 +17,13 @@ use streamgauge_security::Caller;
 use tokio::time::Instant;
 
 use super::append_times::check_source_times;
-use super::job_level::check_job_level;
 use super::job_retention::default_retention;
 use super::job_start::with_latest;
 use super::job_versions::with_versions;
 use super::node::Node;
 use super::tiered_topics::check_tiering;
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
-use crate::controller::image::{DeclaredJobs, Image, Topic};
+use crate::controller::image::{Image, Topic};
 pub use crate::controller::job_steps::declaration_of;
 use crate::controller::legacy_jobs::with_mark;
 use crate::controller::namesakes::check_directories;
@@ -166,7 +165,6 @@ fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Res
     let declared = topic.configs.get(AGGREGATION).map(String::as_str);
     let find = |source: &str| declaration_of(image, source);
     check_aggregation(&topic.name, None, declared, partitions, find)
-        .and_then(|()| check_job_level(image, &topic.configs))
         .and_then(|()| check_tiering(image, config, &topic.name, None, &topic.configs))
         .and_then(|()| match declared {
             Some(text) => check_source_times(image, config, &topic.name, text)

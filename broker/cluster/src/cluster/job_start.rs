@@ -8,7 +8,6 @@ use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::Start;
 use streamgauge_engine::version::{Begin, Offsets, Position, Versions};
 
-use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
 use crate::controller::job_steps::producer_ids_of;
 use crate::controller::record::MetadataRecord;
@@ -40,7 +39,6 @@ pub fn with_latest(
     next_producer_id: &mut i64,
 ) -> Vec<MetadataRecord> {
     let (topic_id, partitions, configs) = match records.last() {
-        _ if !image.supports(Feature::Upserts) => return records,
         Some(MetadataRecord::Topic {
             topic_id,
             partitions,

@@ -23,11 +23,9 @@ use super::create_topics::{check_job_cycles, declaration_of};
 use super::job_detach::detach;
 use super::restored_jobs::{check_resume, unblock_for_reset};
 use crate::controller::decide::{Placement, create_partitions};
-use crate::controller::features::{Feature, Supports};
-use crate::controller::image::{DeclaredJobs, Image, Topic};
+use crate::controller::image::{Image, Topic};
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
-use crate::controller::levels::{METADATA_VERSION, with_newest_planner};
 use crate::controller::record::MetadataRecord;
 
 /// Precedes the position of a reset that is wanted although other jobs read the results.
@@ -137,11 +135,6 @@ pub fn with_versions(
             record,
         ]);
     }
-    if !image.supports(Feature::JobVersions) {
-        return Err(format!(
-            "{METADATA_VERSION} is too low for a new version of a job; raise it with kafka-features"
-        ));
-    }
     let definition = Definition::of(new);
     let declared = definition.declaration().map_err(|it| it.to_string())?;
     // The change would begin the reset again, which nobody has asked for.
@@ -155,17 +148,9 @@ pub fn with_versions(
     let has_run = stored.is_some() || topic.is_some_and(|it| it.aggregation_producer_id.is_some());
     if reset.is_none() && has_run {
         check_handover(name, old, new).map_err(|refusal| {
-            let needs_level = !image.supports(Feature::ChangesInPlace)
-                && in_place::changed_text(name, old, new, partitions).is_some();
-            match needs_level {
-                true => format!(
-                    "{refusal}; to keep the state, first raise {METADATA_VERSION} to {}",
-                    Feature::ChangesInPlace.level()
-                ),
-                false => match in_place::obstacle(name, old, new, partitions) {
-                    Some(why) => format!("the state cannot be kept, because {why}; {refusal}"),
-                    None => refusal,
-                },
+            match in_place::obstacle(name, old, new, partitions) {
+                Some(why) => format!("the state cannot be kept, because {why}; {refusal}"),
+                None => refusal,
             }
         })?;
     }
@@ -189,9 +174,9 @@ pub fn with_versions(
             && !plan
                 .as_ref()
                 .is_some_and(|it| may_have_lost_any_record(image, it));
-    let replacing = plan.as_ref().filter(|it| {
-        may_delete && image.supports(Feature::ResetTombstones) && !it.writes_records()
-    });
+    let replacing = plan
+        .as_ref()
+        .filter(|it| may_delete && !it.writes_records());
     if let Some(position) = &reset {
         check_position(image, declared, position)?;
         let keeps_results = !clears_topic && *position != Position::Earliest;
@@ -222,7 +207,7 @@ pub fn with_versions(
         revisions.origin_version =
             before.map_or(revisions.origin_version, |old| old.origin_version);
     }
-    let ends_gaps = reset.is_some() && has_run && image.supports(Feature::JobGaps);
+    let ends_gaps = reset.is_some() && has_run;
     let mut version = Version::new(
         new.clone(),
         wanted,
@@ -234,10 +219,8 @@ pub fn with_versions(
         version.replace_results(plan, is_forced);
     }
     versions.add(version, plan.map(Arc::as_ref))?;
-    if image.supports(Feature::Upserts) {
-        versions.note_reset();
-        versions.has_changed_keys = !clears_topic && (versions.has_changed_keys || changes_keys);
-    }
+    versions.note_reset();
+    versions.has_changed_keys = !clears_topic && (versions.has_changed_keys || changes_keys);
     if !has_run {
         versions.forget_earlier();
     }
@@ -275,8 +258,8 @@ pub fn text_for(
         .map(String::as_str)
         .filter(|text| !text.trim().is_empty());
     let text = text_to_store(name, old, new, partitions);
-    let text = with_newest_planner(image, &text);
-    if !image.supports(Feature::Upserts) || legacy::is_marked(&text) {
+    let text = planner::Semantics::CURRENT.apply_to(&text);
+    if legacy::is_marked(&text) {
         return Ok(text);
     }
     let kept = old.filter(|_| !is_reset);
@@ -285,11 +268,7 @@ pub fn text_for(
     }
     let changed = kept.filter(|_| may_change_in_place(image, name));
     let changed = changed.and_then(|old| in_place::changed_text(name, old, &text, partitions));
-    // The bindings may give the job a floor, beside which a TTL needs a higher level.
-    let is_known = |text: &String| {
-        catalogue::plan(text).is_some_and(|it| it.required_level() <= image.level())
-    };
-    if let Some(changed) = changed.filter(is_known) {
+    if let Some(changed) = changed {
         return Ok(changed);
     }
     let topics = Vec::from_iter(image.topics().map(|topic| topic.name.as_str()));
@@ -300,12 +279,10 @@ pub fn text_for(
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
     // A job from before the defaults keeps its meaning until a reset. A rollup follows its source.
-    let with_defaults = |text| match image.supports(Feature::JobDefaults) {
-        true => binding::with_defaults(text, &|source| declaration_of(image, source)),
-        false => binding::with_default_lateness(text),
-    };
-    let gets_defaults = image.supports(Feature::AutoLateness)
-        && kept.is_none_or(|old| !planner::is_legacy(old) && with_defaults(old.to_owned()) == old)
+    let with_defaults =
+        |text| binding::with_defaults(text, &|source| declaration_of(image, source));
+    let gets_defaults = kept
+        .is_none_or(|old| !planner::is_legacy(old) && with_defaults(old.to_owned()) == old)
         && revisions_of(image, name, &bound).is_none();
     let bound = if gets_defaults {
         with_defaults(bound)
@@ -320,10 +297,7 @@ pub fn text_for(
     }
     let declared = catalogue::declaration(&bound).and_then(|job| job.partitions);
     let targets = declared.unwrap_or(partitions);
-    let bound = match image.supports(Feature::RetentionClock) {
-        true => with_retention(bound),
-        false => bound,
-    };
+    let bound = with_retention(bound);
     let upserts = revisions_of(image, name, &bound).map(|it| it.upserts);
     Ok(with_new_layout(image, &bound, upserts, targets))
 }
@@ -334,7 +308,7 @@ fn may_change_in_place(image: &Image, name: &str) -> bool {
         Some(versions) => versions.all().len() == 1,
         None => topic.aggregation_producer_id.is_some(),
     };
-    image.supports(Feature::ChangesInPlace) && image.topic(name).is_some_and(is_settled)
+    image.topic(name).is_some_and(is_settled)
 }
 
 /// [`text_for`] with the partitions that the topic has. The controller refuses a text that cannot
@@ -393,9 +367,6 @@ fn check_position(
 
 /// How a new version of a job takes the revisions of its source; `None` if it appends.
 pub(super) fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisions> {
-    if !image.supports(Feature::Upserts) {
-        return None;
-    }
     let plan = catalogue::plan(declaration).filter(|it| it.topic == topic)?;
     let changelog = Changelog::of(&plan.source.topic, &|source| declaration_of(image, source))?;
     let origin = image.topic(changelog.chain.first()?)?;

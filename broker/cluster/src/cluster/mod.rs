@@ -11,7 +11,6 @@ pub mod dead_letters;
 mod evacuation;
 pub mod generations;
 mod job_detach;
-pub mod job_level;
 pub mod job_retention;
 pub mod job_start;
 pub mod job_versions;
@@ -38,7 +37,6 @@ pub mod vanished;
 pub mod witnesses;
 pub mod wrong_clock;
 
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -139,8 +137,6 @@ pub struct Cluster {
     /// The bounds on what the shards send to lagging replicas.
     pub quotas: Arc<ReplicationQuotas>,
     pub backlogs: Arc<Backlogs>,
-    /// Tells the shards that the cluster's level allows their journals.
-    pub may_journal: Arc<AtomicBool>,
     /// The free space of this broker's disk. Not set if the broker keeps no floor.
     pub space: OnceLock<Arc<Space>>,
     pub dead_letter_failures: DeadLetterFailures,
@@ -161,7 +157,6 @@ impl Cluster {
             changes: Arc::default(),
             quotas: Arc::default(),
             backlogs: Arc::default(),
-            may_journal: Arc::default(),
             space: OnceLock::new(),
             save_points: Default::default(),
             dead_letter_failures: DeadLetterFailures::default(),

@@ -30,7 +30,6 @@ use crate::controller::Controller;
 use crate::controller::command::{self, Command, CommandAnswer};
 use crate::controller::cordon;
 use crate::controller::decide::{Placement, Refusal};
-use crate::controller::features::{Feature, Supports};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
 use crate::controller::levels::Levels;
 use crate::controller::mirrors::{self, MirrorUpdate};
@@ -235,12 +234,6 @@ impl Node {
             }
         }
         found
-    }
-
-    /// Whether all brokers of the cluster know the entries that compaction leaves in place of others.
-    /// Logs must not be compacted before, since a replica elsewhere may have to take such entries.
-    pub fn brokers_know_gaps(&self) -> bool {
-        self.controller.read(|image| image.supports(Feature::Gap))
     }
 
     /// Warns in the log of settings of a topic that do not do what they seem to.

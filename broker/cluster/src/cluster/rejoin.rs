@@ -16,9 +16,7 @@ use uuid::Uuid;
 use super::node::Node;
 use super::request::{REJOIN, decode_json, encode_json};
 use crate::controller::Controller;
-use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
-use crate::controller::levels::METADATA_VERSION;
 use crate::controller::rejoin::{granted, is_expendable, readmit, replace};
 
 /// The broker must have been down for this long. By then, leaders that needed it have stepped down.
@@ -89,16 +87,10 @@ pub async fn serve(
 
 /// The response, if any broker can give it without the controller.
 fn precheck(image: &Image, Request { node_id, .. }: Request) -> Option<Answer> {
-    if image.directory_of(node_id).is_none() {
-        return Some(Answer::Unknown);
-    }
-    (!image.supports(Feature::Rejoin)).then(|| {
-        Answer::Refused(format!(
-            "broker {node_id} is known with another data directory, and can come back with an \
-             empty one only from {METADATA_VERSION} {} on; give the new broker another node.id",
-            Feature::Rejoin.level()
-        ))
-    })
+    image
+        .directory_of(node_id)
+        .is_none()
+        .then_some(Answer::Unknown)
 }
 
 impl Node {

@@ -43,7 +43,7 @@ use super::relay::RELAY;
 use crate::controller::command::Command;
 
 const COMMAND: u8 = 1;
-const KAFKA: u8 = 2;
+// Kind 2 is retired, and must not be used again.
 const HAND_OVER: u8 = 3;
 const PARTITION: u8 = 4;
 const MARKER: u8 = 5;
@@ -109,8 +109,8 @@ impl HandOver {
 )]
 pub enum ClusterRequest {
     Command(Command),
-    /// A request without its length prefix. Earlier versions do not name the caller.
-    Kafka(Option<Caller>, Bytes),
+    /// A request without its length prefix.
+    Kafka(Caller, Bytes),
     HandOver(HandOver),
     Partition(Bytes),
     Marker(Bytes),
@@ -154,14 +154,10 @@ impl ClusterRequest {
                 // Strings and numbers cannot fail to serialise.
                 bytes.extend(serde_json::to_vec(command).unwrap_or_default());
             }
-            Self::Kafka(Some(caller), frame) => {
+            Self::Kafka(caller, frame) => {
                 bytes.put_u8(KAFKA_OF);
                 bytes.extend(serde_json::to_vec(caller).unwrap_or_default());
                 bytes.put_u8(0);
-                bytes.extend_from_slice(frame);
-            }
-            Self::Kafka(None, frame) => {
-                bytes.put_u8(KAFKA);
                 bytes.extend_from_slice(frame);
             }
             Self::Partition(request) => {
@@ -230,12 +226,11 @@ impl ClusterRequest {
                 let command = serde_json::from_slice(&bytes);
                 Self::Command(command.map_err(UnreadableRequest::Command)?)
             }
-            KAFKA => Self::Kafka(None, bytes),
             KAFKA_OF => {
                 let mut parts = bytes.splitn(2, |byte| *byte == 0);
                 let caller = serde_json::from_slice(parts.next().unwrap_or_default());
                 let frame = bytes.slice_ref(parts.next().unwrap_or_default());
-                Self::Kafka(Some(caller.map_err(UnreadableRequest::Caller)?), frame)
+                Self::Kafka(caller.map_err(UnreadableRequest::Caller)?, frame)
             }
             HAND_OVER => {
                 let hand_over = serde_json::from_slice(&bytes);

@@ -16,7 +16,6 @@ use uuid::Uuid;
 use super::node::Node;
 use super::request::{SAVE_POINT, encode_json};
 use super::{Cluster, ClusterAnswer};
-use crate::controller::features::{Feature, Supports};
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const REQUESTS_MAX: usize = 16;
@@ -61,11 +60,9 @@ pub fn progress(node: &Node) -> MutexGuard<'_, Progress> {
     progress.unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether this broker has a store, and the cluster's level allows save points.
+/// Whether this broker has a store for save points.
 pub fn are_expected(node: &Node) -> bool {
-    node.controller
-        .read(|image| image.supports(Feature::SavePoints))
-        && node.config.remote().store.is_some()
+    node.config.remote().store.is_some()
 }
 
 pub fn overdue_after_ms(node: &Node) -> i64 {

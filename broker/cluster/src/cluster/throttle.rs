@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use streamgauge_config::{
@@ -14,7 +13,6 @@ use streamgauge_process::clock;
 use streamgauge_replica::replication::throttle::Rates;
 
 use super::node::Node;
-use crate::controller::features::{Feature, Supports};
 
 /// How often the leaders are looked at while any replica is throttled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,12 +22,6 @@ pub async fn follow(node: Arc<Node>) {
     let mut metadata = node.controller.changes();
     loop {
         metadata.borrow_and_update();
-        let may_journal = node
-            .controller
-            .read(|image| image.supports(Feature::Journal));
-        node.cluster
-            .may_journal
-            .store(may_journal, Ordering::Relaxed);
         let rate_min = node
             .controller
             .read(|image| dynamic_long(image, node.id(), CATCH_UP_RATE_MIN))

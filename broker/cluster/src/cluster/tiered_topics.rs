@@ -7,10 +7,8 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{SCHEMAS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal, job_of};
 
 use crate::controller::decide::Refusal;
-use crate::controller::features::{Feature, Supports};
 use crate::controller::image::Image;
 use crate::controller::job_cleanup::default_cleanup_policy;
-use crate::controller::levels::METADATA_VERSION;
 use crate::controller::record::MetadataRecord;
 
 const ENABLE: &str = "remote.storage.enable";
@@ -30,9 +28,7 @@ pub fn check_tiering(
 /// Whether a backup of the topic begins if its resolved configs ask for one. The brokers' default
 /// does not apply to the results of jobs, since save points have a copy of those.
 pub fn takes_backup(image: &Image, name: &str) -> bool {
-    let is_in_points = |it: &ConfigMap| {
-        image.supports(Feature::SavePoints) && job_in(it).is_some() && !is_true(it, BACKUP)
-    };
+    let is_in_points = |it: &ConfigMap| job_in(it).is_some() && !is_true(it, BACKUP);
     !is_never_backed_up(name)
         && image
             .topic(name)
@@ -100,16 +96,6 @@ fn check_change(
     let resolve = |configs| TopicConfig::resolve_valid(configs, &layers).0;
     let was_enabled = old.is_some_and(|old| resolve(old).tiering.is_enabled);
     let resolved = resolve(new);
-    // Brokers of earlier releases accept only false for these.
-    if resolved.tiering.is_copy_disabled {
-        check_level(image, "remote.log.copy.disable")?;
-    }
-    if resolved.tiering.deletes_on_disable {
-        check_level(image, "remote.log.delete.on.disable")?;
-    }
-    if new.contains_key(BACKUP) {
-        check_level(image, BACKUP)?;
-    }
     if is_true(new, BACKUP) && !old.is_some_and(|old| is_true(old, BACKUP)) {
         check_backup(config, topic)?;
     }
@@ -125,7 +111,7 @@ fn check_change(
         };
     }
     if !was_enabled {
-        check_start(image, config, topic)?;
+        check_start(config, topic)?;
     }
     // The policy that the topic would have without tiering, including what its job implies.
     let mut untiered = new.clone();
@@ -140,9 +126,8 @@ fn check_change(
     }
 }
 
-fn check_start(image: &Image, config: &BrokerConfig, topic: &str) -> Result<(), String> {
+fn check_start(config: &BrokerConfig, topic: &str) -> Result<(), String> {
     check_store(config, ENABLE)?;
-    check_level(image, ENABLE)?;
     match is_internal(topic) || topic == SCHEMAS_TOPIC {
         true => Err(format!(
             "The brokers depend on topic '{topic}', so it cannot have {ENABLE}=true."
@@ -167,16 +152,6 @@ fn check_store(config: &BrokerConfig, name: &str) -> Result<(), String> {
         Some(_) => Ok(()),
         None => Err(format!(
             "{name} needs a remote store: set {SYSTEM_ENABLE}=true and {URL} on all brokers."
-        )),
-    }
-}
-
-fn check_level(image: &Image, name: &str) -> Result<(), String> {
-    match image.supports(Feature::TieredStorage) {
-        true => Ok(()),
-        false => Err(format!(
-            "{METADATA_VERSION} is too low for {name}; raise it to {} with kafka-features",
-            Feature::TieredStorage.level()
         )),
     }
 }

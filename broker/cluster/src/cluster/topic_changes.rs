@@ -9,7 +9,6 @@ use streamgauge_engine::check::check_aggregation;
 
 use super::append_times::check_source_times;
 use super::create_topics::{self, check_job_cycles, declaration_of};
-use super::job_level::check_job_level;
 use super::job_versions::with_versions;
 use super::node::Node;
 use super::tiered_topics::check_tiering;
@@ -76,7 +75,6 @@ pub fn check_config_change(
     let partitions = image.topic(topic).map_or(0, |topic| {
         i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
     });
-    check_job_level(image, new)?;
     check_tiering(image, config, topic, Some(old), new)?;
     let declaration = |configs: &ConfigMap| configs.get(AGGREGATION).cloned();
     let (old, new) = (declaration(old), declaration(new));

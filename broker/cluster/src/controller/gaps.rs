@@ -11,9 +11,7 @@ use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use super::decide::Refusal;
-use super::features::{Feature, Supports};
 use super::image::Image;
-use super::levels::METADATA_VERSION;
 use super::record::MetadataRecord;
 
 /// The most gaps of one link and kind in a partition. Past it, the two oldest are merged.
@@ -73,11 +71,6 @@ pub(super) fn decide(
     link: &str,
     change: &GapChange,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
-    if !image.supports(Feature::LinkGaps) {
-        let level = Feature::LinkGaps.level();
-        let reason = format!("the gaps of links need {METADATA_VERSION} {level}");
-        return Err(Refusal::new(ErrorCode::InvalidRequest, reason));
-    }
     let Some(topic) = image.topic_by_id(topic_id) else {
         let code = ErrorCode::UnknownTopicId;
         return Err(Refusal::new(code, "the topic was deleted"));

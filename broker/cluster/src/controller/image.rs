@@ -17,7 +17,6 @@ use streamgauge_security::{Caller, Policy};
 use uuid::Uuid;
 
 use super::assignment::Moved;
-use super::features::{Feature, Supports};
 use super::gaps::Gap;
 use super::job_gaps::JobGaps;
 use super::job_producers;
@@ -537,7 +536,6 @@ impl Image {
             quorum_epoch: *quorum_epoch,
             next_producer_id: *next_producer_id,
         };
-        // Brokers below the level of tiered storage cannot read this piece.
         let claim = Some(store_claim.clone()).filter(|it| *it != StoreClaim::default());
         let brokers = brokers.values().cloned().map(Piece::Broker);
         let former = former.iter().map(|(id, directory)| Piece::FormerBroker {
@@ -671,11 +669,15 @@ impl Image {
         self.level.unwrap_or(levels::FIRST)
     }
 
+    /// The newest declaration of each job that has no validation errors, with the id of its topic.
+    pub fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)> + Clone {
+        let all = self.definitions.iter();
+        all.filter_map(|(topic_id, definitions)| Some((*topic_id, definitions.first()?.job()?)))
+    }
+
     /// The cores that bound the parallelism of new jobs. All brokers count like this one.
     pub fn cores(&self) -> Option<i32> {
-        let own = self
-            .own_cores
-            .filter(|_| self.supports(Feature::CoreParallelism))?;
+        let own = self.own_cores?;
         Some(own.saturating_mul(i32::try_from(self.brokers.len()).ok()?))
     }
 
@@ -823,30 +825,8 @@ impl ConfigImage for Image {
         self.client_metrics.get(subscription)
     }
 
-    fn takes_subscriptions(&self) -> bool {
-        self.supports(Feature::ClientMetrics)
-    }
-
-    fn group_overrides(&self) -> Option<&BTreeMap<String, ConfigMap>> {
-        self.supports(Feature::ConsumerGroups)
-            .then_some(&*self.group_configs)
-    }
-
-    fn has_share_groups(&self) -> bool {
-        self.supports(Feature::ShareGroups)
-    }
-}
-
-/// The jobs of an [`Image`], from the catalogue.
-pub trait DeclaredJobs {
-    /// The newest declaration of each job that has no validation errors, with the id of its topic.
-    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)> + Clone;
-}
-
-impl DeclaredJobs for Image {
-    fn jobs(&self) -> impl Iterator<Item = (Uuid, &Arc<Declaration>)> + Clone {
-        let all = self.definitions.iter();
-        all.filter_map(|(topic_id, definitions)| Some((*topic_id, definitions.first()?.job()?)))
+    fn group_overrides(&self) -> &BTreeMap<String, ConfigMap> {
+        &self.group_configs
     }
 }
 

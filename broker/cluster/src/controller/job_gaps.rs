@@ -18,9 +18,7 @@ use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
 
 use super::decide::Refusal;
-use super::features::{Feature, Supports};
 use super::image::Image;
-use super::levels::METADATA_VERSION;
 use super::record::MetadataRecord;
 
 /// The gaps of one job: at most one entry for each source partition.
@@ -71,7 +69,7 @@ pub enum JobGapChange {
         totals: Vec<MissedInput>,
     },
     Accept,
-    /// The incomplete windows of a version. This needs `metadata.version` 33.
+    /// The incomplete windows of a version.
     Incomplete {
         version: u32,
         windows: Incomplete,
@@ -79,7 +77,7 @@ pub enum JobGapChange {
         recomputed_from_ms: Option<i64>,
     },
     /// A reset has moved keys to other partitions. Its results up to this timestamp may have a copy
-    /// in the old partition, which no revision reaches. This needs `metadata.version` 33.
+    /// in the old partition, which no revision reaches.
     Moved {
         version: u32,
         to_ms: i64,
@@ -227,13 +225,6 @@ pub(super) fn decide(
     topic_id: Uuid,
     change: &JobGapChange,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
-    if !image.supports(Feature::JobGaps) {
-        let level = Feature::JobGaps.level();
-        let reason = format!(
-            "accepting a job's gap needs {METADATA_VERSION} {level}; raise it with kafka-features"
-        );
-        return Err(Refusal::new(ErrorCode::InvalidRequest, reason));
-    }
     if image.topic_by_id(topic_id).is_none() {
         let code = ErrorCode::UnknownTopicId;
         return Err(Refusal::new(code, "the topic was deleted"));

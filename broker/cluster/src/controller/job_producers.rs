@@ -8,7 +8,6 @@ use std::ops::Range;
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
-use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
 use super::job_steps::{producer_ids, producer_ids_of};
 
@@ -16,6 +15,8 @@ use super::job_steps::{producer_ids, producer_ids_of};
 pub(crate) const BLOCK_SIZE: i64 = 1000;
 /// The most ranges that are remembered for a job. The oldest are dropped.
 const RANGES_MAX: usize = 256;
+/// The level from which the records of the log imply the ids. All releases must replay it alike.
+const REMEMBERED_FROM: i16 = 33;
 
 /// The known ids of the past and current versions, in ascending order.
 pub fn of(image: &Image, topic: &Topic) -> Vec<Range<i64>> {
@@ -37,11 +38,11 @@ pub fn of(image: &Image, topic: &Topic) -> Vec<Range<i64>> {
     joined(ranges)
 }
 
-/// The ids to store before a job's versions are replaced, if the level allows that.
+/// The ids to store before a job's versions are replaced.
 pub(super) fn to_remember(image: &Image, topic_id: Uuid) -> Option<Vec<Range<i64>>> {
     let mut ranges = of(image, image.topic_by_id(topic_id)?);
     ranges.drain(..ranges.len().saturating_sub(RANGES_MAX));
-    (image.supports(Feature::JobGuards) && !ranges.is_empty()).then_some(ranges)
+    (image.level() >= REMEMBERED_FROM && !ranges.is_empty()).then_some(ranges)
 }
 
 /// Joins ranges between which no block of clients fits. That covers the versions in between.

@@ -7,15 +7,14 @@ use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::changelog::Upserts;
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::cycle::fed_by;
+use streamgauge_engine::declaration::planner::Semantics;
 use streamgauge_engine::parallelism::{lay_out_in_order, lay_out_on, layout_of, with_layout_of};
 use streamgauge_engine::version::{Begin, Migration, Position, Revisions, Step, Version, Versions};
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
-use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
 pub use super::job_cleanup::default_cleanup_policy;
-use super::levels::{METADATA_VERSION, with_newest_planner};
 use super::record::MetadataRecord;
 
 /// The number of kinds of output: results, late records and dead letters.
@@ -39,12 +38,9 @@ pub(crate) fn with_new_layout(
     upserts: Option<Upserts>,
     partitions: i32,
 ) -> String {
-    match image.supports(Feature::Stages) {
-        true => lay_out_on(image.cores(), text, upserts, partitions, |it| {
-            partitions_of(image, it)
-        }),
-        false => text.to_owned(),
-    }
+    lay_out_on(image.cores(), text, upserts, partitions, |it| {
+        partitions_of(image, it)
+    })
 }
 
 fn partitions_of(image: &Image, topic: &str) -> Option<i32> {
@@ -85,10 +81,10 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
     let has_begun = image
         .topic(&aggregation_topic(&topic.name, number))
         .is_some();
-    if has_begun && image.supports(Feature::Planner) {
+    if has_begun {
         return Ok(migrate(image, topic, old, number).unwrap_or_default());
     }
-    if !is_only || has_begun || !image.supports(Feature::Upserts) {
+    if !is_only {
         return Ok(Vec::new());
     }
     let new = binding::rebind(old, &|source| declaration_of(image, source))?;
@@ -124,7 +120,7 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
     let partitions = version.partitions;
     let find = |source: &str| declaration_of(image, source);
     let migration = Migration::of(&topic.name, version, &find)?;
-    let new = with_newest_planner(image, &versions.migrate(migration, producer_id)?);
+    let new = Semantics::CURRENT.apply_to(&versions.migrate(migration, producer_id)?);
     if new == old {
         return None;
     }
@@ -132,10 +128,7 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
         return Some(amend(image, topic, new));
     }
     // The new version begins without state, so it can have stages.
-    let new = match image.supports(Feature::Stages) {
-        true => lay_out_in_order(&new, partitions, |source| partitions_of(image, source)),
-        false => new,
-    };
+    let new = lay_out_in_order(&new, partitions, |source| partitions_of(image, source));
     versions.amend(new.clone());
     let next_producer_id = producer_id.saturating_add(producer_ids_of(&new, partitions));
     let mut configs = topic.configs.clone();
@@ -220,11 +213,6 @@ fn replan(
     revisions: Revisions,
     from: Option<Position>,
 ) -> Result<Vec<MetadataRecord>, String> {
-    if !image.supports(Feature::Upserts) {
-        return Err(format!(
-            "{METADATA_VERSION} is too low for a job that takes revisions"
-        ));
-    }
     let (topic, declaration) = job_of(image, topic_id)?;
     let mut versions = versions_of(image, topic, declaration);
     let newest = versions.all().last();
@@ -254,8 +242,7 @@ fn replan(
     let mut new = Version::new(text, old.partitions, Some(producer_id), begin);
     new.revisions = Some(revisions);
     new.latest = old.latest.filter(|_| !has_begun);
-    let may_delete =
-        image.supports(Feature::ResetTombstones) && !is_true(&configs, AGGREGATION_ADOPTED);
+    let may_delete = !is_true(&configs, AGGREGATION_ADOPTED);
     if let Some(plan) = plan.as_ref().filter(|_| may_delete) {
         new.replace_results(plan, false);
     }

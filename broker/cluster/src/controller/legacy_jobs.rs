@@ -11,7 +11,6 @@ use streamgauge_config::AGGREGATION;
 use streamgauge_engine::declaration::{legacy, planner};
 use uuid::Uuid;
 
-use super::features::{Feature, Supports};
 use super::image::{BrokerInfo, Image};
 use super::record::MetadataRecord;
 
@@ -36,7 +35,7 @@ pub(crate) fn with_mark(image: &Image, mut record: MetadataRecord) -> MetadataRe
 /// Call this when a job begins. Returns the topic's configs if the job loses its mark: a release
 /// that knows no marks begins it, and so makes its state with current semantics.
 pub(super) fn unmarked_at_start(image: &Image, topic_id: Uuid) -> Option<BTreeMap<String, String>> {
-    let knows_marks = |broker: &BrokerInfo| broker.known_levels().max.supports(Feature::LegacyJobs);
+    let knows_marks = |broker: &BrokerInfo| broker.known_levels().max >= 31;
     if is_first_release(image) || image.brokers().any(knows_marks) {
         return None;
     }

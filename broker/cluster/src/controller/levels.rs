@@ -1,8 +1,8 @@
 //! The level of the cluster's formats: Kafka's feature `metadata.version` (KIP-584, KIP-778).
 //!
 //! While a cluster is upgraded, brokers of two versions work together. So a broker may write what
-//! earlier versions cannot read only once the cluster's level allows it: see [`Feature`]. An
-//! operator raises the level when all brokers know it. It never falls, because the logs hold the
+//! earlier versions cannot read only once the cluster's level allows it: see
+//! [`super::features`]. An operator raises the level when all brokers know it. It never falls, because the logs hold the
 //! new formats from then on.
 //!
 //! Levels are numbered like Kafka's metadata versions, so that Kafka's tools have names for them:
@@ -15,15 +15,14 @@
 //! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
 //! | 33 | | `//` in SQL, job guards and producer ids, `auto` lateness, resets, save points |
 //! | 34 | | rules that wait for the producers of a vanished broker |
+//! | 35 | | jobs stored as typed records |
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::declaration::planner::Semantics;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::decide::Refusal;
-use super::features::{Feature, Supports};
 use super::image::{BrokerInfo, Image};
 use super::record::MetadataRecord;
 
@@ -33,12 +32,12 @@ pub const METADATA_VERSION: &str = "metadata.version";
 /// The levels that this program knows.
 pub const KNOWN: Levels = Levels {
     min: FIRST,
-    max: 34,
+    max: 35,
 };
 
-/// Why a cluster below the level of [`Feature::ShareGroups`] refuses them and their settings.
-pub const SHARE_GROUPS_NEED_LEVEL: &str = "share groups need metadata.version 32: upgrade all \
-                                           brokers, then raise it with kafka-features.sh";
+/// The highest level of the last release, and the lowest at which this program works. It shares a
+/// cluster with no broker below it, so a controller raises a lower level at once.
+pub const LAST_RELEASE: i16 = 34;
 
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;
@@ -67,24 +66,6 @@ impl BrokerInfo {
     pub fn known_levels(&self) -> Levels {
         self.levels.unwrap_or(Levels::FIRST)
     }
-}
-
-impl Supports for Image {
-    fn supports(&self, feature: Feature) -> bool {
-        self.level().supports(feature)
-    }
-}
-
-/// The same declaration for the newest planner that all brokers have.
-pub(crate) fn with_newest_planner(image: &Image, text: &str) -> String {
-    let semantics = if image.supports(Feature::ExactTimes) {
-        Semantics::CURRENT
-    } else if image.supports(Feature::Planner) {
-        Semantics::LEVEL_32
-    } else {
-        Semantics::LEGACY
-    };
-    semantics.apply_to(text)
 }
 
 /// The way that a level is allowed to go (Kafka's `UpgradeType`).
@@ -172,6 +153,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::controller::features::Feature;
 
     fn broker(node_id: i32, levels: Option<Levels>) -> BrokerInfo {
         BrokerInfo {
@@ -206,7 +188,7 @@ mod tests {
     fn a_format_is_written_only_once_all_brokers_know_it() {
         let old = broker(2, None);
         let mut mixed = image(&[broker(1, Some(KNOWN)), old]);
-        assert!(!mixed.supports(Feature::MetadataSnapshot));
+        assert!(!mixed.supports(Feature::JobRecords));
         let refusal = change(&mixed, KNOWN.max, Direction::Up).unwrap_err();
         assert!(
             refusal
@@ -216,19 +198,8 @@ mod tests {
         mixed.apply(MetadataRecord::Broker(broker(2, Some(KNOWN))));
         let record = change(&mixed, KNOWN.max, Direction::Up).unwrap();
         mixed.apply(record.unwrap());
-        assert!(mixed.supports(Feature::MetadataSnapshot));
+        assert!(mixed.supports(Feature::JobRecords));
         assert_eq!(change(&mixed, KNOWN.max, Direction::Up), Ok(None));
-    }
-
-    #[test]
-    fn the_released_choice_of_a_planner_agrees_with_the_table() {
-        let text = "topic: t\nsql: SELECT x FROM a";
-        for level in KNOWN.min..=KNOWN.max {
-            let mut image = Image::default();
-            image.apply(MetadataRecord::Level { level });
-            let released = streamgauge_engine::declaration::planner::for_level(text, level);
-            assert_eq!(with_newest_planner(&image, text), released, "{level}");
-        }
     }
 
     #[test]

@@ -10,9 +10,7 @@ use streamgauge_replica::shard::mirror::read_only;
 use uuid::Uuid;
 
 use super::decide::{NewTopic, Placement, Refusal, create_partitions, create_topic};
-use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
-use super::levels::METADATA_VERSION;
 use super::namesakes::check_directories;
 use super::record::MetadataRecord;
 use super::witnesses;
@@ -40,7 +38,7 @@ pub struct Mirror {
     /// Whether the promotion was forced, so that the source may have had other end offsets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_forced: bool,
-    /// A time before the first fetch. `None` for a mirror from before `metadata.version` 32.
+    /// A time before the first fetch. `None` for a mirror that an early release has created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_ms: Option<i64>,
 }
@@ -221,16 +219,6 @@ impl Image {
             .and_then(|it| self.mirror_link(it.topic_id));
         link.map_or(Ok(()), |link| Err(read_only(topic, link)))
     }
-
-    pub fn check_link_level(&self) -> Result<(), String> {
-        match self.supports(Feature::Links) {
-            true => Ok(()),
-            false => Err(format!(
-                "{METADATA_VERSION} is too low for links; raise it to {} with kafka-features",
-                Feature::Links.level()
-            )),
-        }
-    }
 }
 
 pub fn decide(
@@ -241,17 +229,9 @@ pub fn decide(
     change: MirrorChange,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
     let invalid = |reason| Refusal::new(ErrorCode::InvalidRequest, reason);
-    image.check_link_level().map_err(invalid)?;
     let mirror = image.mirror(topic_id).filter(|it| !it.is_promoted());
     let record = match (change, image.topic_by_id(topic_id).zip(mirror)) {
         (MirrorChange::Create(new, mirror), _) => {
-            if mirror.source_topic.is_some() && !image.supports(Feature::MirrorPrefix) {
-                return Err(invalid(format!(
-                    "{METADATA_VERSION} is too low for a prefix; raise it to {} with \
-                     kafka-features",
-                    Feature::MirrorPrefix.level()
-                )));
-            }
             check_room(image, &mirror.link, new.partitions.unsigned_abs() as usize)?;
             let topic = create_topic(image, placement, &new, topic_id)?;
             check_directories(image, &new.name, ignores_case)?;

@@ -6,7 +6,6 @@
 
 use super::cordon::cordoned;
 use super::decide::Placement;
-use super::features::{Feature, Supports};
 use super::image::{Image, Topic};
 use super::record::MetadataRecord;
 
@@ -20,9 +19,6 @@ pub fn choose(image: &Image, fenced: &[i32], replicas: &[i32]) -> Option<i32> {
     let [first, second] = *replicas else {
         return None;
     };
-    if !image.supports(Feature::Witness) {
-        return None;
-    }
     let rack = |id| image.broker(id).and_then(|known| known.rack.as_ref());
     let brokers = image.brokers().map(|known| known.node_id);
     let cordoned = cordoned(image);
@@ -107,14 +103,11 @@ mod tests {
 
     use super::*;
     use crate::controller::image::BrokerInfo;
-    use crate::controller::{decide, levels, reassign};
+    use crate::controller::{decide, reassign};
 
     const ID: Uuid = Uuid::from_u128(4);
-    const UPGRADE: MetadataRecord = MetadataRecord::Level {
-        level: levels::KNOWN.max,
-    };
 
-    /// A cluster of the first level, with a broker for each letter, which names its rack.
+    /// A cluster with a broker for each letter, which names its rack.
     fn cluster(racks: &str, partitions: usize) -> Image {
         let mut image = Image::default();
         for (node_id, rack) in (1..).zip(racks.chars()) {
@@ -167,8 +160,7 @@ mod tests {
 
     #[test]
     fn two_replicas_get_a_running_broker_in_a_third_rack() {
-        let mut image = cluster("abacc", 1);
-        image.apply(UPGRADE);
+        let image = cluster("abacc", 1);
         assert_eq!(choose(&image, &[], &[1, 2]), Some(4));
         assert_eq!(choose(&image, &[4, 5], &[1, 2]), Some(3));
         assert_eq!(choose(&image, &[], &[4, 5]), Some(1));
@@ -176,10 +168,8 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_topic_gets_a_witness_after_the_upgrade_and_keeps_one_that_works() {
+    fn an_existing_topic_gets_a_witness_and_keeps_one_that_works() {
         let mut image = cluster("aaaa", 1);
-        assert_eq!(mended(&mut image, &[], &[]), None, "older brokers may run");
-        image.apply(UPGRADE);
         assert_eq!(mended(&mut image, &[], &[]), Some(3));
         assert_eq!(mended(&mut image, &[3], &[]), Some(3), "it only restarts");
         assert_eq!(mended(&mut image, &[3], &[3]), Some(4));
@@ -196,7 +186,6 @@ mod tests {
     #[test]
     fn many_partitions_get_their_witnesses_bit_by_bit_and_unseen() {
         let mut image = cluster("aaa", MENDING_MAX + 5);
-        image.apply(UPGRADE);
         mended(&mut image, &[], &[]);
         assert_eq!(mend(&image, &placement(&image, &[]), &[]).len(), 1);
         let topic = image.topic("t").unwrap();
@@ -207,7 +196,6 @@ mod tests {
     #[test]
     fn moves_repairs_and_added_partitions_bring_their_witnesses() {
         let mut image = cluster("aaa", 1);
-        image.apply(UPGRADE);
         let placement = placement(&image, &[]);
         let topic = image.topic("t").unwrap();
         let added = decide::create_partitions(&image, topic, &placement, 2, None);

@@ -17,7 +17,6 @@ use uuid::Uuid;
 
 use super::applier::Applier;
 use super::decide::Refusal;
-use super::features::{Feature, Supports};
 use super::image::Image;
 use super::levels;
 use super::opening::{Members, Placed, wait_until_serving};
@@ -192,7 +191,6 @@ impl Writer {
                     let epoch = view.leader_epoch();
                     if self.take_over().await.is_ok() {
                         logging::info!(epoch, "this broker is the controller");
-                        self.say_level();
                         led_epoch = epoch;
                         self.shorten_log().await;
                     }
@@ -206,7 +204,7 @@ impl Writer {
     async fn take_over(&mut self) -> Result<(), Refusal> {
         self.catch_up().await;
         if self.image.read(|image| !image.cluster_id().is_empty()) {
-            return Ok(());
+            return self.raise_old_level().await;
         }
         let configured = self.config.cluster_id.clone();
         let cluster_id = configured.unwrap_or_else(|| {
@@ -226,18 +224,19 @@ impl Writer {
         self.commit(records).await
     }
 
-    /// Tells the operator if the cluster could have newer formats. As in Kafka, it does not take them
-    /// by itself, since there is no way back.
-    fn say_level(&self) {
-        let level = self.image.read(|image| image.level());
-        let newest = levels::KNOWN.max;
-        if level < newest {
-            logging::info!(
-                "the cluster keeps the formats of {name} {level}; once all brokers run this version, \
-                 `kafka-features upgrade --feature {name}={newest}` takes those of {newest}",
-                name = levels::METADATA_VERSION
-            );
+    /// Raises a level below the last release's before anything else is decided. Earlier brokers are
+    /// not connected to this one, so a majority of the voters has been started with this release.
+    async fn raise_old_level(&mut self) -> Result<(), Refusal> {
+        let (from, level) = (self.image.read(Image::level), levels::LAST_RELEASE);
+        if from >= level || self.image.read(|image| image.cluster_id().is_empty()) {
+            return Ok(());
         }
+        self.commit(vec![MetadataRecord::Level { level }]).await?;
+        logging::info!(
+            "raised {} from {from} to {level}; earlier releases can no longer open this data",
+            levels::METADATA_VERSION
+        );
+        Ok(())
     }
 
     /// Writes a snapshot if it is time for one, and removes what the last snapshot has replaced.
@@ -245,9 +244,6 @@ impl Writer {
         let bytes_max = self.config.metadata_log_max_record_bytes_between_snapshots;
         let contents = *self.contents.borrow();
         if contents.wants_snapshot(bytes_max.unsigned_abs().into())
-            && self
-                .image
-                .read(|image| image.supports(Feature::MetadataSnapshot))
             && let Err(error) = self.write_snapshot().await
         {
             logging::warn!(%error, "no snapshot of the metadata was written");
@@ -312,6 +308,7 @@ impl Writer {
         }
         // A new leader must not decide on an older image.
         self.catch_up().await;
+        self.raise_old_level().await?;
         let records = self.image.read(decide);
         self.commit(records).await
     }

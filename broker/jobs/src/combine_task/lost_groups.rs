@@ -9,7 +9,7 @@ use super::Running;
 use crate::partitions::cluster::JobCluster;
 
 impl Running<'_> {
-    /// Call this before a flush, from `metadata.version` 33 on.
+    /// Call this before a flush.
     pub(super) async fn collect_losses(&mut self, now_ms: i64) {
         self.combiner.track_losses(now_ms);
         if self.dirty {

@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesOrdered, StreamExt};
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::combine::due::Due;
 use streamgauge_engine::combine::{CombineError, Combiner, CombinerConfig};
 use streamgauge_engine::flow::split_source;
@@ -291,9 +290,7 @@ impl<'a> Running<'a> {
             combiner.report_only_by_watermark();
         }
         let (jumps, now_ms) = (clock::jumps(), (task.clock)());
-        if task.job.cluster.supports(Feature::LossMarks) {
-            combiner.track_losses(now_ms);
-        }
+        combiner.track_losses(now_ms);
         let losses = task.losses(&states, now_ms);
         let reached_ms = states.iter().map(|state| state.watermark).max();
         let mut covers = states.iter().flat_map(|state| &state.covers);

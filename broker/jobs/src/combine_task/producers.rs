@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::combine::Combiner;
 use streamgauge_engine::combine::producers::AwaitsProducers;
 use streamgauge_engine::flow::split_source;
@@ -117,14 +116,13 @@ impl Running<'_> {
     pub(super) fn await_producers(&mut self, clock_ms: i64) {
         let (task, Producers { first, waits }) = (&*self.task, &mut *self.producers);
         let is_outage = (first.as_ref()).is_some_and(|it| it.has_stuck_clients(false));
-        let may_tell_rules = is_outage && task.job.cluster.supports(Feature::AwaitedProducers);
-        self.combiner.await_producers(may_tell_rules);
+        self.combiner.await_producers(is_outage);
         if !is_outage && waits.is_empty() || task.plan.rules.is_some() {
             return;
         }
         // Late records revise the windows of such a job, so only the rules on them need to wait.
         let revises = task.plan.has_floor() && task.plan.keeps_closed_windows();
-        let must_wait = is_outage && !(revises && may_tell_rules);
+        let must_wait = is_outage && !revises;
         let now_ms = clock::steady_ms();
         for (&source, log) in &task.sources {
             let (input, index) = split_source(source);

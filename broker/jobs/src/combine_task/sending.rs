@@ -1,7 +1,6 @@
 //! Appends the combiner's partials to the internal partitions.
 
 use futures_util::StreamExt;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::partial::PartialBatch;
 
 use super::Running;
@@ -76,12 +75,10 @@ impl Running<'_> {
     /// producers knew of.
     async fn take_batches(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         self.follow_floor();
-        if self.task.job.cluster.supports(Feature::SparsePartials) {
-            self.combiner.omit_unchanged_covers();
-            let spare_bytes = self.limits().state_bytes.unwrap_or(0);
-            self.combiner.deduplicate(spare_bytes / 4);
-            self.collect_losses(now_ms).await;
-        }
+        self.combiner.omit_unchanged_covers();
+        let spare_bytes = self.limits().state_bytes.unwrap_or(0);
+        self.combiner.deduplicate(spare_bytes / 4);
+        self.collect_losses(now_ms).await;
         let batches = self.combiner.flush(now_ms);
         self.publish_lost_groups(now_ms);
         if !batches.is_empty() && !self.is_outgrown {

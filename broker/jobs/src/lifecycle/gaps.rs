@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_engine::health::reset_repeats_rows;
 use streamgauge_engine::incomplete::{Incomplete, Loss, Sizes};
@@ -43,10 +42,6 @@ impl Gaps<'_> {
     async fn keep_missed_stored(&self) {
         loop {
             self.status.missed_more().await;
-            // The level may be raised while the job runs.
-            while !self.job.cluster.supports(Feature::JobGaps) {
-                sleep(STORE_INTERVAL).await;
-            }
             if self.retried(|| self.store_missed()).await {
                 sleep(STORE_INTERVAL).await;
             }
@@ -60,9 +55,6 @@ impl Gaps<'_> {
             self.status.marked_more().await;
             if quiet_since.elapsed() > MARK_INTERVAL_MAX {
                 interval = STORE_INTERVAL;
-            }
-            while !self.job.cluster.supports(Feature::LossMarks) {
-                sleep(STORE_INTERVAL).await;
             }
             let marks = || self.status.books(|books| books.incomplete());
             let stored = marks();
@@ -103,13 +95,11 @@ impl Gaps<'_> {
         let missed = self
             .status
             .books(|books| books.report(self.spec.version.number));
-        self.change(missed.filter(|_| self.job.cluster.supports(Feature::JobGaps)))
-            .await
+        self.change(missed).await
     }
 
     async fn store_marks(&self) -> Result<bool, String> {
-        let has_marks =
-            self.job.cluster.supports(Feature::LossMarks) && self.job.plan.rules.is_none();
+        let has_marks = self.job.plan.rules.is_none();
         self.change(has_marks.then(|| self.incomplete())).await
     }
 
@@ -197,7 +187,7 @@ pub(super) async fn mark_repeated_rows(
     mark: &StartMark,
     sources: &BTreeMap<i32, Arc<dyn JobLog>>,
 ) -> Result<(), JobError> {
-    if !repeats_rows(spec, &job.plan) || !job.cluster.supports(Feature::LossMarks) {
+    if !repeats_rows(spec, &job.plan) {
         return Ok(());
     }
     let mut from_ms = 0;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::in_place::is_changed;
 use streamgauge_engine::plan::Plan;
@@ -208,8 +207,7 @@ async fn start(
     let unused = || {
         let widest = spec.inputs.iter().map(|it| it.topic.partitions).max();
         let widest = widest.min(cluster.cores().map(|it| it.max(2)).or(widest));
-        (cluster.supports(Feature::Stages))
-            .then(|| plan.unused_parallelism(text, targets, widest, partitions))?
+        plan.unused_parallelism(text, targets, widest, partitions)
     };
     let pending = plan.pending_parallelism(text, targets, partitions);
     status.set_pending_parallelism(pending.or_else(unused));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use streamgauge_cluster::cluster::job_versions::producer_ids;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::binding::{appended_table, rebind};
 use streamgauge_engine::catalogue;
 use streamgauge_engine::changelog::Changelog;
@@ -133,7 +132,6 @@ impl Compiled {
         };
         let mut next = compile(1);
         if next.plan.is_err()
-            && cluster.supports(Feature::RuleMarks)
             && let Ok(plan) = compile_skipping_rules(topic, declaration, |source| {
                 let [present, _] = present_and_next(cluster, source);
                 present
@@ -194,15 +192,6 @@ pub async fn prepare(
     cluster
         .check_owner(topic.topic_id, plan)
         .map_err(NotYet::Waiting)?;
-    // Rules may have been declared before their source, when its kind was not known.
-    let mut rules = plan.rules.iter();
-    if rules.any(|rules| rules.source().is_series_view()) && !cluster.supports(Feature::RuleMarks) {
-        return Err(NotYet::Waiting(format!(
-            "rules on '{}', which is no aggregation, need metadata.version 32; raise it with \
-             kafka-features",
-            plan.source.topic
-        )));
-    }
     // A job gets its producer ids when it first starts.
     let has_started = topic.producer_id.is_some();
     let reset = reset_advice(&topic.name, plan);
@@ -235,10 +224,9 @@ pub async fn prepare(
             "the version before has not ended yet".to_owned(),
         ));
     }
-    let shuffles = plan.is_copartitioned() && cluster.supports(Feature::PartitionedJoins);
     let partitions = match plan.layout() {
         Some(layout) => layout.partitions(),
-        None if plan.is_partitioned() || shuffles => version.partitions,
+        None if plan.is_partitioned() || plan.is_copartitioned() => version.partitions,
         None => 1,
     };
     // A version keeps the internal topic that it has, also once its joins could be partitioned.

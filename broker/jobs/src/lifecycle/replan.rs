@@ -2,13 +2,12 @@
 //! declaration. That is needed
 //!
 //! - for a job that appends what it could take as upserts: it was declared before its source, or
-//!   before `metadata.version` 31;
+//!   by a release without upserts;
 //! - when the keys of the source's results get another meaning;
 //! - after a reset of the source, whose results come too late for the windows of the running version.
 
 use std::time::Duration;
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::declaration::Start;
 use streamgauge_engine::plan::Plan;
@@ -47,7 +46,7 @@ pub async fn replan(
         .chain
         .iter()
         .any(|source| cluster.is_paused(source));
-    if !cluster.supports(Feature::Upserts) || is_resetting {
+    if is_resetting {
         return Ok(None);
     }
 

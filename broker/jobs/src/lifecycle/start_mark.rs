@@ -289,8 +289,7 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
             true => Ok(()),
             false => Err(JobError::Permanent(format!(
                 "the state is of the first release, but the declaration was stored by a later \
-                 one, which reads it differently; raise metadata.version to 30 or more, and \
-                 {begin_anew}"
+                 one, which reads it differently; {begin_anew}"
             ))),
         };
     }

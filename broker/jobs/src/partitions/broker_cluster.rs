@@ -12,7 +12,6 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, vanished};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_config::{
@@ -355,15 +354,13 @@ impl BrokerCluster {
             };
             logging::warn!(topic = job, reason, "pausing a job");
             while let Some(topic) = self.topic(&job).filter(|_| !self.is_paused_by_config(&job)) {
-                if self.metadata_version().supports(Feature::JobLimits) {
-                    let (topic_id, reason) = (topic.topic_id, reason.clone());
-                    if let Err(refusal) = self
-                        .node
-                        .command(Command::PauseJob { topic_id, reason })
-                        .await
-                    {
-                        logging::debug!(topic = job, %refusal, "the job is paused only on this broker");
-                    }
+                let (topic_id, reason) = (topic.topic_id, reason.clone());
+                if let Err(refusal) = self
+                    .node
+                    .command(Command::PauseJob { topic_id, reason })
+                    .await
+                {
+                    logging::debug!(topic = job, %refusal, "the job is paused only on this broker");
                 }
                 tokio::time::sleep(PAUSE_RETRY).await;
             }
@@ -599,10 +596,6 @@ impl JobCluster for BrokerCluster {
         controller.read(|image| image.mirror_gaps(topic_id, partition).collect())
     }
 
-    fn metadata_version(&self) -> i16 {
-        self.node.controller.read(|image| image.level())
-    }
-
     fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
         self.node.controller.read(|image| image.job_gaps(topic_id))
     }
@@ -620,9 +613,7 @@ impl JobCluster for BrokerCluster {
     }
 
     fn result_bytes_max(&self, topic: &str) -> Option<usize> {
-        let config = self
-            .topic_config(topic)
-            .filter(|_| self.metadata_version().supports(Feature::JobLimits))?;
+        let config = self.topic_config(topic)?;
         config.max_message_bytes.try_into().ok()
     }
 
@@ -695,10 +686,8 @@ impl JobCluster for BrokerCluster {
     }
 
     fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
-        let may_share = self.metadata_version().supports(Feature::JobVersions);
         self.node
             .leadership(topic_id, partition)
-            .filter(|_| may_share)
             .map(|known| known.leader)
     }
 

@@ -9,9 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
-use streamgauge_cluster::controller::levels;
 use streamgauge_engine::merge::MergerConfig;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Step, Version, Versions};
@@ -73,7 +71,7 @@ pub trait JobCluster: Send + Sync + 'static {
     fn runs_here(&self, internal_topic: &str) -> bool;
 
     /// The broker that leads a partition, and so is to do the work of jobs on it. `None` if there
-    /// is none, or if brokers cannot share the work yet.
+    /// is none.
     fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32>;
 
     /// Sends a request of [`crate::remote::guest`] to another broker.
@@ -133,8 +131,7 @@ pub trait JobCluster: Send + Sync + 'static {
         Arc::default()
     }
 
-    /// The size of the largest result that a derived topic takes. `None` while some brokers may not
-    /// know that limit, since they would give other outputs in a replay.
+    /// The size of the largest result that a derived topic takes. `None` if the topic is unknown.
     fn result_bytes_max(&self, _topic: &str) -> Option<usize> {
         None
     }
@@ -142,42 +139,6 @@ pub trait JobCluster: Send + Sync + 'static {
     /// The codec of a topic's `compression.type`, and its level.
     fn compression(&self, _topic: &str) -> (Compression, Option<i32>) {
         (Compression::None, None)
-    }
-
-    /// The level of the cluster's formats. The methods that ask for one format default to it.
-    fn metadata_version(&self) -> i16 {
-        levels::FIRST
-    }
-
-    /// True if all brokers can run jobs that take the revisions of their source.
-    fn may_write_upserts(&self) -> bool {
-        self.metadata_version().supports(Feature::Upserts)
-    }
-
-    /// True if all brokers can run a job with joins in several internal partitions.
-    fn may_partition_joins(&self) -> bool {
-        self.metadata_version().supports(Feature::PartitionedJoins)
-    }
-
-    /// True if all brokers can replay alert rules of which some are skipped, and rules that expect
-    /// a first result.
-    fn may_write_rule_marks(&self) -> bool {
-        self.metadata_version().supports(Feature::RuleMarks)
-    }
-
-    /// True if all brokers can restore a checkpoint that lists runs.
-    fn may_write_runs(&self) -> bool {
-        self.metadata_version().supports(Feature::StateRuns)
-    }
-
-    /// True if all brokers have the current planner.
-    fn may_migrate(&self) -> bool {
-        self.metadata_version().supports(Feature::Planner)
-    }
-
-    /// True if all brokers can run a job in stages.
-    fn may_lay_out(&self) -> bool {
-        self.metadata_version().supports(Feature::Stages)
     }
 
     /// The cores that bound the default parallelism of a new version.
@@ -215,22 +176,12 @@ pub trait JobCluster: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// True if the metadata can hold the source records that jobs have missed.
-    fn may_store_gaps(&self) -> bool {
-        self.metadata_version().supports(Feature::JobGaps)
-    }
-
-    /// True if all brokers know incomplete windows, lost groups and the current planner.
-    fn has_level_33(&self) -> bool {
-        self.metadata_version().supports(Feature::LossMarks)
-    }
-
     /// What the job of a derived topic has missed.
     fn job_gaps(&self, _topic_id: Uuid) -> Arc<JobGaps> {
         Arc::default()
     }
 
-    /// Needs [`JobCluster::may_store_gaps`].
+    /// Stores a change of what the job of a derived topic has missed.
     fn change_gaps(
         &self,
         _topic_id: Uuid,
@@ -277,23 +228,6 @@ pub trait JobCluster: Send + Sync + 'static {
         topic_id: Uuid,
         count: i64,
     ) -> BoxFuture<'static, Result<i64, String>>;
-}
-
-/// Another program's cluster may override the released methods, so their features ask them.
-impl Supports for dyn JobCluster {
-    fn supports(&self, feature: Feature) -> bool {
-        match feature {
-            Feature::Upserts => self.may_write_upserts(),
-            Feature::PartitionedJoins => self.may_partition_joins(),
-            Feature::RuleMarks => self.may_write_rule_marks(),
-            Feature::StateRuns => self.may_write_runs(),
-            Feature::Planner => self.may_migrate(),
-            Feature::Stages => self.may_lay_out(),
-            Feature::JobGaps => self.may_store_gaps(),
-            _ if feature.level() == 33 => self.has_level_33(),
-            _ => self.metadata_version().supports(feature),
-        }
-    }
 }
 
 /// A topic with a declaration.

@@ -31,7 +31,7 @@
 //! may run the same job, and write two chains. Each of them is good, as long as the log has all of
 //! it.
 //!
-//! From `metadata.version` 32 on, keyed state is in *runs*, and the chain has only the rest. A
+//! Keyed state is in *runs*, and the chain has only the rest. A
 //! checkpoint lists the offsets of its runs' chunks, which are committed before it begins. The
 //! log's start never passes these either. Whichever of two brokers has cut the log further has a
 //! checkpoint that needs nothing before its cut. A chunk may be copied to the log's end, so that

@@ -282,7 +282,6 @@ impl Health {
         }
         warnings.extend(health::of_skipped_rules(plan));
         warnings.extend(self.blind_spots.warning());
-        warnings.extend(status.appends_revisions.then(Warning::of_counted_revisions));
         let since_error = self
             .rule_error_at
             .map(|at| self.taken.rows.saturating_sub(at));

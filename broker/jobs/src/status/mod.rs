@@ -133,9 +133,6 @@ pub struct JobStatus {
     /// WHERE of an outer query.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_outer_where: bool,
-    /// True while the job counts every revision of its source's results, because the cluster's
-    /// metadata.version is below 31.
-    pub appends_revisions: bool,
     /// Whether the job can use its recent records. The alerts of blind rules go by this.
     pub sight: Sight,
     /// Set while most recent records are unreadable or late.
@@ -214,7 +211,7 @@ pub struct MergeStatus {
     pub groups: usize,
     /// The size of all state, as if it were in memory.
     pub state_bytes: usize,
-    /// `None` if it is: for windows, and below `metadata.version` 32.
+    /// `None` if it is: for windows.
     pub storage: Option<limits::StateStorage>,
     pub limits: LimitStatus,
     /// This and the following counters count from the job's creation.

@@ -28,7 +28,7 @@ fn world_of(seed: u64, topic: &str, query: &str) -> World {
     let mut world = world(seed, 1, &[(topic, query)]);
     world.policy.applied_bytes = CHECKPOINT_BYTES;
     world.policy.interval_ms = 60_000;
-    world.cluster.allow_runs(Some(2 * CHECKPOINT_BYTES));
+    world.cluster.limit_caches(Some(2 * CHECKPOINT_BYTES));
     world
 }
 

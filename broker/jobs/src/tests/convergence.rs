@@ -62,7 +62,7 @@ pub(super) fn world(seed: u64, partitions: (usize, usize), query: &str, lateness
     world.cluster = MemoryCluster::new();
     let (cluster, text) = (&world.cluster, declaration(query, lateness));
     compile("sums", &text).unwrap();
-    cluster.allow_runs([Some(0), None, Some(2_000), Some(0), None][seed as usize % 5]);
+    cluster.limit_caches([Some(0), None, Some(2_000), Some(0), None][seed as usize % 5]);
     cluster.create("events", partitions.0, None);
     cluster.create("sums", partitions.1, Some(&text));
     if !query.starts_with("sql:") {

@@ -111,7 +111,7 @@ fn world(seed: u64, partitions: usize, jobs: &Jobs) -> World {
     let mut world = World::new(seed, 1, 1);
     world.cluster = MemoryCluster::new();
     let cluster = &world.cluster;
-    cluster.allow_runs([Some(0), None, Some(2_000)][seed as usize % 3]);
+    cluster.limit_caches([Some(0), None, Some(2_000)][seed as usize % 3]);
     cluster.create("events", partitions, None);
     cluster.create("rates", 1, None);
     for (topic, text) in jobs {

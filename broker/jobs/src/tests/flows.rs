@@ -141,6 +141,7 @@ fn history(seed: u64, migrates: bool) {
     declare(&cluster, topic, partitions, &format!("{FROM}\n{fields}"));
     let job = || cluster.derived_topic(topic).unwrap();
     if migrates {
+        cluster.hold_migrations(true);
         cluster.alter(topic, &planner::marked(&job().declaration));
     }
     let sources = ["events", "others"];
@@ -151,7 +152,7 @@ fn history(seed: u64, migrates: bool) {
         let mut sent = [Vec::new(), Vec::new()];
         for round in 0..30 {
             if migrates && round == 3 + seed as i64 % 20 {
-                cluster.allow_migrations();
+                cluster.hold_migrations(false);
             }
             for number in 0..random.below(8) {
                 // No two records have the same time.
@@ -219,13 +220,14 @@ fn a_job_keeps_the_legacy_planner_while_it_is_paused_or_if_its_table_has_lost_ro
         let text = planner::marked(&format!("topic: {topic}\n{FROM}\n{fields}"));
         world.cluster.create(topic, 1, Some(&text));
     }
+    world.cluster.hold_migrations(true);
     world.live(|cluster, statuses| async move {
         let is_legacy = |job| planner::is_legacy(&cluster.derived_topic(job).unwrap().declaration);
         wait_until(|| results(&cluster, "filtered").len() == 1, &statuses).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         drop(cluster.partition("names", 0).delete_records(1));
         cluster.set_paused("filtered", true);
-        cluster.allow_migrations();
+        cluster.hold_migrations(false);
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert!(is_legacy("filtered") && is_legacy("counted"));
         let advice = statuses.job("counted").unwrap().advice.concat();

@@ -318,7 +318,7 @@ fn a_job_recovers_from_a_burst_once_its_keys_have_expired() {
             2 => world.cluster.set_state_bytes_max(20_000),
             3 => world.cluster.set_memory_bytes_max(20_000),
             4 => {
-                world.cluster.allow_runs(Some(0));
+                world.cluster.limit_caches(Some(0));
                 world.cluster.set_disk(10_000, usize::MAX);
             }
             _ => {}
@@ -332,7 +332,7 @@ fn a_job_recovers_from_a_burst_once_its_keys_have_expired() {
         world.live(|cluster, statuses| async move {
             let job = || statuses.job("out").unwrap_or_default();
             settle().await;
-            // At level 32, the broker's limits move state to disk instead.
+            // The broker's limits move state to disk instead.
             let waits = job().state == JobState::Waiting && ids_written(&cluster) < 1_600;
             assert!(waits || limit >= 2, "{query}: {:?}", job());
             // One record follows, and then the stream is quiet.

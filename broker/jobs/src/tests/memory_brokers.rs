@@ -499,20 +499,8 @@ impl MemoryBroker {
 }
 
 impl JobCluster for MemoryBroker {
-    fn may_migrate(&self) -> bool {
-        self.brokers.cluster.may_migrate()
-    }
-
-    fn may_write_runs(&self) -> bool {
-        self.brokers.cluster.may_write_runs()
-    }
-
     fn state_budget(&self) -> Arc<StateBudget> {
         self.brokers.cluster.state_budget()
-    }
-
-    fn may_partition_joins(&self) -> bool {
-        true
     }
 
     fn changes(&self) -> watch::Receiver<u64> {
@@ -604,14 +592,6 @@ impl JobCluster for MemoryBroker {
 
     fn memory_bytes_max(&self) -> usize {
         self.brokers.cluster.memory_bytes_max()
-    }
-
-    fn may_store_gaps(&self) -> bool {
-        true
-    }
-
-    fn has_level_33(&self) -> bool {
-        true
     }
 
     fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {

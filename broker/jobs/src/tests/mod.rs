@@ -94,10 +94,7 @@ impl World {
             _ => DECLARATION.to_owned(),
         };
         cluster.create("sums", derived, Some(&declaration));
-        // Two histories in five have all state in memory, as below level 32.
-        if let Some(cache_bytes) = [Some(0), Some(2_000), None].get(seed as usize % 5) {
-            cluster.allow_runs(*cache_bytes);
-        }
+        cluster.limit_caches([0, 2_000].get(seed as usize % 5).copied());
         World {
             cluster,
             random: Random(seed),

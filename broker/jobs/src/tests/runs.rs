@@ -167,6 +167,7 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
         let mut world = world(seed, 1 + seed as usize % 2, &jobs);
         let cluster = Arc::clone(&world.cluster);
         let _seed = Seed(seed);
+        cluster.hide_parts(true);
         // With a short interval, rivals cut the log without regard for each other.
         world.policy.interval_ms = if seed % 4 < 2 { 1 } else { 5_000 };
         for life in 0..7 {
@@ -191,9 +192,10 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
             world.live(|statuses, stop, supervisor| async move {
                 let living = async {
                     for (number, keys) in (0..).zip(batches) {
-                        // Some histories begin below level 32, and reach it while the jobs run.
+                        // Some histories begin without runs, and get them while the jobs run.
                         if (life, number) == (seed % 3, 2) {
-                            cluster.allow_runs(Some([0, 3_000][seed as usize / 2 % 2]));
+                            cluster.hide_parts(false);
+                            cluster.limit_caches(Some([0, 3_000][seed as usize / 2 % 2]));
                         }
                         send(cluster, 0, 60, keys);
                         tokio::time::sleep(Duration::from_millis(400)).await;
@@ -230,7 +232,7 @@ fn results_are_exact_through_kills_rivals_damage_and_full_disks() {
 fn a_job_whose_runs_are_cut_off_restores_and_passes_no_key_twice() {
     let world = world(1, 1, &[("firsts", FIRSTS)]);
     let cluster = &world.cluster;
-    cluster.allow_runs(Some(0));
+    cluster.limit_caches(Some(0));
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..100).await;
         wait_until_read(cluster, &statuses, &["firsts"]).await;
@@ -260,7 +262,6 @@ fn a_job_holds_ten_times_the_memory_for_jobs_and_stops_no_other() {
     let mut world = world(1, 1, &jobs);
     world.policy.applied_bytes = 1 << 20;
     let cluster = &world.cluster;
-    cluster.allow_runs(None);
     cluster.set_memory_bytes_max(MEMORY_BYTES);
     world.live(|statuses, _, _| async move {
         for round in 0..20 {
@@ -291,7 +292,7 @@ fn an_old_run_does_not_keep_the_log_and_a_restart_reads_only_its_end() {
     let mut world = world(1, 1, &[("firsts", FIRSTS)]);
     world.policy.applied_bytes = 10_000;
     let cluster = &world.cluster;
-    cluster.allow_runs(Some(20_000));
+    cluster.limit_caches(Some(20_000));
     let log = || cluster.partition(&internal_topic("firsts"), 0);
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..2_000).await;
@@ -325,7 +326,7 @@ pub(super) async fn wait_for_reason(statuses: &StatusRegistry, part: &str) -> Jo
 fn a_job_past_the_limit_on_disk_waits_until_that_is_raised() {
     let world = world(1, 1, &[("firsts", FIRSTS)]);
     let cluster = &world.cluster;
-    cluster.allow_runs(Some(5_000));
+    cluster.limit_caches(Some(5_000));
     cluster.set_disk(400_000, usize::MAX);
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..2_000).await;
@@ -352,7 +353,7 @@ fn a_job_past_the_limit_on_disk_goes_on_when_its_keys_have_expired() {
     let query = "distinct: { by: [k], within: 1m }\nselect: [k, v]";
     let world = world(1, 1, &[("firsts", query)]);
     let cluster = &world.cluster;
-    cluster.allow_runs(Some(5_000));
+    cluster.limit_caches(Some(5_000));
     cluster.set_disk(400_000, usize::MAX);
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..2_000).await;
@@ -372,7 +373,7 @@ fn a_job_past_the_limit_on_disk_goes_on_when_its_keys_have_expired() {
 fn a_job_waits_for_the_room_that_its_compactions_need() {
     let world = world(1, 1, &[("firsts", FIRSTS)]);
     let cluster = &world.cluster;
-    cluster.allow_runs(Some(0));
+    cluster.limit_caches(Some(0));
     cluster.set_disk(usize::MAX, 100);
     world.live(|statuses, _, _| async move {
         trickle(cluster, 0, 0..3_000).await;
@@ -388,7 +389,7 @@ fn a_job_waits_for_the_room_that_its_compactions_need() {
 fn state_on_disk_waits_for_a_broker_that_has_its_replica() {
     let world = world(1, 2, &[("totals", TOTALS)]);
     let cluster = &world.cluster;
-    cluster.allow_runs(Some(0));
+    cluster.limit_caches(Some(0));
     runtime().block_on(async {
         // Broker 1 is the home, and broker 2 has the only replica of the second partition.
         let brokers = MemoryBrokers::new(Arc::clone(cluster), 1, 1);

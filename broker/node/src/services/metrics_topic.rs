@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::Refusal;
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::METRICS_TOPIC;
 
@@ -24,10 +22,6 @@ impl Broker {
         let refuse = |reason: String| Err(Refusal::new(ErrorCode::InvalidTopicException, reason));
         if node.config.self_monitoring().metrics_topic_interval_ms == 0 {
             return refuse("streamgauge.metrics.topic.interval.ms is 0".to_owned());
-        }
-        if !(node.controller).read(|image| image.supports(Feature::SelfMonitoring)) {
-            let level = Feature::SelfMonitoring.level();
-            return refuse(format!("the topic needs {METADATA_VERSION} {level}"));
         }
         Ok(())
     }

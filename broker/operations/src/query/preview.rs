@@ -320,7 +320,6 @@ async fn propose_as_written(
     if !query.statement().is_script()
         && query.plan.supports_auto_lateness()
         && query.plan.latest.is_none()
-        && query.session.knows_auto_lateness(&query.plan).await
     {
         query.prepared.allow_lateness().await?;
         notes.push("Records that are up to a week late revise their windows.".to_owned());

@@ -11,12 +11,9 @@ use serde_json::Value;
 use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
 };
-use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::AGGREGATION;
 use streamgauge_engine::adhoc::{Environment, Run};
-use streamgauge_engine::binding::level_of_auto_lateness;
 use streamgauge_engine::decode::{Schemas, WriterSchema, split_schema_id};
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::schema::SchemaText;
 use streamgauge_jobs::schemas::{self, SchemaRegistry};
 use streamgauge_protocol::batch::BatchHeader;
@@ -104,12 +101,6 @@ impl Session {
             .map_err(OperationError::Refused)?;
         name.clone_into(&mut self.time_zone);
         Ok(())
-    }
-
-    /// False while the cluster would refuse `allowed_lateness: auto` for this job.
-    pub(super) async fn knows_auto_lateness(&mut self, plan: &Plan) -> bool {
-        let level = self.client().feature_level(METADATA_VERSION).await;
-        level.is_ok_and(|level| level >= Some(level_of_auto_lateness(plan)))
     }
 
     pub fn client(&mut self) -> &mut Client {

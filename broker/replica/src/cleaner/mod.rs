@@ -10,7 +10,6 @@ mod pace;
 mod tests;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -36,10 +35,6 @@ use pace::Pace;
 pub struct Cleaner {
     topics: Arc<TopicRegistry>,
     config: Arc<BrokerConfig>,
-    /// Whether all brokers of the cluster can read what compaction leaves.
-    is_allowed: Box<dyn Fn() -> bool + Send + Sync>,
-    /// How often that was not so.
-    refusals: AtomicU64,
     pace: Pace,
     /// The wait between two looks for work.
     backoff: watch::Sender<Duration>,
@@ -104,12 +99,7 @@ fn millis(ms: i64) -> Duration {
 }
 
 impl Cleaner {
-    /// `is_allowed` says whether all brokers of the cluster know what compaction leaves in a log.
-    pub fn new(
-        topics: Arc<TopicRegistry>,
-        config: Arc<BrokerConfig>,
-        is_allowed: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Self {
+    pub fn new(topics: Arc<TopicRegistry>, config: Arc<BrokerConfig>) -> Self {
         let meters = CleanerMeters::default();
         meters.looked_at_ms.set(clock::now_ms());
         Self {
@@ -117,8 +107,6 @@ impl Cleaner {
             pace: Pace::new(config.log_cleaner_io_max_bytes_per_second),
             backoff: watch::Sender::new(millis(config.log_cleaner_backoff_ms)),
             config,
-            is_allowed: Box::new(is_allowed),
-            refusals: AtomicU64::new(0),
             logs: Mutex::default(),
             meters,
         }
@@ -199,13 +187,6 @@ impl Cleaner {
     async fn compact_dirtiest(&self) -> bool {
         let now_ms = clock::now_ms();
         self.meters.looked_at_ms.set(now_ms);
-        if !(self.is_allowed)() {
-            // At first, this broker may not have heard of the cluster's level yet.
-            if self.refusals.fetch_add(1, Ordering::Relaxed) == 1 {
-                logging::info!("no log is compacted until metadata.version is raised");
-            }
-            return false;
-        }
         // The compaction lags and the retention of tombstones are ages.
         if !clock::may_expire() {
             return false;

@@ -78,7 +78,7 @@ fn cleaner(shard: &ShardHandle) -> (Cleaner, Arc<TopicRegistry>, Arc<TopicHandle
         ))
     };
     let (topics, topic) = topic(topic_config, vec![slot(0), slot(1)]);
-    let cleaner = Cleaner::new(Arc::clone(&topics), Arc::new(config), || true);
+    let cleaner = Cleaner::new(Arc::clone(&topics), Arc::new(config));
     (cleaner, topics, topic)
 }
 
@@ -114,20 +114,32 @@ async fn a_replica_that_replaces_a_hopeless_one_is_compacted_again() {
     assert_eq!(cleaner.meters.given_up.get(), 0);
 }
 
+/// The seconds of this period in which the cleaner looks for work.
+async fn looks_within(cleaner: &Cleaner, period: Duration) -> Vec<u64> {
+    let (started, looked_at_ms) = (Instant::now(), &cleaner.meters.looked_at_ms);
+    let mut looks = Vec::new();
+    while started.elapsed() < period {
+        looked_at_ms.set(0);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        looks.extend((looked_at_ms.get() != 0).then(|| started.elapsed().as_secs()));
+    }
+    looks
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_first_look_after_a_start_waits_like_the_later_ones() {
     let config = ConfigLoader::new().finish("test").unwrap();
     let backoff = Duration::from_millis(config.log_cleaner_backoff_ms.unsigned_abs());
     let (topics, _) = topic(config.topic_defaults.clone(), Vec::new());
-    let (started, (looked, looks)) = (Instant::now(), unbounded());
-    let is_allowed = move || looked.send(started.elapsed()).is_ok();
-    let cleaner = Arc::new(Cleaner::new(topics, Arc::new(config), is_allowed));
+    let cleaner = Arc::new(Cleaner::new(topics, Arc::new(config)));
+    let started = Instant::now();
     let (stop, stopping) = watch::channel(false);
-    tokio::join!(cleaner.run(stopping), async {
-        tokio::time::sleep(backoff * 5 / 2).await;
+    let ((), looks) = tokio::join!(Arc::clone(&cleaner).run(stopping), async {
+        let looks = looks_within(&cleaner, backoff * 5 / 2).await;
         stop.send_replace(true);
+        looks
     });
-    assert_eq!(Vec::from_iter(looks.try_iter()), [backoff, backoff * 2]);
+    assert_eq!(looks, [1, 2].map(|count| count * backoff.as_secs()));
     assert_eq!(started.elapsed(), backoff * 5 / 2, "a stop ends the wait");
 }
 
@@ -135,11 +147,10 @@ async fn the_first_look_after_a_start_waits_like_the_later_ones() {
 async fn a_new_backoff_applies_to_the_wait_that_has_begun() {
     let config = ConfigLoader::new().finish("test").unwrap();
     let (topics, _) = topic(config.topic_defaults.clone(), Vec::new());
-    let (started, (looked, looks)) = (Instant::now(), unbounded());
-    let is_allowed = move || looked.send(started.elapsed().as_secs()).is_ok();
-    let cleaner = Arc::new(Cleaner::new(topics, Arc::new(config), is_allowed));
+    let cleaner = Arc::new(Cleaner::new(topics, Arc::new(config)));
     let (stop, stopping) = watch::channel(false);
-    tokio::join!(Arc::clone(&cleaner).run(stopping), async {
+    let looking = looks_within(&cleaner, Duration::from_secs(25));
+    let (looks, ..) = tokio::join!(looking, Arc::clone(&cleaner).run(stopping), async {
         for (seconds, dynamic_ms) in [(1, Some(2_000)), (4, None)] {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             cleaner.set_backoff_ms(dynamic_ms);
@@ -148,7 +159,7 @@ async fn a_new_backoff_applies_to_the_wait_that_has_begun() {
         stop.send_replace(true);
     });
     // Without the dynamic value, the wait from second 4 on takes the default of 15 s.
-    assert_eq!(Vec::from_iter(looks.try_iter()), [2, 4, 19]);
+    assert_eq!(looks, [2, 4, 19]);
 }
 
 #[test]

@@ -280,7 +280,6 @@ pub(super) fn shard_settings(directory: &std::path::Path, node: i32) -> ShardSet
         message_bytes_max: 2_000,
         quotas: Arc::default(),
         changes: Arc::default(),
-        may_journal: Arc::new(true.into()),
         backlogs: Arc::default(),
         journal_file_bytes: 1 << 20,
     }

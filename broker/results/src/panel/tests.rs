@@ -630,22 +630,6 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
 }
 
 #[test]
-fn only_newer_fields_require_newer_levels() {
-    let level = |top: &str, chart: &str| {
-        let text = format!("dashboard: d\n{top}\ncharts: [{{ topic: t, {chart} }}]\n");
-        Documents::parse(&text, "f").unwrap().dashboards[0].required_level
-    };
-    assert_eq!(level("title: x", "column: n, largest: 3, size: wide"), 29);
-    assert_eq!(level("variables:", ""), 32);
-    for (top, chart) in [("range: 6h", ""), ("", "zero: true"), ("", "stack: null")] {
-        assert_eq!(level(top, chart), 33);
-    }
-    for field in ["type", "columns", "by", "unit", "compare", "reduce"] {
-        assert_eq!(level("", &format!("{field}: null")), 32, "{field}");
-    }
-}
-
-#[test]
 fn increases_are_added_over_time_only_if_no_step_lies_between_windows() {
     for (window, is_legacy, is_total) in [
         ("{ tumbling: 1m }", false, true),

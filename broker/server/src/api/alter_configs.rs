@@ -6,7 +6,6 @@
 use std::collections::{HashMap, HashSet};
 
 use streamgauge_cluster::controller::decide::check_topic_name;
-use streamgauge_cluster::controller::levels::SHARE_GROUPS_NEED_LEVEL;
 use streamgauge_config::broker::parse_connection_overrides;
 use streamgauge_config::client_metrics::{
     Subscription, SubscriptionError, client_metrics_definition,
@@ -28,7 +27,6 @@ use streamgauge_protocol::messages::incremental_alter_configs_response::{
     self, IncrementalAlterConfigsResponse,
 };
 
-use super::consumer_groups::NEEDS_LEVEL;
 use super::describe_configs::{
     RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, parse_broker_name,
 };
@@ -282,11 +280,6 @@ impl Resource<'_> {
                 if name.is_empty() {
                     return Err(invalid_request("Subscription name can't be empty"));
                 }
-                if !image.takes_subscriptions() {
-                    let message = "client metrics need metadata.version 30: upgrade all brokers, then \
-                                   raise it with kafka-features.sh";
-                    return Err((ErrorCode::UnsupportedVersion, message.to_owned()));
-                }
                 let none = ConfigMap::new();
                 let old = image.subscription_overrides(name).unwrap_or(&none);
                 let new = self.apply(old, client_metrics_definition)?;
@@ -316,17 +309,11 @@ impl Resource<'_> {
         if group_id.is_empty() {
             return Err(invalid_request("Default group resources are not allowed."));
         }
-        let groups = image
-            .group_overrides()
-            .ok_or((ErrorCode::UnsupportedVersion, NEEDS_LEVEL.to_owned()))?;
+        let groups = image.group_overrides();
         let old = groups.get(group_id);
         let new = self.apply(old.unwrap_or(&ConfigMap::new()), group_definition)?;
         group::check(&new, &config.settings)
             .map_err(|message| (ErrorCode::InvalidConfig, message))?;
-        if !image.has_share_groups() && new.keys().any(|name| group::is_of_share_groups(name)) {
-            let message = SHARE_GROUPS_NEED_LEVEL.to_owned();
-            return Err((ErrorCode::UnsupportedVersion, message));
-        }
         let dead_letters = new.get(DEAD_LETTER_TOPIC).map(|name| name.trim());
         if let Some(topic) = dead_letters.filter(|name| !name.is_empty()) {
             check_topic_name(topic).map_err(|refusal| {

@@ -3,14 +3,13 @@
 //! Four of Kafka's features are supported. `metadata.version` is explained in [`levels`]. Of
 //! `transaction.version` there is only level 2, at which clients raise their epoch with each
 //! transaction and leave it to the partitions' leaders to add partitions (KIP-890).
-//! `group.version` 1, the consumer protocol (KIP-848), comes with the metadata level that it needs.
-//! So does `share.version` 2: share groups (KIP-932) with dead-letter queues (KIP-1191).
+//! `group.version` 1, the consumer protocol (KIP-848), is always enabled. So is
+//! `share.version` 2: share groups (KIP-932) with dead-letter queues (KIP-1191).
 //!
 //! A request in a version that we do not know gets the body of version 0 with error 35 and the full
 //! list, so that a newer client can choose an older version. The response header is always version
 //! 0, since the client cannot know yet which header we would use.
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::levels::{self, Levels, METADATA_VERSION};
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
 use streamgauge_protocol::codec::StrBytes;
@@ -28,7 +27,7 @@ const UNSUPPORTED_VERSION_ANSWER: i16 = 0;
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const GROUP_VERSION: &str = "group.version";
 pub(super) const SHARE_VERSION: &str = "share.version";
-const SHARE_LEVELS: Levels = Levels { min: 1, max: 2 };
+pub(super) const SHARE_LEVELS: Levels = Levels { min: 1, max: 2 };
 
 /// A client that expects another broker at this address has stale metadata, and must bootstrap
 /// again.
@@ -80,19 +79,6 @@ pub fn unsupported_version(correlation_id: i32) -> Result<Answer, RequestError> 
     )
 }
 
-/// The `group.version` of a cluster with that `metadata.version`.
-pub(super) fn group_version(level: i16) -> i16 {
-    i16::from(level.supports(Feature::ConsumerGroups))
-}
-
-/// The `share.version` of a cluster with that `metadata.version`.
-pub(super) fn share_version(level: i16) -> i16 {
-    match level.supports(Feature::ShareGroups) {
-        true => SHARE_LEVELS.max,
-        false => 0,
-    }
-}
-
 /// What is supported, in a cluster with that `metadata.version`.
 fn supported(level: i16) -> ApiVersionsResponse {
     let api_keys = APIS
@@ -116,8 +102,8 @@ fn supported(level: i16) -> ApiVersionsResponse {
             only(EPOCH_BUMP_VERSION),
             EPOCH_BUMP_VERSION,
         ),
-        (GROUP_VERSION, only(1), group_version(level)),
-        (SHARE_VERSION, SHARE_LEVELS, share_version(level)),
+        (GROUP_VERSION, only(1), 1),
+        (SHARE_VERSION, SHARE_LEVELS, SHARE_LEVELS.max),
     ];
     let supported = features.map(|(name, known, _)| {
         SupportedFeatureKey::default()
@@ -125,8 +111,7 @@ fn supported(level: i16) -> ApiVersionsResponse {
             .with_min_version(known.min)
             .with_max_version(known.max)
     });
-    let enabled = features.into_iter().filter(|(.., level)| *level > 0);
-    let finalized = enabled.map(|(name, _, level)| {
+    let finalized = features.map(|(name, _, level)| {
         FinalizedFeatureKey::default()
             .with_name(StrBytes::from_static_str(name))
             .with_min_version_level(level)
@@ -136,7 +121,7 @@ fn supported(level: i16) -> ApiVersionsResponse {
         .with_api_keys(api_keys)
         .with_supported_features(supported.into())
         .with_finalized_features_epoch(-1)
-        .with_finalized_features(finalized.collect())
+        .with_finalized_features(finalized.into())
 }
 
 /// `ApiVersionsRequest.isValid`: name and version are given, in characters fit for metrics.
@@ -167,16 +152,6 @@ mod tests {
         let told = supported(0).api_keys;
         assert!(told.iter().all(|api| ApiKey::try_from(api.api_key).is_ok()));
         assert!(told.len() < APIS.len());
-    }
-
-    #[test]
-    fn share_groups_are_enabled_from_their_level_on() {
-        let finalized = |level| {
-            let mut features = supported(level).finalized_features.into_iter();
-            let share = features.find(|it| it.name.as_str() == SHARE_VERSION);
-            share.map(|it| it.max_version_level)
-        };
-        assert_eq!([finalized(31), finalized(32)], [None, Some(2)]);
     }
 
     /// Older clients fail altogether if a feature begins at level 0 (KAFKA-17492).

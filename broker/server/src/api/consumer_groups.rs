@@ -22,10 +22,6 @@ use super::kafka::{
 };
 use super::share_groups::{demand, message_of};
 
-/// Why a cluster below that level refuses these groups and their settings.
-pub(super) const NEEDS_LEVEL: &str = "the consumer group protocol needs metadata.version 31: \
-                                      upgrade all brokers, then raise it with kafka-features.sh";
-
 pub async fn heartbeat(
     context: Context,
     request: ConsumerGroupHeartbeatRequest,
@@ -50,16 +46,14 @@ async fn checked_heartbeat(
     let broker = &context.broker;
     let defaults = broker.groups.consumer_timeouts();
     let timeouts = broker.node.controller.read(|image| {
-        let overrides = image.group_overrides()?.get(request.group_id.as_str());
+        let overrides = image.group_overrides().get(request.group_id.as_str());
         let own = |name| own_value(overrides?, name);
-        Some(Timeouts {
+        Timeouts {
             session_ms: own(SESSION_TIMEOUT).unwrap_or(defaults.session_ms),
             heartbeat_interval_ms: own(HEARTBEAT_INTERVAL)
                 .unwrap_or(defaults.heartbeat_interval_ms),
-        })
+        }
     });
-    let timeouts =
-        timeouts.ok_or_else(|| Refusal(ErrorCode::UnsupportedVersion, NEEDS_LEVEL.to_owned()))?;
     let rights = context.rights.clone();
     let filter = Arc::new(move |topic: &str| {
         let is_kafkas = [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC].contains(&topic);

@@ -246,7 +246,7 @@ impl Describer<'_> {
         group_id: &str,
     ) -> DescribeConfigsResourceResult {
         let (name, groups) = (definition.name, self.image.group_overrides());
-        let (value, source) = match groups.and_then(|groups| groups.get(group_id)?.get(name)) {
+        let (value, source) = match groups.get(group_id).and_then(|own| own.get(name)) {
             Some(text) => (normalized(definition, text), ConfigSource::Group),
             None => (
                 group::inherited_text(definition, &self.layers).unwrap_or_default(),

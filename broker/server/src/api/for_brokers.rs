@@ -87,9 +87,8 @@ fn encode(answer: &CommandAnswer) -> Vec<u8> {
 }
 
 /// Answers a client's request that another broker has handed on.
-async fn kafka(broker: &Arc<Broker>, caller: Option<Caller>, frame: Bytes) -> Option<Vec<u8>> {
-    let caller = caller.map_or_else(|| Caller::anonymous(Caller::NOWHERE), Arc::new);
-    let peer = Peer::without_connection(caller);
+async fn kafka(broker: &Arc<Broker>, caller: Caller, frame: Bytes) -> Option<Vec<u8>> {
+    let peer = Peer::without_connection(Arc::new(caller));
     let answer = handle_here(broker, &peer, frame).ok()?.answer.await;
     Some(answer.ok()?.pieces.concat())
 }

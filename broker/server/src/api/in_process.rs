@@ -80,7 +80,7 @@ impl InProcess {
     }
 
     async fn call_other(&self, other: i32, request: Bytes) -> io::Result<Bytes> {
-        let request = ClusterRequest::Kafka(Some(Caller::clone(&self.peer.caller)), request);
+        let request = ClusterRequest::Kafka(Caller::clone(&self.peer.caller), request);
         let answer = self
             .broker
             .node

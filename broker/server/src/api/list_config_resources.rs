@@ -59,11 +59,7 @@ fn resources(image: &Image, resource_type: i8) -> Vec<ConfigResource> {
             brokers.map(|broker| broker.to_string()).collect()
         }
         RESOURCE_CLIENT_METRICS => image.client_metrics().keys().cloned().collect(),
-        _ => image
-            .group_overrides()
-            .into_iter()
-            .flat_map(|it| it.keys().cloned())
-            .collect(),
+        _ => image.group_overrides().keys().cloned().collect(),
     };
     let resources = names.into_iter().map(|name| {
         ConfigResource::default()

@@ -68,7 +68,6 @@ pub use context::Context;
 pub use peer::Peer;
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::controller::decide::Refusal;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::account::Account;
 use streamgauge_process::logging;
@@ -224,13 +223,7 @@ fn hand_on(broker: &Arc<Broker>, peer: &Peer, frame: Bytes, memory: Held) -> Han
     let patience_ms = broker.node.config.request_timeout_ms.unsigned_abs() / 2;
     let patience = Duration::from_millis(patience_ms);
     let answer = async move {
-        // A controller of an earlier version cannot read the caller, and must not decide if ACLs count.
-        let node = &broker.node;
-        let names_caller = node.config.security.authorizer.is_some()
-            || node
-                .controller
-                .read(|image| image.supports(Feature::Security));
-        let caller = names_caller.then(|| Caller::clone(&peer.caller));
+        let caller = Caller::clone(&peer.caller);
         let request = ClusterRequest::Kafka(caller, frame.clone());
         let asking = async {
             let bytes = match frame.len() {

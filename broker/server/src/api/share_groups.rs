@@ -6,7 +6,6 @@
 
 use std::collections::HashSet;
 
-use streamgauge_cluster::controller::levels::SHARE_GROUPS_NEED_LEVEL;
 use streamgauge_config::share::ShareGroupConfig;
 use streamgauge_coordinators::group::consumer::Refusal;
 use streamgauge_protocol::codec::StrBytes;
@@ -89,13 +88,15 @@ async fn describe_one(context: &Context, group_id: &str) -> Result<DescribedGrou
     Ok(described)
 }
 
-/// Fails while the cluster has no share groups.
+/// Fails while the broker starts.
 pub(super) fn config_of(context: &Context, group_id: &str) -> Result<ShareGroupConfig, Refusal> {
     let (groups, controller) = (&context.broker.groups, &context.broker.node.controller);
     let config = controller.read(|image| groups.share_group_config(image, group_id));
     config.ok_or_else(|| {
-        let message = SHARE_GROUPS_NEED_LEVEL.to_owned();
-        Refusal(ErrorCode::UnsupportedVersion, message)
+        Refusal(
+            ErrorCode::CoordinatorLoadInProgress,
+            "the broker is starting".to_owned(),
+        )
     })
 }
 

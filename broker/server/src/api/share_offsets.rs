@@ -268,7 +268,7 @@ fn deletion_of(
     Ok(())
 }
 
-/// Checks that the cluster has share groups, and that the client has this right on the group.
+/// Checks that share groups are served, and that the client has this right on the group.
 fn admit(context: &Context, operation: Operation, group_id: &str) -> Result<(), Refusal> {
     demand(context, operation, Resource::Group(group_id))?;
     config_of(context, group_id).map(drop)

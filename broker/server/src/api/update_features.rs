@@ -1,7 +1,7 @@
 //! UpdateFeatures, versions 0 to 2 (KIP-584, KIP-778, KIP-1022): raises `metadata.version`.
 //!
-//! All features of a request are changed or none. `transaction.version` has one level only,
-//! `group.version` and `share.version` follow `metadata.version`, and other features of Kafka are
+//! All features of a request are changed or none. `transaction.version` and
+//! `group.version` have one level only, `share.version` stays at 2, and other features of Kafka are
 //! not there. What a level means is explained in [`streamgauge_cluster::controller::levels`].
 
 use std::collections::BTreeMap;
@@ -20,9 +20,7 @@ use streamgauge_protocol::error::NO_ERROR;
 use streamgauge_security::{Operation, Resource};
 
 use super::Context;
-use super::api_versions::{
-    GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION, group_version, share_version,
-};
+use super::api_versions::{GROUP_VERSION, SHARE_LEVELS, SHARE_VERSION, TRANSACTION_VERSION};
 use super::kafka::update_features_request::FeatureUpdateKey;
 use super::kafka::update_features_response::UpdatableFeatureResult;
 use super::kafka::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -43,13 +41,9 @@ pub async fn handle(context: Context, request: UpdateFeaturesRequest) -> UpdateF
     let running = levels_of_running(node).await;
     let decided = context
         .write(move |image| {
-            let raised = updates
-                .iter()
-                .filter(|update| update.feature.as_str() == METADATA_VERSION);
-            let next = raised.fold(image.level(), |next, it| next.max(it.max_version_level));
             let records = updates
                 .iter()
-                .map(|update| decide(image, own_id, &running, update, version, next));
+                .map(|update| decide(image, own_id, &running, update, version));
             match records.collect::<Result<Vec<_>, _>>() {
                 Err(refusal) => (Vec::new(), Err(refusal)),
                 Ok(_) if request.validate_only => (Vec::new(), Ok(())),
@@ -90,15 +84,13 @@ async fn levels_of_running(node: &Node) -> BTreeMap<i32, Levels> {
     join_all(asked).await.into_iter().collect()
 }
 
-/// Decides about one feature. `running` has the levels that running brokers know, and `next` is the
-/// `metadata.version` after the request.
+/// Decides about one feature. `running` has the levels that running brokers know.
 fn decide(
     image: &Image,
     own_id: i32,
     running: &BTreeMap<i32, Levels>,
     update: &FeatureUpdateKey,
     version: i16,
-    next: i16,
 ) -> Result<Option<MetadataRecord>, Refusal> {
     let (feature, level) = (update.feature.as_str(), update.max_version_level);
     let direction = match (version, update.upgrade_type) {
@@ -118,22 +110,12 @@ fn decide(
             level,
             &format!("Broker {own_id} only supports version {EPOCH_BUMP_VERSION}."),
         )),
-        GROUP_VERSION if level == group_version(next) => Ok(None),
-        GROUP_VERSION => Err(invalid(
-            feature,
-            level,
-            "It is 1 from metadata.version 31 on, and 0 before.",
-        )),
-        SHARE_VERSION if level == share_version(next) => Ok(None),
+        GROUP_VERSION if level == 1 => Ok(None),
+        GROUP_VERSION => Err(invalid(feature, level, "It is always 1.")),
+        SHARE_VERSION if level == SHARE_LEVELS.max => Ok(None),
         // Scripts for Kafka 4.1 enable share groups with level 1, which level 2 includes.
-        SHARE_VERSION if level == 1 && share_version(next) > 1 && direction == Direction::Up => {
-            Ok(None)
-        }
-        SHARE_VERSION => Err(invalid(
-            feature,
-            level,
-            "It is 2 from metadata.version 32 on, and 0 before.",
-        )),
+        SHARE_VERSION if level == 1 && direction == Direction::Up => Ok(None),
+        SHARE_VERSION => Err(invalid(feature, level, "It is always 2.")),
         _ => {
             let reason = format!("Broker {own_id} does not support this feature.");
             Err(invalid(feature, level, &reason))
@@ -146,17 +128,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn share_version_follows_the_metadata_version() {
-        let accepts = |level, upgrade_type, next| {
+    fn share_version_stays_at_2() {
+        let accepts = |level, upgrade_type| {
             let update = FeatureUpdateKey::default()
                 .with_feature(StrBytes::from_static_str(SHARE_VERSION))
                 .with_max_version_level(level)
                 .with_upgrade_type(upgrade_type);
-            decide(&Image::default(), 1, &BTreeMap::new(), &update, 1, next).is_ok()
+            decide(&Image::default(), 1, &BTreeMap::new(), &update, 1).is_ok()
         };
-        let upgrades = |next| [1, 2, 3].map(|level| accepts(level, UPGRADE, next));
-        assert_eq!(upgrades(31), [false; 3]);
-        assert_eq!(upgrades(32), [true, true, false]);
-        assert!(!accepts(0, SAFE_DOWNGRADE, 32) && !accepts(1, SAFE_DOWNGRADE, 32));
+        assert_eq!(
+            [1, 2, 3].map(|level| accepts(level, UPGRADE)),
+            [true, true, false]
+        );
+        assert!(!accepts(0, SAFE_DOWNGRADE) && !accepts(1, SAFE_DOWNGRADE));
     }
 }

@@ -294,13 +294,7 @@ pub async fn start_with_store(
         cluster,
         config: Arc::clone(&config),
     });
-    let cleaner = {
-        let node = Arc::clone(&node);
-        let (topics, config) = (Arc::clone(&node.topics), Arc::clone(&config));
-        Arc::new(Cleaner::new(topics, config, move || {
-            node.brokers_know_gaps()
-        }))
-    };
+    let cleaner = Arc::new(Cleaner::new(Arc::clone(&node.topics), Arc::clone(&config)));
     let registry = Arc::new(Registry::new(Arc::clone(&node)));
     let broker = Arc::new(Broker {
         node: Arc::clone(&node),

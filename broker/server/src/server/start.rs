@@ -587,7 +587,6 @@ fn start_shards(
         quotas: Arc::clone(&cluster.quotas),
         changes: Arc::clone(&cluster.changes),
         backlogs: Arc::clone(&cluster.backlogs),
-        may_journal: Arc::clone(&cluster.may_journal),
         journal_file_bytes: streamgauge_storage::journal::FILE_BYTES,
     });
     Ok(runner::start_all(

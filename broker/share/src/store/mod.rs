@@ -16,8 +16,6 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::SHARE_GROUPS_NEED_LEVEL;
 use streamgauge_coordinators::coordinator::clock::Clock;
 use streamgauge_coordinators::coordinator::coordinators::{Coordinators, partition_for};
 use streamgauge_coordinators::coordinator::leadership::Taken;
@@ -92,10 +90,6 @@ impl Store {
                 return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
             }
             None => {}
-        }
-        if !(self.node.controller).read(|image| image.supports(Feature::ShareGroups)) {
-            let code = ErrorCode::UnsupportedVersion;
-            return Err(Refusal::new(code, SHARE_GROUPS_NEED_LEVEL));
         }
         let command = Command::CreateTopic(self.new_topic());
         match self.node.command(command).await {

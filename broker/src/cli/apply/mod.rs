@@ -215,7 +215,6 @@ async fn carry_out(
         notes::tell(&mut client, &topic.topic).await;
     }
     late::tell_of_dropping(&mut client, declarations, &new_versions).await;
-    notes::tell_of_planner(&mut client, declarations).await;
     diagnosis::after_apply(
         connect,
         &mut client,

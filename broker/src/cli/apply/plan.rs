@@ -3,7 +3,6 @@
 use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::Client;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_engine::declaration::{Dashboard, Declaration};
 use streamgauge_engine::message::Message;
@@ -256,16 +255,10 @@ pub async fn post_dashboard(
     dry_run: bool,
 ) -> Result<Posted, CommandError> {
     let target = format!("/api/dashboards?dry_run={dry_run}");
-    // Earlier brokers refuse the field `jobs`, as they do the dashboards that need it.
-    let body = match dashboard.required_level.supports(Feature::ChartOptions) {
-        true => {
-            let is_charted = |topic: &str| dashboard.charts.iter().any(|it| it.topic == topic);
-            let jobs = jobs.iter().filter(|job| is_charted(&job.topic));
-            let jobs = Vec::from_iter(jobs.map(|job| &job.text));
-            json!({ "declaration": dashboard.text, "jobs": jobs })
-        }
-        false => json!({ "declaration": dashboard.text }),
-    };
+    let is_charted = |topic: &str| dashboard.charts.iter().any(|it| it.topic == topic);
+    let jobs = jobs.iter().filter(|job| is_charted(&job.topic));
+    let jobs = Vec::from_iter(jobs.map(|job| &job.text));
+    let body = json!({ "declaration": dashboard.text, "jobs": jobs });
     Ok(ask::parse(
         &ask::call_with(client, "POST", &target, Some(&body)).await?,
     )?)

@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use streamgauge_client::Client;
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_config::CORDONED_BROKERS;
 
 use super::super::error::CommandError;
@@ -126,16 +124,6 @@ pub(super) async fn prepare(
         ));
     }
     check_brokers(client, &survey, &state, options, &mut notes).await?;
-    let level = Feature::Cordon.level();
-    if task != Task::Rebalance
-        && !(client.feature_level(METADATA_VERSION).await?).supports(Feature::Cordon)
-    {
-        return Err(refuse(format!(
-            "{task} needs {METADATA_VERSION} {level}, because earlier versions ignore the cordon. \
-             Raise it with kafka-features.sh, or use kafka-reassign-partitions.sh, \
-             kafka-metadata-quorum.sh and kafka-cluster.sh unregister"
-        )));
-    }
     if options.throttle.or(state.throttle).is_some() {
         notes.push(
             "The throttle also applies to replicas that topics already list as throttled."

@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::save_points::progress;
 use streamgauge_cluster::cluster::tiered_topics::takes_backup;
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_config::remote::URL;
 use streamgauge_config::topic::job_in;
@@ -41,10 +40,7 @@ pub async fn run(node: Arc<Node>, shared: Arc<Shared>) {
 
 /// `None` unless this broker is the controller of a cluster that has save points.
 pub fn coordinated_epoch(node: &Node) -> Option<Epoch> {
-    let has_level = node
-        .controller
-        .read(|image| image.supports(Feature::SavePoints));
-    images::epoch_of(node).filter(|_| has_level && node.controller.is_active())
+    images::epoch_of(node).filter(|_| node.controller.is_active())
 }
 
 pub fn note_point(node: &Node, point: &SavePoint) {

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use streamgauge_cluster::controller::command::Command;
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_cluster::controller::levels::METADATA_VERSION;
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::{
     CHARTS_MAX, ChartView, Dashboard, DashboardChart, DashboardRange, Declaration, Documents,
@@ -141,19 +139,6 @@ fn check(
     jobs: &[&Declaration],
     is_visible: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, Vec<Diagnostic>> {
-    let level = dashboard.required_level;
-    if level.supports(Feature::ChartOptions) && level > broker.node.controller.read(|it| it.level())
-    {
-        let fields = match level > Feature::ChartOptions.level() {
-            true => "range, and for a chart's zero and stack",
-            false => "variables, and for a chart's type, columns, by, unit, compare and reduce",
-        };
-        let reason = format!(
-            "{METADATA_VERSION} is too low for {fields}; help: raise it to {level} with \
-             kafka-features"
-        );
-        return Err(vec![error(file, reason)]);
-    }
     let source = |topic: &str| match jobs.iter().find(|job| job.topic == topic) {
         Some(job) => SourceTopic::of(Some(&job.text)),
         None => broker.results.source(topic),

@@ -30,7 +30,6 @@ use self::history::{Generation, History};
 use super::Cluster;
 use super::request::{GENERATION, decode_json, encode_json};
 use crate::controller::Controller;
-use crate::controller::features::{Feature, Supports};
 
 /// The file in the data directory, in JSON.
 const FILE_NAME: &str = "generations";
@@ -181,11 +180,11 @@ impl Generations {
         !state.is_outdated && (state.awaited.is_empty() || clock::steady_ms() >= self.grace_ends_ms)
     }
 
-    /// The brokers to ask; none while some may run an earlier release.
+    /// The brokers to ask; none before a new directory has joined the cluster.
     fn peers(&self, cluster: &Cluster, controller: &Controller) -> BTreeSet<i32> {
         let has_begun = !self.state().history.is_empty();
         controller.read(|image| {
-            if !has_begun && !image.supports(Feature::Rejoin) {
+            if !has_begun && image.cluster_id().is_empty() {
                 return BTreeSet::new();
             }
             let brokers = image.brokers().map(|known| known.node_id);

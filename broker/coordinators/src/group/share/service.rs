@@ -61,14 +61,14 @@ impl GroupCoordinator {
         self.share.get_or_init(|| Host { config, store });
     }
 
-    /// The settings of a group. `None` while the cluster has no share groups; no other method for
-    /// them may be called then.
+    /// The settings of a group. `None` while this broker starts; no other method for share
+    /// groups may be called then.
     pub fn share_group_config(
         &self,
         image: &dyn ConfigImage,
         group_id: &str,
     ) -> Option<ShareGroupConfig> {
-        let host = self.share.get().filter(|_| image.has_share_groups())?;
+        let host = self.share.get()?;
         Some(host.config.of_group(image, group_id))
     }
 

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::binding::unmatched_pattern;
 use streamgauge_engine::check::CompileFailure;
 use streamgauge_engine::plan::Plan;
@@ -177,15 +176,9 @@ impl Supervisor {
         // Compile all of them first: a job needs to know the one that makes its source topic.
         for (key, topic, version) in versions(&declared) {
             self.compile(&key, topic, version);
-            let changelog = self
-                .jobs
-                .get(&key)
-                .and_then(|job| job.compiled.changelog.as_ref());
-            let appends_revisions = changelog.is_some() && !self.cluster.supports(Feature::Upserts);
             self.statuses.cell(&key).update(|status| {
                 status.is_aside = topic.versions.front().number != version.number;
                 status.handover = topic.versions.describe(version.number);
-                status.appends_revisions = appends_revisions;
             });
             let gaps = self.cluster.job_gaps(topic.topic_id);
             self.statuses.cell(&key).books(|books| books.gaps = gaps);

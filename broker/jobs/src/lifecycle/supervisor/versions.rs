@@ -4,8 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
-use streamgauge_engine::declaration::planner;
 use streamgauge_engine::parallelism::lay_out_over;
 use streamgauge_engine::version::Begin;
 use streamgauge_engine::version::{Duty, Migration, Step, Version};
@@ -38,7 +36,6 @@ impl Supervisor {
         };
         let name = &topic.name;
         let may_rebind = topic.versions.is_only(version.number)
-            && self.cluster.supports(Feature::Upserts)
             && self
                 .cluster
                 .topic(&aggregation_topic(name, version.number))
@@ -62,8 +59,7 @@ impl Supervisor {
         let wants_layout = || {
             let partitions_of = |source: &str| Some(self.cluster.topic(source)?.partitions);
             let (text, upserts) = (&version.declaration, version.upserts());
-            self.cluster.supports(Feature::Stages)
-                && lay_out_over(text, upserts, version.partitions, partitions_of) != *text
+            lay_out_over(text, upserts, version.partitions, partitions_of) != *text
         };
         let rebinding = job.compiled.rebinding.clone();
         let rebinding = rebinding.or_else(|| (may_rebind && wants_layout()).then_some(Ok(())));
@@ -141,7 +137,7 @@ impl Supervisor {
     pub(super) async fn migrate_next(&mut self, declared: &[DerivedTopic]) {
         let cluster = Arc::clone(&self.cluster);
         let is_stopping = |job: &SupervisedJob| job.running.is_some() && *job.stop.borrow();
-        if !cluster.supports(Feature::Planner) || self.jobs.values().any(is_stopping) {
+        if self.jobs.values().any(is_stopping) {
             return;
         }
         for (key, topic, version) in versions(declared) {
@@ -170,9 +166,7 @@ impl Supervisor {
                 status.update(|status| status.advice = vec![advice]);
                 continue;
             }
-            let is_possible =
-                cluster.supports(Feature::ExactTimes) || planner::is_legacy(&version.declaration);
-            if job.running.is_none() || !is_possible {
+            if job.running.is_none() {
                 continue;
             }
             self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);

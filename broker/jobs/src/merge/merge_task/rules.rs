@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::combine::partitioner::partition_for_key;
 use streamgauge_engine::job::Job;
 use streamgauge_engine::plan::Plan;
@@ -21,7 +20,6 @@ impl MergeTask {
     fn expects_result(&self, now_ms: i64) -> bool {
         let rules = self.plan.rules.as_ref();
         rules.is_some_and(|rules| rules.first_expected_window(now_ms).is_some())
-            && self.cluster.supports(Feature::RuleMarks)
             && partition_for_key(
                 self.plan.group_key(&[]).as_bytes(),
                 self.internal_partitions,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_engine::merge::Merger;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::runs::{Compaction, CompactionScope, RunChunk, RunId};
@@ -164,11 +163,10 @@ impl Running {
         std::mem::replace(&mut self.position, next) < next
     }
 
-    /// Begins to use runs once the cluster's level allows it.
+    /// Begins to use runs once this broker has a replica to read them from.
     fn switch_to_runs(&mut self) -> bool {
         if self.runs.is_offered
             || self.checkpoints.is_writing()
-            || !self.task.cluster.supports(Feature::StateRuns)
             || self.runs.reader.replica().is_none()
         {
             return false;
@@ -197,7 +195,7 @@ impl Running {
         }
         // Time slices count some expired cells, which could stop a job at a declared limit.
         let limit = self.task.limits.state_bytes.or(self.task.limits.groups);
-        if limit.is_none() && self.task.cluster.supports(Feature::TimeSlices) {
+        if limit.is_none() {
             self.merger.allow_time_slices();
         }
         let (partition, offset) = (self.task.internal_partition, self.position);

@@ -56,8 +56,8 @@ pub struct MemoryCluster {
     memory_bytes_max: AtomicUsize,
     budget: Arc<StateBudget>,
     result_bytes_max: AtomicUsize,
-    may_migrate: AtomicBool,
-    may_write_runs: AtomicBool,
+    holds_migrations: AtomicBool,
+    hides_parts: Arc<AtomicBool>,
     disk_bytes_max: AtomicUsize,
     disk_room_bytes: AtomicUsize,
 }
@@ -95,8 +95,8 @@ impl MemoryCluster {
             memory_bytes_max: AtomicUsize::new(usize::MAX),
             budget: Arc::default(),
             result_bytes_max: AtomicUsize::new(usize::MAX),
-            may_migrate: AtomicBool::new(false),
-            may_write_runs: AtomicBool::new(false),
+            holds_migrations: AtomicBool::new(false),
+            hides_parts: Arc::default(),
             disk_bytes_max: AtomicUsize::new(usize::MAX),
             disk_room_bytes: AtomicUsize::new(usize::MAX),
         })
@@ -126,7 +126,7 @@ impl MemoryCluster {
     }
 
     fn new_log(&self) -> MemoryLog {
-        MemoryLog::new(Arc::clone(&self.crash))
+        MemoryLog::new(Arc::clone(&self.crash), Arc::clone(&self.hides_parts))
     }
 
     pub fn create(&self, name: &str, partitions: usize, declaration: Option<&str>) {
@@ -186,7 +186,7 @@ impl MemoryCluster {
         topic.versions = Some(versions);
     }
 
-    /// Adds a reset that replaces the earlier results, as from level 33.
+    /// Adds a reset that replaces the earlier results.
     #[cfg(test)]
     pub(crate) fn recompute(&self, name: &str, declaration: &str) {
         assert!(self.add_version(
@@ -250,20 +250,26 @@ impl MemoryCluster {
         self.changed();
     }
 
+    /// While held, the controller does not act on requests to move a job to the current planner.
     #[cfg(test)]
-    pub(crate) fn allow_migrations(&self) {
-        self.may_migrate.store(true, Ordering::SeqCst);
+    pub(crate) fn hold_migrations(&self, are_held: bool) {
+        self.holds_migrations.store(are_held, Ordering::SeqCst);
         self.changed();
     }
 
-    /// Lets jobs keep their state on disk, with caches of this size if it is given.
+    /// Sets the size of the caches of state on disk, if it is given.
     #[cfg(test)]
-    pub(crate) fn allow_runs(&self, cache_bytes: Option<usize>) {
+    pub(crate) fn limit_caches(&self, cache_bytes: Option<usize>) {
         if let Some(bytes) = cache_bytes {
             self.budget.limit_caches(bytes);
         }
-        self.may_write_runs.store(true, Ordering::SeqCst);
-        self.changed();
+    }
+
+    /// While hidden, no log offers the parts that runs need. Jobs then keep all state in their
+    /// checkpoints, as early releases did.
+    #[cfg(test)]
+    pub(crate) fn hide_parts(&self, are_hidden: bool) {
+        self.hides_parts.store(are_hidden, Ordering::SeqCst);
     }
 
     #[cfg(test)]
@@ -426,6 +432,7 @@ impl JobCluster for MemoryCluster {
         let mut topics = self.lock();
         let mut topic = topics.values_mut().find(|topic| topic.topic_id == topic_id);
         if let (Step::Rebind, Some(topic)) = (&step, &mut topic)
+            && !self.holds_migrations.load(Ordering::SeqCst)
             && let Some(mut versions) = topic.versions()
             && let Some(known) = versions.get(version.number)
             && let Ok(job) = parse(&known.declaration)
@@ -460,14 +467,6 @@ impl JobCluster for MemoryCluster {
         self.lock().get(topic)?.tombstone_retention_ms
     }
 
-    fn may_store_gaps(&self) -> bool {
-        true
-    }
-
-    fn has_level_33(&self) -> bool {
-        true
-    }
-
     fn job_gaps(&self, topic_id: Uuid) -> Arc<JobGaps> {
         let topics = self.lock();
         let topic = topics.values().find(|topic| topic.topic_id == topic_id);
@@ -490,28 +489,12 @@ impl JobCluster for MemoryCluster {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    fn may_migrate(&self) -> bool {
-        self.may_migrate.load(Ordering::SeqCst)
-    }
-
-    fn may_write_runs(&self) -> bool {
-        self.may_write_runs.load(Ordering::SeqCst)
-    }
-
     fn disk_bytes_max(&self) -> usize {
         self.disk_bytes_max.load(Ordering::SeqCst)
     }
 
     fn disk_room_bytes(&self) -> u64 {
         self.disk_room_bytes.load(Ordering::SeqCst) as u64
-    }
-
-    fn may_write_rule_marks(&self) -> bool {
-        true
-    }
-
-    fn may_partition_joins(&self) -> bool {
-        true
     }
 
     fn result_bytes_max(&self, _topic: &str) -> Option<usize> {

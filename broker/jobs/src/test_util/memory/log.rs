@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ const SLOW_READ: Duration = Duration::from_millis(25);
 pub struct MemoryLog {
     inner: Arc<Mutex<Inner>>,
     crash: Arc<CrashPoint>,
+    hides_parts: Arc<AtomicBool>,
     derived_times: Arc<DerivedTimes>,
 }
 
@@ -92,9 +93,10 @@ impl CrashPoint {
 }
 
 impl MemoryLog {
-    pub(super) fn new(crash: Arc<CrashPoint>) -> MemoryLog {
+    pub(super) fn new(crash: Arc<CrashPoint>, hides_parts: Arc<AtomicBool>) -> MemoryLog {
         MemoryLog {
             crash,
+            hides_parts,
             ..MemoryLog::default()
         }
     }
@@ -416,6 +418,9 @@ impl JobLog for MemoryLog {
     }
 
     fn parts(&self) -> Option<Arc<dyn LogParts>> {
+        if self.hides_parts.load(Ordering::SeqCst) {
+            return None;
+        }
         Some(Arc::new(Parts(self.clone())))
     }
 

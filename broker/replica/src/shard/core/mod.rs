@@ -67,8 +67,6 @@ pub struct ShardSettings {
     /// One for all shards of the broker.
     pub changes: Arc<Changes>,
     pub backlogs: Arc<Backlogs>,
-    /// Set once the cluster's level allows a journal.
-    pub may_journal: Arc<AtomicBool>,
     /// See [`journal::FILE_BYTES`].
     pub journal_file_bytes: u64,
 }

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
-use std::sync::atomic::Ordering;
 
 use streamgauge_storage::StorageError;
 use streamgauge_storage::hard_state::SavedState;
@@ -131,8 +130,7 @@ impl Shard {
     }
 
     fn begin_syncs_of_logs(&mut self, now_ms: i64) {
-        let may_journal = self.settings.may_journal.load(Ordering::Relaxed);
-        let journal = self.journal.as_ref().filter(|_| may_journal);
+        let journal = self.journal.as_ref();
         let has_room = journal.is_some_and(Journal::has_room) && !self.guard.is_tight();
         let is_busy = self.syncs.in_journal.len() >= JOURNAL_BLOCKS_MAX;
         let (mut small, mut ids) = (Vec::new(), Vec::new());

@@ -9,7 +9,6 @@ use serde::Deserialize;
 use serde_json::json;
 use streamgauge_alerting::alertmanager;
 use streamgauge_alerting::posted::{Posted, Receipt};
-use streamgauge_cluster::controller::features::{Feature, Supports};
 use streamgauge_node::services::Broker;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -60,13 +59,6 @@ pub(in crate::monitoring) async fn post(
 ) -> Result<Answer, Problem> {
     let alerts: Vec<Alert> = body(question, "a JSON array of alerts")?;
     let alerts = Arc::from_iter(alerts.into_iter().map(Posted::from));
-    if !(broker.node.controller).read(|image| image.supports(Feature::PostedAlerts)) {
-        let level = Feature::PostedAlerts.level();
-        return Err(Problem::unavailable(format!(
-            "posted alerts need metadata.version {level}: upgrade all brokers, then raise \
-             it with kafka-features.sh"
-        )));
-    }
     let deadline = Instant::now() + TIME_MAX;
     loop {
         let answered = timeout_at(deadline, attempt(broker, question, &alerts)).await;
