@@ -32,5 +32,5 @@ fn main() -> ExitCode {
     if is_memory_limited() {
         streamgauge_process::heap::save_address_space();
     }
-    streamgauge::cli::main_with_commit(streamgauge_commit::commit!())
+    streamgauge::cli::main(streamgauge_commit::commit!())
 }

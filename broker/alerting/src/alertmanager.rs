@@ -1,5 +1,4 @@
-//! The notifier's calls for Alertmanager's API. These are functions, because the methods of
-//! [`Notifier`] and [`Matcher`] are part of the public Rust API.
+//! The notifier's calls for Alertmanager's API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use streamgauge_engine::regexp::RegexBudget;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::alert::{ALERT_NAME, AlertId, Change};
-use super::dispatcher::command;
+use super::machine::Request;
 use super::matcher::{Dialect, Matcher, all_match};
 use super::policy::GroupBy;
 use super::posted::{GeneratorUrls, Posted, Posting, Receipt};
@@ -44,43 +43,51 @@ pub struct Group {
     pub muted_by: Vec<String>,
 }
 
-/// Returns once the alerts are committed. A standby takes none, since it would lose them.
-pub async fn post(notifier: &Notifier, alerts: Arc<[Posted]>) -> Result<Receipt, ErrorCode> {
-    let timeout_ms = notifier.receivers().resolve_timeout_ms();
-    let (command, receipt) = command(move |state, now_ms| state.post(&alerts, timeout_ms, now_ms));
-    notifier.coordinators.ask(PARTITION, command).await?;
-    receipt.await.map_err(|_| ErrorCode::UnknownServerError)
-}
+impl Notifier {
+    /// Returns once the alerts are committed. A standby takes none, since it would lose them.
+    pub async fn post(&self, alerts: Arc<[Posted]>) -> Result<Receipt, ErrorCode> {
+        let timeout_ms = self.receivers().resolve_timeout_ms();
+        let (request, receipt) =
+            Request::call(move |state, now_ms| state.post(&alerts, timeout_ms, now_ms));
+        self.coordinators.ask(PARTITION, request).await?;
+        receipt.await.map_err(|_| ErrorCode::UnknownServerError)
+    }
 
-/// The firing alerts that satisfy all matchers.
-pub async fn firing(notifier: &Notifier, matchers: Vec<Matcher>) -> Result<Vec<Firing>, ErrorCode> {
-    let list = move |state: &mut State, now_ms| {
-        let alerts = state.alerts.iter().map(|(id, alert)| (*id, &alert.change));
-        let alerts = alerts.filter(|(_, it)| it.state.is_firing() && all_match(&matchers, it));
-        let alerts = alerts.map(|(id, change)| describe(state, id, change, now_ms));
-        (Step::default(), alerts.collect())
-    };
-    call(notifier, list).await
-}
+    /// The firing alerts that satisfy all matchers.
+    pub async fn firing(&self, matchers: Vec<Matcher>) -> Result<Vec<Firing>, ErrorCode> {
+        let list = move |state: &mut State, now_ms| {
+            let alerts = state.alerts.iter().map(|(id, alert)| (*id, &alert.change));
+            let alerts = alerts.filter(|(_, it)| it.state.is_firing() && all_match(&matchers, it));
+            let alerts = alerts.map(|(id, change)| describe(state, id, change, now_ms));
+            (Step::default(), alerts.collect())
+        };
+        self.call(list).await
+    }
 
-/// The generator URLs of all posted alerts.
-pub async fn generator_urls(notifier: &Notifier) -> Result<GeneratorUrls, ErrorCode> {
-    call(notifier, |state, _| {
-        (Step::default(), state.generator_urls(state.alerts.keys()))
-    })
-    .await
-}
+    /// The generator URLs of all posted alerts.
+    pub async fn generator_urls(&self) -> Result<GeneratorUrls, ErrorCode> {
+        self.call(|state, _| (Step::default(), state.generator_urls(state.alerts.keys())))
+            .await
+    }
 
-/// Changes the silence with this id, or adds one. Returns the id that it has then.
-pub async fn put_silence(
-    notifier: &Notifier,
-    id: Option<u64>,
-    silence: Silence,
-) -> Result<Result<u64, Unstored>, ErrorCode> {
-    call(notifier, move |state, now_ms| {
-        state.put_silence(id, silence, now_ms)
-    })
-    .await
+    /// Changes the silence with this id, or adds one. Returns the id that it has then.
+    pub async fn put_silence(
+        &self,
+        id: Option<u64>,
+        silence: Silence,
+    ) -> Result<Result<u64, Unstored>, ErrorCode> {
+        self.call(move |state, now_ms| state.put_silence(id, silence, now_ms))
+            .await
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        decide: impl FnOnce(&mut State, i64) -> (Step, T) + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        let (request, result) = Request::call(decide);
+        self.ask(request).await?;
+        result.await.map_err(|_| ErrorCode::UnknownServerError)
+    }
 }
 
 /// Reads matchers with Alertmanager's meanings.
@@ -92,15 +99,6 @@ pub fn parse_matchers(text: &str, budget: &mut RegexBudget) -> Result<Vec<Matche
         false => matcher,
     };
     Ok(matchers.map(as_stored).collect())
-}
-
-/// The name of a matcher's label as Alertmanager has it.
-pub fn label_name(matcher: &Matcher) -> &str {
-    matcher.label_name()
-}
-
-pub fn is_match(matcher: &Matcher, value: &str) -> bool {
-    matcher.matches_value(value)
 }
 
 /// The routes and the names of the receivers, as an `alertmanager.yml` in JSON. It is built from
@@ -182,13 +180,4 @@ fn describe(state: &State, id: AlertId, change: &Arc<Change>, now_ms: i64) -> Fi
         silenced_by: silences.map(|(id, _)| *id).take(SILENCED_BY_MAX).collect(),
         inhibited_by: source.map(|source| source.change.fingerprint()),
     }
-}
-
-async fn call<T: Send + 'static>(
-    notifier: &Notifier,
-    decide: impl FnOnce(&mut State, i64) -> (Step, T) + Send + 'static,
-) -> Result<T, ErrorCode> {
-    let (command, result) = command(decide);
-    notifier.ask(command).await?;
-    result.await.map_err(|_| ErrorCode::UnknownServerError)
 }

@@ -23,8 +23,7 @@ use tokio::time::timeout;
 
 use super::alert::{AlertId, Change};
 use super::blind::{self, Causes, Jobs, Monitor, Plans};
-use super::dispatcher::Mailbox;
-use super::machine::{Reply, Request};
+use super::machine::{Mailbox, Reply, Request};
 use super::reader::{Resigned, request};
 use super::records::Place;
 use super::refresh::Refresher;

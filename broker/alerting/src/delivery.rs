@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use streamgauge_process::logging;
 
-use super::dispatcher::{Mailbox, Outgoing};
-use super::machine::Request;
+use super::machine::{Mailbox, Request};
 use super::message::Message;
 use super::reader::{self, Resigned};
 use super::receivers::Receivers;
@@ -39,19 +38,17 @@ impl Unfinished {
 
 /// Makes one attempt, and reports its outcome.
 pub async fn deliver(
-    mut outgoing: Outgoing,
+    delivery: Delivery,
     receivers: Arc<Receivers>,
     unfinished: Unfinished,
     mailbox: Mailbox,
     refresher: Arc<Refresher>,
 ) {
     // A panic there must not keep the message from being sent.
-    let delivery = outgoing.delivery.clone();
-    let refreshing = tokio::spawn(async move { refreshed(delivery, &refresher).await });
-    if let Ok(delivery) = refreshing.await {
-        outgoing.delivery = delivery;
-    }
-    let report = send(outgoing, receivers, unfinished).await;
+    let stale = delivery.clone();
+    let refreshing = tokio::spawn(async move { refreshed(stale, &refresher).await });
+    let delivery = refreshing.await.unwrap_or(delivery);
+    let report = send(delivery, receivers, unfinished).await;
     if let Err(Resigned) = reader::request(&mailbox, report).await {
         logging::debug!("another broker sends the notifications now");
     }
@@ -59,14 +56,13 @@ pub async fn deliver(
 
 /// Makes one attempt. The returned function builds the request that reports its outcome.
 pub async fn send(
-    outgoing: Outgoing,
+    delivery: Delivery,
     receivers: Arc<Receivers>,
     unfinished: Unfinished,
 ) -> impl Fn() -> Request + Send + Sync {
-    let delivery = &outgoing.delivery;
     let (group, tried_at) = (delivery.group.clone(), delivery.tried_at);
     let content = delivery.content.clone();
-    let attempted = tokio::spawn(attempt(outgoing, receivers, unfinished)).await;
+    let attempted = tokio::spawn(attempt(delivery, receivers, unfinished)).await;
     let Attempt { result, feedback } = attempted.unwrap_or_else(|panic| {
         doubtful(format!("the message could not be written: {panic}")).into()
     });
@@ -101,8 +97,7 @@ async fn refreshed(mut delivery: Delivery, refresher: &Refresher) -> Delivery {
     delivery
 }
 
-async fn attempt(outgoing: Outgoing, receivers: Arc<Receivers>, unfinished: Unfinished) -> Attempt {
-    let delivery = outgoing.delivery;
+async fn attempt(delivery: Delivery, receivers: Arc<Receivers>, unfinished: Unfinished) -> Attempt {
     let (group, now_ms) = (delivery.group.clone(), delivery.tried_at);
     let Some(receiver) = receivers.by_name.get(&group.receiver) else {
         return refused("the receiver is not configured any more").into();
@@ -114,10 +109,11 @@ async fn attempt(outgoing: Outgoing, receivers: Arc<Receivers>, unfinished: Unfi
     let kept_ms = receiver.policy.repeat_interval_ms.max(PROGRESS_KEPT_MS_MIN);
     let earlier = unfinished.take(&group, now_ms);
     let (mut progress, expires_at) = earlier.unwrap_or((Progress::default(), now_ms + kept_ms));
+    let generator_urls = delivery.generator_urls.clone();
     let message = Message::new(delivery, receivers.external_url.clone());
     let mut message = receivers.notification(message, group.route());
     message.now_ms = now_ms;
-    message.generator_urls = outgoing.generator_urls;
+    message.generator_urls = generator_urls;
     let attempt = send::send(&receiver.target, &message, now_ms, &mut progress).await;
     if attempt.result.is_err() && !progress.is_empty() {
         unfinished.lock().insert(group, (progress, expires_at));

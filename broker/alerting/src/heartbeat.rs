@@ -16,8 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::alert::ALERT_NAME;
-use super::dispatcher::Mailbox;
-use super::machine::Request;
+use super::machine::{Mailbox, Request};
 use super::message::Message;
 use super::receivers::Receivers;
 use super::records::GroupKey;

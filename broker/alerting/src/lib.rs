@@ -10,7 +10,7 @@
 //! One broker of the cluster does this: the leader of the only partition of `__alert_state`. The
 //! topic is created with the first alert topic, alert, silence, route or heartbeat.
 //! It has the positions in the alert topics, what each receiver has been told, and the silences.
-//! [`machine`] runs [`state`] over it, as [`streamgauge_coordinators::coordinator`] runs the
+//! `machine` runs [`state`] over it, as [`streamgauge_coordinators::coordinator`] runs the
 //! coordinators of groups, so that a new leader goes on where the last one was.
 //!
 //! [`state`] decides by the rules of `routing`, [`due`] and [`policy`], and [`recipients`] explains
@@ -26,11 +26,9 @@ mod blind_writer;
 mod delivery;
 mod heartbeat;
 
-pub mod reader;
+mod reader;
 
-mod dispatcher;
-
-pub mod machine;
+mod machine;
 mod send;
 
 mod handover;
@@ -94,9 +92,8 @@ use tokio::task::JoinSet;
 
 use alert::{Change, State as AlertState, Time};
 use delivery::{Unfinished, deliver};
-use dispatcher::{Command, Dispatcher, Effect, Mailbox};
 use history::History;
-use machine::{Reply, Request};
+use machine::{Effect, Mailbox, NotifierMachine, Reply, Request};
 use message::Message;
 use overview::{Health, Overview};
 use reader::{Resigned, Surroundings};
@@ -118,7 +115,7 @@ const PANIC_DELAY: Duration = Duration::from_secs(10);
 
 /// The notifier of this broker. It does something only while the broker leads its partition.
 pub struct Notifier {
-    coordinators: Coordinators<Dispatcher>,
+    coordinators: Coordinators<NotifierMachine>,
     receivers: watch::Sender<Arc<Receivers>>,
     /// What is wrong with the receivers' file since it was last read.
     problem: watch::Sender<Option<String>>,
@@ -221,11 +218,11 @@ impl Notifier {
                         history.note(posted::TOPIC, change);
                     }
                 }
-                Effect::Send(outgoing) => {
+                Effect::Send(delivery) => {
                     let receivers = Arc::clone(&receivers.borrow());
                     let (unfinished, refresher) = (unfinished.clone(), Arc::clone(&refresher));
                     let delivering =
-                        deliver(outgoing, receivers, unfinished, mailbox.clone(), refresher);
+                        deliver(delivery, receivers, unfinished, mailbox.clone(), refresher);
                     drop(tokio::spawn(delivering));
                 }
             })
@@ -298,11 +295,11 @@ impl Notifier {
         }
     }
 
-    async fn ask(&self, request: impl Into<Command>) -> Result<Reply, ErrorCode> {
+    async fn ask(&self, request: Request) -> Result<Reply, ErrorCode> {
         let standby = self.shared().standby.clone();
         match standby {
             Some(standby) => Ok(standby.ask(request)),
-            None => self.coordinators.ask(PARTITION, request.into()).await,
+            None => self.coordinators.ask(PARTITION, request).await,
         }
     }
 
@@ -402,7 +399,7 @@ async fn read_alerts(
             receivers: receivers.clone(),
         };
         let mut reading = JoinSet::new();
-        reading.spawn(reader::read_into(
+        reading.spawn(reader::read(
             surroundings,
             mailbox.clone(),
             Arc::clone(&history),

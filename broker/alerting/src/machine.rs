@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use streamgauge_coordinators::coordinator::machine::{Decision, DecisionOf, Entry, Machine, Token};
-use tokio::sync::watch;
+use streamgauge_coordinators::coordinator::runtime::Envelope;
+use streamgauge_process::clock;
+use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::alert::Change;
@@ -13,11 +15,13 @@ use super::built_in;
 use super::overview::{Health, Overview};
 use super::receivers::Receivers;
 use super::recipients::Recipients;
-use super::records::{Place, Record};
+use super::records::{Place, Record, Stored};
 use super::silence::{Matched, Silence};
 use super::state::{Delivery, Event, State, Step};
 
-#[derive(Debug)]
+/// A mailbox does not keep the notifier alive.
+pub type Mailbox = mpsc::WeakSender<Envelope<NotifierMachine>>;
+
 pub enum Request {
     Event(Event),
     /// Asks where to read the alert topics on.
@@ -44,9 +48,28 @@ pub enum Request {
     Silences,
     /// Asks for the active alerts that a silence would match.
     Matched(Silence),
+    /// Its reply is [`Reply::Done`], once its records are committed.
+    Call(Call),
 }
 
+/// Gets the state and the time.
+type Call = Box<dyn FnOnce(&mut State, i64) -> Step + Send>;
+
 impl Request {
+    /// The result counts only once the request has its reply.
+    pub fn call<T: Send + 'static>(
+        decide: impl FnOnce(&mut State, i64) -> (Step, T) + Send + 'static,
+    ) -> (Request, oneshot::Receiver<T>) {
+        let (sender, receiver) = oneshot::channel();
+        let call = move |state: &mut State, now_ms| {
+            let (step, result) = decide(state, now_ms);
+            // The caller may have left.
+            drop(sender.send(result));
+            step
+        };
+        (Request::Call(Box::new(call)), receiver)
+    }
+
     /// Stores changes of built-in alerts. Even without any it writes a position, so its reply
     /// proves that the notifier can commit.
     pub(crate) fn built_in_changes(changes: Vec<Change>) -> Request {
@@ -80,9 +103,15 @@ pub enum Reply {
     Matched(Matched),
 }
 
+pub enum Effect {
+    Send(Delivery),
+    /// Changes of posted alerts, for the history.
+    Note(Vec<Arc<Change>>),
+}
+
 /// Runs on the broker that leads the partition of the notifier's topic.
 pub struct NotifierMachine {
-    pub(crate) state: State,
+    state: State,
     receivers: watch::Receiver<Arc<Receivers>>,
 }
 
@@ -91,29 +120,31 @@ impl Machine for NotifierMachine {
     type Settings = watch::Receiver<Arc<Receivers>>;
     type Request = Request;
     type Reply = Reply;
-    type Record = Record;
-    type Effect = Delivery;
+    type Record = Stored;
+    type Effect = Effect;
 
     fn new(receivers: Self::Settings, _now_ms: i64) -> Self {
         let state = receivers.borrow().empty_state();
         Self { state, receivers }
     }
 
-    fn replay(&mut self, entry: Entry<Record>, _now_ms: i64) {
+    fn replay(&mut self, entry: Entry<Stored>, _now_ms: i64) {
         // The log has no transactions.
         if let Entry::Record(record) = entry {
-            self.state.apply(record);
+            self.state.replay(record);
         }
     }
 
     fn loaded(&mut self, now_ms: i64) -> DecisionOf<Self> {
         self.state.begin(now_ms);
-        Decision::default()
+        self.decided(Step::default())
     }
 
     fn handle(&mut self, request: Request, token: Token, now_ms: i64) -> DecisionOf<Self> {
         let state = &mut self.state;
+        state.keeps_silences = !clock::may_expire();
         let (step, reply) = match request {
+            Request::Call(call) => (call(state, now_ms), Reply::Done),
             Request::BuiltIn => (
                 Step::default(),
                 Reply::BuiltIn(state.built_in_records(now_ms)),
@@ -166,12 +197,14 @@ impl Machine for NotifierMachine {
         };
         Decision {
             replies: vec![(token, reply)],
-            ..decided(step)
+            ..self.decided(step)
         }
     }
 
     fn tick(&mut self, now_ms: i64) -> DecisionOf<Self> {
-        decided(self.state.step(Event::Tick, now_ms))
+        self.state.keeps_silences = !clock::may_expire();
+        let step = self.state.step(Event::Tick, now_ms);
+        self.decided(step)
     }
 
     fn next_deadline(&self) -> i64 {
@@ -183,10 +216,15 @@ impl Machine for NotifierMachine {
     }
 }
 
-pub(crate) fn decided(step: Step) -> DecisionOf<NotifierMachine> {
-    Decision {
-        records: step.records,
-        effects: step.deliveries,
-        ..Decision::default()
+impl NotifierMachine {
+    fn decided(&mut self, step: Step) -> DecisionOf<Self> {
+        let changes = std::mem::take(&mut self.state.posted_changes);
+        let note = (!changes.is_empty()).then_some(Effect::Note(changes));
+        let messages = step.deliveries.into_iter().map(Effect::Send);
+        Decision {
+            records: Vec::from_iter(step.records.into_iter().map(|it| self.state.stored(it))),
+            effects: note.into_iter().chain(messages).collect(),
+            ..Decision::default()
+        }
     }
 }

@@ -139,7 +139,7 @@ impl Matcher {
     }
 
     /// See [`Dialect::label_name`].
-    pub(crate) fn label_name(&self) -> &str {
+    pub fn label_name(&self) -> &str {
         self.dialect.label_name(&self.name)
     }
 
@@ -196,7 +196,7 @@ impl Matcher {
         self.matches_value("")
     }
 
-    pub(crate) fn matches_value(&self, value: &str) -> bool {
+    pub fn matches_value(&self, value: &str) -> bool {
         match &self.test {
             Test::Equal => value == self.value,
             Test::NotEqual => value != self.value,

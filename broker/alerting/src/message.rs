@@ -71,7 +71,7 @@ impl Message {
             receiver: delivery.group.receiver,
             group: delivery.group.labels,
             alerts: delivery.alerts,
-            left_out: delivery.left_out,
+            left_out: 0,
             external_url,
         }
     }

@@ -9,20 +9,17 @@ use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_coordinators::coordinator::coordinators;
-use streamgauge_coordinators::coordinator::machine::Machine;
-use streamgauge_coordinators::coordinator::runtime::Envelope;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::{Chunk, JobLog, LogError};
 use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::{BatchIter, Pieces};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::alert::Change;
-use super::dispatcher;
 use super::history::{CHANGES_MAX, History};
-use super::machine::{NotifierMachine, Reply, Request};
+use super::machine::{Mailbox, Reply, Request};
 use super::receivers::Receivers;
 use super::records::Place;
 use super::state::Event;
@@ -43,31 +40,15 @@ pub struct Surroundings {
     pub receivers: watch::Receiver<Arc<Receivers>>,
 }
 
-/// The mailbox of the notifier. It does not keep the notifier alive.
-pub type Mailbox = mpsc::WeakSender<Envelope<NotifierMachine>>;
-
 /// The notifier no longer runs on this broker.
 #[derive(Debug)]
 pub struct Resigned;
 
 /// Asks the notifier, and again as long as it cannot answer.
-pub async fn ask(mailbox: &Mailbox, request: impl Fn() -> Request) -> Result<Reply, Resigned> {
-    self::request(mailbox, request).await
-}
-
-/// A machine that serves the notifier's requests.
-pub(crate) trait Serving: Machine<Request: From<Request>, Reply = Reply> {}
-
-impl<M: Machine<Request: From<Request>, Reply = Reply>> Serving for M {}
-
-/// Like [`ask`], for any such machine.
-pub(crate) async fn request<M: Serving>(
-    mailbox: &dispatcher::Mailbox<M>,
-    request: impl Fn() -> Request,
-) -> Result<Reply, Resigned> {
+pub async fn request(mailbox: &Mailbox, request: impl Fn() -> Request) -> Result<Reply, Resigned> {
     loop {
         let sender = mailbox.upgrade().ok_or(Resigned)?;
-        match coordinators::ask(Some(sender), request().into()).await {
+        match coordinators::ask(Some(sender), request()).await {
             Ok(reply) => return Ok(reply),
             Err(error) => {
                 logging::debug!(?error, "the notifier is asked again");
@@ -91,14 +72,6 @@ struct Source {
 pub async fn read(
     surroundings: Surroundings,
     mailbox: Mailbox,
-    history: Arc<Mutex<History>>,
-) -> Result<(), Resigned> {
-    read_into(surroundings, mailbox, history).await
-}
-
-pub(crate) async fn read_into<M: Serving>(
-    surroundings: Surroundings,
-    mailbox: dispatcher::Mailbox<M>,
     history: Arc<Mutex<History>>,
 ) -> Result<(), Resigned> {
     let Reply::Positions(positions) = request(&mailbox, || Request::Positions).await? else {
@@ -137,9 +110,9 @@ pub(crate) async fn read_into<M: Serving>(
     }
 }
 
-struct Reader<M: Serving> {
+struct Reader {
     surroundings: Surroundings,
-    mailbox: dispatcher::Mailbox<M>,
+    mailbox: Mailbox,
     history: Arc<Mutex<History>>,
     positions: BTreeMap<Place, i64>,
     sources: BTreeMap<Place, Source>,
@@ -147,7 +120,7 @@ struct Reader<M: Serving> {
     topics: Option<BTreeSet<Uuid>>,
 }
 
-impl<M: Serving> Reader<M> {
+impl Reader {
     fn alert_topics(&self) -> Vec<AlertTopic> {
         let Surroundings {
             node, receivers, ..

@@ -77,12 +77,13 @@ impl Client {
         validate_only: bool,
     ) -> Result<(), ClientError> {
         let mut all = self
-            .request_creation(std::slice::from_ref(topic), validate_only)
+            .create_topics(std::slice::from_ref(topic), validate_only)
             .await?;
         all.remove(&topic.name).unwrap_or(Ok(()))
     }
 
-    pub(super) async fn request_creation(
+    /// Like [`Client::create_topic`], for several topics in one request.
+    pub async fn create_topics(
         &mut self,
         topics: &[NewTopic],
         validate_only: bool,

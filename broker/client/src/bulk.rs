@@ -1,4 +1,4 @@
-//! Describes and creates many topics in few requests, to save round trips.
+//! Describes many topics in few requests, to save round trips.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,7 +9,7 @@ use streamgauge_protocol::messages::list_offsets_request::{
 use streamgauge_protocol::messages::{BrokerId, ListOffsetsRequest};
 
 pub use super::admin::ByTopic;
-use super::admin::{ConfigEntry, NewTopic};
+use super::admin::ConfigEntry;
 use super::cluster::{ANY_VERSION, Client, name_of};
 use super::error::{ClientError, check};
 
@@ -17,24 +17,11 @@ use super::error::{ClientError, check};
 const DESCRIBED_TOPICS_MAX: usize = 250;
 const LEFT_OUT: &str = "it is missing from the broker's response";
 
-/// The methods of [`Client`] that are no part of its released API.
-#[allow(async_fn_in_trait, reason = "only `Client` implements it")]
-pub trait Bulk {
+impl Client {
     /// Describes these topics now. [`Client::describe_topic`] and
     /// [`Client::describe_topic_configs`] answer from that until the next call. A topic that cannot
     /// be described is left out, so that they report its error.
-    async fn prefetch(&mut self, topics: &[&str]);
-
-    /// Like [`Client::create_topic`], for several topics in one request.
-    async fn create_topics(
-        &mut self,
-        topics: &[NewTopic],
-        validate_only: bool,
-    ) -> Result<ByTopic<()>, ClientError>;
-}
-
-impl Bulk for Client {
-    async fn prefetch(&mut self, topics: &[&str]) {
+    pub async fn prefetch(&mut self, topics: &[&str]) {
         self.prefetched.clear();
         for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
             let (Ok(metadata), Ok(mut configs)) = (
@@ -60,16 +47,6 @@ impl Bulk for Client {
         }
     }
 
-    async fn create_topics(
-        &mut self,
-        topics: &[NewTopic],
-        validate_only: bool,
-    ) -> Result<ByTopic<()>, ClientError> {
-        self.request_creation(topics, validate_only).await
-    }
-}
-
-impl Client {
     /// Like [`Client::describe_topic_configs`], for many topics.
     pub async fn describe_configs_of(
         &mut self,

@@ -95,7 +95,7 @@ pub struct Client {
     brokers: HashMap<i32, String>,
     controller: i32,
     topics: HashMap<String, TopicMetadata>,
-    /// See `Bulk::prefetch`. A topic that does not exist has `None`.
+    /// See [`Client::prefetch`]. A topic that does not exist has `None`.
     pub(super) prefetched: HashMap<String, Option<(TopicMetadata, Vec<ConfigEntry>)>>,
 }
 

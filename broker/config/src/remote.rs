@@ -56,6 +56,8 @@ pub struct S3Config {
     pub trust_store: Option<PathBuf>,
     /// Whether the signature of an upload covers its content. Otherwise a checksum does.
     pub signs_payload: bool,
+    pub kms_key_id: Option<String>,
+    pub is_virtual_hosted: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -63,44 +65,13 @@ pub enum Credentials {
     Keys {
         id: String,
         secret: Secret,
+        session_token: Option<Secret>,
     },
-    /// The settings have no keys: they come from the cloud, or from a file.
-    Instance,
-}
-
-/// The settings of an S3 store beside [`S3Config`].
-#[derive(Clone, Debug, Default)]
-pub struct S3Options {
-    /// Takes the place of [`S3Config::credentials`].
-    pub provider: Option<CredentialsProvider>,
-    pub session_token: Option<Secret>,
-    pub kms_key_id: Option<String>,
-    pub is_virtual_hosted: bool,
-}
-
-#[derive(Clone, Debug)]
-pub enum CredentialsProvider {
     File(PathBuf),
+    /// From the cloud's metadata service.
+    Instance,
     WebIdentity,
     Container,
-}
-
-impl S3Options {
-    pub fn of(settings: &StaticSettings) -> Self {
-        let text = |name| settings.get(name).map(|it| it.text.trim().to_owned());
-        Self {
-            provider: match text(CREDENTIALS).as_deref() {
-                Some("web-identity") => Some(CredentialsProvider::WebIdentity),
-                Some("container") => Some(CredentialsProvider::Container),
-                _ => text(CREDENTIALS_FILE).map(|it| CredentialsProvider::File(it.into())),
-            },
-            session_token: text(SESSION_TOKEN)
-                .filter(|it| !it.is_empty())
-                .map(Secret::new),
-            kms_key_id: text(KMS_KEY),
-            is_virtual_hosted: is_on(settings, VIRTUAL_HOSTED),
-        }
-    }
 }
 
 /// The limit of a broker's uploads in bytes per second, if it has one. It can change at run time.
@@ -237,6 +208,8 @@ impl Reader<'_> {
             credentials: self.credentials()?,
             trust_store: self.text(TRUST_STORE).map(PathBuf::from),
             signs_payload: self.bool("streamgauge.remote.payload.signing.enable"),
+            kms_key_id: self.text(KMS_KEY),
+            is_virtual_hosted: self.bool(VIRTUAL_HOSTED),
         })
     }
 
@@ -264,6 +237,7 @@ impl Reader<'_> {
             (_, Some((id, secret))) => Ok(Credentials::Keys {
                 id,
                 secret: Secret::new(secret),
+                session_token: given(SESSION_TOKEN).map(Secret::new),
             }),
             (None, None) if !has_file => Err((
                 URL,
@@ -272,7 +246,12 @@ impl Reader<'_> {
                      {CREDENTIALS}=instance, web-identity or container"
                 ),
             )),
-            (_, None) => Ok(Credentials::Instance),
+            (kind, None) => Ok(match (kind.as_deref(), self.text(CREDENTIALS_FILE)) {
+                (Some("web-identity"), _) => Credentials::WebIdentity,
+                (Some("container"), _) => Credentials::Container,
+                (_, Some(file)) => Credentials::File(file.into()),
+                (_, None) => Credentials::Instance,
+            }),
         }
     }
 }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::admin::NewTopic;
-use streamgauge_client::bulk::Bulk;
 use streamgauge_client::{Client, ClientError};
 pub use streamgauge_cluster::cluster::topic_changes::TopicChange;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, ConfigMap, is_job_setting};

@@ -175,18 +175,6 @@ impl Slot {
     }
 }
 
-/// For callers that go over many partitions of a topic.
-pub trait Slots {
-    /// The present slots, by index.
-    fn slots(&self) -> Arc<Vec<Slot>>;
-}
-
-impl Slots for TopicHandle {
-    fn slots(&self) -> Arc<Vec<Slot>> {
-        self.partitions.load_full()
-    }
-}
-
 impl TopicHandle {
     pub fn new(
         name: Arc<str>,
@@ -202,6 +190,11 @@ impl TopicHandle {
             served: Served::default(),
             gone: Mutex::default(),
         }
+    }
+
+    /// The present slots, by index, for callers that go over many partitions.
+    pub fn slots(&self) -> Arc<Vec<Slot>> {
+        self.partitions.load_full()
     }
 
     pub fn config(&self) -> Arc<TopicConfig> {

@@ -207,13 +207,8 @@ enum Command {
     },
 }
 
-/// Runs the program with the process's arguments.
-pub fn main() -> ExitCode {
-    exit_code(run(Cli::parse().command))
-}
-
-/// Like [`main`], with the commit after the number in `--version`.
-pub fn main_with_commit(commit: &str) -> ExitCode {
+/// Runs the program with the process's arguments. `--version` shows `commit` after the number.
+pub fn main(commit: &str) -> ExitCode {
     let version: &str = format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak();
     let matches = command()
         .version(version)

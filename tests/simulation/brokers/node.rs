@@ -25,7 +25,6 @@ use streamgauge_replica::shard::handle::ShardHandle;
 use streamgauge_server::api;
 use streamgauge_server::api::Peer;
 use streamgauge_server::server::core;
-use streamgauge_server::server::core::start_with_store;
 use streamgauge_server::server::core::{Ground, jobs_config, shard_directory};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
@@ -551,7 +550,7 @@ async fn run(
         network.rise(index);
         Ok(wire)
     };
-    let started = start_with_store(ground, store.as_ref().map(|it| it as _), connect).await;
+    let started = core::start(ground, store.as_ref().map(|it| it as _), connect).await;
     let mut start = start.lock().unwrap_or_else(PoisonError::into_inner);
     match started {
         Ok(started) => {

@@ -36,7 +36,6 @@ use crate::alert::Change;
 use crate::built_in::findings::{Broker, FailingReceiver, Findings, LeftOut, Observation};
 use crate::built_in::timers::Timers;
 use crate::built_in::{self, Kind, Machine};
-use crate::dispatcher;
 use crate::machine::{Reply, Request};
 use crate::records::Record;
 use crate::state::{State, Step};
@@ -131,8 +130,8 @@ impl Notifier {
     }
 
     /// Asks the notifier itself, and never the standby.
-    async fn commit(&self, request: impl Into<dispatcher::Command>) -> Option<Reply> {
-        let asking = self.coordinators.ask(PARTITION, request.into());
+    async fn commit(&self, request: Request) -> Option<Reply> {
+        let asking = self.coordinators.ask(PARTITION, request);
         timeout(COMMIT_TIME_MAX, asking).await.ok()?.ok()
     }
 }
@@ -314,11 +313,11 @@ impl Monitor<'_> {
 
     /// `None` if the notifier does not answer.
     async fn left_out(&self) -> Option<LeftOut> {
-        let (command, left_out) = dispatcher::command(|state: &mut State, now_ms| {
+        let (request, left_out) = Request::call(|state: &mut State, now_ms| {
             state.admission.keep_left_out(now_ms, |_| true);
             (Step::default(), state.admission.left_out(now_ms))
         });
-        self.notifier.commit(command).await?;
+        self.notifier.commit(request).await?;
         left_out.await.ok()
     }
 

@@ -7,14 +7,13 @@ use streamgauge_process::clock;
 use tokio::sync::watch;
 
 use crate::delivery::{self, Unfinished};
-use crate::dispatcher::{Command, Dispatcher, Effect};
-use crate::machine::{Reply, Request};
+use crate::machine::{Effect, NotifierMachine, Reply, Request};
 use crate::receivers::Receivers;
 use crate::records::Record;
 
 /// It has no timer: a notification that is due is sent at the next request.
 pub struct Standby {
-    machine: Mutex<Dispatcher>,
+    machine: Mutex<NotifierMachine>,
     receivers: Mutex<watch::Receiver<Arc<Receivers>>>,
     unfinished: Unfinished,
 }
@@ -23,7 +22,7 @@ impl Standby {
     /// Goes on from the last `records` that the notifier has shared.
     pub fn start(receivers: watch::Receiver<Arc<Receivers>>, records: Vec<Record>) -> Arc<Standby> {
         let now_ms = clock::now_ms();
-        let mut machine = Dispatcher::new(receivers.clone(), now_ms);
+        let mut machine = NotifierMachine::new(receivers.clone(), now_ms);
         for record in records {
             machine.replay(Entry::Record(record.into()), now_ms);
         }
@@ -34,25 +33,25 @@ impl Standby {
         })
     }
 
-    pub fn ask(self: &Arc<Self>, request: impl Into<Command>) -> Reply {
+    pub fn ask(self: &Arc<Self>, request: Request) -> Reply {
         let mut following = self
             .receivers
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let has_changed = following.has_changed().unwrap_or(false);
         let receivers = Arc::clone(&following.borrow_and_update());
-        let reload = has_changed.then(|| Command::from(Request::Reload));
+        let reload = has_changed.then_some(Request::Reload);
         let mut machine = self.machine.lock().unwrap_or_else(PoisonError::into_inner);
         let mut last_reply = None;
-        for request in reload.into_iter().chain([request.into()]) {
+        for request in reload.into_iter().chain([request]) {
             let mut decision = machine.handle(request, 0, clock::now_ms());
             last_reply = decision.replies.pop();
             for effect in decision.effects {
-                let Effect::Send(outgoing) = effect else {
+                let Effect::Send(delivery) = effect else {
                     continue;
                 };
                 let unfinished = self.unfinished.clone();
-                let sending = delivery::send(outgoing, Arc::clone(&receivers), unfinished);
+                let sending = delivery::send(delivery, Arc::clone(&receivers), unfinished);
                 let standby = Arc::downgrade(self);
                 drop(tokio::spawn(async move {
                     let report = sending.await;

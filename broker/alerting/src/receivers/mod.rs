@@ -211,16 +211,6 @@ impl Receivers {
         self.sender = Some(sender);
     }
 
-    /// The receivers in an alert's `notify`, or else that of its first route.
-    #[deprecated(note = "use names_of, which has the receivers of all routes")]
-    pub fn of<'a>(&'a self, change: &'a Change) -> &'a [String] {
-        let destinations = self.routing.destinations(change, |_| true);
-        match destinations.first().and_then(|to| to.route) {
-            Some(route) => std::slice::from_ref(&route.receiver),
-            None => &change.notify,
-        }
-    }
-
     /// The names of an alert's receivers: those in its `notify`, or else those of its routes.
     pub fn names_of<'a>(&'a self, change: &'a Change) -> Vec<&'a str> {
         let destinations = self.routing.destinations(change, |_| true).into_iter();

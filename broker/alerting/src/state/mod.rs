@@ -29,6 +29,7 @@ use super::due::{NEVER, Told};
 use super::health::{Feedback, ReceiverState};
 use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy};
+use super::posted::GeneratorUrls;
 use super::records::{Alert, GroupKey, Place, Record};
 use super::routing::Routing;
 use super::silence::Silence;
@@ -91,8 +92,7 @@ pub struct Delivery {
     pub content: Content,
     /// The firing ones come first.
     pub alerts: Vec<Reported>,
-    /// Always 0: a format that cannot name all alerts leaves some out itself.
-    pub left_out: usize,
+    pub generator_urls: GeneratorUrls,
 }
 
 /// The alerts of a message, each list in order.

@@ -201,7 +201,7 @@ impl State {
             tried_at: now_ms,
             content: content.clone(),
             alerts: alerts.collect(),
-            left_out: 0,
+            generator_urls: self.generator_urls(content.firing.iter().chain(&content.over)),
         });
         self.sending.insert(key.clone(), now_ms);
         // Until there is an answer, the receiver may have heard all this or nothing.

@@ -151,15 +151,6 @@ impl FetchSessions {
         let _closed = lock(&self.cache).sessions.remove(&session_id);
     }
 
-    /// Finds the partitions that a request asks for (`FetchManager.newContext`).
-    pub fn plan(&self, request: SessionRequest, now_ms: i64) -> Result<Plan, ErrorCode> {
-        let (mut plan, members) = self.plan_in_place(request, now_ms)?;
-        if let Some(members) = members {
-            plan.partitions = lock(&members.session).wanted();
-        }
-        Ok(plan)
-    }
-
     /// Notes what an answer tells the client. Returns for each partition whether it is news to the
     /// client; records and errors always are.
     pub fn told(&self, session_id: i32, answers: &[(FetchedPartition, Told, bool)]) -> Vec<bool> {
@@ -176,20 +167,10 @@ impl FetchSessions {
     pub fn count(&self) -> usize {
         lock(&self.cache).sessions.len()
     }
-}
 
-/// Planning that does not copy a session's partitions.
-pub trait PlanInPlace {
-    /// Like [`FetchSessions::plan`], but an incremental plan has [`Members`] instead of partitions.
-    fn plan_in_place(
-        &self,
-        request: SessionRequest,
-        now_ms: i64,
-    ) -> Result<(Plan, Option<Members>), ErrorCode>;
-}
-
-impl PlanInPlace for FetchSessions {
-    fn plan_in_place(
+    /// Finds the partitions that a request asks for (`FetchManager.newContext`). An incremental
+    /// plan has [`Members`] instead of partitions, so that they are not copied.
+    pub fn plan(
         &self,
         request: SessionRequest,
         now_ms: i64,
@@ -323,16 +304,6 @@ impl Session {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
-    fn wanted(&self) -> Vec<(FetchedPartition, Wanted)> {
-        let mut members = Vec::from_iter(&self.members);
-        members.sort_by_key(|(_, member)| member.turn);
-        Vec::from_iter(
-            members
-                .into_iter()
-                .map(|(key, it)| (key.clone(), it.wanted)),
-        )
-    }
-
     fn tell(&mut self, key: &FetchedPartition, told: Told, is_news: bool) -> bool {
         let Some(member) = self.members.get_mut(key) else {
             return true;
@@ -354,6 +325,29 @@ mod tests {
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(20);
+
+    impl FetchSessions {
+        /// The plan with the members of its session, in the order of their turns.
+        fn planned(&self, request: SessionRequest, now_ms: i64) -> Result<Plan, ErrorCode> {
+            let (mut plan, members) = self.plan(request, now_ms)?;
+            if let Some(members) = members {
+                plan.partitions = lock(&members.session).wanted();
+            }
+            Ok(plan)
+        }
+    }
+
+    impl Session {
+        fn wanted(&self) -> Vec<(FetchedPartition, Wanted)> {
+            let mut members = Vec::from_iter(&self.members);
+            members.sort_by_key(|(_, member)| member.turn);
+            Vec::from_iter(
+                members
+                    .into_iter()
+                    .map(|(key, it)| (key.clone(), it.wanted)),
+            )
+        }
+    }
 
     fn key(index: i32) -> FetchedPartition {
         (TopicKey::named("a"), index)
@@ -383,10 +377,12 @@ mod tests {
     #[test]
     fn a_session_remembers_what_is_not_sent_again() {
         let sessions = FetchSessions::new(10);
-        let full = sessions.plan(request(0, 0, &[(0, 5), (1, 7)]), 0).unwrap();
+        let full = sessions
+            .planned(request(0, 0, &[(0, 5), (1, 7)]), 0)
+            .unwrap();
         assert!(full.session_id > 0 && !full.incremental);
         let next = sessions
-            .plan(request(full.session_id, 1, &[(0, 6)]), 0)
+            .planned(request(full.session_id, 1, &[(0, 6)]), 0)
             .unwrap();
         assert!(next.incremental);
         assert_eq!(next.partitions, [(key(0), wanted(6)), (key(1), wanted(7))]);
@@ -394,7 +390,7 @@ mod tests {
             forgotten: vec![key(0)],
             ..request(full.session_id, 2, &[])
         };
-        let last = sessions.plan(forget, 0).unwrap();
+        let last = sessions.planned(forget, 0).unwrap();
         assert_eq!(last.partitions, [(key(1), wanted(7))]);
     }
 
@@ -402,16 +398,16 @@ mod tests {
     fn wrong_ids_and_epochs_are_refused() {
         let sessions = FetchSessions::new(10);
         assert_eq!(
-            sessions.plan(request(9, 1, &[]), 0),
+            sessions.planned(request(9, 1, &[]), 0),
             Err(ErrorCode::FetchSessionIdNotFound)
         );
-        let full = sessions.plan(request(0, 0, &[(0, 5)]), 0).unwrap();
+        let full = sessions.planned(request(0, 0, &[(0, 5)]), 0).unwrap();
         assert_eq!(
-            sessions.plan(request(full.session_id, 2, &[]), 0),
+            sessions.planned(request(full.session_id, 2, &[]), 0),
             Err(ErrorCode::InvalidFetchSessionEpoch)
         );
         sessions
-            .plan(request(full.session_id, FINAL_EPOCH, &[]), 0)
+            .planned(request(full.session_id, FINAL_EPOCH, &[]), 0)
             .unwrap();
         assert_eq!(sessions.count(), 0);
     }
@@ -419,11 +415,11 @@ mod tests {
     #[test]
     fn a_full_cache_gives_no_session_until_one_is_old() {
         let sessions = FetchSessions::new(1);
-        sessions.plan(request(0, 0, &[(0, 5)]), 0).unwrap();
-        let second = sessions.plan(request(0, 0, &[(0, 5)]), 1000).unwrap();
+        sessions.planned(request(0, 0, &[(0, 5)]), 0).unwrap();
+        let second = sessions.planned(request(0, 0, &[(0, 5)]), 1000).unwrap();
         assert_eq!(second.session_id, NO_SESSION);
         let third = sessions
-            .plan(request(0, 0, &[(0, 5)]), EVICTION_MS + 1)
+            .planned(request(0, 0, &[(0, 5)]), EVICTION_MS + 1)
             .unwrap();
         assert!(third.session_id > 0);
         assert_eq!(sessions.count(), 1);
@@ -435,7 +431,7 @@ mod tests {
     fn who_is_answered(partitions: i32, fetches: usize, drops: bool) -> Vec<i32> {
         let sessions = FetchSessions::new(1);
         let all: Vec<(i32, i64)> = (0..partitions).map(|index| (index, 0)).collect();
-        let mut plan = sessions.plan(request(0, 0, &all), 0).unwrap();
+        let mut plan = sessions.planned(request(0, 0, &all), 0).unwrap();
         let session_id = plan.session_id;
         let mut answered = Vec::new();
         for epoch in 1..=fetches as i32 {
@@ -455,7 +451,7 @@ mod tests {
                 forgotten: drops.then_some(first).into_iter().collect(),
                 ..request(session_id, epoch, back.as_slice())
             };
-            plan = sessions.plan(next, 0).unwrap();
+            plan = sessions.planned(next, 0).unwrap();
         }
         answered
     }
@@ -470,14 +466,14 @@ mod tests {
     fn partitions_without_news_keep_their_order_before_the_others() {
         let sessions = FetchSessions::new(1);
         let all = [(0, 0), (1, 0), (2, 0), (3, 0), (4, 0)];
-        let id = sessions.plan(request(0, 0, &all), 0).unwrap().session_id;
+        let id = sessions.planned(request(0, 0, &all), 0).unwrap().session_id;
         let told = Told {
             high_watermark: 9,
             log_start_offset: 0,
         };
         let answers = [0, 1, 2, 3, 4].map(|index| (key(index), told, index % 2 == 0));
         sessions.told(id, &answers);
-        let next = sessions.plan(request(id, 1, &[]), 0).unwrap();
+        let next = sessions.planned(request(id, 1, &[]), 0).unwrap();
         let order: Vec<i32> = next
             .partitions
             .iter()
@@ -490,12 +486,12 @@ mod tests {
     #[test]
     fn a_session_in_use_keeps_no_other_session_waiting() {
         let sessions = FetchSessions::new(2);
-        let open = || sessions.plan(request(0, 0, &[(0, 5)]), 0).unwrap();
+        let open = || sessions.planned(request(0, 0, &[(0, 5)]), 0).unwrap();
         let (busy, other) = (open().session_id, open().session_id);
         let session = lock(&sessions.cache).session(busy).unwrap();
         let in_use = lock(&session);
         thread::scope(|scope| {
-            scope.spawn(|| sessions.plan(request(busy, 1, &[]), 0));
+            scope.spawn(|| sessions.planned(request(busy, 1, &[]), 0));
             // The thread has found the session once it holds a third reference, and waits for it.
             let deadline = Instant::now() + PATIENCE;
             while Arc::strong_count(&session) < 3 && Instant::now() < deadline {
@@ -503,7 +499,7 @@ mod tests {
             }
             let (done, planned) = mpsc::channel();
             let sessions = &sessions;
-            scope.spawn(move || done.send(sessions.plan(request(other, 1, &[]), 0)));
+            scope.spawn(move || done.send(sessions.planned(request(other, 1, &[]), 0)));
             let planned = planned.recv_timeout(PATIENCE);
             drop(in_use);
             assert!(planned.is_ok(), "the other session had to wait");
@@ -534,14 +530,14 @@ mod tests {
     fn a_request_sees_the_members_only_until_the_next_one_comes() {
         let sessions = FetchSessions::new(1);
         let id = sessions
-            .plan(request(0, 0, &[(0, 5)]), 0)
+            .planned(request(0, 0, &[(0, 5)]), 0)
             .unwrap()
             .session_id;
         let (plan, members) = sessions.plan_in_place(request(id, 1, &[]), 0).unwrap();
         let (members, mut visited) = (members.unwrap(), plan.partitions);
         assert!(members.visit(|key, it| visited.push((key.clone(), it.wanted))));
         assert_eq!(visited, [(key(0), wanted(5))]);
-        sessions.plan(request(id, 2, &[]), 0).unwrap();
+        sessions.planned(request(id, 2, &[]), 0).unwrap();
         assert!(!members.visit(|_, _| panic!("the session has moved on")));
     }
 
@@ -550,15 +546,15 @@ mod tests {
         let sessions = FetchSessions::new(1);
         let most = i32::try_from(ELEMENTS_MAX).unwrap();
         let all: Vec<(i32, i64)> = (0..most).map(|index| (index, 0)).collect();
-        let id = sessions.plan(request(0, 0, &all), 0).unwrap().session_id;
+        let id = sessions.planned(request(0, 0, &all), 0).unwrap().session_id;
         let exchange = SessionRequest {
             forgotten: vec![key(0)],
             ..request(id, 1, &[(most, 0)])
         };
-        let full = sessions.plan(exchange, 0).unwrap();
+        let full = sessions.planned(exchange, 0).unwrap();
         assert_eq!(full.partitions.len(), ELEMENTS_MAX);
         assert_eq!(
-            sessions.plan(request(id, 2, &[(0, 0)]), 0),
+            sessions.planned(request(id, 2, &[(0, 0)]), 0),
             Err(ErrorCode::FetchSessionIdNotFound)
         );
         assert_eq!(sessions.count(), 0);
@@ -567,11 +563,12 @@ mod tests {
     #[test]
     fn a_session_of_before_a_restart_is_not_taken_for_a_new_one() {
         let [before, after] = [(); 2].map(|()| FetchSessions::new(1));
-        let open = |sessions: &FetchSessions| sessions.plan(request(0, 0, &[(0, 5)]), 0).unwrap();
+        let open =
+            |sessions: &FetchSessions| sessions.planned(request(0, 0, &[(0, 5)]), 0).unwrap();
         let old = open(&before).session_id;
         open(&after);
         assert_eq!(
-            after.plan(request(old, 1, &[]), 0),
+            after.planned(request(old, 1, &[]), 0),
             Err(ErrorCode::FetchSessionIdNotFound)
         );
     }
@@ -579,7 +576,7 @@ mod tests {
     #[test]
     fn only_news_is_told_again() {
         let sessions = FetchSessions::new(1);
-        let full = sessions.plan(request(0, 0, &[(0, 5)]), 0).unwrap();
+        let full = sessions.planned(request(0, 0, &[(0, 5)]), 0).unwrap();
         let tell = |high_watermark, is_news| {
             let told = Told {
                 high_watermark,

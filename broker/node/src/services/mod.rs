@@ -56,7 +56,6 @@ use fetch_sessions::FetchSessions;
 use flows::Flows;
 use lag::RecordTimes;
 use lag_history::LagHistory;
-use plans::Plans;
 use tail::Tails;
 
 /// Everything that a request may need. Shared by all connections.
@@ -91,7 +90,6 @@ pub struct Broker {
     pub mutation_throttles: Throttles,
     pub flows: Flows,
     pub lag_history: LagHistory,
-    pub plans: Plans,
     pub tails: Tails,
     /// The metrics that clients push to this broker.
     pub telemetry: Telemetry,

@@ -23,10 +23,6 @@ impl Derived {
     }
 }
 
-/// Holds nothing, and remains as the type of a released field. The catalogue has the plans.
-#[derive(Debug, Default)]
-pub struct Plans(());
-
 /// The plans of a job that depend on its sources.
 struct Known {
     /// `None` if the declaration has mistakes. Its job says which.

@@ -93,15 +93,9 @@ pub struct Core {
 /// Opens the metadata, connects to the other brokers through `connect` (a broker alone has no
 /// transport), and returns when the cluster knows this broker and is not being restored. Must be
 /// called on a tokio runtime.
+///
+/// A restore reads `store` in place of the configured one, as in the simulator.
 pub async fn start(
-    ground: Ground,
-    connect: impl FnOnce(&Identity, Arc<dyn Inbox>) -> Result<Option<Arc<dyn Transport>>, ServeError>,
-) -> Result<Core, ServeError> {
-    start_with_store(ground, None, connect).await
-}
-
-/// Like [`start`]. A restore reads `store` in place of the configured one, as in the simulator.
-pub async fn start_with_store(
     ground: Ground,
     store: Option<&dyn Store>,
     connect: impl FnOnce(&Identity, Arc<dyn Inbox>) -> Result<Option<Arc<dyn Transport>>, ServeError>,
@@ -323,7 +317,6 @@ pub async fn start_with_store(
         mutation_throttles: Throttles::new(config.security.controller_quota_window_seconds),
         flows: Default::default(),
         lag_history: Default::default(),
-        plans: Default::default(),
         tails: Default::default(),
         telemetry: Default::default(),
         shards,

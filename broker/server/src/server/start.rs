@@ -316,7 +316,7 @@ async fn start_guarded(
         cluster_id,
         stop,
         mut tasks,
-    } = core::start(ground, connect).await?;
+    } = core::start(ground, None, connect).await?;
     broker.node.controller.set_own_cores(shards.len());
     let checked = streamgauge_tiering::restore::check_is_drill(&broker.node).await;
     checked.map_err(|reason| ServeError::Security {

@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use clap::Args;
 use streamgauge_client::Client;
-use streamgauge_client::bulk::Bulk;
 use streamgauge_engine::catalogue::Definition;
 use streamgauge_engine::declaration::{Declaration, Documents, PlainTopic};
 use streamgauge_engine::version::Position;

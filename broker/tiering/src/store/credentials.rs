@@ -9,9 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::{CredentialProvider, Error};
-use streamgauge_config::remote::{
-    CREDENTIALS, CREDENTIALS_FILE, Credentials, CredentialsProvider, S3Config, S3Options,
-};
+use streamgauge_config::remote::{CREDENTIALS, CREDENTIALS_FILE, Credentials};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -46,32 +44,31 @@ pub type Variables = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 pub fn with_credentials(
     builder: AmazonS3Builder,
-    config: &S3Config,
-    options: &S3Options,
+    credentials: &Credentials,
     variables: &Variables,
 ) -> Result<AmazonS3Builder, String> {
-    match (&options.provider, &config.credentials) {
-        (Some(CredentialsProvider::WebIdentity), _) => {
-            with_variables(builder, &[WEB_IDENTITY], variables)
-        }
-        (Some(CredentialsProvider::Container), _) => {
-            with_variables(builder, &[ECS_TASK, POD_IDENTITY], variables)
-        }
-        (Some(CredentialsProvider::File(path)), _) => {
+    match credentials {
+        Credentials::WebIdentity => with_variables(builder, &[WEB_IDENTITY], variables),
+        Credentials::Container => with_variables(builder, &[ECS_TASK, POD_IDENTITY], variables),
+        Credentials::File(path) => {
             let (path, cached) = (path.clone(), Mutex::default());
             Ok(builder.with_credentials(Arc::new(KeyFile { path, cached })))
         }
-        (None, Credentials::Keys { id, secret }) => {
+        Credentials::Keys {
+            id,
+            secret,
+            session_token,
+        } => {
             let builder = builder
                 .with_access_key_id(id)
                 .with_secret_access_key(secret.expose());
-            Ok(match &options.session_token {
+            Ok(match session_token {
                 Some(token) => builder.with_token(token.expose()),
                 None => builder,
             })
         }
         // Without keys, the library asks the metadata service.
-        (None, Credentials::Instance) => Ok(builder),
+        Credentials::Instance => Ok(builder),
     }
 }
 

@@ -22,7 +22,7 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{Error, ObjectStore, ObjectStoreExt};
 use streamgauge_config::BrokerConfig;
-use streamgauge_config::remote::{S3Options, StoreConfig, URL, drill_dir};
+use streamgauge_config::remote::{StoreConfig, URL, drill_dir};
 use tokio::sync::OnceCell;
 
 /// For each part of a download, a listing or a deletion.
@@ -78,11 +78,7 @@ pub fn open(config: &BrokerConfig, cluster_id: &str) -> Arc<dyn Store> {
 /// What a drill has written.
 pub fn drill_store(config: &BrokerConfig, cluster_id: &str) -> Option<ConfiguredStore> {
     let folder = StoreConfig::Folder(drill_dir(&config.settings)?);
-    Some(ConfiguredStore::new(
-        Some(folder),
-        S3Options::default(),
-        cluster_id,
-    ))
+    Some(ConfiguredStore::new(Some(folder), cluster_id))
 }
 
 /// This cluster's part of the store in the broker's settings. It is opened by the first request, so
@@ -90,7 +86,6 @@ pub fn drill_store(config: &BrokerConfig, cluster_id: &str) -> Option<Configured
 pub struct ConfiguredStore {
     config: Option<StoreConfig>,
     cluster_id: String,
-    options: S3Options,
     variables: credentials::Variables,
     opened: OnceCell<Opened>,
 }
@@ -103,18 +98,13 @@ struct Opened {
 
 impl ConfiguredStore {
     pub fn of(config: &BrokerConfig, cluster_id: &str) -> Self {
-        Self::new(
-            config.remote().store,
-            S3Options::of(&config.settings),
-            cluster_id,
-        )
+        Self::new(config.remote().store, cluster_id)
     }
 
-    fn new(config: Option<StoreConfig>, options: S3Options, cluster_id: &str) -> Self {
+    fn new(config: Option<StoreConfig>, cluster_id: &str) -> Self {
         Self {
             config,
             cluster_id: cluster_id.to_owned(),
-            options,
             variables: Box::new(|name| std::env::var(name).ok()),
             opened: OnceCell::new(),
         }
@@ -158,7 +148,7 @@ impl ConfiguredStore {
             }
             StoreConfig::S3(s3) => {
                 let prefix = Path::from_iter(s3.prefix.split('/').chain(cluster_id));
-                let builder = s3::builder(s3, &self.options, &self.variables).await?;
+                let builder = s3::builder(s3, &self.variables).await?;
                 let bulk = builder.clone().build().map_err(describe)?;
                 let builder = builder.with_credentials(Arc::clone(bulk.credentials()));
                 let store = builder

@@ -13,7 +13,7 @@ use object_store::client::{
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, RetryConfig};
 use ring::{digest, hmac};
-use streamgauge_config::remote::{CredentialsProvider, S3Config, S3Options};
+use streamgauge_config::remote::{Credentials, S3Config};
 use streamgauge_config::security::{Store, Stores};
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::{Client, Proxy};
@@ -22,11 +22,7 @@ use super::credentials::{Variables, with_credentials};
 use super::http::Pool;
 use super::{REQUEST_TIME_MAX, describe, describe_get, within};
 
-pub async fn builder(
-    config: &S3Config,
-    options: &S3Options,
-    variables: &Variables,
-) -> Result<AmazonS3Builder, String> {
+pub async fn builder(config: &S3Config, variables: &Variables) -> Result<AmazonS3Builder, String> {
     let trust = match config.trust_store.clone() {
         None => Trust::System,
         Some(file) => {
@@ -39,7 +35,7 @@ pub async fn builder(
     };
     let is_plain = (config.endpoint.as_ref()).is_some_and(|url| url.starts_with("http://"));
     let proxy = Proxy::None;
-    let asks_sts = matches!(options.provider, Some(CredentialsProvider::WebIdentity));
+    let asks_sts = matches!(config.credentials, Credentials::WebIdentity);
     let client = Client { trust, proxy }
         .pooled(!is_plain || asks_sts)
         .await?;
@@ -53,17 +49,17 @@ pub async fn builder(
         .with_bucket_name(&config.bucket)
         .with_region(&config.region)
         .with_allow_http(is_plain)
-        .with_virtual_hosted_style_request(options.is_virtual_hosted)
+        .with_virtual_hosted_style_request(config.is_virtual_hosted)
         .with_retry(retry)
         .with_crypto_provider(Arc::new(Ring))
         .with_http_connector(Pool(client));
     if let Some(endpoint) = &config.endpoint {
-        builder = builder.with_endpoint(match options.is_virtual_hosted {
+        builder = builder.with_endpoint(match config.is_virtual_hosted {
             true => endpoint.replacen("://", &format!("://{}.", config.bucket), 1),
             false => endpoint.clone(),
         });
     }
-    if let Some(key_id) = &options.kms_key_id {
+    if let Some(key_id) = &config.kms_key_id {
         builder = builder.with_sse_kms_encryption(key_id);
     }
     if !config.signs_payload {
@@ -72,7 +68,7 @@ pub async fn builder(
             .with_unsigned_payload(true)
             .with_checksum_algorithm(Checksum::CRC64NVME);
     }
-    with_credentials(builder, config, options, variables)
+    with_credentials(builder, &config.credentials, variables)
 }
 
 /// See [`super::Store::get_run`].

@@ -101,7 +101,7 @@ async fn built_with(
     let Some(StoreConfig::S3(config)) = &store.config else {
         unreachable!()
     };
-    Ok(s3::builder(config, &store.options, &store.variables)
+    Ok(s3::builder(config, &store.variables)
         .await?
         .get_config_value(&key))
 }
@@ -174,7 +174,10 @@ async fn a_token_a_kms_key_and_a_virtual_host_are_used_on_request() {
 async fn keys_in_a_file_change_without_a_restart() {
     let (mock, (_file, path)) = (Mock::start().await, file_with(""));
     let store = mock.store(&[("credentials.file", &path)], &[]);
-    assert!(store.options.provider.is_some());
+    let config = store.config.as_ref();
+    assert!(
+        matches!(config, Some(StoreConfig::S3(s3)) if matches!(s3.credentials, streamgauge_config::remote::Credentials::File(_)))
+    );
     assert!(
         store
             .list("x")

@@ -7,7 +7,6 @@ use std::time::Duration;
 use serde_json::json;
 use streamgauge_alerting::TestError;
 use streamgauge_alerting::alert::{AlertId, Time};
-use streamgauge_alerting::alertmanager::generator_urls;
 use streamgauge_alerting::overview::Overview;
 use streamgauge_alerting::posted::{GeneratorUrls, is_posted};
 use streamgauge_alerting::topics::alert_topics;
@@ -98,7 +97,7 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
     let receivers = notifier.receivers();
     let topics = alert_topics(&broker.node, &receivers.topics);
     let generator_urls = match overview.alerts.iter().any(|it| is_posted(&it.change)) {
-        true => ask(|| generator_urls(notifier)).await?,
+        true => ask(|| notifier.generator_urls()).await?,
         false => GeneratorUrls::default(),
     };
     let now = Now {

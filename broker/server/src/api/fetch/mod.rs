@@ -35,8 +35,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_node::services::fetch_sessions::{
-    FINAL_EPOCH, FetchedPartition, Member, Members, NO_SESSION, Plan, PlanInPlace, SessionRequest,
-    Told, TopicKey, Wanted,
+    FINAL_EPOCH, FetchedPartition, Member, Members, NO_SESSION, Plan, SessionRequest, Told,
+    TopicKey, Wanted,
 };
 use streamgauge_process::clock;
 use streamgauge_process::logging;
@@ -48,7 +48,7 @@ use streamgauge_protocol::fetch_response::{
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::tiers::{self, RemoteError};
 use streamgauge_replica::shard::view::PartitionView;
-use streamgauge_replica::topics::{Slot, Slots, TopicHandle};
+use streamgauge_replica::topics::{Slot, TopicHandle};
 use streamgauge_security::Operation;
 use streamgauge_security::quota::Quota;
 use streamgauge_storage::AbortedTransaction;
@@ -211,7 +211,7 @@ impl Views<'_> {
 async fn answer(context: &Context, request: FetchRequest) -> (FetchResponse, Duration) {
     let broker = &context.broker;
     let limits = limits(context, &request);
-    let planned = broker.fetch_sessions.plan_in_place(
+    let planned = broker.fetch_sessions.plan(
         session_request(context.version, request),
         clock::steady_ms(),
     );

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use streamgauge_alerting::alert::Time;
-use streamgauge_alerting::alertmanager::{Firing, Group, firing, is_match};
+use streamgauge_alerting::alertmanager::{Firing, Group};
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::policy::REFRESHED_FOR_MS;
 use streamgauge_alerting::view;
@@ -74,7 +74,7 @@ impl Selection {
         refuse_on_standby(broker)?;
         let mut alerts = match broker.notifier_place() {
             NotifierPlace::Nowhere => Vec::new(),
-            _ => ask(|| firing(&broker.notifier, filter.clone())).await?,
+            _ => ask(|| broker.notifier.firing(filter.clone())).await?,
         };
         alerts.retain(|alert| {
             (active || is_suppressed(alert))
@@ -135,7 +135,7 @@ impl Selection {
 }
 
 fn is_wanted(group: &Group, receiver: &[Matcher]) -> bool {
-    receiver.iter().all(|it| is_match(it, &group.receiver))
+    receiver.iter().all(|it| it.matches_value(&group.receiver))
 }
 
 fn is_suppressed(alert: &Firing) -> bool {

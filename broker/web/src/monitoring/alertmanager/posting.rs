@@ -7,7 +7,6 @@ use std::time::Duration;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use streamgauge_alerting::alertmanager;
 use streamgauge_alerting::posted::{Posted, Receipt};
 use streamgauge_node::services::Broker;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -86,7 +85,7 @@ async fn attempt(
     if let Some(answer) = elsewhere(broker, question, TIME_MAX / 2).await? {
         return Ok(answer);
     }
-    let receipt = alertmanager::post(&broker.notifier, Arc::clone(alerts)).await;
+    let receipt = broker.notifier.post(Arc::clone(alerts)).await;
     acknowledge(&receipt.map_err(|_| unavailable())?)
 }
 

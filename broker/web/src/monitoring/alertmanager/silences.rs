@@ -5,7 +5,6 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use streamgauge_alerting::alert::Time;
-use streamgauge_alerting::alertmanager::{label_name, put_silence};
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::silence::{Silence, Unstored};
 use streamgauge_node::services::Broker;
@@ -131,7 +130,7 @@ pub(super) async fn put(broker: &Arc<Broker>, question: &Question) -> Result<Ans
     if number.is_some() {
         refuse_on_standby(broker)?;
     }
-    match ask(|| put_silence(&broker.notifier, number, silence.clone())).await? {
+    match ask(|| broker.notifier.put_silence(number, silence.clone())).await? {
         Ok(number) => json(&json!({ "silenceID": uuid(number) })),
         Err(Unstored::Unknown) => Err(unknown(&id.unwrap_or_default())),
         Err(Unstored::TooMany) => Err(Problem::bad_request(TOO_MANY)),
@@ -159,7 +158,7 @@ fn is_equal(matcher: &Matcher) -> bool {
 fn to_json(id: u64, silence: &Silence, now_ms: i64) -> Value {
     let matchers = silence.matchers.iter().map(|matcher| {
         json!({
-            "name": label_name(matcher),
+            "name": matcher.label_name(),
             "value": matcher.value,
             "isRegex": matcher.operator().ends_with('~'),
             "isEqual": is_equal(matcher),
