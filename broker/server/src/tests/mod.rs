@@ -1,6 +1,7 @@
 //! Tests of lower crates that need a running broker.
 
 mod client;
+mod directory_lock;
 mod fetches;
 mod share_delivery;
 mod share_groups;
