@@ -61,6 +61,9 @@ pub enum CompressionError {
     TooLarge { codec: Compression, limit: usize },
     #[error("{} data is malformed: {reason}", codec.name())]
     Malformed { codec: Compression, reason: String },
+    /// The data may be valid.
+    #[error("{} data cannot be unpacked: out of memory", codec.name())]
+    OutOfMemory { codec: Compression },
     #[error("{} failed to compress: {reason}", codec.name())]
     Compress { codec: Compression, reason: String },
 }
@@ -79,6 +82,8 @@ const ZSTD_STREAM_WINDOW_LOG_MAX: u32 = 23;
 const ZSTD_SMALL_BYTES_MAX: usize = 1 << 20;
 /// `ZSTD_error_dstSize_tooSmall`, as functions return it.
 const ZSTD_BUFFER_TOO_SMALL: usize = 70usize.wrapping_neg();
+/// `ZSTD_error_memory_allocation`.
+const ZSTD_OUT_OF_MEMORY: usize = 64usize.wrapping_neg();
 /// Higher levels would take up to 700 MiB for an encoder. With these parameters they take 30.
 const ZSTD_UNBOUNDED_LEVEL_MAX: i32 = 9;
 const ZSTD_BOUNDS: [CParameter; 3] = [
@@ -124,21 +129,21 @@ pub(crate) fn stream<'a>(
     codec: Compression,
     mut input: impl BufRead + Send + Sync + 'a,
 ) -> Result<Option<Decoder<'a>>, CompressionError> {
-    let malformed = |error: io::Error| malformed(codec, &error);
+    let failed = |error: io::Error| of_decoder(codec, &error);
     Ok(Some(match codec {
         Compression::None | Compression::Snappy => return Ok(None),
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
         Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(input)),
         Compression::Zstd => {
-            let window_bytes = zstd_window_bytes(input.fill_buf().map_err(malformed)?);
+            let window_bytes = zstd_window_bytes(input.fill_buf().map_err(failed)?);
             if (1 + (1 << ZSTD_STREAM_WINDOW_LOG_MAX)..=ZSTD_WINDOW_BYTES_MAX)
                 .contains(&window_bytes)
             {
                 return Ok(None);
             }
-            let mut decoder = zstd::Decoder::with_buffer(input).map_err(malformed)?;
+            let mut decoder = zstd::Decoder::with_buffer(input).map_err(failed)?;
             let limited = decoder.window_log_max(ZSTD_STREAM_WINDOW_LOG_MAX);
-            limited.map_err(malformed)?;
+            limited.map_err(failed)?;
             Box::new(decoder)
         }
     }))
@@ -183,12 +188,23 @@ fn decompress_zstd_at_once(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, Co
             Ok(_) => return Ok(out),
             Err(ZSTD_BUFFER_TOO_SMALL) if room < limit => room = limit.min(2 * room),
             Err(ZSTD_BUFFER_TOO_SMALL) => return Err(CompressionError::TooLarge { codec, limit }),
+            Err(ZSTD_OUT_OF_MEMORY) => return Err(CompressionError::OutOfMemory { codec }),
             Err(code) => return Err(malformed(codec, &zstd_safe::get_error_name(code))),
         }
     }
 }
 
-pub(crate) fn malformed(codec: Compression, reason: &dyn std::fmt::Display) -> CompressionError {
+pub(crate) fn of_decoder(codec: Compression, error: &io::Error) -> CompressionError {
+    // zstd's stream decoder keeps only the name of its error code.
+    let lacks_memory = error.kind() == io::ErrorKind::OutOfMemory
+        || error.to_string() == zstd_safe::get_error_name(ZSTD_OUT_OF_MEMORY);
+    match lacks_memory {
+        true => CompressionError::OutOfMemory { codec },
+        false => malformed(codec, error),
+    }
+}
+
+fn malformed(codec: Compression, reason: &dyn std::fmt::Display) -> CompressionError {
     let reason = reason.to_string();
     CompressionError::Malformed { codec, reason }
 }
@@ -314,15 +330,15 @@ fn read_limited(
     input: &[u8],
     bytes_max: usize,
 ) -> Result<Vec<u8>, CompressionError> {
-    let malformed = |error: io::Error| malformed(codec, &error);
+    let failed = |error: io::Error| of_decoder(codec, &error);
     let input_bytes = input.len();
     let mut decoder = decoder.take((bytes_max as u64).saturating_add(1));
     let grown_max = GROWN_BYTES_MAX.max(input_bytes.saturating_mul(3));
     let mut out = Vec::with_capacity(input_bytes.saturating_mul(3).min(bytes_max));
     let mut beginning = decoder.by_ref().take(grown_max as u64);
-    let mut length = beginning.read_to_end(&mut out).map_err(malformed)?;
+    let mut length = beginning.read_to_end(&mut out).map_err(failed)?;
     if length == grown_max {
-        length += io::copy(&mut decoder, &mut io::sink()).map_err(malformed)? as usize;
+        length += io::copy(&mut decoder, &mut io::sink()).map_err(failed)? as usize;
     }
     if length > bytes_max {
         return Err(CompressionError::TooLarge {
@@ -334,7 +350,7 @@ fn read_limited(
         drop((out, decoder));
         out = vec![0; length];
         if let Some(mut decoder) = stream(codec, input)? {
-            decoder.read_exact(&mut out).map_err(malformed)?;
+            decoder.read_exact(&mut out).map_err(failed)?;
         }
     }
     Ok(out)
@@ -487,6 +503,18 @@ mod tests {
         let claims_4_gib = [0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];
         let result = decompress(Compression::Snappy, &claims_4_gib, usize::MAX);
         assert!(matches!(result, Err(CompressionError::Malformed { .. })));
+    }
+
+    #[test]
+    fn a_failed_allocation_does_not_make_data_malformed() {
+        let codec = Compression::Zstd;
+        let of_zstd = io::Error::other("Allocation error : not enough memory");
+        for error in [of_zstd, io::ErrorKind::OutOfMemory.into()] {
+            assert_eq!(
+                of_decoder(codec, &error),
+                CompressionError::OutOfMemory { codec }
+            );
+        }
     }
 
     proptest! {

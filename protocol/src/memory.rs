@@ -99,11 +99,6 @@ impl Shortage {
     pub fn is_temporary(&self) -> bool {
         matches!(self, Shortage::Busy { .. })
     }
-
-    /// Recognizes a shortage in an error that has only a text.
-    pub fn is_in(error: &str) -> bool {
-        error.contains(SETTING)
-    }
 }
 
 /// A part of a budget. Dropping it frees that part.

@@ -233,12 +233,12 @@ impl Batches {
         to: &Destination,
     ) -> Result<Checked<()>, Error> {
         let (records, bytes) = (batch.records_count() as i32, batch.size_in_bytes());
-        let bytes = match build(batch, to).map_err(Error::of_shortage)? {
+        let bytes = match build(batch, to).map_err(Error::Memory)? {
             Ok(bytes) => bytes,
             // A codec takes any bytes, and fails only for memory.
             Err(ValidationError::Corrupt(BatchError::Compression(
                 CompressionError::Compress { .. },
-            ))) => return Err(Error::of_shortage(Shortage::Exhausted { bytes })),
+            ))) => return Err(Error::Memory(Shortage::Exhausted { bytes })),
             Err(error) => return Ok(Err(error)),
         };
         self.bytes += bytes.len();

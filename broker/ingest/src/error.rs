@@ -4,15 +4,6 @@ use std::fmt::Display;
 
 use streamgauge_protocol::memory::Shortage;
 
-/// [`Error`] is released, and has no variant for a shortage. Its text therefore begins with these
-/// words. No other text can, since none begins with a part of the request.
-const NO_MEMORY: &str = "out of memory: ";
-
-/// True if the broker lacks working memory, so that the body itself may be valid.
-pub fn lacks_memory(error: &Error) -> bool {
-    matches!(error, Error::Invalid(reason) if reason.starts_with(NO_MEMORY))
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]
@@ -40,18 +31,16 @@ pub enum Error {
          request, or raise streamgauge.ingest.decompressed.max.bytes"
     )]
     Expanded { bytes_max: usize },
+    /// The broker lacks working memory. The body itself may be valid.
+    #[error("out of memory: {0}")]
+    Memory(Shortage),
 }
 
 impl Error {
-    pub(crate) fn of_shortage(shortage: Shortage) -> Error {
-        Error::Invalid(format!("{NO_MEMORY}{shortage}"))
-    }
-
     /// Puts the position of a record in front of an error about that record.
     pub(crate) fn at(self, position: impl Display) -> Error {
         let placed = |reason| format!("{position} {reason}");
         match self {
-            _ if lacks_memory(&self) => self,
             Error::Invalid(reason) => Error::Invalid(placed(reason)),
             Error::UnknownPartition(reason) => Error::UnknownPartition(placed(reason)),
             Error::TooLarge(reason) => Error::TooLarge(placed(reason)),

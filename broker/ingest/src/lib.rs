@@ -35,7 +35,7 @@ use streamgauge_protocol::memory::Shortage;
 use batches::{Batcher, Record};
 
 pub use batches::{Batch, Batches, Destination};
-pub use error::{Error, lacks_memory};
+pub use error::Error;
 pub use rest_proxy::Embedded;
 
 /// The batches of a request may be this many times as large as the limit of its decompressed body.
@@ -241,13 +241,8 @@ fn decompressed(
         Some(codec) => match decompress(codec, body, bytes_max) {
             Ok(bytes) => Ok(Cow::Owned(bytes)),
             Err(CompressionError::TooLarge { .. }) => Err(Error::Decompressed { bytes_max }),
-            // The codecs report a failed allocation only in their texts.
-            Err(error)
-                if ["out of memory", "not enough memory"]
-                    .iter()
-                    .any(|it| error.to_string().contains(it)) =>
-            {
-                Err(Error::of_shortage(Shortage::Exhausted { bytes: bytes_max }))
+            Err(CompressionError::OutOfMemory { .. }) => {
+                Err(Error::Memory(Shortage::Exhausted { bytes: bytes_max }))
             }
             Err(error) => Err(Error::Invalid(format!("the body's {error}"))),
         },

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::fmt::Display;
 
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use streamgauge_engine::levels::LevelError;
 use thiserror::Error;
 
@@ -23,27 +23,26 @@ pub enum JobError {
     /// The internal topic holds the state of an earlier derived topic of this name.
     #[error("the internal topic belongs to an earlier topic of this name")]
     Stale,
-    /// A disk or the remote store keeps the job waiting, which is no failure of its own. Other
-    /// brokers get this as `Retry`, which all releases know; see [`JobError::received`].
+    /// A disk or the remote store keeps the job waiting, which is no failure of its own.
     #[error("{0}")]
-    #[serde(rename = "Retry", skip_deserializing, serialize_with = "only_reason")]
     Storage(String, Outage),
-}
-
-fn only_reason<S: Serializer, T>(reason: &str, _: &T, out: S) -> Result<S::Ok, S::Error> {
-    out.serialize_str(reason)
 }
 
 impl JobError {
     /// Keeps the cause of a [`LogError`].
     pub fn retry(what: &str, error: impl Display + 'static) -> JobError {
-        let outage = (&error as &dyn Any).downcast_ref().and_then(Outage::of);
+        let outage = (&error as &dyn Any)
+            .downcast_ref()
+            .and_then(LogError::outage);
         JobError::of_outage(format!("{what}: {error}"), outage)
     }
 
-    /// The error for a reason from the controller or another broker, which send only text.
-    pub fn received(reason: String) -> JobError {
-        LogError::Failed(reason).into()
+    /// The error for a broker of release 0.1.6, which cannot read [`JobError::Storage`].
+    pub fn without_outage(self) -> JobError {
+        match self {
+            JobError::Storage(reason, _) => JobError::Retry(reason),
+            other => other,
+        }
     }
 
     fn of_outage(reason: String, outage: Option<Outage>) -> JobError {
@@ -74,7 +73,7 @@ impl JobError {
 
 impl From<LogError> for JobError {
     fn from(error: LogError) -> JobError {
-        JobError::of_outage(error.to_string(), Outage::of(&error))
+        JobError::of_outage(error.to_string(), error.outage())
     }
 }
 
@@ -86,15 +85,19 @@ mod tests {
 
     #[test]
     fn only_the_error_of_a_log_makes_a_job_wait_for_storage() {
-        let of_log = JobError::retry("x", LogError::Failed(REFUSAL.to_owned()));
+        let of_log = JobError::retry("x", LogError::Outage(Outage::DiskSpace, REFUSAL.to_owned()));
         assert!(matches!(of_log, JobError::Storage(_, Outage::DiskSpace)));
         assert!(matches!(JobError::retry("x", REFUSAL), JobError::Retry(_)));
+        let plain = JobError::from(LogError::Failed(REFUSAL.to_owned()));
+        assert!(matches!(plain, JobError::Retry(_)));
     }
 
     #[test]
-    fn an_outage_travels_in_the_form_of_earlier_releases() {
-        let error = JobError::received(REFUSAL.to_owned());
+    fn an_outage_travels_whole_or_in_the_form_of_the_last_release() {
+        let error = JobError::Storage(REFUSAL.to_owned(), Outage::DiskSpace);
         let sent = serde_json::to_string(&error).unwrap();
+        assert_eq!(serde_json::from_str::<JobError>(&sent).unwrap(), error);
+        let sent = serde_json::to_string(&error.without_outage()).unwrap();
         assert_eq!(sent, format!(r#"{{"Retry":"{REFUSAL}"}}"#));
         let retry = JobError::Retry(REFUSAL.to_owned());
         assert_eq!(serde_json::from_str::<JobError>(&sent).unwrap(), retry);

@@ -12,16 +12,15 @@ pub(super) fn read_results(
     slices: &[Bytes],
     mut take: impl FnMut(&StoredResult<'_>),
 ) -> Result<(), LogError> {
-    let damaged = |error: &dyn std::fmt::Display| LogError::Failed(error.to_string());
     for slice in slices {
         for batch in BatchIter::new(slice.clone()) {
-            let (header, batch) = batch.map_err(|error| damaged(&error))?;
+            let (header, batch) = batch.map_err(LogError::of_batch)?;
             if header.is_control() || header.is_internal() {
                 continue;
             }
-            for piece in Pieces::open(&batch, Wait::Never).map_err(|error| damaged(&error))? {
-                let read = reader.read(&piece.map_err(|error| damaged(&error))?, &mut take);
-                read.map_err(|error| damaged(&error))?;
+            for piece in Pieces::open(&batch, Wait::Never).map_err(LogError::of_batch)? {
+                let read = reader.read(&piece.map_err(LogError::of_batch)?, &mut take);
+                read.map_err(LogError::of_batch)?;
             }
         }
     }

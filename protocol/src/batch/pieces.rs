@@ -221,7 +221,7 @@ impl Pieces {
         filled.extend_from_slice(&self.rest);
         let mut wanted = decoder.take((bytes - filled.len()) as u64);
         let read = wanted.read_to_end(&mut filled);
-        read.map_err(|error| compression::malformed(self.codec, &error))?;
+        read.map_err(|error| compression::of_decoder(self.codec, &error))?;
         self.rest = filled.into();
         Ok(())
     }
@@ -318,7 +318,7 @@ fn largest_record(
     decoder: Decoder<'_>,
     bytes_max: usize,
 ) -> Result<usize, CompressionError> {
-    let failed = |error: io::Error| compression::malformed(codec, &error);
+    let failed = |error: io::Error| compression::of_decoder(codec, &error);
     let mut stream = BufReader::with_capacity(128 << 10, decoder);
     let (mut total, mut largest) = (0, 0);
     // The length field of the current record, and the bytes that the record has and lacks.

@@ -1330,6 +1330,7 @@ pub fn is_expected(error: &AppendError) -> bool {
     matches!(
         error,
         AppendError::Storage(_)
+            | AppendError::LowDisk(_)
             | AppendError::NotLeader
             | AppendError::PredecessorRefused
             | AppendError::OutOfOrderSequence(_)

@@ -436,7 +436,7 @@ impl<'a> Running<'a> {
                 Some(answer) = self.in_flight.next() => match answer {
                     Ok(bytes) => self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes),
                     // The whole job waits for disk space, and says so.
-                    Err(error) if Outage::of(&error) == Some(Outage::DiskSpace) => {
+                    Err(error) if error.outage() == Some(Outage::DiskSpace) => {
                         return Err(JobError::retry("partials cannot be appended", error));
                     }
                     Err(error) => return Ok(End::StartAnew(format!("partials cannot be appended: {error}"))),

@@ -173,7 +173,7 @@ impl Sweep {
                 let version = spec.version.number;
                 let moved = JobGapChange::Moved { version, to_ms };
                 let storing = job.cluster.change_gaps(spec.derived.topic_id, moved);
-                storing.await.map_err(JobError::received)?;
+                storing.await.map_err(JobError::Retry)?;
             }
             for (index, partition) in self.partitions.iter_mut().enumerate() {
                 partition.delete(index, producer_id, &pass).await?;

@@ -142,7 +142,7 @@ async fn first_times(
         if let Some(id) = stretch.missing_schema() {
             schemas::fetch(&*job.config.registry, id, &plan.schemas)
                 .await
-                .map_err(JobError::received)?;
+                .map_err(JobError::Retry)?;
         }
         offset = stretch.end_offset();
     }

@@ -32,6 +32,7 @@ use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::mirror::SourceEnd;
 use streamgauge_replica::shard::tiers::{self, Wanted};
 use streamgauge_replica::shard::view::PartitionKey;
+use streamgauge_replica::space::LowDisk;
 use streamgauge_replica::topics::compression_of;
 use streamgauge_storage::log::ReadError;
 use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -41,11 +42,22 @@ use uuid::Uuid;
 use super::aborted::with_aborted_emptied;
 use super::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use super::cluster_log::{ClusterLog, PartitionPlace};
-use super::log::{Chunk, JobLog, LogError, LogParts, NOT_STARTED};
+use super::log::{Chunk, JobLog, LogError, LogParts, NOT_STARTED, Outage};
 use super::partition_request::{self, Operation};
 use super::reader::{Liveness, PartitionReader};
 use crate::safeguards::budget::StateBudget;
 use crate::safeguards::crashes::CrashDetector;
+
+fn of_disk(low: LowDisk) -> LogError {
+    LogError::Outage(Outage::DiskSpace, low.to_string())
+}
+
+fn of_read(error: &ReadError) -> LogError {
+    match tiers::RemoteError::of(error) {
+        Some(_) => LogError::Outage(Outage::RemoteStore, error.to_string()),
+        None => LogError::Failed(error.to_string()),
+    }
+}
 
 impl JobLog for PartitionHandle {
     fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<i64, LogError>> {
@@ -58,6 +70,7 @@ impl JobLog for PartitionHandle {
                     | AppendError::PredecessorRefused
                     | AppendError::UnknownPartition,
                 ) => Err(LogError::NotLeader),
+                Err(AppendError::LowDisk(low)) => Err(of_disk(low)),
                 Err(error) => Err(LogError::Failed(error.to_string())),
             }
         })
@@ -93,7 +106,7 @@ impl JobLog for PartitionHandle {
                     offset,
                     start_offset: log_start_offset,
                 }),
-                Err(error) => Err(LogError::Failed(error.to_string())),
+                Err(error) => Err(of_read(&error)),
             }
         })
     }
@@ -117,7 +130,7 @@ impl JobLog for PartitionHandle {
                 .await
             {
                 Ok(found) => Ok(found.map_or(stable_offset, |found| found.offset)),
-                Err(error) => Err(LogError::Failed(error.to_string())),
+                Err(error) => Err(of_read(&error)),
             }
         })
     }
@@ -148,6 +161,7 @@ impl JobLog for PartitionHandle {
             let bound = partition.bound_time(wanted_ms).await;
             bound.map_err(|error| match error {
                 TimeBoundError::NotLeader => LogError::NotLeader,
+                TimeBoundError::LowDisk(low) => of_disk(low),
                 other => LogError::Failed(other.to_string()),
             })
         })

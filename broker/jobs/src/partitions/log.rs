@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use streamgauge_protocol::memory::Shortage;
+use serde::{Deserialize, Serialize};
+use streamgauge_protocol::batch::ReadError;
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 use streamgauge_replica::shard::event::TimeBound;
 use streamgauge_replica::shard::mirror::SourceEnd;
-use streamgauge_replica::shard::tiers::RemoteError;
-use streamgauge_replica::space::is_refusal;
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -163,31 +162,39 @@ pub enum LogError {
     OutOfRange { offset: i64, start_offset: i64 },
     #[error("{0}")]
     Failed(String),
+    /// A failure that passes if the caller waits.
+    #[error("{1}")]
+    Outage(Outage, String),
 }
 
 impl LogError {
+    pub fn outage(&self) -> Option<Outage> {
+        match self {
+            LogError::Outage(outage, _) => Some(*outage),
+            _ => None,
+        }
+    }
+
     /// True if the records are in the remote store of a tiered topic, and that is slow or fails.
     pub fn is_of_remote_store(&self) -> bool {
-        Outage::of(self) == Some(Outage::RemoteStore)
+        self.outage() == Some(Outage::RemoteStore)
+    }
+
+    /// The error for records that cannot be unpacked.
+    pub fn of_batch(error: impl Into<ReadError>) -> LogError {
+        match error.into() {
+            error @ ReadError::Memory(_) => {
+                LogError::Outage(Outage::WorkingMemory, error.to_string())
+            }
+            error => LogError::Failed(error.to_string()),
+        }
     }
 }
 
-/// A cause of [`LogError::Failed`] that passes if the caller waits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The cause of a [`LogError::Outage`]. The names travel between brokers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outage {
     DiskSpace,
     RemoteStore,
     WorkingMemory,
-}
-
-impl Outage {
-    /// [`LogError`] is released and travels between brokers, so it has the cause only as text.
-    pub fn of(error: &LogError) -> Option<Outage> {
-        match error {
-            LogError::Failed(text) if is_refusal(text) => Some(Outage::DiskSpace),
-            LogError::Failed(text) if RemoteError::is_in(text) => Some(Outage::RemoteStore),
-            LogError::Failed(text) if Shortage::is_in(text) => Some(Outage::WorkingMemory),
-            _ => None,
-        }
-    }
 }

@@ -22,8 +22,11 @@
 //!   offset at       offset i64
 //!   source end      offset i64 │ age, ms u64 │ last stable offset i64      or nothing
 //!   out of range    log start i64
-//!   failed          text
+//!   failed          text │ outage u8, if it is one (0xf8 disk, 0xf9 remote store, 0xfa memory)
 //! ```
+//!
+//! UTF-8 has no byte from 0xf8 on. Release 0.1.6 sends no outage, and reads one as a replacement
+//! character at the end of the text.
 //!
 //! Numbers are big-endian. A leader answers only once the first entry of its term is committed.
 
@@ -40,7 +43,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::log::{Chunk, JobLog, LogError};
+use super::log::{Chunk, JobLog, LogError, Outage};
 
 const APPEND: u8 = 1;
 const LAST_SEQUENCE: u8 = 2;
@@ -56,6 +59,10 @@ const DONE: u8 = 0;
 const NOT_LEADER: u8 = 1;
 const OUT_OF_RANGE: u8 = 2;
 const FAILED: u8 = 3;
+
+const DISK_SPACE: u8 = 0xf8;
+const REMOTE_STORE: u8 = 0xf9;
+const WORKING_MEMORY: u8 = 0xfa;
 
 const READ_BYTES_MAX: u32 = 4 << 20;
 const WAIT_MS_MAX: u32 = 5_000;
@@ -360,6 +367,15 @@ fn encode_error(error: &LogError) -> Bytes {
             bytes.put_u8(FAILED);
             bytes.put_slice(reason.as_bytes());
         }
+        LogError::Outage(outage, reason) => {
+            bytes.put_u8(FAILED);
+            bytes.put_slice(reason.as_bytes());
+            bytes.put_u8(match outage {
+                Outage::DiskSpace => DISK_SPACE,
+                Outage::RemoteStore => REMOTE_STORE,
+                Outage::WorkingMemory => WORKING_MEMORY,
+            });
+        }
     }
     bytes.freeze()
 }
@@ -373,10 +389,18 @@ fn body(mut answer: Bytes, offset: i64) -> Result<Bytes, LogError> {
             offset,
             start_offset: answer.try_get_i64().map_err(|_| unreadable())?,
         }),
-        Ok(FAILED) => Err(LogError::Failed(
-            String::from_utf8_lossy(&answer).into_owned(),
-        )),
+        Ok(FAILED) => Err(failure(&answer)),
         _ => Err(unreadable()),
+    }
+}
+
+fn failure(body: &[u8]) -> LogError {
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    match body {
+        [reason @ .., DISK_SPACE] => LogError::Outage(Outage::DiskSpace, text(reason)),
+        [reason @ .., REMOTE_STORE] => LogError::Outage(Outage::RemoteStore, text(reason)),
+        [reason @ .., WORKING_MEMORY] => LogError::Outage(Outage::WorkingMemory, text(reason)),
+        reason => LogError::Failed(text(reason)),
     }
 }
 
@@ -533,6 +557,18 @@ mod tests {
     }
 
     #[test]
+    fn an_outage_is_a_failure_to_and_from_the_last_release() {
+        let reason = "broker 2 is low on disk space";
+        let plain = Bytes::from([&[FAILED], reason.as_bytes()].concat());
+        let outage = LogError::Outage(Outage::DiskSpace, reason.to_owned());
+        assert_eq!(encode_error(&outage), [&plain[..], &[0xf8]].concat());
+        assert_eq!(
+            read(plain, 4).unwrap_err(),
+            LogError::Failed(reason.to_owned())
+        );
+    }
+
+    #[test]
     fn errors_read_back_as_they_were_written() {
         for error in [
             LogError::NotLeader,
@@ -541,6 +577,11 @@ mod tests {
                 start_offset: 8,
             },
             LogError::Failed("why".to_owned()),
+            LogError::Failed("\u{f8}".to_owned()),
+            LogError::Failed(String::new()),
+            LogError::Outage(Outage::DiskSpace, "why".to_owned()),
+            LogError::Outage(Outage::RemoteStore, "why".to_owned()),
+            LogError::Outage(Outage::WorkingMemory, String::new()),
         ] {
             assert_eq!(read(encode_error(&error), 4).unwrap_err(), error);
         }

@@ -186,6 +186,7 @@ impl MergePlace {
                         id,
                         is_held: held.is_some(),
                         held_below,
+                        reads_outages: true,
                     },
                 )
                 .await
@@ -199,10 +200,7 @@ impl MergePlace {
                 Some(MergeAnswer::Ended(ended)) => {
                     // An earlier home may still ask for a task of its own.
                     tokio::time::sleep(RETRY_DELAY).await;
-                    return match ended {
-                        Err(JobError::Retry(reason)) => Err(JobError::received(reason)),
-                        ended => ended.map(|()| true),
-                    };
+                    return ended.map(|()| true);
                 }
                 _ => return Ok(false),
             }

@@ -196,7 +196,7 @@ impl Check<'_> {
         let chunk = match self.log.read(offset.saturating_sub(1), 1).await {
             Ok(chunk) => chunk,
             Err(LogError::NotLeader) => return Err(LogError::NotLeader),
-            Err(LogError::OutOfRange { .. } | LogError::Failed(_)) => return Ok(None),
+            Err(_) => return Ok(None),
         };
         let batches = chunk.slices.into_iter().flat_map(BatchIter::new);
         let mut headers = batches.map_while(Result::ok).map(|(header, _)| header);

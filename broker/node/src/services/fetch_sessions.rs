@@ -533,7 +533,7 @@ mod tests {
             .planned(request(0, 0, &[(0, 5)]), 0)
             .unwrap()
             .session_id;
-        let (plan, members) = sessions.plan_in_place(request(id, 1, &[]), 0).unwrap();
+        let (plan, members) = sessions.plan(request(id, 1, &[]), 0).unwrap();
         let (members, mut visited) = (members.unwrap(), plan.partitions);
         assert!(members.visit(|key, it| visited.push((key.clone(), it.wanted))));
         assert_eq!(visited, [(key(0), wanted(5))]);

@@ -141,7 +141,7 @@ async fn go_on(search: &mut Search, partitions: &[PartitionHandle]) -> Result<()
         });
         let looked = looked.await;
         let looked = looked.map_err(|error| LogError::Failed(error.to_string()))?;
-        let looked = looked.map_err(|error| LogError::Failed(error.to_string()))?;
+        let looked = looked.map_err(LogError::of_batch)?;
         search.take(offsets, looked);
     }
     Ok(())

@@ -23,6 +23,7 @@ use super::core::{Chore, Sequel};
 use super::view::{PartitionKey, PartitionView};
 use crate::replication::hibernation::Mark;
 use crate::replication::membership::Target;
+use crate::space::LowDisk;
 
 /// Names a partition within its shard. Never given out twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -96,6 +97,8 @@ pub enum AppendError {
     InvalidRecord(String),
     #[error("the disk refused the write: {0}")]
     Storage(String),
+    #[error(transparent)]
+    LowDisk(LowDisk),
     #[error("{in_sync} replicas are in sync, and min.insync.replicas asks for {wanted}")]
     NotEnoughReplicas { in_sync: usize, wanted: usize },
     /// The batch is committed, and will stay.
@@ -118,7 +121,7 @@ impl AppendError {
             Self::InvalidTxnState(_) => ErrorCode::InvalidTxnState,
             Self::TransactionCoordinatorFenced(_) => ErrorCode::TransactionCoordinatorFenced,
             Self::InvalidRecord(_) => ErrorCode::InvalidRecord,
-            Self::Storage(_) => ErrorCode::KafkaStorageError,
+            Self::Storage(_) | Self::LowDisk(_) => ErrorCode::KafkaStorageError,
             Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
             Self::TimedOut => ErrorCode::RequestTimedOut,
@@ -185,6 +188,8 @@ pub enum TimeBoundError {
     NoAppendTimes,
     #[error("the disk refused the write: {0}")]
     Storage(String),
+    #[error(transparent)]
+    LowDisk(LowDisk),
 }
 
 /// The end of a leader epoch (`OffsetForLeaderEpoch`).

@@ -55,22 +55,15 @@ pub struct Block {
     pub aborted: Arc<[AbortedTransaction]>,
 }
 
-const UNREADABLE: &str = "the remote store cannot be read";
-
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
-    #[error("{}: it has not answered in time", UNREADABLE)]
+    #[error("the remote store cannot be read: it has not answered in time")]
     Pending,
-    #[error("{}: {}", UNREADABLE, .0)]
+    #[error("the remote store cannot be read: {0}")]
     Failed(String),
 }
 
 impl RemoteError {
-    /// Whether a message, perhaps from another broker, has the text of such an error.
-    pub fn is_in(message: &str) -> bool {
-        message.contains(UNREADABLE)
-    }
-
     /// The cause of a read's error, if it lies with the store.
     pub fn of(error: &ReadError) -> Option<&Self> {
         match error {

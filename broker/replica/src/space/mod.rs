@@ -31,17 +31,16 @@ const GROWTH_BYTES_MAX: i64 = 1 << 20;
 /// blocks. If the whole reserve were given up, the program that fills the disk would take it.
 const RESERVE_PARTS: i64 = 64;
 
-const CAUSE: &str = "is low on disk space";
 const REMEDY: &str = "delete topics or records, lower a topic's retention, or enlarge the disk";
 
-/// The error message for a write that is refused because of that broker's disk.
-pub(crate) fn refusal(broker: i32) -> String {
-    format!("broker {broker} {CAUSE} (see {DISK_FREE_BYTES_MIN}); {REMEDY}")
-}
-
-/// Whether an error message, perhaps from another broker, says that a disk is below its floor.
-pub fn is_refusal(message: &str) -> bool {
-    message.contains(CAUSE)
+/// A write is refused because that broker's disk is below its floor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the disk refused the write: broker {broker} is low on disk space (see \
+     {DISK_FREE_BYTES_MIN}); {REMEDY}"
+)]
+pub struct LowDisk {
+    pub broker: i32,
 }
 
 /// Returns the free bytes of a file system.

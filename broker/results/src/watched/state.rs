@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use streamgauge_engine::plan::ResultReader;
-use streamgauge_jobs::log::{Chunk, LogError};
+use streamgauge_jobs::log::{Chunk, LogError, Outage};
 use streamgauge_protocol::memory::{BUDGET, CacheCharge, Shortage};
 use tokio::time::Instant;
 
@@ -133,7 +133,7 @@ impl State {
             place.next_offset = chunk.next_offset;
         }
         self.charge()
-            .map_err(|shortage| LogError::Failed(shortage.to_string()))
+            .map_err(|shortage| LogError::Outage(Outage::WorkingMemory, shortage.to_string()))
     }
 
     /// The size of a table leaves out the spare capacity of its vectors, and its cached totals.

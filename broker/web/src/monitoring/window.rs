@@ -228,7 +228,7 @@ async fn look(
         (missing, searched) = looking
             .await
             .map_err(|error| LogError::Failed(error.to_string()))?;
-        let missing = missing.map_err(|error| LogError::Failed(error.to_string()))?;
+        let missing = missing.map_err(LogError::of_batch)?;
         let Some((offset, id)) = missing else {
             return Ok(searched);
         };

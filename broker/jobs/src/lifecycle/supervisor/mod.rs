@@ -383,9 +383,6 @@ impl Supervisor {
             NotYet::Waiting(reason) => (status.set(JobState::Waiting, Some(&reason)), reason),
             NotYet::Failed(reason) => (status.set(JobState::Failed, Some(&reason)), reason),
             NotYet::Retry(reason) => {
-                if let JobError::Storage(_, outage) = JobError::received(reason.clone()) {
-                    status.note_outage(outage, &reason);
-                }
                 job.retry_later();
                 (status.fail(JobState::Restarting, &reason, now_ms), reason)
             }

@@ -36,6 +36,9 @@ pub enum MergeRequest {
         /// See [`MergeLinks::held_below`].
         #[serde(default)]
         held_below: i32,
+        /// Whether the answer may be [`JobError::Storage`]. Release 0.1.6 cannot read that.
+        #[serde(default)]
+        reads_outages: bool,
     },
     State {
         id: u64,
@@ -111,6 +114,13 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
         return Ok(MergeAnswer::Ended(Ok(())));
     };
     guest.asked.notify_one();
+    let reads_outages = matches!(
+        request,
+        MergeRequest::News {
+            reads_outages: true,
+            ..
+        }
+    );
     let answering = async {
         match request {
             MergeRequest::News {
@@ -142,7 +152,10 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
     };
     Ok(tokio::select! {
         biased;
-        ended = guest.ended() => MergeAnswer::Ended(ended),
+        ended = guest.ended() => MergeAnswer::Ended(match reads_outages {
+            true => ended,
+            false => ended.map_err(JobError::without_outage),
+        }),
         answer = answering => answer,
     })
 }

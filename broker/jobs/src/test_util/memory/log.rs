@@ -17,7 +17,7 @@ use streamgauge_replica::shard::tiers::RemoteError;
 use tokio::sync::{Notify, oneshot};
 
 use crate::config::Clock;
-use crate::partitions::log::{Chunk, JobLog, LogError, LogParts};
+use crate::partitions::log::{Chunk, JobLog, LogError, LogParts, Outage};
 
 const COMMIT_AFTER: Duration = Duration::from_millis(2);
 const SLOW_READ: Duration = Duration::from_millis(25);
@@ -134,7 +134,7 @@ impl MemoryLog {
         self.lock().committed.pop();
     }
 
-    /// Refuses all appends with this error, or with `None` takes them again.
+    /// Refuses all appends as a low disk does, or with `None` takes them again.
     #[cfg(test)]
     pub(crate) fn set_refusal(&self, refusal: Option<&str>) {
         self.lock().refusal = refusal.map(str::to_owned);
@@ -255,7 +255,10 @@ impl MemoryLog {
 impl Inner {
     fn reach(&self, offset: i64) -> Result<i64, LogError> {
         match self.unreachable.contains(&offset) {
-            true => Err(LogError::Failed(RemoteError::Pending.to_string())),
+            true => Err(LogError::Outage(
+                Outage::RemoteStore,
+                RemoteError::Pending.to_string(),
+            )),
             false => Ok(offset),
         }
     }
@@ -337,7 +340,8 @@ impl JobLog for MemoryLog {
                 return Box::pin(std::future::ready(Err(LogError::NotLeader)));
             }
             if let Some(refusal) = inner.refusal.clone() {
-                return Box::pin(std::future::ready(Err(LogError::Failed(refusal))));
+                let error = LogError::Outage(Outage::DiskSpace, refusal);
+                return Box::pin(std::future::ready(Err(error)));
             }
             if let Some(timeout) = inner.loss.take() {
                 return Box::pin(async move {

@@ -46,6 +46,7 @@ impl Partition {
                     AppendError::NotLeader
                         | AppendError::NotEnoughReplicas { .. }
                         | AppendError::Storage(_)
+                        | AppendError::LowDisk(_)
                 ) {
                     self.refusals.note(self.log_end(), now_ms);
                 }

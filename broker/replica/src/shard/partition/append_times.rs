@@ -131,7 +131,7 @@ impl Partition {
     /// Answers with a bound of at least `wanted_ms` if the clock is past that, otherwise with the
     /// clock's. The answer comes once the bound is committed.
     pub fn bound_time(&mut self, wanted_ms: i64, now_ms: i64, reply: BoundReply) {
-        let checked = self.check_reserve().map_err(TimeBoundError::Storage);
+        let checked = self.check_reserve().map_err(TimeBoundError::LowDisk);
         match checked.and_then(|()| self.propose_bound(wanted_ms, now_ms)) {
             Ok(Bounding::Known(bound)) => drop(reply.send(Ok(bound))),
             Ok(Bounding::AtCommit(index, bound)) => {

@@ -23,7 +23,7 @@ use super::{Life, Partition, log_config};
 use crate::replication::group::RaftGroup;
 use crate::replication::{broker_id, is_witness};
 use crate::shard::event::{Acks, AppendError};
-use crate::space::{Level, Purpose, Space, refusal, signed};
+use crate::space::{Level, LowDisk, Purpose, Space, signed};
 
 /// A replica's use of its broker's disk, and what it knows of the other replicas' disks.
 #[derive(Default)]
@@ -151,14 +151,18 @@ impl Partition {
         };
         match self.is_duplicate(batch, origin) {
             true => Ok(()),
-            false => Err(AppendError::Storage(refusal(broker_id(short)))),
+            false => Err(AppendError::LowDisk(LowDisk {
+                broker: broker_id(short),
+            })),
         }
     }
 
     /// Fails if an entry without records would take the part of the reserve that removals need.
-    pub(super) fn check_reserve(&self) -> Result<(), String> {
+    pub(super) fn check_reserve(&self) -> Result<(), LowDisk> {
         match self.leads && self.disk_use.level() == Level::Exhausted {
-            true => Err(refusal(broker_id(self.raft_id))),
+            true => Err(LowDisk {
+                broker: broker_id(self.raft_id),
+            }),
             false => Ok(()),
         }
     }

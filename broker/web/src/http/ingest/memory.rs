@@ -20,7 +20,7 @@ use hyper::{HeaderMap, StatusCode};
 use streamgauge_config::ingest::IngestConfig;
 use streamgauge_ingest::otlp::Rejected;
 use streamgauge_ingest::prometheus::Accepted;
-use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec, lacks_memory};
+use streamgauge_ingest::{Batches, EXPANSION_MAX, Error, detect_codec};
 use streamgauge_protocol::memory::{BUDGET, Shortage, check_allocatable};
 use streamgauge_replica::shard::event::Held;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -274,7 +274,6 @@ impl Memory {
                     }
                     limit = limit_max;
                 }
-                Err(error) if lacks_memory(&error) => return Err(lacking(error)),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -292,7 +291,7 @@ async fn reserve(pool: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePe
 }
 
 /// Senders drop their records after 400 or 413, and retry after 503.
-fn lacking(shortage: impl std::fmt::Display) -> Rejection {
+pub(super) fn lacking(shortage: impl std::fmt::Display) -> Rejection {
     Rejection::unavailable(format!("nothing was written: {shortage}"))
 }
 

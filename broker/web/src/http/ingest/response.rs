@@ -97,6 +97,7 @@ impl From<Error> for Rejection {
         let rejection = |status| Rejection::new(status, error.to_string());
         match error {
             Error::Invalid(_) | Error::Empty => rejection(StatusCode::BAD_REQUEST),
+            Error::Memory(_) => super::memory::lacking(error),
             Error::UndeclaredRestProxy => rejection(StatusCode::UNSUPPORTED_MEDIA_TYPE),
             Error::UnknownPartition(_) => Rejection {
                 code: 40402,

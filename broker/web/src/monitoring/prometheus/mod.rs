@@ -58,7 +58,7 @@ impl Failure {
         let lacks_memory = match (Memory::of(permit).shortage(), &error) {
             (Some(shortage), _) => shortage.is_temporary(),
             (None, PromqlError::Results(ResultsError::Unreadable { error, .. })) => {
-                Outage::of(error) == Some(Outage::WorkingMemory)
+                error.outage() == Some(Outage::WorkingMemory)
             }
             (None, PromqlError::Results(_)) => false,
             (None, _) => return error.into(),
