@@ -121,7 +121,6 @@ impl Observed {
             SqlType::Timestamp { has_zone } => {
                 timestamp(has_zone || self.kinds & INSTANT != 0, INSTANT | LOCAL_TIME)
             }
-            _ => None,
         });
         let of_values = match self.kinds {
             0 | NOT_FINITE => None,
