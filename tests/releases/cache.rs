@@ -9,14 +9,14 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_json::json;
-use streamgauge_tests::broker::{Broker, Peer, only_streamgauge};
+use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::poll;
 
 use crate::operators::inputs::delete_records;
 use crate::operators::wait_until_read;
 use crate::reader::Reader;
-use crate::{SETTINGS, TIME_MAX, here, kept_level, levels_from, pack, say, unpack};
+use crate::{SETTINGS, TIME_MAX, here, kept_level, level, levels_from, pack, say, unpack};
 
 const FIRST_LEVEL: i16 = 33;
 
@@ -95,14 +95,17 @@ fn answers(broker: &Broker) -> String {
 
 /// Opens the archive, and returns the answers that come from its cache.
 fn upgrade(level: i16) -> String {
-    let broker = Broker::start_prepared(Peer::Streamgauge, "releases-cache", &SETTINGS, |data| {
+    let mut broker = level::open("releases-cache", &SETTINGS, |data| {
         unpack(&archive(level), data);
     });
     let before = cached(&broker);
     wait_until_read(&broker);
-    let answers = answers(&broker);
+    let first = answers(&broker);
+    level::raise_and_restart(&mut broker);
+    wait_until_read(&broker);
+    assert_eq!(answers(&broker), first, "at the highest level");
     assert!(cached(&broker) == before, "the file was not used");
-    answers
+    first
 }
 
 #[test]

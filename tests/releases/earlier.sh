@@ -38,6 +38,10 @@ keep)
       operators::counters::keep operators::planner::keep operators::stages::keep \
       dashboards::keep routes::keep shares::keep tiers::keep
     ;;
+  33)
+    set -- keep --skip legacy:: --skip operators::otlp:: --skip operators::revisions:: \
+      --skip shared_journal:: --skip templates:: --skip unfinished_import::
+    ;;
   *) set -- keep --skip legacy:: ;;
   esac
   STREAMGAUGE_BIN=$STREAMGAUGE_OLD_BIN STREAMGAUGE_KEPT_LEVEL=$level \

@@ -138,6 +138,10 @@ fn produce(broker: &Broker, minutes: &[u32]) {
         readings += &format!("{},{minute}\n", at(50));
     }
     say(broker, "produce events", &events);
+    // From level 34 on, a late minute revises this join once for each batch that has a part of it.
+    let lag = || get_json(broker.http_address(), "/api/jobs/paired")["lag"].take();
+    let has_read = poll(TIME_MAX, || (lag() == 0).then_some(()));
+    assert!(has_read.is_some(), "the lag of paired is {}", lag());
     say(broker, "produce payments", &payments);
     say(broker, "produce readings", &readings);
 }

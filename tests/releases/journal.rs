@@ -6,10 +6,10 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use streamgauge_tests::broker::{Broker, Peer, only_streamgauge};
+use streamgauge_tests::broker::{Broker, only_streamgauge};
 
 use crate::links::{expect, produce};
-use crate::{SETTINGS, here, kept_level, levels_from, pack, say, unpack};
+use crate::{SETTINGS, here, kept_level, level, levels_from, pack, say, unpack};
 
 const FIRST_LEVEL: i16 = 33;
 
@@ -34,24 +34,37 @@ fn segment(data: &Path, log: &str) -> PathBuf {
 }
 
 /// Asserts that the journal has the last writes, and that their segments do not.
-fn check_directory(data: &Path) {
+pub fn check_only_in_journal(data: &Path, lost: &[(&str, &str)]) {
     let has = |file: PathBuf, text: &str| {
         String::from_utf8_lossy(&fs::read(file).expect("a file")).contains(text)
     };
     let journal = ["journal-0", "journal-1"].map(|name| data.join("raft-state-0").join(name));
-    for (log, text) in LOST {
+    for (log, text) in lost {
         assert!(!has(segment(data, log), text), "{log} has {text}");
         let is_copied = journal.iter().any(|file| has(file.clone(), text));
         assert!(is_copied, "the journal lacks {text}");
     }
 }
 
+/// Runs `write`, kills the broker, and cuts the segments of these logs back to where they were.
+pub fn lose_unsynced(broker: &mut Broker, lost: &[(&str, &str)], write: impl FnOnce(&Broker)) {
+    let segments = Vec::from_iter(lost.iter().map(|(log, _)| {
+        let path = segment(&broker.data_dir(), log);
+        let file = File::options().write(true).open(path).expect("a segment");
+        (file.metadata().expect("its length").len(), file)
+    }));
+    write(broker);
+    broker.kill();
+    for (length, file) in segments {
+        file.set_len(length).expect("the segment can be cut");
+    }
+}
+
 fn upgrade(level: i16) {
-    let mut broker =
-        Broker::start_prepared(Peer::Streamgauge, "releases-journal", &SETTINGS, |data| {
-            unpack(&archive(level), data);
-            check_directory(data);
-        });
+    let mut broker = level::open("releases-journal", &SETTINGS, |data| {
+        unpack(&archive(level), data);
+        check_only_in_journal(data, &LOST);
+    });
     // A record that the journal did not bring back would give its offset to the next one.
     let next = LAST + 1;
     produce(&broker, "orders", next..=next);
@@ -61,6 +74,8 @@ fn upgrade(level: i16) {
     assert!(read.contains(r#""n":5}"#), "the group goes on: {read}");
     // This version has begun a journal of its own, so the segments must have everything.
     broker.kill_and_restart();
+    check(&broker);
+    level::raise_and_restart(&mut broker);
     check(&broker);
 }
 
@@ -88,28 +103,15 @@ fn keep() {
     say(&broker, "consume orders --group first-readers -n 1", "");
     produce(&broker, "returns", 20..=20);
 
-    let segments = LOST.map(|(log, _)| {
-        let file = File::options()
-            .write(true)
-            .open(segment(&broker.data_dir(), log));
-        let file = file.expect("a segment");
-        (file.metadata().expect("its length").len(), file)
+    lose_unsynced(&mut broker, &LOST, |broker| {
+        for n in LAST_SYNCED + 1..=LAST {
+            produce(broker, "orders", n..=n);
+        }
+        produce(broker, "returns", 21..=21);
+        let last = "consume orders --group last-readers --from-beginning -n 5";
+        say(broker, last, "");
+        say(broker, "topic alter returns -c segment.bytes=123456789", "");
     });
-    for n in LAST_SYNCED + 1..=LAST {
-        produce(&broker, "orders", n..=n);
-    }
-    produce(&broker, "returns", 21..=21);
-    let last = "consume orders --group last-readers --from-beginning -n 5";
-    say(&broker, last, "");
-    say(
-        &broker,
-        "topic alter returns -c segment.bytes=123456789",
-        "",
-    );
-    broker.kill();
-    for (length, file) in segments {
-        file.set_len(length).expect("the segment can be cut");
-    }
     pack(&broker, &archive(kept_level()));
     upgrade(kept_level());
 }

@@ -4,7 +4,7 @@ use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::process::poll;
 
 use crate::scenario::{Scenario, all_records, records};
-use crate::{TIME_MAX, raise_level, say};
+use crate::{TIME_MAX, say};
 
 const SETTINGS: [&str; 5] = [
     "streamgauge.shards=1",
@@ -196,7 +196,6 @@ fn jobs_of_the_first_release_go_on_as_if_there_were_no_upgrade() {
             "apply -f -",
             &format!("{WEEKS}description: still legacy\n"),
         );
-        raise_level(broker, 31);
         scenario.expect_outputs(broker);
         check_change(broker);
     });

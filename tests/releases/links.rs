@@ -8,12 +8,12 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use streamgauge_tests::broker::{Broker, Peer, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::process::{poll, run_with_input};
 
 use crate::reader::Reader;
 use crate::scenario::{ENDINGS, end};
-use crate::{TIME_MAX, here, kept_level, levels_from, pack, say, unpack};
+use crate::{TIME_MAX, here, kept_level, level, levels_from, pack, say, unpack};
 
 const FIRST_LEVEL: i16 = 31;
 
@@ -51,7 +51,7 @@ fn start_linked(name: &str, source: &Broker, prepare: impl FnOnce(&Path)) -> Bro
     fs::write(&file, links).expect("the links can be written");
     let setting = format!("streamgauge.links.file={}", file.display());
     let settings = [&SETTINGS[..], &[&setting]].concat();
-    Broker::start_prepared(Peer::Streamgauge, name, &settings, prepare)
+    level::open(name, &settings, prepare)
 }
 
 /// Record `n` has the offset `n`, and the time of minute `n`.
@@ -124,9 +124,10 @@ fn mirrors_and_exports_continue_without_a_gap_or_a_duplicate() {
         for ending in ENDINGS {
             let [of_source, of_linked] = archives(level, ending);
             let name = format!("releases-{level}-source-{ending}");
-            let source = Broker::start_prepared(Peer::Streamgauge, &name, &SETTINGS, |data| {
+            let mut source = level::open(&name, &SETTINGS, |data| {
                 unpack(&of_source, data);
             });
+            level::raise_if_stopped(&mut source, ending);
             let name = format!("releases-{level}-linked-{ending}");
             let mut linked = start_linked(&name, &source, |data| unpack(&of_linked, data));
             check(&source, &mut linked);
@@ -143,8 +144,7 @@ fn check(source: &Broker, linked: &mut Broker) {
     expect(source, "totals", [6, 4 + 5 + 6 + 7]);
 
     // The link then continues from what this version has written.
-    linked.stop();
-    linked.restart();
+    level::raise_and_restart(linked);
     produce(source, "orders", 9..=12);
     produce(linked, "notes", 7..=7);
     assert_eq!(expect(linked, "orders", 0..=12), Vec::from_iter(0..=12));

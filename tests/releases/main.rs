@@ -10,6 +10,7 @@ mod groups;
 mod imports;
 mod journal;
 mod legacy;
+mod level;
 mod links;
 mod losses;
 mod operators;
@@ -18,8 +19,11 @@ mod reader;
 mod routes;
 mod save_points;
 mod scenario;
+mod shared_journal;
 mod shares;
+mod templates;
 mod tiers;
+mod unfinished_import;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,18 +31,17 @@ use std::time::Duration;
 use std::{env, fs};
 
 use serde_json::Value;
-use streamgauge_protocol::codec::StrBytes;
-use streamgauge_protocol::messages::UpdateFeaturesRequest;
-use streamgauge_protocol::messages::update_features_request::FeatureUpdateKey;
-use streamgauge_tests::broker::{Broker, Peer, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
 use streamgauge_tests::process::{poll, run, run_with_input};
-use streamgauge_tests::wire::Wire;
 
 /// On a busy machine, an unoptimised broker takes most of a minute to start a hundred jobs.
 const TIME_MAX: Duration = Duration::from_secs(180);
 
 /// The variable with the level of the release whose data `earlier.sh` keeps.
 const KEPT_LEVEL: &str = "STREAMGAUGE_KEPT_LEVEL";
+
+/// Only a full run opens the directories of these releases for the scenarios that began earlier.
+const FULL_RUN: [i16; 1] = [33];
 
 /// One partition of everything keeps the directory small. Nothing in it gets too old.
 const SETTINGS: [&str; 6] = [
@@ -185,25 +188,16 @@ fn levels() -> Vec<i16> {
 
 /// The levels of the releases from `first` on.
 fn levels_from(first: i16) -> impl Iterator<Item = i16> {
-    levels().into_iter().filter(move |level| *level >= first)
+    let is_wanted = move |level: &i16| {
+        *level == first || *level > first && (test_scale::is_full() || !FULL_RUN.contains(level))
+    };
+    levels().into_iter().filter(is_wanted)
 }
 
 /// The level of the release whose data is to be written.
 fn kept_level() -> i16 {
     let level = env::var(KEPT_LEVEL).expect("STREAMGAUGE_KEPT_LEVEL is set");
     level.parse().expect("a level")
-}
-
-fn raise_level(broker: &Broker, level: i16) {
-    let update = FeatureUpdateKey::default()
-        .with_feature(StrBytes::from_static_str("metadata.version"))
-        .with_max_version_level(level)
-        .with_upgrade_type(1);
-    let request = UpdateFeaturesRequest::default()
-        .with_timeout_ms(60_000)
-        .with_feature_updates(vec![update]);
-    let answer = Wire::connect_for(broker.address(), TIME_MAX).ask(1, &request);
-    assert_eq!(answer.expect("an answer").error_code, 0);
 }
 
 /// Writes the data directory of the program under test as a file for later versions.
@@ -238,19 +232,20 @@ fn what_earlier_releases_have_written_is_there() {
         println!("metadata.version {level}");
         let kept = here().join(format!("{level}.tar.gz"));
         let name = format!("releases-{level}");
-        let mut broker = Broker::start_prepared(Peer::Streamgauge, &name, &SETTINGS, |data| {
-            unpack(&kept, data);
-        });
-        // Then once more, from what this version has made of it.
+        let mut broker = level::open(&name, &SETTINGS, |data| unpack(&kept, data));
+        assert_eq!(level::current(&broker), Some(level.max(level::OLDEST)));
         check(&broker);
         match level {
             29 => {}
             30 => check_rollup_of_level_30(&broker),
             _ => check_rollup(&broker),
         }
-        broker.stop();
-        broker.restart();
-        assert_eq!(values(&broker, "orders-per-minute", 2).len(), 2);
+        // Then once more, from what this version has made of it.
+        level::raise_and_restart(&mut broker);
+        produce(&broker, &[("2026-01-01T02:00:00Z", 2)]);
+        let minutes = values(&broker, "orders-per-minute", 3);
+        let revenues = Vec::from_iter(minutes.iter().map(|minute| &minute["revenue"]));
+        assert_eq!(revenues, [120, 18, 1]);
     }
 }
 
@@ -288,19 +283,9 @@ fn check_rollup(broker: &Broker) {
     assert_eq!(totals, [80, 1]);
 }
 
-/// The rollup goes on as it was. Once the level allows it, a new version corrects it.
+/// The release's wrong result stays in the topic, and a new version corrects it without a command.
 fn check_rollup_of_level_30(broker: &Broker) {
     assert_eq!(values(broker, "hours", 1)[0]["total"], 90);
-    let is_warned = || {
-        say(broker, "job describe hours", "")
-            .contains("every revision")
-            .then_some(())
-    };
-    assert!(
-        poll(TIME_MAX, is_warned).is_some(),
-        "job describe says why it is wrong"
-    );
-    raise_level(broker, 31);
     let corrected = &values(broker, "hours", 2)[1];
     assert_eq!(corrected["window_start"], "2026-01-01T00:00:00.000Z");
     assert_eq!(corrected["total"], 80);

@@ -14,7 +14,7 @@ use tempfile::NamedTempFile;
 use crate::features::age_in_days;
 use crate::routes::{REPEAT_DAYS, notifications, start_notifying, wait_for_status};
 use crate::scenario::{ENDINGS, end};
-use crate::{TIME_MAX, here, kept_level, levels_from, pack, say, unpack};
+use crate::{TIME_MAX, here, kept_level, level, levels_from, pack, say, unpack};
 
 const FIRST_LEVEL: i16 = 33;
 
@@ -97,10 +97,15 @@ fn listed(broker: &Broker) -> Vec<String> {
 /// Opens an archive, renews and resolves all alerts, and returns their list and the notifications.
 fn upgrade(level: i16, ending: &str) -> String {
     let server = WebServer::accepting();
-    let (broker, _file) = start(&server, |data| unpack(&archive(level, ending), data));
-    for (host, ..) in ALERTS {
-        wait_for_status(&broker, host, "page", "sent");
-    }
+    let (mut broker, _file) = start(&server, |data| unpack(&archive(level, ending), data));
+    let wait_until_sent = |broker: &Broker| {
+        for (host, ..) in ALERTS {
+            wait_for_status(broker, host, "page", "sent");
+        }
+    };
+    wait_until_sent(&broker);
+    level::raise_if_stopped(&mut broker, ending);
+    wait_until_sent(&broker);
     let firing = listed(&broker);
     for (host, ends_at, _) in ALERTS {
         post(&broker, host, ends_at);

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use streamgauge_tests::broker::{Broker, Peer, only_streamgauge};
+use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::poll;
 use streamgauge_tests::web_server::{WebServer, response};
@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 
 use crate::features::age_in_days;
 use crate::scenario::{ENDINGS, end};
-use crate::{SETTINGS, TIME_MAX, here, kept_level, levels_from, pack, say, unpack};
+use crate::{SETTINGS, TIME_MAX, here, kept_level, level, levels_from, pack, say, unpack};
 
 const FIRST_LEVEL: i16 = 32;
 
@@ -96,7 +96,7 @@ pub fn start_notifying(
     let setting = format!("alert.receivers.file={}", file.path().display());
     let at_once = "streamgauge.aggregation.combine.interval.ms=20";
     let settings = [&SETTINGS[..], &[&setting, at_once]].concat();
-    let broker = Broker::start_prepared(Peer::Streamgauge, name, &settings, prepare);
+    let broker = level::open(name, &settings, prepare);
     (broker, file)
 }
 
@@ -134,7 +134,7 @@ pub fn notifications(server: &WebServer, count: usize) -> Vec<String> {
 fn upgrade(level: i16, ending: &str) -> String {
     // The mute is over, and the receivers accept everything.
     let server = WebServer::accepting();
-    let (broker, _file) = start(&server, "1999", |data| {
+    let (mut broker, _file) = start(&server, "1999", |data| {
         unpack(&archive(level, ending), data)
     });
     let are_repeats_due = age_in_days(&broker, "checks") >= REPEAT_DAYS;
@@ -142,6 +142,9 @@ fn upgrade(level: i16, ending: &str) -> String {
     if are_repeats_due {
         sent.retain(|line| !line.contains(r#" "a" "#) && !line.contains(r#" "b" "#));
     }
+    wait_for_status(&broker, "c", "low", "sent");
+    wait_for_status(&broker, "d", "info", "sent");
+    level::raise_if_stopped(&mut broker, ending);
     for (host, severity, _) in ALERTS {
         change_faults(&broker, host, severity, -1);
         // The page's resolution also ends the inhibition.

@@ -18,7 +18,7 @@ use crate::operators::inputs::delete_records;
 use crate::operators::wait_until_read;
 use crate::scenario::{ENDINGS, end};
 use crate::tiers::{self, for_each_archive};
-use crate::{TIME_MAX, here, kept_level, pack, pack_folder, say, unpack, values};
+use crate::{TIME_MAX, here, kept_level, level, pack, pack_folder, say, unpack, values};
 
 const FIRST_LEVEL: i16 = 33;
 
@@ -104,13 +104,15 @@ fn take_point(broker: &mut Broker) {
 fn list(level: i16, ending: &str) {
     let ([of_data, _], store) = (archives(level, ending), unpack_store(level, ending));
     let time = point_time(&store);
-    let broker = start("list", &store, &[THROTTLE], |data| unpack(&of_data, data));
+    let mut broker = start("list", &store, &[THROTTLE], |data| unpack(&of_data, data));
+    level::raise_if_stopped(&mut broker, ending);
     assert_eq!(wait_for_point(&broker, time), time);
 }
 
 fn restore(level: i16, ending: &str) {
     let store = unpack_store(level, ending);
-    let broker = start("restore", &store, &[RESTORE], |_| ());
+    let mut broker = start("restore", &store, &[RESTORE], |_| ());
+    level::raise_if_stopped(&mut broker, ending);
     check(&broker, 4);
 }
 
@@ -118,6 +120,7 @@ fn restore(level: i16, ending: &str) {
 fn continue_and_restore(level: i16, ending: &str) {
     let ([of_data, _], store) = (archives(level, ending), unpack_store(level, ending));
     let mut broker = start("continue", &store, &[], |data| unpack(&of_data, data));
+    level::raise_if_stopped(&mut broker, ending);
     produce(&broker, "orders", LAST + 1..=LAST + 1);
     wait_until_read(&broker);
     delete_orders(&broker);

@@ -10,10 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use streamgauge_tests::broker::{Broker, Peer};
+use streamgauge_tests::broker::Broker;
 use streamgauge_tests::process::poll;
 
-use crate::{TIME_MAX, here, pack, say, unpack};
+use crate::{TIME_MAX, here, level, pack, say, unpack};
 
 pub const ENDINGS: [&str; 2] = ["stopped", "killed"];
 
@@ -64,17 +64,28 @@ impl Scenario {
 
     /// Upgrades both directories side by side. `check` runs once the outputs are complete.
     pub fn upgrade(&self, check: impl Fn(&Broker) + Sync) {
-        self.upgrade_as("upgraded", &ENDINGS, check);
+        self.upgrade_as("upgraded", &ENDINGS, level::raise_if_stopped, check);
     }
 
-    /// The same, for one of several tests of a scenario. `label` tells their brokers apart.
-    pub fn upgrade_as(&self, label: &str, endings: &[&str], check: impl Fn(&Broker) + Sync) {
+    /// The same, for one of several tests of a scenario. `label` tells their brokers apart, and
+    /// `begin` gets each broker and its ending before the rest of the scenario.
+    pub fn upgrade_as(
+        &self,
+        label: &str,
+        endings: &[&str],
+        begin: fn(&mut Broker, &str),
+        check: impl Fn(&Broker) + Sync,
+    ) {
         thread::scope(|scope| {
             for ending in endings {
                 let check = &check;
                 let named = thread::Builder::new().name(format!("{}-{ending}", self.name));
-                let upgrade =
-                    named.spawn_scoped(scope, move || self.upgrade_from(label, ending, check));
+                let upgrade = named.spawn_scoped(scope, move || {
+                    let mut broker = self.open(label, ending);
+                    begin(&mut broker, ending);
+                    self.finish(&mut broker);
+                    check(&broker);
+                });
                 upgrade.expect("a thread");
             }
         });
@@ -85,20 +96,17 @@ impl Scenario {
         let unpack = |data: &Path| unpack(&self.archive(ending), data);
         let name = format!("releases-{}-{ending}-{label}", self.name);
         let settings = [self.settings, &["http.listeners=127.0.0.1:0"]].concat();
-        Broker::start_prepared(Peer::Streamgauge, &name, &settings, unpack)
+        level::open(&name, &settings, unpack)
     }
 
-    fn upgrade_from(&self, label: &str, ending: &str, check: impl Fn(&Broker)) {
-        let mut broker = self.open(label, ending);
-        (self.rest)(&mut broker);
-        self.expect_outputs(&broker);
+    fn finish(&self, broker: &mut Broker) {
+        (self.rest)(broker);
+        self.expect_outputs(broker);
         // From a log that has both formats, and then from this version's checkpoints.
         broker.kill_and_restart();
-        self.expect_outputs(&broker);
-        broker.stop();
-        broker.restart();
-        self.expect_outputs(&broker);
-        check(&broker);
+        self.expect_outputs(broker);
+        level::raise_and_restart(broker);
+        self.expect_outputs(broker);
     }
 
     /// Waits until no job is behind and the outputs are those of the release.

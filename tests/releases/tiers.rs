@@ -17,7 +17,9 @@ use streamgauge_tests::wire::Wire;
 use crate::links::{expect, produce};
 use crate::reader::Reader;
 use crate::scenario::{ENDINGS, end, steady};
-use crate::{SETTINGS, TIME_MAX, here, kept_level, levels_from, pack, pack_folder, say, unpack};
+use crate::{
+    SETTINGS, TIME_MAX, here, kept_level, level, levels_from, pack, pack_folder, say, unpack,
+};
 
 const FIRST_LEVEL: i16 = 32;
 /// Below this level, a store has no state of jobs, so they are restored as paused.
@@ -67,7 +69,7 @@ fn settings(store: &Path, more: &[&str]) -> Vec<String> {
 pub fn start(name: &str, store: &Path, more: &[&str], prepare: impl FnOnce(&Path)) -> Broker {
     let settings = settings(store, more);
     let settings = Vec::from_iter(settings.iter().map(String::as_str));
-    Broker::start_prepared(Peer::Streamgauge, name, &settings, prepare)
+    level::open(name, &settings, prepare)
 }
 
 /// Starts the broker whose store is kept. From level 33 on, the store has the path of its data
@@ -145,6 +147,7 @@ fn upgrade(level: i16, ending: &str) {
         unpack(&of_data, data)
     });
     expect_offset(&broker, EARLIEST_LOCAL, LOCAL_START);
+    level::raise_if_stopped(&mut broker, ending);
     check(&mut broker);
 }
 
@@ -157,6 +160,7 @@ fn restore(level: i16, ending: &str) {
     if level < SAVE_POINTS_LEVEL {
         say(&broker, "job resume totals", "");
     }
+    level::raise_if_stopped(&mut broker, ending);
     check(&mut broker);
 }
 

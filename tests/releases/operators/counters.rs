@@ -40,7 +40,7 @@ impl Suite for Counters {
     }
 }
 
-fn time_ms(minute: u32) -> u64 {
+pub fn time_ms(minute: u32) -> u64 {
     START_MS + u64::from(minute) * 60_000
 }
 
@@ -120,7 +120,7 @@ fn varint(number: u64) -> Vec<u8> {
     }
 }
 
-fn post(broker: &Broker, path: &str, headers: &[&str], body: &[u8]) {
+pub fn post(broker: &Broker, path: &str, headers: &[&str], body: &[u8]) {
     let (status, answer) = send(broker.http_address(), "POST", path, headers, body);
     assert!(matches!(status, 200 | 204), "{path}: {}", answer.body);
 }

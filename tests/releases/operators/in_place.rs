@@ -1,5 +1,5 @@
-//! A total of a release gets a TTL and a column in place. It has the legacy planner and two
-//! partitions, its log has batches to replay, and its source has lost their records.
+//! A total of a release gets a TTL and a column in place. It began with the legacy planner and has
+//! two partitions, its log has batches to replay, and its source has lost their records.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use streamgauge_tests::process::poll;
 
 use super::{FIRST_LEVEL, scenario, wait_until_read};
 use crate::scenario::records;
-use crate::{TIME_MAX, raise_level, say};
+use crate::{TIME_MAX, level, say};
 
 const CHANGED: &str = "topic: table\npartitions: 2\nfrom: { topic: orders }\ngroup_by: [who]\n\
                        aggregate: { n: count(*), mean: avg(amount), total: sum(amount) }\n\
@@ -32,11 +32,9 @@ fn a_total_of_a_release_is_changed_and_kept() {
     }
     let mut broker = scenario(FIRST_LEVEL).open("in-place", "killed");
     wait_until_read(&broker);
-    // A paused job does not move to the current planner.
     say(&broker, "job pause table", "");
     let mut expected = rows(&broker);
     assert!(expected.len() > 2, "{expected:?}");
-    raise_level(&broker, 32);
     say(&broker, "apply -f -", CHANGED);
     say(&broker, "job resume table", "");
     for row in expected.values_mut() {
@@ -47,9 +45,14 @@ fn a_total_of_a_release_is_changed_and_kept() {
         }
         row["mean"] = json!(7);
     }
-    for _ in 0..2 {
-        let done = poll(TIME_MAX, || (rows(&broker) == expected).then_some(()));
-        assert!(done.is_some(), "{:?} is not {expected:?}", rows(&broker));
-        broker.kill_and_restart();
-    }
+    let check = |broker: &Broker| {
+        let done = poll(TIME_MAX, || (rows(broker) == expected).then_some(()));
+        assert!(done.is_some(), "{:?} is not {expected:?}", rows(broker));
+    };
+    check(&broker);
+    broker.kill_and_restart();
+    check(&broker);
+    level::raise_and_restart(&mut broker);
+    wait_until_read(&broker);
+    check(&broker);
 }

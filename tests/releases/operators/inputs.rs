@@ -78,10 +78,10 @@ pub fn batches_later(file: &'static str, phase: &str, hours: i64) -> Vec<Batch> 
 
 impl Record {
     fn parse(time: &str, later_hours: i64, key: &'static str, value: &str) -> Record {
-        let (hours, minutes) = time.split_once(':').expect("hours and minutes");
-        let [hours, minutes] = [hours, minutes].map(|it| it.parse::<i64>().expect("a number"));
+        let parts = time.split(':').zip([3_600, 60, 1]);
+        let seconds = parts.map(|(part, unit)| part.parse::<i64>().expect("a number") * unit);
         let start: Timestamp = START.parse().expect("a time");
-        let time = start + SignedDuration::from_mins((later_hours + hours) * 60 + minutes);
+        let time = start + SignedDuration::from_secs(later_hours * 3_600 + seconds.sum::<i64>());
         let value = (value != "-").then(|| {
             let mut value: Value = serde_json::from_str(value).expect("JSON");
             value["at"] = time.to_string().into();

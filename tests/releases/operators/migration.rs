@@ -1,20 +1,17 @@
-//! The jobs of a release leave its planner once `metadata.version` allows it, with open state and
-//! without the records behind that state.
+//! The jobs of a release leave its planner by themselves when this version starts, with open state
+//! and without the records behind that state.
 
 use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::Value;
-use streamgauge_tests::broker::{Broker, only_streamgauge, streamgauge};
+use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::http::get_json;
-use streamgauge_tests::process::{poll, run_with_input};
+use streamgauge_tests::process::poll;
 
 use super::{FIRST_LEVEL, INPUTS, JOBS, inputs, outputs, scenario, wait_until_read};
-use crate::scenario::{ENDINGS, Scenario};
-use crate::{TIME_MAX, raise_level, say};
-
-/// The first level with the current planner.
-const LEVEL: i16 = 32;
+use crate::scenario::ENDINGS;
+use crate::{TIME_MAX, say};
 
 const IN_PLACE: [&str; 5] = ["tumbling", "sessions", "table", "rollup", "window-alerts"];
 /// These write nothing for the last records of the scenario, which have no partners.
@@ -45,29 +42,19 @@ const ON_DISK: [&str; 8] = [
 ];
 
 #[test]
-fn every_operator_continues_while_the_level_is_raised() {
+fn every_operator_continues_while_it_leaves_its_planner() {
     if only_streamgauge("data of its earlier versions") {
         return;
     }
-    let scenario = Scenario {
-        rest: |broker| {
-            wait_until_read(broker);
-            check_unchanged(broker, true);
-            assert_eq!(
-                ON_DISK.map(|job| disk_bytes(broker, job)),
-                [0; ON_DISK.len()]
-            );
-            raise_level(broker, LEVEL);
-            wait_until_on_disk(broker);
-            wait_until_moved(broker);
-            (scenario(FIRST_LEVEL).rest)(broker);
-        },
-        ..scenario(FIRST_LEVEL)
+    let begin = |broker: &mut Broker, _: &str| {
+        wait_until_read(broker);
+        wait_until_on_disk(broker);
+        wait_until_moved(broker);
     };
     let endings = test_scale::sample(1, ENDINGS.into_iter().rev());
-    scenario.upgrade_as("raised", &endings, |broker| {
+    scenario(FIRST_LEVEL).upgrade_as("moved", &endings, begin, |broker| {
         wait_until_read(broker);
-        check_unchanged(broker, false);
+        check_unchanged(broker);
         wait_until_on_disk(broker);
         check_new_versions(broker);
     });
@@ -92,20 +79,10 @@ fn wait_until_on_disk(broker: &Broker) {
     }
 }
 
-/// Below the level, `apply` names the jobs whose plan is not the current one.
-fn check_unchanged(broker: &Broker, has_notes: bool) {
-    for (jobs, job, is_noted) in [(JOBS[0], "tumbling", false), (JOBS[1], "lookup", has_notes)] {
-        let mut command = streamgauge();
-        command.args(["apply", "-f", "-", "-b", &broker.bootstrap()]);
-        let applied = run_with_input(command, jobs.as_bytes(), TIME_MAX);
-        let note = format!("{job}: gets the planner");
-        assert_eq!(
-            applied.stderr.contains(&note),
-            is_noted,
-            "{}",
-            applied.stderr
-        );
-        let applied = applied.expect_success("apply");
+/// Neither a job that has moved nor one that stays differs from its declaration.
+fn check_unchanged(broker: &Broker) {
+    for jobs in &JOBS[..2] {
+        let applied = say(broker, "apply -f -", jobs);
         let mut lines = applied.lines();
         assert!(lines.all(|line| line.ends_with("unchanged")), "{applied}");
     }

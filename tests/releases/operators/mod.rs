@@ -4,16 +4,18 @@
 //! phases. The release reads the first two, and the version under test the others. The results of
 //! each job depend on state that the release has written.
 //!
-//! [`counters`], [`planner`] and [`stages`] need level 32, and [`lateness`] needs level 33. So they
-//! have directories of their own.
+//! [`counters`], [`planner`] and [`stages`] need level 32, [`lateness`] needs level 33, and
+//! [`otlp`] and [`revisions`] need level 34. So they have directories of their own.
 
 mod counters;
 mod in_place;
 pub mod inputs;
 mod lateness;
 mod migration;
+mod otlp;
 mod outputs;
 mod planner;
+mod revisions;
 mod stages;
 
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@ use crate::reader::Reader;
 
 /// How the records of a topic are compared. A job names this in its `description`.
 #[derive(Clone, Copy)]
-enum Comparison {
+pub enum Comparison {
     /// Each record must be there as often as the release wrote it, in any order.
     AllRecords,
     /// The order must be the same too.
@@ -44,7 +44,7 @@ pub fn read(broker: &Broker, files: &[&str]) -> String {
 }
 
 /// The derived topics of a file, and their topics for late records.
-fn topics(file: &str) -> Vec<(&str, Comparison)> {
+pub fn topics(file: &str) -> Vec<(&str, Comparison)> {
     let mut topics = Vec::new();
     for job in file.split("---\n") {
         let field = |start: &str| job.lines().find_map(|line| line.strip_prefix(start));
