@@ -54,7 +54,6 @@ mod forward;
 mod group;
 mod groups;
 mod index;
-#[path = "../../legacy/first_release/replay.rs"]
 mod legacy;
 mod live_runs;
 mod lookahead;

@@ -18,7 +18,6 @@
 //! Chunks are made one at a time, while merge goes on. So a large state is never encoded as a
 //! whole, and nobody waits for it.
 
-#[path = "../../legacy/first_release/snapshot.rs"]
 mod legacy;
 
 use std::sync::Arc;

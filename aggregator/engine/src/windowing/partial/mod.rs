@@ -47,7 +47,6 @@
 //! whether an earlier batch was lost.
 
 mod event;
-#[path = "../../legacy/first_release/partial.rs"]
 pub(crate) mod legacy;
 mod marks;
 mod upsert;
