@@ -2,23 +2,22 @@
 
 use std::sync::Arc;
 
+use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
-use crate::tests::text_job::{TextJob, batch};
-use crate::windowing::emission::Emission;
-use crate::windowing::window::WindowAssigner;
+use crate::tests::text_job::{TextJob, batch, result_text};
 
 /// A job over one source partition.
 struct Pipeline {
-    job: Arc<TextJob>,
-    combiner: Combiner<TextJob>,
-    merger: Merger<TextJob>,
+    job: Arc<Plan>,
+    combiner: Combiner<Plan>,
+    merger: Merger<Plan>,
     next_offset: i64,
 }
 
 impl Pipeline {
     fn new(job: TextJob) -> Pipeline {
-        let job = Arc::new(job);
+        let job = job.plan();
         let mut combiner = Combiner::new(job.clone(), CombinerConfig::new(1, 1));
         combiner.assign_source(0, 1, 0, 0);
         Pipeline {
@@ -64,12 +63,11 @@ impl Pipeline {
                 results.extend(self.merger.go_on().unwrap().results);
             }
         }
-        let text = |value: &[u8]| String::from_utf8(value.to_vec()).unwrap();
         let results = results.into_iter();
         results
             .map(|result| match result.value {
-                Some(value) => text(&value),
-                None => format!("{} taken back", text(result.key.as_ref().unwrap())),
+                Some(value) => result_text(&value),
+                None => format!("{} taken back", result_text(result.key.as_ref().unwrap())),
             })
             .collect()
     }
@@ -78,7 +76,7 @@ impl Pipeline {
 #[test]
 fn early_results_come_at_their_interval_and_only_if_something_has_changed() {
     let mut pipeline = Pipeline::new(TextJob {
-        emission: Emission::Every(1000),
+        fields: "emit: { every: 1s }",
         ..TextJob::new(10, 0)
     });
     assert_eq!(pipeline.pass(0, &["1,a,1"]), ["0..10 a: 1 1 1 1 1"]);
@@ -95,8 +93,8 @@ fn early_results_come_at_their_interval_and_only_if_something_has_changed() {
 #[test]
 fn every_change_is_reported_in_all_windows_of_a_record() {
     let mut pipeline = Pipeline::new(TextJob {
-        emission: Emission::OnChange,
-        windows: WindowAssigner::hopping(10, 5, 0).unwrap(),
+        fields: "emit: on_change",
+        window: "hopping: 10ms, every: 5ms".to_owned(),
         ..TextJob::new(10, 0)
     });
     assert_eq!(
@@ -112,21 +110,21 @@ fn every_change_is_reported_in_all_windows_of_a_record() {
 #[test]
 fn a_session_that_grows_after_its_result_takes_that_back() {
     let mut pipeline = Pipeline::new(TextJob {
-        emission: Emission::OnChange,
-        windows: WindowAssigner::session(10, None).unwrap(),
+        fields: "emit: on_change",
+        window: "session: 10ms".to_owned(),
         ..TextJob::new(10, 0)
     });
     assert_eq!(pipeline.pass(0, &["6,a,1"]), ["6..16 a: 1 1 1 1 1"]);
     assert_eq!(
         pipeline.pass(1, &["8,a,1"]),
-        ["a 6 taken back", "6..18 a: 2 2 1 1 1 revision 1"]
+        ["6..16 a taken back", "6..18 a: 2 2 1 1 1 revision 1"]
     );
 }
 
 #[test]
 fn a_known_group_has_results_for_empty_windows_until_it_is_forgotten() {
     let mut pipeline = Pipeline::new(TextJob {
-        forget_after_ms: Some(20),
+        fields: "empty: zero\nforget_after: 20ms",
         ..TextJob::new(10, 0)
     });
     assert_eq!(
@@ -151,7 +149,7 @@ fn a_known_group_has_results_for_empty_windows_until_it_is_forgotten() {
 fn a_group_that_was_forgotten_begins_anew() {
     for records in [["3,a,1", "95,a,1"], ["95,a,1", "3,a,1"]] {
         let mut pipeline = Pipeline::new(TextJob {
-            forget_after_ms: Some(20),
+            fields: "empty: zero\nforget_after: 20ms",
             ..TextJob::new(10, 100)
         });
         assert_eq!(pipeline.pass(0, &records), [""; 0]);
@@ -171,8 +169,7 @@ fn a_group_that_was_forgotten_begins_anew() {
 #[test]
 fn early_results_do_not_report_empty_windows_before_their_time() {
     let mut pipeline = Pipeline::new(TextJob {
-        emission: Emission::OnChange,
-        forget_after_ms: Some(1000),
+        fields: "emit: on_change\nempty: zero\nforget_after: 1000ms",
         ..TextJob::new(10, 0)
     });
     assert_eq!(pipeline.pass(0, &["15,a,1"]), ["10..20 a: 1 1 1 1 1"]);
@@ -186,7 +183,7 @@ fn early_results_do_not_report_empty_windows_before_their_time() {
 #[test]
 fn silence_is_reported_by_the_clock() {
     let mut pipeline = Pipeline::new(TextJob {
-        forget_after_ms: Some(20),
+        fields: "empty: zero\nforget_after: 20ms",
         idle_timeout_ms: Some(5),
         ..TextJob::new(10, 0)
     });
@@ -202,8 +199,8 @@ fn silence_is_reported_by_the_clock() {
 #[test]
 fn with_one_key_for_a_group_no_earlier_window_replaces_a_later_one() {
     let mut pipeline = Pipeline::new(TextJob {
+        fields: "key: group",
         allowed_lateness_ms: 100,
-        keeps_latest_only: true,
         ..TextJob::new(10, 0)
     });
     assert_eq!(
@@ -225,9 +222,8 @@ fn with_one_key_for_a_group_no_earlier_window_replaces_a_later_one() {
 #[test]
 fn with_one_key_for_a_group_early_results_are_of_the_window_that_ends_next() {
     let mut pipeline = Pipeline::new(TextJob {
-        emission: Emission::OnChange,
-        keeps_latest_only: true,
-        windows: WindowAssigner::hopping(10, 2, 0).unwrap(),
+        fields: "emit: on_change\nkey: group",
+        window: "hopping: 10ms, every: 2ms".to_owned(),
         ..TextJob::new(10, 0)
     });
     pipeline.pass(0, &["11,a,1", "14,a,1"]);

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use crate::engine::merge::operator::{Extent, StateSize};
-use crate::tests::text_job::TextJob;
+use crate::tests::text_job::{TextJob, result_text};
 use crate::tests::world::{SourceLog, Step, World, source_log, step};
 use crate::windowing::watermark::WATERMARK_MIN;
-use crate::windowing::window::{Length, Window, WindowAssigner};
+use crate::windowing::window::Window;
 
 proptest! {
     #![proptest_config(test_scale::cases(128))]
@@ -40,11 +40,11 @@ proptest! {
     /// Flink does.
     #[test]
     fn a_window_of_one_source_has_exactly_the_records_that_came_before_its_end(
-        source in source_log(), (windows, scale) in windows(), internals in 1usize..4,
+        source in source_log(), (window, scale) in windows(), internals in 1usize..4,
         lateness in prop_oneof![Just(0i64), 1i64..50], steps in prop::collection::vec(step(), 0..120), has_summary: bool,
     ) {
         let job = TextJob {
-            windows, allowed_lateness_ms: lateness * scale.unit_ms, has_summary, ..TextJob::new(10, 8 * scale.unit_ms)
+            window, allowed_lateness_ms: lateness * scale.unit_ms, has_summary, ..TextJob::new(10, 8 * scale.unit_ms)
         };
         let mut world = World::new(job, vec![scale.stretch(source)], internals);
         world.end_ms = scale.time(world.end_ms);
@@ -126,19 +126,22 @@ impl Scale {
     }
 }
 
-fn windows() -> impl Strategy<Value = (WindowAssigner, Scale)> {
-    let sizes = (1i64..40, 1i64..40, -40i64..40);
+/// The members of a declaration's `window`.
+fn windows() -> impl Strategy<Value = (String, Scale)> {
+    let sizes = (1i64..40, 1i64..40, 0i64..40);
     let fixed = prop_oneof![
-        Just(WindowAssigner::tumbling(10, 0).unwrap()),
+        Just("tumbling: 10ms".to_owned()),
         sizes.clone().prop_map(|(size, every, offset)| {
-            WindowAssigner::hopping(size, every, offset % every).unwrap()
+            let offset = offset % every;
+            format!("hopping: {size}ms, every: {every}ms, offset: {offset}ms")
         }),
         sizes
             .clone()
-            .prop_map(|(gap, ..)| WindowAssigner::session(gap, None).unwrap()),
+            .prop_map(|(gap, ..)| format!("session: {gap}ms")),
         sizes.prop_map(|(size, every, offset)| {
             let (size, every) = (size.max(every), size.min(every));
-            WindowAssigner::cumulative(size, every, offset % size).unwrap()
+            let offset = offset % size;
+            format!("cumulative: {size}ms, every: {every}ms, offset: {offset}ms")
         }),
     ];
     prop_oneof![
@@ -149,7 +152,7 @@ fn windows() -> impl Strategy<Value = (WindowAssigner, Scale)> {
 
 /// Windows of days and more, with a scale by which the records come over some days on which the
 /// clocks change.
-fn calendar_windows() -> impl Strategy<Value = (WindowAssigner, Scale)> {
+fn calendar_windows() -> impl Strategy<Value = (String, Scale)> {
     const HOUR_MS: i64 = 3_600_000;
     let places = prop_oneof![
         Just(("Europe/Berlin", "2026-03-29T00:00:00Z")),
@@ -158,35 +161,25 @@ fn calendar_windows() -> impl Strategy<Value = (WindowAssigner, Scale)> {
         // Samoa skipped a day.
         Just(("Pacific/Apia", "2011-12-30T00:00:00Z")),
     ];
-    let (day, week, month) = (Length::Days(1), Length::Weeks(1), Length::Months(1));
-    let hours = |hours: i64| Length::Time(hours * HOUR_MS);
-    let hopping = vec![
-        (day, day),
-        (month, month),
-        (week, day),
-        (month, day),
-        (day, hours(6)),
-        (hours(8), day),
-    ];
-    let cumulative = vec![(day, hours(5)), (week, day)];
-    let lengths = prop_oneof![
-        3 => prop::sample::select(hopping).prop_map(|lengths| (false, lengths)),
-        1 => prop::sample::select(cumulative).prop_map(|lengths| (true, lengths)),
-    ];
+    let lengths = prop::sample::select(vec![
+        "hopping: 1d, every: 1d",
+        "hopping: 1mo, every: 1mo",
+        "hopping: 1w, every: 1d",
+        "hopping: 1mo, every: 1d",
+        "hopping: 1d, every: 6h",
+        "hopping: 8h, every: 1d",
+        "cumulative: 1d, every: 5h",
+        "cumulative: 1w, every: 1d",
+    ]);
     let all = (places, lengths, prop_oneof![Just(0i64), 0i64..6]);
-    all.prop_map(|((time_zone, middle), (is_cumulative, lengths), offset)| {
-        let (size, every) = lengths;
-        let windows = match is_cumulative {
-            true => WindowAssigner::calendar_cumulative,
-            false => WindowAssigner::calendar_hopping,
-        };
+    all.prop_map(|((time_zone, middle), lengths, offset)| {
         let middle: jiff::Timestamp = middle.parse().unwrap();
         let scale = Scale {
             unit_ms: HOUR_MS,
             start_ms: middle.as_millisecond() - 50 * HOUR_MS,
         };
-        let windows = windows(size, every, time_zone, offset * HOUR_MS);
-        (windows.unwrap(), scale)
+        let window = format!("{lengths}, time_zone: {time_zone}, offset: {offset}h");
+        (window, scale)
     })
 }
 
@@ -317,9 +310,7 @@ fn quiet_windows_are_reported_by_the_clock_and_again_if_records_still_come() {
         }
         let results = &world.internals[0].results;
         let values = results.iter().filter_map(|result| result.value.as_deref());
-        seen = values
-            .map(|value| std::str::from_utf8(value).unwrap().to_owned())
-            .collect();
+        seen = values.map(result_text).collect();
         assert_eq!(seen.len(), arrived, "{seen:?}");
         assert!(world.internals[0].merger.watermark() < 300);
     }
@@ -380,8 +371,8 @@ proptest! {
         let batches = times.chunks(3).map(|times| {
             times.iter().map(|time| format!("{time},a,1")).collect()
         });
-        let windows = WindowAssigner::session(gap_ms, Some(max_ms)).unwrap();
-        let job = TextJob { windows, ..TextJob::new(10, 0) };
+        let window = format!("session: {gap_ms}ms, max: {max_ms}ms");
+        let job = TextJob { window, ..TextJob::new(10, 0) };
         let mut world = World::new(job, vec![batches.collect()], 1);
         for step in &steps {
             world.step(step);
@@ -390,9 +381,7 @@ proptest! {
         let expected = cut_sessions(&times, gap_ms, max_ms).into_iter().map(|(window, count)| {
             format!("{}..{} a: {count} {count} 1 1 1", window.start(), window.end())
         });
-        let found = world.final_results().into_values();
-        let found: BTreeSet<String> =
-            found.map(|value| String::from_utf8(value.to_vec()).unwrap()).collect();
+        let found: BTreeSet<String> = world.final_results().into_values().collect();
         prop_assert_eq!(found, expected.collect::<BTreeSet<_>>());
         prop_assert_eq!(world.late(), BTreeSet::new());
     }
@@ -451,9 +440,8 @@ fn a_record_is_late_for_a_cut_session_wherever_the_flushes_fall() {
         .map(|text| vec![text])
         .collect();
     for flushes in [false, true] {
-        let windows = WindowAssigner::session(10, Some(60)).unwrap();
         let job = TextJob {
-            windows,
+            window: "session: 10ms, max: 60ms".to_owned(),
             ..TextJob::new(10, 0)
         };
         let mut world = World::new(job, vec![texts.clone()], 1);

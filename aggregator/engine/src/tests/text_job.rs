@@ -1,39 +1,40 @@
-//! A small job over text for the tests of combine and merge. Values have the form
-//! `event_time,group,amount`.
+//! A small job over CSV for the tests of combine and merge. Records have the form
+//! `event_time,group,amount`, with times in milliseconds.
 //!
 //! An empty amount is NULL, and the group `-` is filtered out. Anything else that does not parse is
 //! a bad record.
 
-use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::{BatchBuilder, RecordRef};
+use streamgauge_protocol::batch::BatchBuilder;
 
-use crate::compiled::job::{Job, ResultText};
-use crate::formats::decode::reading::Reading;
+use crate::compiled::plan::Plan;
+use crate::query::declaration::Declaration;
 use crate::types::decimal::Decimal;
+use crate::types::fault::Fault;
+use crate::types::timestamp::read_timestamp;
 use crate::types::value::Value;
-use crate::windowing::accumulator::row::{Place, RowState};
-use crate::windowing::accumulator::{Accumulator, AggregateFunction};
-use crate::windowing::emission::Emission;
-use crate::windowing::window::{Window, WindowAssigner};
+use crate::windowing::accumulator::AggregateFunction;
 
+/// The parts of the job's declaration that tests vary.
 #[derive(Debug, Clone)]
 pub struct TextJob {
-    pub windows: WindowAssigner,
+    /// The members of the mapping `window`.
+    pub window: String,
     pub bound_ms: i64,
     pub idle_timeout_ms: Option<i64>,
     pub max_ahead_ms: i64,
     pub allowed_lateness_ms: i64,
-    pub emission: Emission,
-    pub forget_after_ms: Option<i64>,
-    pub keeps_latest_only: bool,
-    /// Groups with this many records have no result.
-    pub unwanted_count: i64,
-    /// The aggregates share a summary. Otherwise each has an accumulator of its own.
+    /// Further lines of the declaration.
+    pub fields: &'static str,
+    /// If false, the least and the greatest amount have accumulators of their own.
     pub has_summary: bool,
+    /// If true, a record's timestamp is its event time.
+    pub has_record_time: bool,
 }
 
+/// The aggregates of a job that has a summary. Those of the others give the same results.
 pub const FUNCTIONS: [AggregateFunction; 5] = [
     AggregateFunction::Count,
     AggregateFunction::Sum,
@@ -42,20 +43,51 @@ pub const FUNCTIONS: [AggregateFunction; 5] = [
     AggregateFunction::Avg,
 ];
 
+/// Why a record without commas is bad.
+pub const MALFORMED: &str = Fault::CsvTooFew.text();
+
 impl TextJob {
     pub fn new(window_ms: i64, bound_ms: i64) -> TextJob {
         TextJob {
-            windows: WindowAssigner::tumbling(window_ms, 0).unwrap(),
+            window: format!("tumbling: {window_ms}ms"),
             bound_ms,
             idle_timeout_ms: None,
             max_ahead_ms: i64::MAX,
             allowed_lateness_ms: 0,
-            emission: Emission::OnClose,
-            forget_after_ms: None,
-            keeps_latest_only: false,
-            unwanted_count: -1,
+            fields: "",
             has_summary: true,
+            has_record_time: false,
         }
+    }
+
+    pub fn plan(&self) -> Arc<Plan> {
+        let time = match self.has_record_time {
+            true => "",
+            false => "field: 'to_timestamp_ltz(ms, 3)', ",
+        };
+        let extremes = match self.has_summary {
+            true => "low: min(amount), high: max(amount)",
+            false => "low: 'min_by(amount, amount)', high: 'max_by(amount, amount)'",
+        };
+        let text = format!(
+            "topic: results
+from: {{ topic: orders, format: {{ csv: [ms: number, shop, amount: number] }} }}
+time: {{ {time}max_out_of_orderness: {}ms }}
+where: shop <> '-'
+group_by: [shop]
+window: {{ {} }}
+aggregate: {{ n: count(amount), total: sum(amount), {extremes}, mean: avg(amount) }}
+allowed_lateness: {}ms
+late: {{ topic: late }}
+dead_letter: {{ topic: bad }}
+{}",
+            self.bound_ms, self.window, self.allowed_lateness_ms, self.fields
+        );
+        let mut plan = Plan::compile(&Declaration::parse_all(&text, "t.yaml").unwrap()[0]).unwrap();
+        // No duration of a declaration means "never", or is negative.
+        plan.idle_timeout_ms = self.idle_timeout_ms.unwrap_or(i64::MAX);
+        plan.max_ahead_ms = self.max_ahead_ms;
+        Arc::new(plan)
     }
 }
 
@@ -71,138 +103,39 @@ pub fn parse(value: Option<&[u8]>) -> Option<(i64, &str, Option<Decimal>)> {
     Some((time, group, amount))
 }
 
-impl Job for TextJob {
-    type Scratch<'a> = Option<Value<'static>>;
+/// The canonical bytes of a group.
+pub fn group_bytes(name: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Value::String(name.into()).encode(&mut bytes);
+    bytes
+}
 
-    fn functions(&self) -> &[AggregateFunction] {
-        &FUNCTIONS
-    }
+/// The inverse of [`group_bytes`].
+pub fn group_name(mut bytes: &[u8]) -> String {
+    let name = Value::decode(&mut bytes).unwrap().to_json();
+    name.trim_matches('"').to_owned()
+}
 
-    fn windows(&self) -> WindowAssigner {
-        self.windows.clone()
-    }
-
-    fn max_out_of_orderness_ms(&self) -> i64 {
-        self.bound_ms
-    }
-
-    fn idle_timeout_ms(&self) -> Option<i64> {
-        self.idle_timeout_ms
-    }
-
-    fn allowed_lateness_ms(&self) -> i64 {
-        self.allowed_lateness_ms
-    }
-
-    fn emission(&self) -> Emission {
-        self.emission
-    }
-
-    fn forget_after_ms(&self) -> Option<i64> {
-        self.forget_after_ms
-    }
-
-    fn keeps_latest_only(&self) -> bool {
-        self.keeps_latest_only
-    }
-
-    fn max_ahead_ms(&self) -> i64 {
-        self.max_ahead_ms
-    }
-
-    fn keeps_late_records(&self) -> bool {
-        true
-    }
-
-    fn keeps_dead_letters(&self) -> bool {
-        true
-    }
-
-    fn read<'a>(
-        &self,
-        _: i32,
-        record: &RecordRef<'a>,
-        _: i64,
-        scratch: &mut Option<Value<'static>>,
-        group: &mut Vec<u8>,
-    ) -> Reading {
-        let Some((event_time, name, amount)) = parse(record.value) else {
-            return Reading::Bad {
-                reason: Cow::Borrowed("malformed"),
-            };
-        };
-        if name == "-" {
-            return Reading::Filtered { event_time };
-        }
-        group.extend_from_slice(name.as_bytes());
-        *scratch = Some(amount.map_or(Value::Null, Value::from_decimal));
-        Reading::Row { event_time }
-    }
-
-    fn add(&self, scratch: &Option<Value<'static>>, accumulators: &mut [Accumulator]) {
-        let amount = scratch.as_ref().expect("a record was read");
-        accumulators
-            .iter_mut()
-            .for_each(|accumulator| accumulator.add(amount));
-    }
-
-    fn places(&self) -> Vec<Place> {
-        match self.has_summary {
-            true => vec![Place::Summary(0); FUNCTIONS.len()],
-            false => vec![Place::Accumulator; FUNCTIONS.len()],
+/// A result's value in short, such as `0..10 a: 2 3 1 2 1.5 revision 1`, or its key, such as
+/// `0..10 a`.
+pub fn result_text(json: &[u8]) -> String {
+    let members = std::str::from_utf8(json).unwrap().trim_matches(['{', '}']);
+    let (mut bounds, mut group) = (Vec::new(), "");
+    let (mut aggregates, mut revision) = (String::new(), String::new());
+    for member in members.split(',') {
+        let (name, value) = member.split_once(':').unwrap();
+        let value = value.trim_matches('"');
+        match name.trim_matches('"') {
+            "window_start" | "window_end" => {
+                bounds.push(read_timestamp(value).unwrap().to_string());
+            }
+            "shop" => group = value,
+            "revision" => revision = format!(" revision {value}"),
+            "n" => aggregates = format!(": {value}"),
+            _ => aggregates.extend([" ", value]),
         }
     }
-
-    fn add_to_row(&self, scratch: &Option<Value<'static>>, row: &mut RowState<'_>) {
-        match self.has_summary {
-            true => row.summarise(0, scratch.as_ref().expect("a record was read")),
-            false => self.add(scratch, row.own),
-        }
-    }
-
-    fn write_group_key(&self, group: &[u8], out: &mut String) {
-        out.push_str(std::str::from_utf8(group).unwrap());
-    }
-
-    fn write_result_key<'t>(
-        &self,
-        group_key: &str,
-        window: Window,
-        text: &'t mut ResultText,
-    ) -> &'t [u8] {
-        text.key = format!("{group_key} {}", window.start()).into_bytes();
-        &text.key
-    }
-
-    fn write_result_value<'t>(
-        &self,
-        group: &[u8],
-        _: &str,
-        window: Window,
-        revision: u32,
-        accumulators: &[Accumulator],
-        text: &'t mut ResultText,
-    ) -> Option<&'t [u8]> {
-        if accumulators[0].result() == Value::Int(self.unwanted_count) {
-            return None;
-        }
-        let results: Vec<_> = accumulators
-            .iter()
-            .map(|accumulator| accumulator.result().to_json())
-            .collect();
-        let group = String::from_utf8_lossy(group);
-        let revision = match revision {
-            0 => String::new(),
-            revision => format!(" revision {revision}"),
-        };
-        text.value = format!(
-            "{}..{} {group}: {}{revision}",
-            window.start(),
-            window.end(),
-            results.join(" ")
-        );
-        Some(text.value.as_bytes())
-    }
+    format!("{} {group}{aggregates}{revision}", bounds.join(".."))
 }
 
 /// A batch of text records from `base_offset` on.

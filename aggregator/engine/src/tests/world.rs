@@ -8,13 +8,14 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::{
     DeadLetterRecord, LateRecord, Merger, MergerConfig, Outputs, ResultRecord,
 };
 use crate::engine::snapshot::tests::state;
-use crate::tests::text_job::{FUNCTIONS, TextJob, batch, parse};
+use crate::tests::text_job::{FUNCTIONS, TextJob, batch, group_bytes, parse, result_text};
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::partial::PartialBatch;
@@ -127,16 +128,16 @@ pub fn source_log() -> impl Strategy<Value = SourceLog> {
     })
 }
 
-pub struct World<J: Job = TextJob> {
-    pub job: Arc<J>,
+pub struct World {
+    pub job: Arc<Plan>,
     pub sources: Vec<SourceLog>,
     /// How many batches of each source have arrived.
     pub arrived: Vec<usize>,
-    pub internals: Vec<InternalPartition<J>>,
-    pub combiner: Combiner<J>,
+    pub internals: Vec<InternalPartition>,
+    pub combiner: Combiner<Plan>,
     pub combiner_id: i32,
     /// The combiner of the broker that is inactive at the moment.
-    pub other_combiner: Option<Combiner<J>>,
+    pub other_combiner: Option<Combiner<Plan>>,
     pub sent: Vec<PartialBatch>,
     pub now_ms: i64,
     /// The event time of the record that ends each source.
@@ -146,9 +147,9 @@ pub struct World<J: Job = TextJob> {
     pub batch: fn(i64, &[&str]) -> Bytes,
 }
 
-pub struct InternalPartition<J: Job = TextJob> {
+pub struct InternalPartition {
     pub log: Vec<Vec<Bytes>>,
-    pub merger: Merger<J>,
+    pub merger: Merger<Plan>,
     pub applied: usize,
     pub saved: Saved,
     /// The snapshot that is being written.
@@ -166,8 +167,8 @@ pub struct Saved {
     pub snapshots: Vec<Vec<Bytes>>,
 }
 
-impl<J: Job> InternalPartition<J> {
-    pub fn new(job: &Arc<J>, index: usize, sources: usize) -> InternalPartition<J> {
+impl InternalPartition {
+    pub fn new(job: &Arc<Plan>, index: usize, sources: usize) -> InternalPartition {
         InternalPartition {
             log: Vec::new(),
             merger: Merger::new(job.clone(), index as i32, sources as i32, CONFIG),
@@ -259,7 +260,7 @@ impl<J: Job> InternalPartition<J> {
 
     /// Restores the merger from its complete snapshots. Its state must be that of a merger that has
     /// applied the same batches.
-    pub fn crash(&mut self, job: &Arc<J>, index: usize, sources: usize) {
+    pub fn crash(&mut self, job: &Arc<Plan>, index: usize, sources: usize) {
         self.saving = None;
         let new = || {
             let config = CONFIG;
@@ -291,14 +292,14 @@ impl<J: Job> InternalPartition<J> {
     }
 }
 
-impl<J: Job> World<J> {
+impl World {
     pub fn over(
-        job: J,
+        job: impl Into<Arc<Plan>>,
         sources: Vec<SourceLog>,
         internals: usize,
         batch: fn(i64, &[&str]) -> Bytes,
-    ) -> World<J> {
-        let job = Arc::new(job);
+    ) -> World {
+        let job: Arc<Plan> = job.into();
         let combiner = Combiner::new(
             job.clone(),
             CombinerConfig::new(internals as i32, sources.len() as i32),
@@ -330,7 +331,7 @@ impl<J: Job> World<J> {
     }
 
     /// Makes a combiner that knows what the mergers have.
-    pub fn new_combiner(&mut self) -> Combiner<J> {
+    pub fn new_combiner(&mut self) -> Combiner<Plan> {
         let config = CombinerConfig {
             combiner_id: self.combiner_id,
             ..CombinerConfig::new(self.internals.len() as i32, self.sources.len() as i32)
@@ -542,13 +543,13 @@ impl<J: Job> World<J> {
 
 impl World {
     pub fn new(job: TextJob, sources: Vec<SourceLog>, internals: usize) -> World {
-        World::over(job, sources, internals, batch)
+        World::over(job.plan(), sources, internals, batch)
     }
 
     /// Ends every source with a record that closes all windows, and runs everything to its end.
     pub fn finish(&mut self) {
         let last = format!("{},-,", self.end_ms);
-        self.finish_with(&last, self.end_ms - 1 - self.job.bound_ms);
+        self.finish_with(&last, self.end_ms - 1 - self.job.max_out_of_orderness_ms);
     }
 
     /// Every record with its source and offset.
@@ -595,16 +596,16 @@ impl World {
 
     /// The last result of each key: its revision, and its text without that. Revisions must be
     /// numbered without gaps.
-    pub fn last_results(&self) -> BTreeMap<Bytes, (usize, Bytes)> {
-        let mut last: BTreeMap<Bytes, (usize, Bytes)> = BTreeMap::new();
+    pub fn last_results(&self) -> BTreeMap<Bytes, (usize, String)> {
+        let mut last: BTreeMap<Bytes, (usize, String)> = BTreeMap::new();
         for result in self.internals.iter().flat_map(|internal| &internal.results) {
             let value = result.value.clone().expect("nothing is taken back");
-            let text = std::str::from_utf8(&value).unwrap();
+            let text = result_text(&value);
             let (text, revision) = match text.split_once(" revision ") {
                 Some((text, revision)) => (text, revision.parse().unwrap()),
-                None => (text, 0),
+                None => (&*text, 0),
             };
-            let text = Bytes::copy_from_slice(text.as_bytes());
+            let text = text.to_owned();
             let before = last.insert(result.key.clone().unwrap(), (revision, text));
             let expected = before.as_ref().map_or(0, |(revision, _)| revision + 1);
             assert_eq!(revision, expected, "{result:?} after {before:?}");
@@ -613,18 +614,15 @@ impl World {
     }
 
     /// The last result of each key without its revision. Results that were taken back are left out.
-    pub fn final_results(&self) -> BTreeMap<Bytes, Bytes> {
+    pub fn final_results(&self) -> BTreeMap<Bytes, String> {
         let mut last = BTreeMap::new();
         for result in self.internals.iter().flat_map(|internal| &internal.results) {
             let before = match &result.value {
                 None => last.remove(result.key.as_ref().unwrap()),
                 Some(value) => {
-                    let text = std::str::from_utf8(value).unwrap();
+                    let text = result_text(value);
                     let text = text.split(" revision ").next().unwrap();
-                    last.insert(
-                        result.key.clone().unwrap(),
-                        Bytes::copy_from_slice(text.as_bytes()),
-                    )
+                    last.insert(result.key.clone().unwrap(), text.to_owned())
                 }
             };
             assert!(
@@ -637,7 +635,7 @@ impl World {
 
     /// Takes the records of the only source one after the other, each into all of its windows that
     /// are not over yet. Returns the results by key, and the late records.
-    pub fn results_one_by_one(&self) -> (BTreeMap<Bytes, Bytes>, BTreeSet<(i32, i64)>) {
+    pub fn results_one_by_one(&self) -> (BTreeMap<Bytes, String>, BTreeSet<(i32, i64)>) {
         let mut watermark = SourceWatermark::NEW;
         let mut late = BTreeSet::new();
         let mut groups: BTreeMap<(Window, &str), Vec<Accumulator>> = BTreeMap::new();
@@ -646,12 +644,12 @@ impl World {
                 continue;
             };
             let late_at = self.job.late_at(watermark.watermark);
-            watermark.observe(time, self.job.bound_ms);
-            let Some(pane) = self.job.windows.pane_at(time).filter(|_| group != "-") else {
+            watermark.observe(time, self.job.max_out_of_orderness_ms);
+            let Some(pane) = self.job.window.pane_at(time).filter(|_| group != "-") else {
                 continue;
             };
             let amount = amount.map_or(Value::Null, Value::from_decimal);
-            if let WindowAssigner::Session(_) = self.job.windows {
+            if let WindowAssigner::Session(_) = self.job.window {
                 let mut session = pane.span;
                 let mut accumulators = Vec::from(FUNCTIONS.map(Accumulator::new));
                 accumulators.iter_mut().for_each(|each| each.add(&amount));
@@ -688,20 +686,24 @@ impl World {
                         accumulators.or_insert_with(|| FUNCTIONS.map(Accumulator::new).into());
                     accumulators.iter_mut().for_each(|each| each.add(&amount));
                 }
-                window = self.job.windows.first_ending_after(&pane, open.end());
+                window = self.job.window.first_ending_after(&pane, open.end());
             }
             if !counts {
                 late.insert(place);
             }
         }
-        let results = groups.into_iter().map(|((window, group), accumulators)| {
-            let key = self.job.result_key(group.to_string(), window);
-            let value = self
-                .job
-                .result_value(group.as_bytes(), window, 0, &accumulators);
-            (Bytes::from(key), Bytes::from(value.unwrap()))
-        });
+        let results = groups
+            .into_iter()
+            .map(|((window, group), accumulators)| self.result(group, window, &accumulators));
         (results.collect(), late)
+    }
+
+    /// The key and the text of a result.
+    fn result(&self, group: &str, window: Window, accumulators: &[Accumulator]) -> (Bytes, String) {
+        let group = group_bytes(group);
+        let key = self.job.result_key(self.job.group_key(&group), window);
+        let value = self.job.result_value(&group, window, 0, accumulators);
+        (key.into(), result_text(&value.unwrap()))
     }
 
     pub fn check_against_recomputation(&self) {
@@ -722,7 +724,7 @@ impl World {
                     assert!(self.job.max_ahead_ms < i64::MAX && bad.insert(place));
                 }
                 Some((time, group, amount)) => {
-                    let window = self.job.windows.pane_at(time).unwrap().span;
+                    let window = self.job.window.pane_at(time).unwrap().span;
                     let (records, accumulators) = expected
                         .entry((window, group.to_owned()))
                         .or_insert_with(|| (0, FUNCTIONS.map(Accumulator::new).into()));
@@ -736,12 +738,9 @@ impl World {
         }
         let mut found = self.last_results();
         for ((window, group), (records, accumulators)) in expected {
-            let key = self.job.result_key(group.clone(), window);
-            let value = self
-                .job
-                .result_value(group.as_bytes(), window, 0, &accumulators);
+            let (key, value) = self.result(&group, window, &accumulators);
             let (revision, last) = found.remove(&key[..]).expect("a result");
-            assert_eq!(last, value.unwrap());
+            assert_eq!(last, value);
             assert!(revision < records, "{last:?} was reported without need");
         }
         assert_eq!(found, BTreeMap::new());

@@ -130,11 +130,10 @@ fn decode_batch<'a>(values: &[&'a [u8]]) -> Result<(PartialHeader, Vec<Partial<'
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
+    use crate::compiled::plan::Plan;
     use crate::engine::merge::MergerConfig;
-    use crate::tests::text_job::{FUNCTIONS, TextJob};
+    use crate::tests::text_job::{FUNCTIONS, TextJob, group_bytes};
     use crate::types::codec::{put_bytes, put_signed, put_unsigned, put_written};
     use crate::windowing::accumulator::{Accumulator, encode_all};
     use crate::windowing::partial::{Cover, put_cover, put_window};
@@ -165,7 +164,7 @@ mod tests {
 
     fn with_row(mut out: Vec<u8>, start: i64, group: &str) -> Vec<u8> {
         put_window(&mut out, Window::new(start, start + 10).unwrap());
-        put_bytes(&mut out, group.as_bytes());
+        put_bytes(&mut out, &group_bytes(group));
         put_written(&mut out, |out| {
             encode_all(&FUNCTIONS.map(Accumulator::new), out)
         });
@@ -180,11 +179,11 @@ mod tests {
         [with_row(out, start, "late"), vec![0; 6]].concat()
     }
 
-    fn merger() -> Merger<TextJob> {
-        Merger::new(Arc::new(TextJob::new(10, 0)), 0, 2, MergerConfig::default())
+    fn merger() -> Merger<Plan> {
+        Merger::new(TextJob::new(10, 0).plan(), 0, 2, MergerConfig::default())
     }
 
-    fn apply(merger: &mut Merger<TextJob>, records: &[Vec<u8>]) -> Outputs {
+    fn apply(merger: &mut Merger<Plan>, records: &[Vec<u8>]) -> Outputs {
         let values: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
         let offset = merger.next_offset();
         merger.apply(offset, offset + 1, &values).unwrap()

@@ -2,7 +2,8 @@
 //! guarantee together.
 
 use super::*;
-use crate::tests::text_job::{FUNCTIONS, TextJob};
+use crate::compiled::plan::Plan;
+use crate::tests::text_job::{FUNCTIONS, TextJob, group_bytes, result_text};
 use crate::types::levels::Levels;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
@@ -12,14 +13,14 @@ use crate::windowing::partial::{
 };
 
 struct Log {
-    merger: Merger<TextJob>,
+    merger: Merger<Plan>,
     next_offset: i64,
 }
 
 impl Log {
     fn new(source_partitions: i32) -> Log {
         let merger = Merger::new(
-            Arc::new(TextJob::new(10, 0)),
+            TextJob::new(10, 0).plan(),
             0,
             source_partitions,
             MergerConfig::default(),
@@ -89,10 +90,15 @@ impl Builder {
     }
 
     fn row(mut self, start: i64, group: &str, values: &[i64]) -> Builder {
-        self.0
-            .add_row(RowTime::First, 0, window(start), group.as_bytes(), |out| {
+        self.0.add_row(
+            RowTime::First,
+            0,
+            window(start),
+            &group_bytes(group),
+            |out| {
                 amounts(values, out);
-            });
+            },
+        );
         self
     }
 
@@ -110,7 +116,7 @@ impl Builder {
             0,
             start,
             window(start),
-            group.as_bytes(),
+            &group_bytes(group),
             |out| amounts(&[1], out),
             &record,
         );
@@ -164,11 +170,11 @@ impl Builder {
     }
 }
 
-fn texts(outputs: &Outputs) -> Vec<&str> {
+fn texts(outputs: &Outputs) -> Vec<String> {
     outputs
         .results
         .iter()
-        .map(|result| std::str::from_utf8(result.value.as_deref().unwrap_or(b"-")).unwrap())
+        .map(|result| result.value.as_deref().map_or("-".to_owned(), result_text))
         .collect()
 }
 
@@ -513,15 +519,16 @@ fn a_window_that_is_over_by_the_clock_is_reported_and_stays_open() {
 #[test]
 fn a_result_that_the_job_no_longer_wants_is_taken_back() {
     let mut log = Log::new(1);
-    log.merger.job = Arc::new(TextJob {
-        unwanted_count: 2,
+    log.merger.job = TextJob {
+        fields: "having: n <> 2",
         ..TextJob::new(10, 0)
-    });
+    }
+    .plan();
     let mut seen = Vec::new();
     for offset in 0..4 {
         let row = batch().row(0, "a", &[1]).report_to(9);
         let outputs = log.append(row.covers(&[cover(0, offset, offset + 1, 5)]));
-        seen.extend(texts(&outputs).into_iter().map(str::to_owned));
+        seen.extend(texts(&outputs));
     }
     assert_eq!(
         seen,
@@ -537,10 +544,11 @@ fn a_result_that_the_job_no_longer_wants_is_taken_back() {
 #[test]
 fn a_late_row_refines_the_result_until_the_allowed_lateness_is_over() {
     let mut log = Log::new(1);
-    log.merger.job = Arc::new(TextJob {
+    log.merger.job = TextJob {
         allowed_lateness_ms: 20,
         ..TextJob::new(10, 0)
-    });
+    }
+    .plan();
     let row = |values: &[i64]| batch().row(0, "a", values);
     let outputs = log.append(row(&[1]).covers(&[cover(0, 0, 1, 15)]));
     assert_eq!(texts(&outputs), ["0..10 a: 1 1 1 1 1"]);
@@ -560,7 +568,7 @@ fn a_group_with_five_aggregates_takes_less_than_100_bytes_beside_its_name() {
     // Within a real window of a minute.
     let pane = Window::new(1_767_225_600_000, 1_767_225_660_000).unwrap();
     let mut log = Log::new(1);
-    let job = Arc::new(TextJob::new(60_000, 0));
+    let job = TextJob::new(60_000, 0).plan();
     log.merger = Merger::new(job, 0, 1, MergerConfig::default());
     for offset in 0..5 {
         let mut rows = batch();
@@ -569,12 +577,12 @@ fn a_group_with_five_aggregates_takes_less_than_100_bytes_beside_its_name() {
             let amount = 100 * offset + group as i64;
             let row = |out: &mut Vec<u8>| amounts(&[amount, 9999], out);
             rows.0
-                .add_row(RowTime::First, 0, pane, name.as_bytes(), row);
+                .add_row(RowTime::First, 0, pane, &group_bytes(&name), row);
         }
         log.append(rows.covers(&[cover(0, offset, offset + 1, pane.start())]));
     }
     let size = log.merger.state_size();
     assert_eq!(size.groups, GROUPS);
-    let bytes = size.bytes / GROUPS - "shop-000".len();
+    let bytes = size.bytes / GROUPS - group_bytes("shop-000").len();
     assert!((60..100).contains(&bytes), "{bytes} bytes");
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::tests::text_job::{TextJob, batch};
 
-fn merger(groups: usize) -> Merger<TextJob> {
-    let job = Arc::new(TextJob::new(10, 0));
+fn merger(groups: usize) -> Merger<Plan> {
+    let job = TextJob::new(10, 0).plan();
     let mut combiner = Combiner::new(job.clone(), CombinerConfig::new(1, 1));
     combiner.assign_source(0, 1, 0, 0);
     let values: Vec<String> = (0..groups)
@@ -45,8 +46,8 @@ pub fn state<J: Job>(merger: &mut Merger<J>) -> BTreeSet<Vec<u8>> {
     items
 }
 
-fn restore(chunks: Vec<Bytes>) -> Result<Merger<TextJob>, SnapshotError> {
-    let job = Arc::new(TextJob::new(10, 0));
+fn restore(chunks: Vec<Bytes>) -> Result<Merger<Plan>, SnapshotError> {
+    let job = TextJob::new(10, 0).plan();
     Merger::restore(job, 0, MergerConfig::default(), [chunks])
 }
 
@@ -78,7 +79,7 @@ fn a_restored_merger_is_the_one_that_was_saved() {
 
 #[test]
 fn an_empty_merger_can_be_saved() {
-    let mut empty = Merger::new(Arc::new(TextJob::new(10, 0)), 0, 3, MergerConfig::default());
+    let mut empty = Merger::new(TextJob::new(10, 0).plan(), 0, 3, MergerConfig::default());
     let chunks = snapshot(&mut empty, Extent::Everything);
     assert_eq!(restore(chunks).unwrap().source_partition_count, 3);
 }
@@ -110,7 +111,7 @@ fn missing_swapped_and_damaged_chunks_are_refused() {
         Err(SnapshotError::Truncated { number: 0 })
     ));
     let other = Merger::restore(
-        Arc::new(TextJob::new(10, 0)),
+        TextJob::new(10, 0).plan(),
         1,
         MergerConfig::default(),
         [chunks],

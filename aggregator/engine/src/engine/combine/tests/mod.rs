@@ -5,21 +5,24 @@ mod idleness;
 
 use std::borrow::Cow;
 
+use streamgauge_protocol::batch::BatchBuilder;
+
 use super::due::Due;
 use super::*;
-use crate::tests::text_job::{TextJob, batch};
+use crate::compiled::plan::Plan;
+use crate::tests::text_job::{MALFORMED, TextJob, batch, group_name};
 use crate::windowing::accumulator::row::Place;
 use crate::windowing::partial::{LateCandidate, Partial, RowTime, decode_header, decode_partial};
 
 const FIRST_FLUSH_MS: i64 = 1_000_000;
 
-fn combiner(internal_partitions: i32, sources: &[i32]) -> Combiner<TextJob> {
+fn combiner(internal_partitions: i32, sources: &[i32]) -> Combiner<Plan> {
     combiner_of(TextJob::new(10, 0), internal_partitions, sources)
 }
 
-fn combiner_of(job: TextJob, internal_partitions: i32, sources: &[i32]) -> Combiner<TextJob> {
+fn combiner_of(job: TextJob, internal_partitions: i32, sources: &[i32]) -> Combiner<Plan> {
     let mut combiner = Combiner::new(
-        Arc::new(job),
+        job.plan(),
         CombinerConfig::new(internal_partitions, sources.len() as i32),
     );
     for source in sources {
@@ -28,7 +31,7 @@ fn combiner_of(job: TextJob, internal_partitions: i32, sources: &[i32]) -> Combi
     combiner
 }
 
-fn add(combiner: &mut Combiner<TextJob>, source: i32, values: &[&str]) {
+fn add(combiner: &mut Combiner<Plan>, source: i32, values: &[&str]) {
     let base_offset = combiner.next_offset(source).unwrap();
     let added = combiner
         .add_batch(source, &batch(base_offset, values), 0)
@@ -68,7 +71,7 @@ fn describe(batches: &[PartialBatch]) -> Vec<String> {
                         RowTime::First => String::new(),
                         RowTime::At(time) => format!(" at {time}"),
                     };
-                    let group = std::str::from_utf8(row.group).unwrap();
+                    let group = group_name(row.group);
                     format!("{}/{group}{at}", row.pane.start())
                 })),
                 Partial::LateCandidate(LateCandidate {
@@ -171,14 +174,14 @@ fn filtered_records_move_the_watermark_and_bad_ones_do_not() {
     assert_eq!(combiner.watermark(), 99);
     assert_eq!(
         describe(&combiner.flush(FIRST_FLUSH_MS)),
-        ["0: 0..2 @ 99", "bad 1 malformed"]
+        ["0: 0..2 @ 99", &format!("bad 1 {MALFORMED}")]
     );
     let counters = combiner.counters();
     assert_eq!(
         (
             counters.records_in,
             counters.filtered,
-            counters.bad["malformed"].count
+            counters.bad[MALFORMED].count
         ),
         (2, 1, 1)
     );
@@ -186,6 +189,23 @@ fn filtered_records_move_the_watermark_and_bad_ones_do_not() {
 
 #[test]
 fn an_event_time_without_a_window_is_a_bad_record() {
+    let job = TextJob {
+        has_record_time: true,
+        ..TextJob::new(10, 0)
+    };
+    let mut combiner = combiner_of(job, 1, &[0]);
+    for (offset, time) in [(0, i64::MAX), (1, i64::MAX / 4)] {
+        let batch = BatchBuilder::new().base_offset(offset);
+        let batch = batch.record(time, None, Some(b"1,a,1")).build().unwrap();
+        combiner.add_batch(0, &batch, 0).unwrap();
+    }
+    assert_eq!(combiner.watermark(), WATERMARK_MIN);
+    let bad = &combiner.counters().bad["event time out of range"];
+    assert_eq!(bad.count, 2);
+}
+
+#[test]
+fn a_time_field_that_no_timestamp_holds_is_a_bad_record() {
     let mut combiner = combiner(1, &[0]);
     add(
         &mut combiner,
@@ -193,8 +213,8 @@ fn an_event_time_without_a_window_is_a_bad_record() {
         &[&format!("{},a,1", i64::MAX), &format!("{},a,1", i64::MIN)],
     );
     assert_eq!(combiner.watermark(), WATERMARK_MIN);
-    let bad = &combiner.counters().bad["event time out of range"];
-    assert_eq!(bad.count, 2);
+    let bad = combiner.counters().bad.values();
+    assert_eq!(bad.map(|it| it.count).sum::<u64>(), 2);
 }
 
 #[test]
@@ -330,7 +350,7 @@ fn a_full_combiner_stops_within_a_batch_and_goes_on_after_a_flush() {
         pending_bytes_max: 1,
         ..CombinerConfig::new(1, 1)
     };
-    let mut combiner = Combiner::new(Arc::new(TextJob::new(10, 0)), config);
+    let mut combiner = Combiner::new(TextJob::new(10, 0).plan(), config);
     combiner.assign_source(0, 1, 0, 0);
     let bytes = batch(0, &["1,a,1", "2,a,1"]);
     assert_eq!(
@@ -390,7 +410,7 @@ fn what_an_internal_partition_has_is_skipped_for_it_alone() {
     assert_eq!(batches.len(), 2, "the groups spread over both partitions");
 
     // Internal partition 1 got its batch, 0 did not.
-    let mut second = Combiner::new(Arc::new(job), CombinerConfig::new(2, 1));
+    let mut second = Combiner::new(job.plan(), CombinerConfig::new(2, 1));
     let state = SourceWatermark {
         watermark: 3,
         idle: false,
@@ -413,7 +433,7 @@ fn what_an_internal_partition_has_is_skipped_for_it_alone() {
 #[test]
 fn a_source_that_merge_may_not_wait_for_travels_whole_until_it_is_confirmed() {
     // Another combiner handles partition 1.
-    let mut combiner = Combiner::new(Arc::new(TextJob::new(10, 0)), CombinerConfig::new(1, 2));
+    let mut combiner = Combiner::new(TextJob::new(10, 0).plan(), CombinerConfig::new(1, 2));
     combiner.assign_source(0, 1, 0, 0);
     add(&mut combiner, 0, &["1,a,1"]);
     assert_eq!(
@@ -450,7 +470,7 @@ fn a_new_combiner_goes_on_from_the_watermarks_that_merge_knows() {
         state: SourceWatermark { watermark, idle },
         combiner_id: 0,
     };
-    let mut combiner = Combiner::new(Arc::new(TextJob::new(10, 0)), CombinerConfig::new(1, 2));
+    let mut combiner = Combiner::new(TextJob::new(10, 0).plan(), CombinerConfig::new(1, 2));
     combiner
         .set_internal_state(0, [(0, cover(70, false)), (1, cover(30, true))], 70, [])
         .unwrap();
@@ -476,7 +496,7 @@ fn a_new_combiner_goes_on_from_the_watermarks_that_merge_knows() {
 
 #[test]
 fn a_partition_that_is_assigned_later_is_waited_for() {
-    let mut combiner = Combiner::new(Arc::new(TextJob::new(10, 0)), CombinerConfig::new(1, 1));
+    let mut combiner = Combiner::new(TextJob::new(10, 0).plan(), CombinerConfig::new(1, 1));
     combiner.assign_source(0, 1, 0, 0);
     add(&mut combiner, 0, &["100,a,1"]);
     combiner.set_source_partition_count(2);
@@ -510,7 +530,7 @@ fn the_latest_bad_record_of_a_reason_is_kept_as_an_example_with_the_start_of_its
     add(&mut combiner, 0, &["what?"]);
     let long = "?".repeat(BAD_VALUE_BYTES_MAX + 1);
     add(&mut combiner, 3, &["100,a,1", &long]);
-    let bad = &combiner.counters().bad["malformed"];
+    let bad = &combiner.counters().bad[MALFORMED];
     assert_eq!(bad.count, 2);
     assert_eq!((bad.latest.source_partition, bad.latest.offset), (3, 1));
     assert_eq!(bad.latest.value, &long.as_bytes()[..BAD_VALUE_BYTES_MAX]);
