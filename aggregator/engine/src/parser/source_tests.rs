@@ -322,30 +322,3 @@ fn characters_that_are_hard_to_see_are_named() {
     check_refused(&JOB.replace("at }", "@timestamp }"), "'`@timestamp`'");
     check_refused(&JOB.replace("at }", "at, format: %F }"), "% needs quotes");
 }
-
-#[test]
-fn text_formats_and_functions_of_level_32_require_it() {
-    let yaml = |format: &str, column: &str| {
-        format!("topic: t\nfrom: {{ topic: s, format: {format} }}\nselect: {{ c: '{column}' }}")
-    };
-    let sql = |options: &str| {
-        format!("topic: t\nsql: CREATE TABLE s (a STRING) WITH ({options}); SELECT a FROM s")
-    };
-    let unused = "'format' = 'json'); CREATE TABLE u (a STRING) WITH ('regex.pattern' = 'a'";
-    for (text, level) in [
-        (yaml("syslog", "app"), 32),
-        (yaml("cri", "stream"), 32),
-        (yaml("{ regex: '(?<a>.)' }", "a"), 32),
-        (yaml("{ csv: [skip: 1, a] }", "a"), 32),
-        (yaml("{ csv: [skip, a] }", "a"), 30),
-        (yaml("json", "a & 1"), 32),
-        (yaml("json", "is_ipv4(a)"), 32),
-        (sql("'format' = 'logfmt'"), 32),
-        (sql("'format' = 'csv', 'csv.skip-rest' = 'true'"), 32),
-        (sql("'format' = 'csv'"), 31),
-        (sql(unused), 32),
-    ] {
-        let job = Declaration::parse_all(&text, "f").unwrap().remove(0);
-        assert_eq!(job.required_level(), level, "{text}");
-    }
-}

@@ -14,7 +14,7 @@ pub(crate) trait Canonical {
 }
 
 /// Implements [`Canonical`] by the listed fields or variants, or by `Debug`. A variant's field is
-/// left out if its name begins with `_`.
+/// left out if its name begins with `_`. Match arms for other variants may follow a semicolon.
 macro_rules! canonical {
     (struct $type:ty { $($field:tt),* $(,)? }) => {
         impl $crate::types::canonical::Canonical for $type {
@@ -25,6 +25,7 @@ macro_rules! canonical {
     };
     (enum $type:ty {
         $($variant:ident $(($($item:ident),*))? $({ $($field:ident),* })?),* $(,)?
+        $(; $($other:pat => $text:expr,)*)?
     }) => {
         impl $crate::types::canonical::Canonical for $type {
             fn canonical(&self) -> String {
@@ -34,6 +35,7 @@ macro_rules! canonical {
                         $(+ &$crate::types::canonical::tuple(&[$((stringify!($item), $item)),*]))?
                         $(+ &$crate::types::canonical::record(&[$((stringify!($field), $field)),*]))?
                     })*
+                    $($($other => $text,)*)?
                 }
             }
         }

@@ -118,6 +118,11 @@ pub fn grouped(number: u64) -> String {
     }
 }
 
+/// Why the legacy planner refuses a construct. No release has stored a job that has both.
+pub(crate) fn not_in_legacy_state(construct: &str) -> String {
+    format!("{construct} has no place in the state of the legacy planner")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -387,14 +387,6 @@ mod tests {
     }
 
     #[test]
-    fn the_effects_of_types_are_collected_also_for_a_text_that_was_parsed_before() {
-        let text = "topic: t\nsql: CREATE TABLE s (n INT); SELECT n / 2 AS half FROM s\n";
-        parse(text).unwrap();
-        let typing = Plan::compile(&parse(text).unwrap()).unwrap().typing;
-        assert!(typing.differs_from(&Default::default()));
-    }
-
-    #[test]
     fn a_good_declaration_is_taken() {
         assert_eq!(check("t", None, Some(TEXT), 2), Ok(()));
         assert_eq!(check("t", None, Some(" "), 2), Ok(()));

@@ -22,8 +22,6 @@ pub(super) struct Columns {
     /// The first column that is neither of the window nor of the group.
     first_value: usize,
     projection: Projection,
-    /// The planner of the rules, which may differ from their source's.
-    pub has_legacy_planner: bool,
     compilation: Compilation,
     /// See [`Plan::has_simultaneous_rows`].
     pub has_simultaneous_rows: bool,
@@ -45,7 +43,7 @@ const WINDOW_TIME: usize = 2;
 
 impl Columns {
     /// The columns of the results that a plan makes.
-    pub fn of(source: &Plan, has_legacy_planner: bool, compilation: Compilation) -> Columns {
+    pub fn of(source: &Plan, compilation: Compilation) -> Columns {
         let column = |name: &str, static_type| Column {
             name: name.to_string(),
             static_type,
@@ -91,7 +89,6 @@ impl Columns {
             columns,
             first_value,
             projection,
-            has_legacy_planner,
             compilation,
             has_simultaneous_rows: source.has_simultaneous_rows(),
         }
@@ -110,8 +107,7 @@ impl Columns {
                 aggregate: None,
             })
             .collect();
-        let (expression, used) =
-            compile_rule(text, &names, self.has_legacy_planner, &self.compilation)?;
+        let (expression, used) = compile_rule(text, &names, &self.compilation)?;
         let reads_window = used.iter().any(|slot| *slot <= WINDOW_TIME);
         Ok((expression, reads_window))
     }

@@ -120,11 +120,7 @@ impl Rules {
             let place = place.unwrap_or_default();
             return Err(vec![declaration.diagnostic(&place, "from.topic", reason)]);
         }
-        let columns = Columns::of(
-            source,
-            declaration.has_legacy_planner(),
-            compilation.clone(),
-        );
+        let columns = Columns::of(source, compilation.clone());
         let silence = match (&source.window, &source.results.having) {
             _ if source.writes_table() => Silence::Unchanged,
             _ if source.has_irregular_rows() => Silence::BetweenRows,
@@ -299,15 +295,10 @@ impl Rules {
     /// True if both say the same of all results, although their texts for people may differ.
     fn judge_like(&self, other: &Rules) -> bool {
         let mut pairs = self.rules.iter().zip(&other.rules);
-        // The planners compile one text to different trees. A job moves only if they agree.
-        let is_same = match self.columns.has_legacy_planner == other.columns.has_legacy_planner {
-            true => Expression::is_same,
-            false => |own: &Expression, other: &Expression| own.text() == other.text(),
-        };
         self.windows == other.windows
             && self.source.state_text() == other.source.state_text()
             && self.rules.len() == other.rules.len()
-            && pairs.all(|(rule, other)| rule.judges_like(other, is_same))
+            && pairs.all(|(rule, other)| rule.judges_like(other))
     }
 
     /// How long a result has an influence on what is said of later ones.
@@ -455,6 +446,8 @@ pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
 
 #[cfg(test)]
 mod annotation_tests;
+#[cfg(test)]
+mod expression_tests;
 #[cfg(test)]
 mod series;
 #[cfg(test)]

@@ -58,10 +58,9 @@ enum Condition {
 }
 
 /// Says whether two expressions always give the same value.
-type IsSame = fn(&Expression, &Expression) -> bool;
 
 impl Condition {
-    fn is_same(&self, other: &Condition, is_same: IsSame) -> bool {
+    fn is_same(&self, other: &Condition) -> bool {
         match (self, other) {
             (
                 Condition::Threshold { holds, recovery },
@@ -70,9 +69,9 @@ impl Condition {
                     recovery: other_recovery,
                 },
             ) => {
-                is_same(holds, other_holds)
+                holds.is_same(other_holds)
                     && match (recovery, other_recovery) {
-                        (Some(recovery), Some(other)) => is_same(recovery, other),
+                        (Some(recovery), Some(other)) => recovery.is_same(other),
                         (recovery, other) => recovery.is_none() && other.is_none(),
                     }
             }
@@ -412,9 +411,9 @@ impl Rule {
     }
 
     /// True if both rules always lead to the same states of the same alerts.
-    pub(super) fn judges_like(&self, other: &Rule, is_same: IsSame) -> bool {
+    pub(super) fn judges_like(&self, other: &Rule) -> bool {
         self.is_same_alert(other)
-            && self.condition.is_same(&other.condition, is_same)
+            && self.condition.is_same(&other.condition)
             && self.no_data == other.no_data
             && self.patience == other.patience
     }

@@ -84,7 +84,6 @@ impl Plan {
             tree: None,
             stages: None,
             series: None,
-            typing: compilation.typing(),
             wording: Default::default(),
             is_table: false,
             omitted_bounds: Vec::new(),

@@ -69,7 +69,7 @@ impl ColumnType {
             Node::Cast(_, CastTarget::String | CastTarget::Varchar(_) | CastTarget::Char(_), _) => {
                 ColumnType::String
             }
-            Node::Cast(_, CastTarget::Boolean | CastTarget::Truth, _)
+            Node::Cast(_, CastTarget::Truth, _)
             | Node::Compare(..)
             | Node::And(_)
             | Node::Or(_)

@@ -17,6 +17,7 @@ mod bounded;
 #[path = "../../legacy/chain/plan.rs"]
 mod chain;
 mod columns;
+mod corrected;
 mod counters;
 mod folding;
 mod formats;
@@ -49,7 +50,6 @@ use crate::formats::format::{Csv, Format};
 use crate::formats::source::Source;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey};
 use crate::query::expression::Expression;
-use crate::types::compilation::Typing;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
@@ -120,7 +120,6 @@ pub struct Plan {
     /// See [`Plan::is_series_view`].
     pub(crate) series: Option<Arc<SeriesView>>,
     pub(crate) wording: Wording,
-    pub(crate) typing: Typing,
     is_table: bool,
     /// The bounds of their windows that results have only in their keys.
     pub(crate) omitted_bounds: Vec<&'static str>,
@@ -201,7 +200,6 @@ impl Plan {
             tree: None,
             stages: None,
             series: None,
-            typing: Typing::default(),
             wording: declaration.wording.clone(),
             is_table,
             omitted_bounds: Vec::new(),

@@ -76,8 +76,8 @@ impl ResultColumns {
                 error,
             )
         };
-        let has_legacy_planner = inner.projection.naming.has_legacy_planner;
-        let types = declared_types(group_by, aggregates, has_legacy_planner);
+        let is_untyped = inner.projection.naming.is_untyped();
+        let types = declared_types(group_by, aggregates, is_untyped);
         let mut names = names(declaration, group_by, aggregates, &types);
         let first = names.len() - declared.len();
         let order = in_order_of_use(declared, aggregates, &names, inner).map_err(|errors| {
@@ -284,14 +284,14 @@ impl ComputedColumns<'_> {
 fn declared_types<'c>(
     group_by: &'c [GroupColumn],
     aggregates: &[(&'c Aggregate, &String)],
-    has_legacy_planner: bool,
+    is_untyped: bool,
 ) -> BTreeMap<&'c str, DeclaredType> {
     let groups = group_by.iter();
     let groups = groups.map(|group| (&*group.name, group.expression.declared_type()));
     let aggregates = aggregates.iter().map(|(it, _)| {
         (
             &*it.name,
-            DeclaredType::of_aggregate(it.function, it.argument.as_ref(), has_legacy_planner),
+            DeclaredType::of_aggregate(it.function, it.argument.as_ref(), is_untyped),
         )
     });
     groups.chain(aggregates).collect()

@@ -41,7 +41,6 @@ impl Plan {
         Ok(match optimized {
             Some(optimized) => Plan {
                 avro: written.avro,
-                typing: written.typing,
                 ..optimized
             },
             None => written,
@@ -70,7 +69,6 @@ impl Plan {
         };
         let texts = aggregation.as_ref().map(|it| it.aggregate_texts.clone());
         let mut plan = Plan::new(declaration, aggregation, Projection::default(), schemas)?;
-        plan.typing = compilation.typing();
         let is_lone = tree.is_lone_aggregate();
         if let (true, [input], [scan]) = (is_lone, &tree.inputs[..], &tree.scans[..]) {
             (plan.decoder, plan.predicate) = (input.decoder.clone(), scan.filter.clone());

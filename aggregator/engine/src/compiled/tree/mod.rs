@@ -312,6 +312,15 @@ pub(crate) struct Match {
     pub paths: Vec<Vec<PathStep>>,
 }
 
+impl Kind {
+    pub(crate) fn is_stateless(&self) -> bool {
+        matches!(
+            self,
+            Kind::Calc(_) | Kind::Unnest(_) | Kind::Windows(_) | Kind::Sink { .. }
+        )
+    }
+}
+
 impl Rank {
     /// True for a first-row deduplication without a TTL, which need not see the rows that lose.
     pub(crate) fn keeps_first_for_ever(&self) -> bool {
@@ -391,12 +400,7 @@ impl Tree {
 
     /// True if no operator keeps rows.
     pub fn is_stateless(&self) -> bool {
-        self.nodes.iter().all(|node| {
-            matches!(
-                node.kind,
-                Kind::Calc(_) | Kind::Unnest(_) | Kind::Windows(_) | Kind::Sink { .. }
-            )
-        })
+        self.nodes.iter().all(|node| node.kind.is_stateless())
     }
 
     /// How far behind the watermark the interval joins still take a record.

@@ -14,6 +14,7 @@ use crate::query::logical::{
     self, ColumnRef, Distinct, Firing, RankFunction, Relation, Role, WINDOW_COLUMNS,
 };
 use crate::types::declared::DeclaredType;
+use crate::types::message::not_in_legacy_state;
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 
@@ -87,7 +88,7 @@ impl Compiler<'_> {
             windows.map(|window| self.assigner(window, &relation.place, takes_retractions));
         let has_sessions = windows.as_ref().is_some_and(|it| it.is_session());
         if has_sessions && takes_retractions && self.tree.has_legacy_planner {
-            let reason = "a session window over rows that are revised needs metadata.version 32";
+            let reason = not_in_legacy_state("a session window over revised rows");
             self.refuse(&relation.place, "window", reason);
         }
         // A pair is made once for each of its windows, and counts in that one alone.

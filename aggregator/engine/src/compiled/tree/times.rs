@@ -100,7 +100,6 @@ impl Compiler<'_> {
             compiled.map(|it| it.column_type(false)).unwrap_or_default()
         });
         let form = TimeForm::of_mix(&Vec::from_iter(types));
-        let form = form.filter(|_| !self.tree.has_legacy_planner);
         let mut output = |scalar: &Scalar| {
             self.converted(
                 slots,

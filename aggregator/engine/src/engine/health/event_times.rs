@@ -69,7 +69,7 @@ fn truncated_operands<'n>(
     sampled: &dyn Fn(&Node) -> Vec<Value<'static>>,
 ) -> Vec<&'n Node> {
     let comparisons = match node {
-        Node::Compare(_, left, right, _) => vec![[left, right]],
+        Node::Compare(_, left, right) => vec![[left, right]],
         Node::Between {
             value, low, high, ..
         } => vec![[value, low], [value, high]],

@@ -40,7 +40,7 @@ struct Order<'o> {
 pub(super) fn in_node(place: &str, node: &Node, sample: Sampler<'_>) -> Option<Warning> {
     use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
     let operands: Vec<&Node> = match node {
-        Node::Compare(Less | LessOrEqual | Greater | GreaterOrEqual, left, right, _) => {
+        Node::Compare(Less | LessOrEqual | Greater | GreaterOrEqual, left, right) => {
             vec![left, right]
         }
         Node::Between {

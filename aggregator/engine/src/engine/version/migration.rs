@@ -1,12 +1,15 @@
-//! Moves a job from an earlier [planner] to the current one, where that changes no result.
+//! Moves a job from an earlier [planner] to the current one, where its state allows that.
 //!
 //! The sources may have lost the records behind the state, so nothing is computed again. Either
 //! both plans have the same state, or a new version takes over at a cut that no result spans.
+
+use std::collections::BTreeSet;
 
 use super::cut::has_spans;
 use super::{Begin, Version, Versions};
 use crate::compiled::plan::{EventTime, Plan};
 use crate::compiled::tree::Scan;
+use crate::formats::decode::path_text;
 use crate::formats::format::Format;
 use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{ResultKey, Start, legacy, planner};
@@ -14,9 +17,8 @@ use crate::types::diagnostic::shortened;
 use crate::validation::binding::{appended_table, has_patterns};
 use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
 
-const RETYPED: &str = "the current planner types an expression otherwise, which can change results";
-const INFERS_UNITS: &str = "it takes every number that is used as a time for milliseconds, and the \
-                            current planner infers the unit";
+const CORRECTED_KEY: &str = "release 0.1.7 has corrected the value of an expression in its keys, so \
+                             a group from before that upgrade may have two results";
 const MISREADS_FIELD: &str = "it takes a field that has the name of its table for that table, and \
                               so reads other values than the current planner";
 
@@ -72,6 +74,10 @@ impl Migration {
         }
         let compile = |text: &str| compile_skipping_rules(topic, text, find).ok();
         let old = compile(text)?;
+        // This reason comes first, since it is a warning about the results.
+        if old.has_corrected_keys() {
+            return Some(Migration::Impossible(CORRECTED_KEY));
+        }
         let unmarked = planner::unmarked(text);
         let new = compile(&unmarked);
         let has_its_sources =
@@ -92,25 +98,28 @@ impl Migration {
                 "increase and rate now count the steps between windows, and need two readings",
             ));
         }
-        if new.typing.infers_units {
-            return Some(Migration::Impossible(INFERS_UNITS));
-        }
-        // Rules have the same types under both planners.
-        if new.rules.is_none() && new.typing.differs_from(&old.typing) {
-            return Some(Migration::Impossible(RETYPED));
-        }
-        if new.rules.is_none() && new.typing.has_field_of_table_name {
-            return Some(Migration::Impossible(MISREADS_FIELD));
-        }
-        if let Some(reason) = reads_otherwise(&new) {
+        if let Some(reason) = reads_otherwise(&new).filter(|_| !new.is_stateless()) {
             return Some(Migration::Impossible(reason));
         }
         if old.state_text() == new.state_text() {
-            return Some(Migration::InPlace);
+            let is_alike = new.is_stateless() || fields(&new).is_subset(&fields(&old));
+            return Some(match is_alike {
+                true => Migration::InPlace,
+                false => Migration::Impossible(MISREADS_FIELD),
+            });
         }
         let obstacle = obstacle(version, &old).or_else(|| obstacle(version, &new));
         Some(obstacle.map_or(Migration::Cutover, Migration::Impossible))
     }
+}
+
+/// The paths that a plain window or table reads in its records.
+fn fields(plan: &Plan) -> BTreeSet<String> {
+    let paths = (0..).map(|slot| plan.decoder.projection().path(slot));
+    paths
+        .take_while(|path| !path.is_empty())
+        .map(path_text)
+        .collect()
 }
 
 /// Why the current planner can make other rows of the same records.
@@ -246,8 +255,6 @@ mod tests {
         for (text, expected) in [
             (inserted.to_owned(), None),
             (grouped("n / 2"), in_place),
-            (grouped("ARRAY_MAX(a) / 2"), None),
-            (grouped("CAST(f AS STRING)"), None),
             (grouped("t"), in_place),
             (declared(WINDOW), in_place),
             (declared(&sessions), in_place),
@@ -297,64 +304,77 @@ mod tests {
     }
 
     #[test]
-    fn a_job_stays_if_it_may_read_an_epoch_in_another_unit() {
+    fn a_job_with_corrected_values_moves_in_place() {
         let rule = |expr: &str| {
             format!("topic: t\nfrom: {{ topic: results }}\nrules:\n- alert: A\n  expr: {expr}")
         };
         let filter = |condition: &str| declared(&format!("where: {condition}"));
-        let of = |text: &str| migration(&planner::marked(text));
         for text in [
             filter("hour(created) = 3"),
             filter("created > '2026-01-01'"),
+            filter("x > 1").replace("topic: s", "topic: s, format: connect_json"),
             declared(&format!("{WINDOW}having: year(max(created)) > 2000")),
+            declared(&WINDOW.replace("count(*)", "max(hour(created))")),
             rule("timestampdiff(MINUTE, n, window_end) > 5"),
+            typed("id FROM o WHERE CAST(amt > 50 AS STRING) = 'true'"),
+            typed("CAST(d AS STRING) AS x FROM o"),
+            typed("COALESCE(seen, t + INTERVAL '1' HOUR) AS x FROM o"),
+            typed(&format!(
+                "COUNT(*) AS n {BY_MINUTE} HAVING CAST(MAX(d) AS STRING) = '2'"
+            )),
+            typed(&format!("MAX(t) AS x {BY_MINUTE}")),
         ] {
-            let expected = Migration::Impossible(INFERS_UNITS);
-            assert_eq!(of(&text), Some(expected), "{text}");
-        }
-        for text in [
-            filter("hour(_timestamp) = 3"),
-            filter("hour(to_timestamp_ltz(created, 0)) = 3"),
-            filter("hour(t) = 3").replace("time: record", "time: { field: t }"),
-            declared(&format!("{WINDOW}having: year(max(_timestamp)) > 2000")),
-            rule("hour(window_end) > 5"),
-        ] {
-            assert_eq!(of(&text), Some(Migration::InPlace), "{text}");
+            let moved = migration(&planner::marked(&text));
+            assert_eq!(moved, Some(Migration::InPlace), "{text}");
         }
     }
 
+    const BY_MINUTE: &str = "FROM o GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
+
+    fn typed(query: &str) -> String {
+        format!(
+            "topic: t\nsql: CREATE TABLE o (id INT, amt DECIMAL(10,2), d DOUBLE, s STRING, \
+             a ARRAY<INT>, seen TIMESTAMP(3), t TIMESTAMP(3)); SELECT {query}"
+        )
+    }
+
     #[test]
-    fn a_job_stays_if_it_takes_a_field_for_its_table() {
+    fn a_job_warns_if_a_value_in_its_keys_has_been_corrected() {
+        let of = |text: &str| migration(&planner::marked(text));
+        let warns = Some(Migration::Impossible(CORRECTED_KEY));
+        for key in [
+            "CAST(d AS STRING)",
+            "COALESCE(seen, t + INTERVAL '1' HOUR)",
+            "ARRAY_MAX(a) / 2",
+            r"REGEXP_REPLACE(s, '(a)b', '\1')",
+        ] {
+            for query in [
+                format!("{key} AS k, COUNT(*) AS n {BY_MINUTE}, {key}"),
+                format!("COUNT(DISTINCT {key}) AS n {BY_MINUTE}"),
+                format!("k, COUNT(*) AS n FROM (SELECT {key} AS k FROM o) GROUP BY k"),
+                format!("x.id FROM (SELECT id, {key} AS k FROM o) x JOIN p ON x.k = p.k"),
+            ] {
+                assert_eq!(of(&typed(&query)), warns, "{query}");
+            }
+            let of_results = typed(&format!("{key} AS k FROM (SELECT * FROM o)"));
+            assert_ne!(of(&of_results), warns, "{key}");
+        }
+        let by_hour = format!("group_by: {{ h: hour(created) }}\n{WINDOW}");
+        assert_eq!(of(&declared(&by_hour)), warns);
+        let joined = INTERVAL.replace("s.k", "hour(s.created)") + "select: [s.k]";
+        assert_eq!(of(&declared(&joined)), warns);
+    }
+
+    #[test]
+    fn a_key_that_the_planners_encode_differently_moves_at_a_cut() {
+        let text = typed(&format!("COUNT(DISTINCT a) AS n {BY_MINUTE}"));
+        assert_eq!(migration(&planner::marked(&text)), Some(Migration::Cutover));
+    }
+
+    #[test]
+    fn state_of_a_field_that_was_taken_for_its_table_is_not_kept() {
         let of = |sql: &str| migration(&planner::marked(&format!("topic: t\nsql: {sql}")));
-        let stays = Some(Migration::Impossible(MISREADS_FIELD));
-        assert_eq!(of("SELECT *, s.s.x AS h FROM s"), stays);
-        assert_ne!(of("SELECT *, s.x AS h FROM s"), stays);
+        assert_eq!(of("SELECT *, s.s.x AS h FROM s"), Some(Migration::Cutover));
         assert_eq!(of("SELECT s.s.x AS h FROM s"), Some(Migration::InPlace));
-    }
-
-    #[test]
-    fn a_job_stays_if_any_expression_is_typed_otherwise() {
-        let of = |query: &str| {
-            migration(&planner::marked(&format!(
-                "topic: t\nsql: CREATE TABLE o (id INT, amt DECIMAL(10,2), d DOUBLE, \
-                 seen TIMESTAMP(3), t TIMESTAMP(3)); SELECT {query}"
-            )))
-        };
-        let windows = "FROM o GROUP BY TUMBLE(_timestamp, INTERVAL '1' MINUTE)";
-        for query in [
-            "id FROM o WHERE CAST(amt > 50 AS STRING) = 'true'",
-            "CAST(d AS STRING) AS x FROM o",
-            "CAST(t + INTERVAL '1' HOUR AS STRING) AS x FROM o",
-            "COALESCE(seen, t + INTERVAL '1' HOUR) AS x FROM o",
-            &format!("COUNT(*) AS n {windows} HAVING CAST(MAX(d) AS STRING) = '2'"),
-        ] {
-            assert_eq!(of(query), Some(Migration::Impossible(RETYPED)), "{query}");
-        }
-        for query in [
-            "id, t FROM o WHERE seen < t AND id / 2 > 1",
-            &format!("MAX(t) AS x {windows}"),
-        ] {
-            assert_eq!(of(query), Some(Migration::InPlace), "{query}");
-        }
     }
 }

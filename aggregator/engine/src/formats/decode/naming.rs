@@ -45,7 +45,7 @@ pub(crate) struct Naming {
     pub time_results: Vec<(String, TimeField)>,
     /// True if a computed column is taken for a column, and its expression is not compiled.
     pub keeps_computed: bool,
-    /// See `Declaration::has_legacy_planner`.
+    /// True if keys and stored rows have the encodings of the legacy planner.
     pub has_legacy_planner: bool,
     /// True if a declared timestamp may be `infinity` or `-infinity`, as in a database.
     pub has_infinities: bool,

@@ -58,7 +58,6 @@ impl Plan {
         let texts = aggregation.aggregate_texts.clone();
         let aggregation = flow.aggregates().then_some(aggregation);
         let mut plan = Plan::new(declaration, aggregation, projection, schemas)?;
-        plan.typing = compilation.typing();
         let columns = match flow.aggregates() {
             true => plan.aggregated_columns(),
             false => flow.columns(),

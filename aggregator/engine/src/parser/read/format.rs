@@ -5,7 +5,7 @@ use std::iter::repeat_n;
 
 use super::{Kind, Mapping, Node, Reader};
 use crate::formats::format::{CSV_TYPES, FORMATS};
-use crate::formats::format::{Csv, CsvType, Format, LineFormat, OTLP, ResultFormat};
+use crate::formats::format::{Csv, CsvType, Format, OTLP, ResultFormat};
 use crate::parser::regex_format::regex_format;
 use crate::query::declaration::Text;
 use crate::types::required::Required;
@@ -45,12 +45,6 @@ impl Reader<'_> {
                 let format = self.choice_in(node.place.clone(), &path, &FORMATS)?;
                 self.note_newer(matches!(format, Format::ConnectJson | Format::Lines(_)));
                 self.required.raise(Required::Level34.when(*format == OTLP));
-                if matches!(
-                    format,
-                    Format::Lines(LineFormat::Syslog | LineFormat::Cri | LineFormat::Otlp)
-                ) {
-                    self.require_level_32(&node.place, &path);
-                }
                 Some(format.clone())
             }
         }
@@ -61,15 +55,7 @@ impl Reader<'_> {
         self.choice(root, "format", &formats)
     }
 
-    /// The legacy planner refuses what earlier releases do not know.
-    fn require_level_32(&mut self, place: &Text, path: &str) {
-        if self.meaning.semantics.is_legacy() {
-            self.mistake(place, path, "this format needs metadata.version 32", None);
-        }
-    }
-
     fn regex(&mut self, node: &Node, path: &str) -> Option<Format> {
-        self.require_level_32(&node.place, path);
         let mapping = self.mapping(node, path, &["regex", "types"])?;
         let pattern = self.text(&mapping, "regex", true)?;
         let types = self.find(&mapping, "types");
@@ -109,7 +95,6 @@ impl Reader<'_> {
         let (mut columns, mut seen) = (Vec::new(), HashSet::new());
         for (at, node) in nodes.iter().enumerate() {
             if let Some(count) = skip_count(node) {
-                self.require_level_32(count, &path);
                 match skipped(&count.text, columns.len(), at + 1 == nodes.len()) {
                     Ok(names) => columns.extend(names.map(|it| (it.to_owned(), CsvType::Text))),
                     Err(reason) => self.mistake(count, &path, reason, None),

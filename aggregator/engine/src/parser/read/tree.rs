@@ -11,8 +11,11 @@ use crate::query::logical::{
     ChangelogMode, Distinct, Firing, JoinBound, LogicalPlan, NamedScalar, Operator, PlanError,
     Relation, Scalar, ScanTime, SortKey, Top,
 };
+use crate::types::message::not_in_legacy_state;
 use crate::types::regexp::RegexBudget;
 use crate::types::required::Required;
+
+const NEW_JOB: &str = "declare a new job";
 
 const CHANGELOGS: [(&str, ChangelogMode); 5] = [
     ("append", ChangelogMode::Append),
@@ -309,20 +312,15 @@ impl Reader<'_> {
             if self.meaning.semantics.is_legacy()
                 && plan.root.scans().any(|it| is_newer(it.changelog))
             {
-                let reason = "the events of Maxwell and Canal need metadata.version 32";
-                let remedy = "raise it with kafka-features";
-                return Err(PlanError::new(&plan.root.place, reason, remedy));
+                let reason = not_in_legacy_state("an event of Maxwell or Canal");
+                return Err(PlanError::new(&plan.root.place, reason, NEW_JOB));
             }
             let revises =
                 |it: &&Relation| matches!(&it.operator, Operator::Over(it) if it.firing.is_some());
             let revising = plan.root.all().into_iter().find(revises);
             if let Some(over) = revising.filter(|_| self.meaning.semantics.is_legacy()) {
-                let reason = "OVER in another order than time needs metadata.version 32";
-                return Err(PlanError::new(
-                    &over.place,
-                    reason,
-                    "raise it with kafka-features",
-                ));
+                let reason = not_in_legacy_state("OVER in another order than time");
+                return Err(PlanError::new(&over.place, reason, NEW_JOB));
             }
             if let Some(row) = job.forget_after_ms.and(plan.root.stored_constants()) {
                 let reason = "the state TTL would end these constant rows, and the join with them";
@@ -372,8 +370,8 @@ impl Reader<'_> {
             let reason = "needs a job that ends with a windowed aggregation";
             self.refuse_fields(mapping, &["empty"], reason);
         } else if root.inputs[0].updates() && self.meaning.semantics.is_legacy() {
-            let reason = "needs metadata.version 32 over rows that are revised";
-            self.refuse_fields(mapping, &["empty"], reason);
+            let reason = not_in_legacy_state("a zero over revised rows");
+            self.refuse_fields(mapping, &["empty"], &reason);
         }
         if !is_aggregation && job.select.is_none() {
             self.refuse_fields(

@@ -160,20 +160,6 @@ impl TableDefinition {
         }
     }
 
-    /// An option such as `regex.pattern`, which earlier releases refuse in any table.
-    pub(super) fn option_of_lines(&self) -> Option<&Text> {
-        let mut names = self.options.iter().map(|(name, _)| name);
-        names.find(|name| is_option_of_lines(&name.text))
-    }
-
-    /// The option that earlier releases refuse or ignore in a source.
-    pub(super) fn option_of_level_32(&self) -> Option<&Text> {
-        let format = self.value_option("format");
-        (format.filter(|it| is_line_format(&it.text)))
-            .or(self.value_option("csv.skip-rest"))
-            .or(self.option_of_lines())
-    }
-
     /// The table as a source.
     pub(super) fn scan(&self) -> Result<Scan, Refusal> {
         let topic_pattern = self.option("topic-pattern").cloned();
@@ -437,10 +423,6 @@ fn is_line_format(name: &str) -> bool {
 
 fn is_option_of_lines(name: &str) -> bool {
     (name.split_once('.')).is_some_and(|(format, _)| is_line_format(format))
-}
-
-pub(super) fn needs_level_32(option: &Text) -> Refusal {
-    Refusal::at(option, "this format needs metadata.version 32")
 }
 
 fn unknown_format(place: &Text, others: &str) -> Refusal {

@@ -217,8 +217,8 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
         Node::Not(inner) => negated_if(true, truths(inner, block)?),
         Node::And(parts) => junction(FALSE, parts.iter().map(|part| truths(part, block)))?,
         Node::Or(parts) => junction(TRUE, parts.iter().map(|part| truths(part, block)))?,
-        Node::Compare(comparison, left, right, infers_units) => {
-            let how = (*comparison, *infers_units);
+        Node::Compare(comparison, left, right) => {
+            let how = (*comparison, true);
             compared(how, &values(left, block)?, right, block)?
         }
         Node::IsNull(inner, negated) => {
@@ -241,12 +241,10 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
             low,
             high,
             negated,
-            infers_units,
         } => {
             let cells = values(value, block)?;
-            let mut with = |comparison, bound: &Node| {
-                compared((comparison, *infers_units), &cells, bound, block)
-            };
+            let mut with =
+                |comparison, bound: &Node| compared((comparison, true), &cells, bound, block);
             let above = with(Comparison::GreaterOrEqual, low);
             let below = with(Comparison::LessOrEqual, high);
             negated_if(*negated, junction(FALSE, [above, below].into_iter())?)
@@ -392,7 +390,7 @@ impl Node {
             Node::And(parts) | Node::Or(parts) | Node::Concat(parts) => {
                 parts.iter().for_each(visit)
             }
-            Node::Compare(_, left, right, _) | Node::Arithmetic(_, left, right) => {
+            Node::Compare(_, left, right) | Node::Arithmetic(_, left, right) => {
                 [&**left, right].into_iter().for_each(visit)
             }
             Node::InList { needle, list, .. } => list.iter().chain([&**needle]).for_each(visit),

@@ -185,22 +185,22 @@ pub(super) fn cast(value: Value<'_>, target: CastTarget) -> Result<Value<'_>, Ev
             Value::from_decimal(scale.map_or(decimal, |scale| decimal.round(scale)))
         }
         (CastTarget::Time(form), value) => form.convert(&value).unwrap_or(value),
-        (CastTarget::Boolean | CastTarget::Truth, value) => {
-            let truth = truth(&value, target == CastTarget::Truth);
+        (CastTarget::Truth, value) => {
+            let truth = truth(&value);
             Value::Bool(truth.ok_or_else(|| fail(&value, "a BOOLEAN"))?)
         }
     })
 }
 
 /// Flink also takes numbers, and more words than `true` and `false`.
-fn truth(value: &Value<'_>, is_as_in_flink: bool) -> Option<bool> {
+fn truth(value: &Value<'_>) -> Option<bool> {
     const WORDS: [&str; 10] = ["true", "false", "t", "f", "yes", "no", "y", "n", "1", "0"];
     match value {
         Value::Bool(truth) => Some(*truth),
         Value::String(text) => {
-            let mut words = WORDS.iter().take(if is_as_in_flink { 10 } else { 2 });
+            let mut words = WORDS.iter();
             Some(words.position(|word| text.eq_ignore_ascii_case(word))? % 2 == 0)
         }
-        number => (number.is_number() && is_as_in_flink).then(|| *number != Value::Int(0)),
+        number => number.is_number().then(|| *number != Value::Int(0)),
     }
 }

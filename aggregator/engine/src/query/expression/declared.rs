@@ -15,8 +15,8 @@ impl Expression {
     }
 
     /// Like [`Expression::declared_type`], for a column that may be united with others.
-    pub(crate) fn column_type(&self, has_legacy_planner: bool) -> DeclaredType {
-        match self.node.is_null_literal() && !has_legacy_planner {
+    pub(crate) fn column_type(&self, is_untyped: bool) -> DeclaredType {
+        match self.node.is_null_literal() && !is_untyped {
             true => DeclaredType::Null,
             false => self.declared_type(),
         }
@@ -131,7 +131,7 @@ impl DeclaredType {
     pub(crate) fn of_aggregate(
         function: AggregateFunction,
         argument: Option<&Expression>,
-        has_legacy_planner: bool,
+        is_untyped: bool,
     ) -> DeclaredType {
         use AggregateFunction::*;
         let argument = argument.map(Expression::declared_type).unwrap_or_default();
@@ -143,7 +143,7 @@ impl DeclaredType {
             Sum | SumDistinct | Avg | AvgDistinct if argument.is_integer() => DeclaredType::BIGINT,
             Sum | SumDistinct | Min | Max | FirstValue | LastValue | MinBy | MaxBy => argument,
             _ if function.needs_numbers() && argument == DeclaredType::Double => argument,
-            _ if has_legacy_planner => DeclaredType::Unknown,
+            _ if is_untyped => DeclaredType::Unknown,
             Combined(Combination::Array) => DeclaredType::Array(argument.into()),
             Collect => DeclaredType::Map(DeclaredType::BIGINT.into()),
             _ => DeclaredType::Unknown,

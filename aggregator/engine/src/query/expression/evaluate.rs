@@ -419,8 +419,8 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
         Node::Not(inner) => truth(inner, row)?.map(|value| !value),
         Node::And(parts) => junction(parts, row, false)?,
         Node::Or(parts) => junction(parts, row, true)?,
-        Node::Compare(comparison, left, right, infers_units) => {
-            let how = (*comparison, *infers_units);
+        Node::Compare(comparison, left, right) => {
+            let how = (*comparison, true);
             match (in_place(left, row), in_place(right, row)) {
                 (Some(left), Some(right)) => compare(how, left, right)?,
                 _ => compare(how, &evaluate(left, row)?, &evaluate(right, row)?)?,
@@ -454,15 +454,14 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
             low,
             high,
             negated,
-            infers_units,
         } => {
             let value = evaluate(value, row)?;
-            let at_least = (Comparison::GreaterOrEqual, *infers_units);
+            let at_least = (Comparison::GreaterOrEqual, true);
             let above = compare_with(at_least, &value, low, row)?;
             let within = if above == Some(false) {
                 above
             } else {
-                match compare_with((Comparison::LessOrEqual, *infers_units), &value, high, row)? {
+                match compare_with((Comparison::LessOrEqual, true), &value, high, row)? {
                     Some(true) => above,
                     below => below,
                 }

@@ -24,6 +24,7 @@ mod declared;
 pub(crate) mod dialect;
 mod evaluate;
 mod function;
+mod legacy;
 mod naming;
 mod parse;
 pub(crate) mod ranges;
@@ -37,9 +38,8 @@ pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind};
 pub(crate) use compile::operands::time_literal;
 pub(crate) use compile::zone::{is_over_time_zone, passes_wall_clock};
 pub use compile::{
-    AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, check_condition,
-    compile, compile_aggregate, compile_over_columns, compile_over_results, is_aggregate,
-    is_aggregate_call, result_type,
+    AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, compile,
+    compile_aggregate, compile_over_results, is_aggregate, is_aggregate_call, result_type,
 };
 pub(crate) use compile::{CLOCKS, TIME_AS_NUMBER, compile_rule, names_clock, over_any_results};
 pub(crate) use declared::is_integer_average;
@@ -274,8 +274,6 @@ pub(crate) enum CastTarget {
     Decimal(Option<u32>),
     Double,
     String,
-    /// Takes only `true` and `false`, with the legacy planner.
-    Boolean,
     /// Takes what Flink casts to a BOOLEAN.
     Truth,
     /// Only the compiler adds this. A value that is no time stays as it is.
@@ -311,8 +309,7 @@ pub(crate) enum Node {
     Not(Box<Node>),
     And(Vec<Node>),
     Or(Vec<Node>),
-    /// The flag is true if a time can be compared with an epoch number in any unit.
-    Compare(Comparison, Box<Node>, Box<Node>, bool),
+    Compare(Comparison, Box<Node>, Box<Node>),
     /// `IS NULL`, or `IS NOT NULL` if the flag is true.
     IsNull(Box<Node>, bool),
     /// `IS [NOT] TRUE/FALSE`: the truth value asked for, and whether it is negated.
@@ -327,8 +324,6 @@ pub(crate) enum Node {
         low: Box<Node>,
         high: Box<Node>,
         negated: bool,
-        /// Like the flag of `Compare`.
-        infers_units: bool,
     },
     Like {
         text: Box<Node>,
@@ -378,7 +373,7 @@ impl Node {
 
     /// See [`Expression::limit`].
     fn limit(&self) -> Option<(&str, bool, f64)> {
-        let Node::Compare(comparison, left, right, _) = self else {
+        let Node::Compare(comparison, left, right) = self else {
             return None;
         };
         let is_greater = match comparison {
@@ -400,7 +395,7 @@ impl Node {
     /// See [`Expression::compared`].
     fn compared(&self, is_wanted: &dyn Fn(&Node) -> bool) -> Option<&Node> {
         let found: &Node = match self {
-            Node::Compare(_, left, right, _) => match **left {
+            Node::Compare(_, left, right) => match **left {
                 Node::Literal(_) => right,
                 _ => left,
             },

@@ -59,6 +59,14 @@ impl Naming {
         }
     }
 
+    /// True if expressions are compiled as the legacy planner typed them: without conversions, and
+    /// without the types of most calls. Every planner finds the columns of an expression this way,
+    /// and the legacy planner also the types between its operators. Both decide the layout of
+    /// stored state, and no such expression is evaluated.
+    pub fn is_untyped(&self) -> bool {
+        self.is_for_types && self.has_legacy_planner
+    }
+
     /// A projection in which expressions are compiled only for their types and columns.
     pub fn for_types(self) -> Projection {
         Projection::with_naming(Naming {
@@ -90,10 +98,6 @@ impl Naming {
         };
         if !is_proctime(&name.path) {
             self.used_steps.insert(step);
-        }
-        if self.hides_table(name, &name.path[usize::from(step.is_some())..]) {
-            self.compilation
-                .note(|it| it.has_field_of_table_name = true);
         }
         let static_type = match &column {
             FlowColumn::Of(_, Origin::EventTime | Origin::Own(Timestamp | Partition | Offset)) => {

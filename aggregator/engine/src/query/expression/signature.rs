@@ -5,7 +5,7 @@ use super::{
     RegisterKind,
 };
 use crate::formats::decode::naming::TimeField;
-use crate::types::canonical::{Canonical, canonical};
+use crate::types::canonical::{Canonical, canonical, record, tuple};
 
 impl Canonical for Expression {
     fn canonical(&self) -> String {
@@ -16,11 +16,19 @@ impl Canonical for Expression {
 canonical! { enum Node {
     Literal(value), Field { slot, declared }, Nested(value), EventTime(value, field),
     Key, WholeValue, Timestamp, Partition, Offset, Topic, Header(name),
-    Not(value), And(parts), Or(parts), Compare(operator, left, right, infers_units),
+    Not(value), And(parts), Or(parts),
     IsNull(value, negated), IsTruth(value, truth, negated), InList { needle, list, negated },
-    Between { value, low, high, negated, infers_units }, Like { text, pattern, negated },
+    Like { text, pattern, negated },
     Arithmetic(operator, left, right), Negate(value), Concat(parts),
-    Case { operand, branches, otherwise }, Cast(value, target, is_lenient), Call(call),
+    Case { operand, branches, otherwise }, Cast(value, target, is_lenient), Call(call);
+    // The pinned signatures have a flag that every comparison has now.
+    Node::Compare(operator, left, right) => {
+        format!("Compare{}", tuple(&[("", operator), ("", left), ("", right), ("", &true)]))
+    },
+    Node::Between { value, low, high, negated } => format!("Between{}", record(&[
+        ("value", value), ("low", low), ("high", high), ("negated", negated),
+        ("infers_units", &true),
+    ])),
 } }
 canonical! { struct TimeField { reading, of_literals } }
 canonical! { struct MatchExpression { expression, registers } }

@@ -158,7 +158,7 @@ impl Relation {
 
     fn plain_projection(&self) -> Projection {
         let mut naming = self.naming();
-        // Names mean the same with both planners, and the legacy one refuses less.
+        // See `Naming::is_untyped`.
         (naming.keeps_computed, naming.has_legacy_planner) = (true, true);
         naming.is_for_types = true;
         Projection::with_naming(naming)

@@ -36,7 +36,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-pub use queries::{Query, declarations, queries};
+pub use queries::{Evaluation, Query, declarations, evaluations, queries};
 pub use session::{Session, evaluate};
 
 /// The folder `aggregator`, which has the cases and the signatures.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::session::{NOON_MS, Session, bytes, sent, with_statement};
+use super::session::{NOON_MS, Session, bytes, evaluate, sent, with_statement};
 use super::{files_below, parse};
 use crate::query::declaration::Declaration;
 use crate::tests::trees::Sent;
@@ -30,6 +30,41 @@ pub fn declarations() -> Vec<(String, String)> {
     let mut jobs = Vec::from_iter(jobs);
     jobs.dedup();
     jobs
+}
+
+/// An expression of the cases that has a value in its record.
+pub struct Evaluation {
+    pub text: String,
+    pub record: String,
+    pub value: String,
+}
+
+pub fn evaluations() -> Vec<Evaluation> {
+    let mut all = Vec::new();
+    let folders = ["testdata/expressions", "testdata/functions"];
+    for path in folders
+        .iter()
+        .flat_map(|it| files_below(&super::root().join(it)))
+    {
+        let text = fs::read_to_string(&path).unwrap();
+        for case in parse(&text).unwrap() {
+            let (mut session, mut record) = (Session::default(), "{}".to_owned());
+            for command in &case.commands {
+                let text = session.expand(&command.argument);
+                match command.word {
+                    "let" => _ = session.execute("let", &command.argument),
+                    "record" => record = text.replace('\n', " "),
+                    "eval" => all.extend(evaluate(&text, &record).map(|value| Evaluation {
+                        text,
+                        record: record.clone(),
+                        value,
+                    })),
+                    _ => {}
+                }
+            }
+        }
+    }
+    all
 }
 
 fn all_queries(filter: &str) -> Vec<Query> {

@@ -69,7 +69,11 @@ pub struct Session {
 impl Session {
     /// Returns what the command prints. Panics if it is malformed.
     pub fn execute(&mut self, word: &str, argument: &str) -> String {
-        let argument = self.expand(argument);
+        self.execute_expanded(word, self.expand(argument))
+    }
+
+    /// Like [`Session::execute`], for an argument in which `${` is no variable.
+    pub fn execute_expanded(&mut self, word: &str, argument: String) -> String {
         let mut output = Ok(String::new());
         match word {
             "let" => {

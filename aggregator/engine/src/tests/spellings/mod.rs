@@ -320,7 +320,7 @@ impl Report {
 
     fn refused(&mut self, case: &Case, spelling: Spelling, first: &Job, text: &str, error: String) {
         // Any other refusal counts against the legacy planner's share.
-        if spelling == Spelling::LegacyPlanner && error.contains("needs metadata.version 32") {
+        if spelling == Spelling::LegacyPlanner && error.contains("state of the legacy planner") {
             self.corrections.insert(self.cases);
         }
         self.is_excused(&Difference {

@@ -19,7 +19,7 @@ impl Translator<'_> {
         let mut both = [self.operand_of(left)?, self.operand_of(right)?];
         let has_text = both.iter().any(|(_, found)| *found == Type::Text);
         let has_array = both.iter().any(|(_, found)| found.is_array());
-        if has_text || !has_array || wanted == Type::Text || self.job.has_legacy_planner() {
+        if has_text || !has_array || wanted == Type::Text {
             let [left, right] = both.map(as_string);
             return Ok((format!("CONCAT({left}, {right})"), Type::Text));
         }

@@ -214,7 +214,7 @@ impl<'d> Translator<'d> {
     }
 
     fn as_written(&mut self, expr: &Expr, wanted: Type) -> Result<Typed, String> {
-        let other = || reinterpreted(expr).filter(|_| !self.job.has_legacy_planner());
+        let other = || reinterpreted(expr, false);
         if let Some(usual) = standard(expr).map_err(|error| error.reason)?.or_else(other) {
             return self.as_written(&usual, wanted);
         }

@@ -31,7 +31,7 @@ impl Lowering<'_> {
         parts: &[Expr],
     ) -> Result<Relation, Refusal> {
         let (word, place) = (&clause.word, clause.word.place());
-        self.require_level_32(&place, "ASOF JOIN")?;
+        self.refuse_if_legacy(&place, "ASOF JOIN")?;
         if clause.kind.keeps_right() || clause.table.as_of.is_some() || clause.table.is_lateral {
             return Err(
                 word.refuse("an ASOF JOIN is inner or left, with a plain table or subquery")

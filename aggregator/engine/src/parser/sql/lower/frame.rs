@@ -40,7 +40,7 @@ impl Lowering<'_> {
         let has_following =
             matches!(&clause.start, FrameBound::Distance(_, side) if side.is("FOLLOWING"));
         if end != Some(Offset::CurrentRow) || exclusion.is_some() || has_following {
-            self.require_level_32(&word.place(), "a frame with this end")?;
+            self.refuse_if_legacy(&word.place(), "a frame with this end")?;
         }
         Ok(frame)
     }

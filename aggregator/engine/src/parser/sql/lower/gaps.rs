@@ -55,7 +55,7 @@ impl Lowering<'_> {
             return filler.map(refuse).map_or(Ok(None), Err);
         };
         let (gapfill, name) = (Gapfill::read(first)?, first.word());
-        self.require_level_32(&name.place(), GAPFILL)?;
+        self.refuse_if_legacy(&name.place(), GAPFILL)?;
         if let Some(other) = written.iter().find(|it| !self.is_same(it, first)) {
             let refusal = other.refuse(format!("a SELECT has only one {GAPFILL}"));
             return Err(refusal.suggest("give all its calls the same arguments"));

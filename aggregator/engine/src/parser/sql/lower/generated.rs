@@ -24,7 +24,7 @@ impl Lowering<'_> {
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
         let (place, width) = (word.place(), rows.first().map_or(0, Vec::len));
-        self.require_level_32(&place, "VALUES")?;
+        self.refuse_if_legacy(&place, "VALUES")?;
         self.count(word)?;
         if rows.len() > VALUES_MAX || width > COLUMNS_MAX {
             let reason = format!("VALUES has more than {VALUES_MAX} rows or {COLUMNS_MAX} columns");
@@ -54,7 +54,7 @@ impl Lowering<'_> {
     }
 
     pub(super) fn one_row(&self, place: &Text) -> Result<Relation, Refusal> {
-        self.require_level_32(place, "SELECT without FROM")?;
+        self.refuse_if_legacy(place, "SELECT without FROM")?;
         Ok(Relation::one_row(self.has_types, place))
     }
 
@@ -69,7 +69,7 @@ impl Lowering<'_> {
             let refusal = before.refuse("UNNEST must follow the table with the array");
             return Err(refusal.suggest("write FROM orders CROSS JOIN UNNEST(items) AS item"));
         }
-        self.require_level_32(&before.place(), "UNNEST as the first table")?;
+        self.refuse_if_legacy(&before.place(), "UNNEST as the first table")?;
         Ok(self.alone(
             unnest.lowered(self.scalar(&unnest.list), table),
             &before.place(),

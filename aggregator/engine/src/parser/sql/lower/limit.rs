@@ -29,12 +29,12 @@ impl Lowering<'_> {
         };
         let (place, skipped) = (word.place(), whole_number(tail.offset.as_ref(), "OFFSET")?);
         if skipped.is_some() {
-            self.require_level_32(&place, "OFFSET")?;
+            self.refuse_if_legacy(&place, "OFFSET")?;
         }
         let rows = whole_number(tail.limit.as_ref(), "LIMIT")?;
         let last = rows.map(|rows| rows.saturating_add(skipped.unwrap_or(0)));
         if keys.is_empty() {
-            self.require_level_32(&place, "LIMIT without ORDER BY")?;
+            self.refuse_if_legacy(&place, "LIMIT without ORDER BY")?;
         }
         if last.is_none() {
             self.require_bounded(&place, "OFFSET without LIMIT", "add LIMIT")?;

@@ -42,6 +42,7 @@ use super::syntax::{DEPTH_MAX, Expr, Kind, Script, SqlText, View, Word};
 use crate::query::declaration::Text;
 use crate::query::logical::{OPERATORS_MAX, PlanError, Project, Relation, Scalar};
 use crate::types::column::InternalNames;
+use crate::types::message::not_in_legacy_state;
 pub(super) use condition::{conjunction, conjuncts};
 pub(super) use limit::{NO_POSITIONS, whole_number};
 pub(crate) use script::Read;
@@ -144,11 +145,11 @@ impl<'s> Lowering<'s> {
         }
     }
 
-    /// Refuses a construct with the legacy planner, so that a job with it requires level 32.
-    fn require_level_32(&self, place: &Text, construct: &str) -> Result<(), Refusal> {
-        let reason = || format!("{construct} needs metadata.version 32");
+    /// Refuses a construct for which the legacy planner has no operators. A change in place keeps
+    /// a job's planner, so it could bring one.
+    fn refuse_if_legacy(&self, place: &Text, construct: &str) -> Result<(), Refusal> {
         match self.is_legacy() {
-            true => Err(Refusal::at(place, reason()).suggest("raise it with kafka-features")),
+            true => Err(Refusal::at(place, not_in_legacy_state(construct))),
             false => Ok(()),
         }
     }

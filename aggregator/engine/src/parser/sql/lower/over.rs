@@ -67,7 +67,7 @@ impl<'l> Windowed<'l> {
             };
             if ignores_nulls.is_some() {
                 self.lowering
-                    .require_level_32(&node.word().place(), "IGNORE NULLS")?;
+                    .refuse_if_legacy(&node.word().place(), "IGNORE NULLS")?;
             }
             let column = self
                 .lowering
@@ -343,7 +343,7 @@ impl Call {
                 };
                 let direction = if function == "lead" { -1 } else { 1 };
                 if sign < 0 || direction < 0 {
-                    lowering.require_level_32(&name.place(), "LEAD")?;
+                    lowering.refuse_if_legacy(&name.place(), "LEAD")?;
                 }
                 OverCall::Lag {
                     value: lowering.scalar(value),

@@ -59,7 +59,7 @@ impl Lowering<'_> {
         target: Target<'_>,
     ) -> Result<Relation, Refusal> {
         let word = tail.word.as_ref().unwrap_or(&query.word);
-        self.require_level_32(&word.place(), "ORDER BY or LIMIT after a set operation")?;
+        self.refuse_if_legacy(&word.place(), "ORDER BY or LIMIT after a set operation")?;
         let rows = self.body(query, Target::default())?;
         let (place, all) = (rows.place.clone(), self.all_of(&rows, &rows.place));
         target.named(

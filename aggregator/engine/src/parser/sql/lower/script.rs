@@ -3,7 +3,7 @@
 use super::Lowering;
 use super::plain::Plain;
 use super::query::{Target, unite};
-use crate::parser::sql::connector::{Sink, needs_level_32};
+use crate::parser::sql::connector::Sink;
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{Script, Settings, Statement, TableDefinition};
 use crate::query::declaration::Text;
@@ -24,9 +24,6 @@ pub(crate) enum Read {
 impl Lowering<'_> {
     /// `topic` chooses among the targets. `None` stands for the only one.
     pub fn script(&self, script: &Script, topic: Option<&str>) -> Result<Read, Refusal> {
-        if let Some(option) = script.option_of_lines().filter(|_| self.is_legacy()) {
-            return Err(needs_level_32(option));
-        }
         let flat = Lowering {
             is_flat: true,
             ..self.clone()

@@ -36,7 +36,7 @@ impl Lowering<'_> {
                 .filter(|it| keeps_duplicates && !it.is("UNION"))
             {
                 let construct = format!("{} ALL", word.text().to_ascii_uppercase());
-                self.require_level_32(&word.place(), &construct)?;
+                self.refuse_if_legacy(&word.place(), &construct)?;
             }
             let word = operand
                 .operator

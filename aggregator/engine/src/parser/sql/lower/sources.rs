@@ -9,7 +9,6 @@ use super::query::{Target, rename};
 use super::using::Merged;
 use super::window::declared;
 use crate::formats::decode::naming::PROCTIME;
-use crate::parser::sql::connector::needs_level_32;
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{
     Expr, FromClause, Item, JoinClause, Recognize, Select, Table, TableDefinition, TableFunction,
@@ -112,7 +111,7 @@ impl Lowering<'_> {
                 scope.extend(relation.scope());
             }
             if join.is_natural {
-                self.require_level_32(&word.place(), "NATURAL JOIN")?;
+                self.refuse_if_legacy(&word.place(), "NATURAL JOIN")?;
             }
             tables.push(joined);
         }
@@ -125,10 +124,10 @@ impl Lowering<'_> {
             return Err(other_join(word));
         }
         if let Some(open) = &from.open {
-            self.require_level_32(&open.place(), "a join in parentheses")?;
+            self.refuse_if_legacy(&open.place(), "a join in parentheses")?;
         }
         if let Some(join) = from.joins.get(JOINS_MAX) {
-            self.require_level_32(
+            self.refuse_if_legacy(
                 &join.word.place(),
                 &format!("a FROM with more than {JOINS_MAX} joins"),
             )?;
@@ -296,11 +295,8 @@ impl Lowering<'_> {
         let table = declared.unwrap_or(&undeclared);
         let hinted = hint.map(|hint| table.with_hint(hint)).transpose()?;
         let table = hinted.as_ref().unwrap_or(table);
-        if let Some(option) = table.option_of_level_32().filter(|_| self.is_legacy()) {
-            return Err(needs_level_32(option));
-        }
         if let Some(place) = table.watermark_on_timestamp() {
-            self.require_level_32(place, "a WATERMARK for the record timestamp")?;
+            self.refuse_if_legacy(place, "a WATERMARK for the record timestamp")?;
         }
         Ok(Relation::scan(table.scan()?, &name.text, name))
     }

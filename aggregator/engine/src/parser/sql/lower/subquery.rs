@@ -75,7 +75,7 @@ impl Lowering<'_> {
         mut target: Target<'_>,
     ) -> Result<Relation, Refusal> {
         if let Some(expr) = select.subquery_beside_where() {
-            self.require_level_32(&expr.word().place(), "a subquery outside of FROM and WHERE")?;
+            self.refuse_if_legacy(&expr.word().place(), "a subquery outside of FROM and WHERE")?;
         }
         for (expr, _) in select.expressions_mut() {
             *expr = expr.replaced(|node| {

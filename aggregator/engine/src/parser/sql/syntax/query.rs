@@ -223,9 +223,7 @@ impl Parser {
     ) -> Result<Selected, Refusal> {
         let names = match rest {
             [] => Vec::new(),
-            [word, names @ ..]
-                if word.is_exclusion() || word.is("EXCLUDE") && !self.semantics.is_legacy() =>
-            {
+            [word, names @ ..] if word.is_exclusion() || word.is("EXCLUDE") => {
                 split(without_parentheses(names))
             }
             [other, ..] => return Err(unsupported(other)),
@@ -353,7 +351,7 @@ impl Parser {
         cursor.next("a number")?;
         let is_arithmetic =
             |it: &Token| it.is_number() || ["+", "-", "*", "/", "%", "(", ")"].contains(&it.text());
-        while !self.semantics.is_legacy() && cursor.peek().is_some_and(is_arithmetic) {
+        while cursor.peek().is_some_and(is_arithmetic) {
             cursor.at += 1;
         }
         Ok(Expr::leaf(Kind::Literal, &cursor.tokens[start..cursor.at]))

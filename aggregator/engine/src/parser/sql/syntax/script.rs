@@ -323,14 +323,6 @@ impl Script {
         }
         Ok(topics)
     }
-
-    /// See [`TableDefinition::option_of_lines`].
-    pub fn option_of_lines(&self) -> Option<&Text> {
-        self.definitions.iter().find_map(|(_, named)| match named {
-            Named::Table(table) => table.option_of_lines(),
-            _ => None,
-        })
-    }
 }
 
 /// Reads a name that ends its statement.

@@ -54,7 +54,7 @@ impl Settings {
             "table.local-time-zone" | "sql.local-time-zone" if value.text == "UTC" => {}
             "table.local-time-zone" | "sql.local-time-zone" => {
                 // The current planner has taken this statement out of the script.
-                let refusal = Refusal::at(&value, "a time zone needs metadata.version 32");
+                let refusal = Refusal::at(&value, "the legacy planner has no time zones");
                 return Err(refusal.suggest("write CONVERT_TZ(t, 'Europe/Berlin', 'UTC')"));
             }
             other => self

@@ -525,7 +525,8 @@ pub(super) fn compile_call(
             is_by || matches!(function, AggregateFunction::Min | AggregateFunction::Max);
         let is_nested = declared.is_nested()
             && !is_value_of_subquery(argument)
-            && (compiler.has_legacy_planner() || matches!(node, Node::Nested(_)));
+            && !compiler.is_lenient()
+            && matches!(node, Node::Nested(_));
         if is_nested && (function.needs_numbers() || is_ordered) {
             let reason = format!("{canonical_name} cannot take '{argument}' of type {declared}");
             return Err(refuse(argument, reason));
@@ -552,7 +553,7 @@ pub(super) fn compile_call(
     };
     // See `accumulator/extreme.rs`.
     let orders_times = is_extreme
-        && !compiler.has_legacy_planner()
+        && !compiler.has_legacy_state()
         && (argument.as_ref()).is_some_and(|it| it.static_type != StaticType::Number);
     let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(Value::Int(1)))));
     let by = match function.is_counter() {
@@ -600,10 +601,9 @@ impl Compiler<'_, '_> {
         };
         let is_name = argument.is_dotted_name();
         if self.may_give_nested(&node) && !is_value_of_subquery(argument) {
-            self.note_conversion();
             return true;
         }
-        is_name && self.has_own_spelling(&node)
+        is_name && !self.has_legacy_state() && self.has_own_spelling(&node)
     }
 
     /// Converts the times and arrays in an argument that is ordered or counted by its bytes.
@@ -613,11 +613,10 @@ impl Compiler<'_, '_> {
         let may_be_time =
             matches!(declared, DeclaredType::Unknown | DeclaredType::String) || declared.is_time();
         let may_be_nested = is_by && self.may_give_nested(&node);
-        if is_by && may_be_time && !self.has_legacy_planner() {
+        if is_by && may_be_time && !self.has_legacy_state() {
             self.convert_time(&mut node, TimeForm::Sortable);
         }
         if may_be_nested {
-            self.note_conversion();
             node = Call::key_if_nested(node);
         }
         match function {

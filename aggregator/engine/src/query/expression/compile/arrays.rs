@@ -1,5 +1,4 @@
-//! Compiles the operators that take whole arrays: comparisons, `||`, keys and casts. The legacy
-//! planner compares and concatenates their JSON texts.
+//! Compiles the operators that take whole arrays: comparisons, `||`, keys and casts.
 
 use super::{CompileError, Compiler, NULL, Typed, cast_target, refuse};
 use crate::query::expression::function::{Call, Parameter, Returns};
@@ -12,23 +11,19 @@ impl Compiler<'_, '_> {
     /// Replaces the operands of a comparison by their keys, if one of them is an array or all may
     /// be.
     pub(super) fn compare_as_arrays(&mut self, nodes: &mut [Node]) {
-        if self.has_legacy_planner() {
-            return;
-        }
         let key = match () {
             () if nodes.iter().any(is_array) => Call::array_key,
             () if nodes.iter().all(may_compute_array) => Call::key_if_nested,
             () => return,
         };
         for node in nodes {
-            self.note_if_text_before(node);
             *node = key(self.as_nested(std::mem::replace(node, NULL)));
         }
     }
 
-    /// True if the value may be an array, a map or a row, and the planner goes by its contents.
+    /// True if the value may be an array, a map or a row, and the state goes by its contents.
     pub(super) fn may_give_nested(&self, node: &Node) -> bool {
-        !self.has_legacy_planner() && (node.declared_type().is_nested() || may_compute_array(node))
+        !self.has_legacy_state() && (node.declared_type().is_nested() || may_compute_array(node))
     }
 
     /// Gives a key one spelling for equal arrays, maps and rows, if it may be one.
@@ -36,7 +31,6 @@ impl Compiler<'_, '_> {
         if !self.may_give_nested(&node) {
             return node;
         }
-        self.note_if_text_before(&node);
         Call::canonical(self.as_nested(node))
     }
 
@@ -49,8 +43,7 @@ impl Compiler<'_, '_> {
                 DeclaredType::Row(_) | DeclaredType::Map(_)
             )
         });
-        if has_object && !self.has_legacy_planner() {
-            self.note_conversion();
+        if has_object {
             for node in nodes {
                 *node = Call::member_key(std::mem::replace(node, NULL));
             }
@@ -73,10 +66,9 @@ impl Compiler<'_, '_> {
         let gives_text = both.iter().any(is_text) || !both.iter().any(|it| may_be_array(&it.0));
         let gives_array = both.iter().all(has_type) && both.iter().any(|it| is_array(&it.0));
         let operands = both.map(|(node, _)| node);
-        if gives_text || self.has_legacy_planner() {
+        if gives_text || self.is_untyped() {
             return (Node::Concat(operands.into()), StaticType::String);
         }
-        operands.iter().for_each(|it| self.note_if_text_before(it));
         let operands = operands.map(|node| self.as_nested(node));
         if gives_array {
             return (Call::concatenation_of_arrays(operands), StaticType::Unknown);
@@ -111,8 +103,7 @@ impl Compiler<'_, '_> {
         depth: usize,
     ) -> Result<Node, CompileError> {
         let (node, found) = self.node(argument, depth)?;
-        if is_array(&node) && !self.has_legacy_planner() {
-            self.note_conversion();
+        if is_array(&node) && !self.is_untyped() {
             return Ok(self.as_nested(node));
         }
         self.check(argument, &node, found, StaticType::String, user)?;
@@ -126,13 +117,6 @@ impl Compiler<'_, '_> {
         match is_outer_value && self.time_field(&node).is_none() {
             true => self.as_nested(node),
             false => self.as_declared(node),
-        }
-    }
-
-    /// Notes an operand that the legacy planner can take as the JSON text of an array or an object.
-    fn note_if_text_before(&self, node: &Node) {
-        if node.declared_type().is_nested() || is_array_or(node, is_any_member) {
-            self.note_conversion();
         }
     }
 

@@ -131,7 +131,7 @@ impl Compiler<'_, '_> {
     /// The record's timestamp, which supplies the year that a format lacks.
     fn timestamp_for_year(&mut self, call: &Expr, depth: usize) -> Result<Node, CompileError> {
         let mut error = refuse(call, "the format needs a year (yyyy or %Y)");
-        if self.has_legacy_planner() {
+        if self.is_untyped() {
             return Err(error);
         }
         self.require(Required::Level32);

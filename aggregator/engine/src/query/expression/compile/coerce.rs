@@ -1,4 +1,4 @@
-//! Adds the conversions that follow from the types of expressions. The legacy planner adds none.
+//! Adds the conversions that follow from the types of expressions.
 //!
 //! A time that was read keeps its spelling, so that results have it as the source does. Comparisons
 //! and orders read texts as times when they are evaluated. Whatever goes by bytes instead gets its
@@ -35,14 +35,14 @@ impl Expression {
     /// For a key of ORDER BY.
     pub(crate) fn into_sort_key(mut self, projection: &mut Projection) -> Self {
         let mut compiler = Compiler::new(Scope::Record(projection));
-        if compiler.has_own_spelling(&self.node) {
+        if compiler.has_own_spelling(&self.node) && !compiler.has_legacy_state() {
             self.node = compiler.as_time(self.node);
         }
         self
     }
 
     /// The number of its parts that follow from types. If the planners differ in it, they differ in
-    /// the values too.
+    /// the bytes that they store.
     pub(crate) fn typed_parts(&self) -> usize {
         let mut count = 0;
         self.node.visit(&mut |node| {
@@ -50,10 +50,11 @@ impl Expression {
                 Node::Cast(_, CastTarget::Time(_), _)
                 | Node::Arithmetic(Arithmetic::DivideIntegers, ..) => true,
                 Node::Call(call) => {
-                    matches!(
-                        call.constants[..],
-                        [Constant::TimeForm(_) | Constant::Type(_)]
-                    )
+                    call.is_key()
+                        || matches!(
+                            call.constants[..],
+                            [Constant::TimeForm(_) | Constant::Type(_)]
+                        )
                 }
                 _ => false,
             });
@@ -86,7 +87,7 @@ impl Projection {
         };
         // A result has no record whose timestamp could supply the year.
         let field = Compiler::new(Scope::Record(self)).time_field(node);
-        let field = field.filter(|it| !it.reading.lacks_year() && !self.naming.has_legacy_planner);
+        let field = field.filter(|it| !it.reading.lacks_year());
         let results = &mut self.naming.time_results;
         results.extend(field.map(|field| (name.to_owned(), field)));
     }
@@ -119,7 +120,7 @@ impl Naming {
 impl Compiler<'_, '_> {
     /// Takes a node whose operands have been through here.
     pub(super) fn coerced(&mut self, mut node: Node) -> Node {
-        if self.has_legacy_planner() {
+        if self.is_untyped() {
             return node;
         }
         match &mut node {
@@ -130,10 +131,6 @@ impl Compiler<'_, '_> {
             } => {
                 let results = branches.iter_mut().map(|(_, result)| result);
                 self.unite(results.chain([&mut **otherwise]).collect());
-            }
-            Node::Cast(_, target @ CastTarget::Boolean, _) => {
-                *target = CastTarget::Truth;
-                self.note_conversion();
             }
             Node::Cast(
                 inner,
@@ -152,7 +149,6 @@ impl Compiler<'_, '_> {
                 if keeps_date(call) {
                     // A date is the same in every zone.
                     call.constants.truncate(1);
-                    self.note_conversion();
                     return Node::Cast(Box::new(node), CastTarget::Time(TimeForm::Date), false);
                 }
             }
@@ -186,7 +182,6 @@ impl Compiler<'_, '_> {
         let Some(form) = form.filter(|_| compares) else {
             return;
         };
-        self.note_conversion();
         for (parameter, node) in operands {
             match parameter {
                 Array => {
@@ -228,10 +223,6 @@ impl Compiler<'_, '_> {
         {
             return;
         }
-        // Results show neither the key of a join nor the key of an order.
-        if !matches!(form, TimeForm::JoinKey | TimeForm::Sortable) {
-            self.note_conversion();
-        }
         let time = match std::mem::replace(node, NULL) {
             Node::Nested(field) if !field.declared_type().is_nested() => {
                 match self.as_time(*field) {
@@ -257,7 +248,7 @@ impl Compiler<'_, '_> {
         // The decoder leaves a time field with settings as it is.
         let field = self.time_field(&node);
         let has_settings = field.is_some_and(|it| *it.reading != Default::default());
-        if let Some(form) = form.filter(|_| !has_settings && !self.has_legacy_planner()) {
+        if let Some(form) = form.filter(|_| !has_settings && !self.has_legacy_state()) {
             self.convert_time(&mut node, form);
         }
         self.as_canonical(node)
@@ -265,7 +256,7 @@ impl Compiler<'_, '_> {
 
     /// True for a time field whose texts only its `time.format` or `time.time_zone` can read.
     pub(super) fn has_own_spelling(&mut self, node: &Node) -> bool {
-        let field = self.time_field(node).filter(|_| !self.has_legacy_planner());
+        let field = self.time_field(node);
         field.is_some_and(|field| !field.reading.reads_texts_as_usual())
     }
 
@@ -285,11 +276,10 @@ impl Compiler<'_, '_> {
     /// Compiles a value that an aggregate writes into a text.
     pub(super) fn listed(&mut self, value: &Expr) -> Result<Node, CompileError> {
         let (node, _) = self.node(value, 1)?;
-        if node.declared_type() != DeclaredType::Double || self.has_legacy_planner() {
+        if node.declared_type() != DeclaredType::Double {
             return Ok(node);
         }
         // JSON has NaN and the infinities in quotes.
-        self.note_conversion();
         Ok(Call::text_of(node, DeclaredType::Unknown))
     }
 
@@ -305,15 +295,14 @@ impl Compiler<'_, '_> {
         let declared = node.declared_type();
         let is_typed = matches!(declared, DeclaredType::Double | DeclaredType::Boolean)
             || declared.is_nested();
-        let declared = match () {
-            () if self.has_legacy_planner() => return None,
-            () if TimeForm::of(&declared).is_some() || is_typed && self.has_types() => declared,
+        match () {
+            () if TimeForm::of(&declared).is_some() || is_typed && self.has_types() => {
+                Some(declared)
+            }
             // JSON has NaN and the infinities in quotes.
-            () if declared == DeclaredType::Double => DeclaredType::Unknown,
-            () => return None,
-        };
-        self.note_conversion();
-        Some(declared)
+            () if declared == DeclaredType::Double => Some(DeclaredType::Unknown),
+            () => None,
+        }
     }
 
     fn convert_as(&mut self, node: &mut Node, declared: DeclaredType) {
@@ -332,7 +321,7 @@ impl Compiler<'_, '_> {
         user: &str,
     ) -> Result<(), CompileError> {
         let declared = node.declared_type();
-        if !declared.is_time() || self.has_legacy_planner() {
+        if !declared.is_time() || self.is_lenient() {
             return Ok(());
         }
         let mut error = refuse(

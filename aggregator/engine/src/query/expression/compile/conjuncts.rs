@@ -74,7 +74,7 @@ fn with_array_keys(
     let types = nodes.each_ref().map(|node| node.declared_type());
     let has_array = types.iter().any(|it| matches!(it, DeclaredType::Array(_)));
     for node in nodes {
-        *node = match has_array && !compiler.has_legacy_planner() {
+        *node = match has_array && !compiler.has_legacy_state() {
             true => Call::array_key(compiler.as_nested(node.clone())),
             false => compiler.as_canonical(node.clone()),
         };
@@ -125,7 +125,7 @@ fn sides(
     let mut compiler = Compiler::new(Scope::Record(projection));
     let nodes = [&mut left.expression.node, &mut right.expression.node];
     let types = nodes.each_ref().map(|node| node.declared_type());
-    if !compiler.has_legacy_planner() {
+    if !compiler.has_legacy_state() {
         let has_time = types.iter().any(|it| TimeForm::of(it).is_some())
             || nodes.iter().any(|node| compiler.time_field(node).is_some());
         for node in nodes.into_iter().filter(|_| has_time) {
@@ -134,8 +134,13 @@ fn sides(
         return Ok((left, right));
     }
     let is_computed = |node: &Node| node.returns() == Some(Returns::Timestamp);
-    let has_timestamp = nodes.iter().any(|node| is_computed(node))
-        || types.iter().any(DeclaredType::is_in_milliseconds);
+    // The legacy planner knew no type of a call's result.
+    let mut typed = nodes
+        .iter()
+        .zip(&types)
+        .filter(|it| !matches!(it.0, Node::Call(_)));
+    let has_timestamp =
+        nodes.iter().any(|node| is_computed(node)) || typed.any(|it| it.1.is_in_milliseconds());
     for node in nodes {
         if has_timestamp && !is_computed(node) {
             let time = compiler.as_time(node.clone());

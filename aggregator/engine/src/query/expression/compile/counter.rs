@@ -4,6 +4,7 @@ use super::{CompileError, Compiler, check_clauses, refuse};
 use crate::query::expression::function::{ARGUMENTS_MAX, Call, Parameter};
 use crate::query::expression::{Expression, Node, StaticType};
 use crate::types::expr::{Argument, Expr, FunctionCall};
+use crate::types::message::not_in_legacy_state;
 use crate::types::required::Required;
 use crate::types::value::Value;
 
@@ -43,10 +44,10 @@ impl Compiler<'_, '_> {
         let names = Vec::from_iter(replica.into_iter().chain(names.iter().copied()));
         if names.is_empty() && start.is_none() {
             let unnamed = Expression::of_node(Node::Literal(Value::Int(1)));
-            return Ok((!self.has_legacy_planner()).then_some(unnamed));
+            return Ok((!self.has_legacy_state()).then_some(unnamed));
         }
-        if self.has_legacy_planner() {
-            let reason = "the series and the start of a counter need metadata.version 32";
+        if self.has_legacy_state() {
+            let reason = not_in_legacy_state("a counter with a series or a start");
             return Err(refuse(call, reason));
         }
         if names.len() >= ARGUMENTS_MAX {

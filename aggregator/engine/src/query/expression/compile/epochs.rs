@@ -1,7 +1,6 @@
 //! Infers the unit of a number that is used as a time, as `time.field` does.
 //!
-//! The record's timestamp and the numbers of declared tables are milliseconds, and so is any
-//! number with the legacy planner.
+//! The record's timestamp and the numbers of declared tables are milliseconds.
 
 use super::operands::time_literal;
 use super::{Compiler, NULL};
@@ -11,18 +10,10 @@ use crate::types::expr::Expr;
 use crate::types::timestamp::Epoch;
 
 impl Compiler<'_, '_> {
-    pub(super) fn infers_units(&self) -> bool {
-        self.is_of_current_rule || !self.has_legacy_planner()
-    }
-
     /// Makes an operand a timestamp in the rows where it is an epoch time.
     pub(super) fn infer_unit(&mut self, node: &mut Node) {
-        if !self.infers_units() || !self.may_be_epoch(node) {
+        if !self.may_be_epoch(node) {
             return;
-        }
-        // Only a comparison takes the time field as it is, and fails for any unit but milliseconds.
-        if self.time_field(node).is_none() {
-            self.compilation.note(|it| it.infers_units = true);
         }
         let number = Box::new(std::mem::replace(node, NULL));
         *node = Node::Cast(number, CastTarget::Time(TimeForm::Epoch), false);

@@ -7,6 +7,7 @@ use super::{CompileError, Compiler, NULL, refuse};
 use crate::query::expression::function::{Call, POINT_FIELDS, Parameter};
 use crate::query::expression::{Node, StaticType};
 use crate::types::expr::{Argument, ColumnName, Expr, FunctionCall, Name};
+use crate::types::message::not_in_legacy_state;
 use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
@@ -20,8 +21,8 @@ impl Compiler<'_, '_> {
         (name, usage): (&str, &str),
         function: AggregateFunction,
     ) -> Result<AggregateCall, CompileError> {
-        if self.has_legacy_planner() {
-            return Err(refuse(parsed, format!("{name} needs metadata.version 32")));
+        if self.has_legacy_state() {
+            return Err(refuse(parsed, not_in_legacy_state(name)));
         }
         self.require(Required::Level32);
         let misuse = || refuse(parsed, format!("{name} is written {usage}"));

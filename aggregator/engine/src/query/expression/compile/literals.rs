@@ -97,7 +97,7 @@ pub(super) fn cast_target(
             let length = read_length(expr, length, CHAR_LENGTH_MAX)?;
             (CastTarget::Char(length), StaticType::String)
         }
-        TypeKind::Boolean => (CastTarget::Boolean, StaticType::Boolean),
+        TypeKind::Boolean => (CastTarget::Truth, StaticType::Boolean),
         _ => {
             return Err(refuse(
                 expr,

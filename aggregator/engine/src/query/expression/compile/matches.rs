@@ -140,11 +140,7 @@ impl MatchScope<'_> {
         let argument = register.argument.as_ref();
         let (declared, truncates) = match register.kind {
             RegisterKind::Aggregate(function) => (
-                DeclaredType::of_aggregate(
-                    function,
-                    argument,
-                    self.projection.naming.has_legacy_planner,
-                ),
+                DeclaredType::of_aggregate(function, argument, self.projection.naming.is_untyped()),
                 self.projection.naming.has_types() && is_integer_average(function, argument),
             ),
             RegisterKind::Start | RegisterKind::End => (DeclaredType::INSTANT, false),

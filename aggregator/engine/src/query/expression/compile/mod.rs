@@ -152,20 +152,11 @@ pub fn compile_over_results(
     over_results(&parse(text)?, columns, Some(inner))
 }
 
-/// Compiles an expression over the columns of results that are there already, so that nothing can
-/// be aggregated for it. Otherwise like [`compile_over_results`].
-pub fn compile_over_columns(
-    text: &str,
-    columns: &[ResultName<'_>],
-) -> Result<(Expression, BTreeSet<usize>), CompileError> {
-    over_results(&parse(text)?, columns, None)
-}
-
-/// Like [`compile_over_columns`], for an alert rule of either planner.
+/// Compiles an expression of an alert rule. The results are there already, so nothing can be
+/// aggregated for it. Otherwise like [`compile_over_results`].
 pub(crate) fn compile_rule(
     text: &str,
     columns: &[ResultName<'_>],
-    has_legacy_planner: bool,
     compilation: &Compilation,
 ) -> Result<(Expression, BTreeSet<usize>), CompileError> {
     let mut used = BTreeSet::new();
@@ -175,7 +166,6 @@ pub(crate) fn compile_rule(
         inner: None,
     });
     compiler.compilation = compilation.clone();
-    compiler.is_of_current_rule = !has_legacy_planner;
     let expression = compiler.expression(&parse(text)?)?;
     Ok((expression, used))
 }
@@ -193,11 +183,6 @@ fn over_results(
     });
     let expression = compiler.expression(parsed)?;
     Ok((expression, used))
-}
-
-/// Checks a condition over the columns of results that are not known yet.
-pub fn check_condition(text: &str) -> Result<(), CompileError> {
-    over_any_results(text, &Compilation::default())?.must_be_condition()
 }
 
 /// Compiles an expression over results that are not known yet, for its errors and its level.
@@ -243,8 +228,6 @@ struct Compiler<'p, 'i> {
     /// The nodes so far, and how many of them stand for computed columns.
     nodes: usize,
     expanded_nodes: usize,
-    /// True in an alert rule of the current planner, which differs only in `epochs.rs`.
-    is_of_current_rule: bool,
 }
 
 /// The meaning of names.
@@ -280,17 +263,12 @@ impl<'p, 'i> Compiler<'p, 'i> {
             depth: 0,
             nodes: 0,
             expanded_nodes: 0,
-            is_of_current_rule: false,
         };
         compiler.compilation = compiler
             .naming()
             .map(|it| it.compilation.clone())
             .unwrap_or_default();
         compiler
-    }
-
-    fn note_conversion(&self) {
-        self.compilation.note(|it| it.has_conversions = true);
     }
 
     fn require(&mut self, level: Required) {
@@ -319,8 +297,20 @@ impl<'p, 'i> Compiler<'p, 'i> {
         self.naming().is_some_and(Naming::has_types)
     }
 
-    fn has_legacy_planner(&self) -> bool {
-        self.naming().is_none_or(|naming| naming.has_legacy_planner)
+    /// True if keys and accumulators have the encodings of the legacy planner.
+    fn has_legacy_state(&self) -> bool {
+        self.naming().is_some_and(|it| it.has_legacy_planner)
+    }
+
+    /// True if an earlier release may have stored the text without a check of its types. What fails
+    /// that check must still compile, and fails for each row instead.
+    fn is_lenient(&self) -> bool {
+        self.naming().is_none() || self.has_legacy_state()
+    }
+
+    /// See [`Naming::is_untyped`].
+    fn is_untyped(&self) -> bool {
+        self.naming().is_some_and(Naming::is_untyped)
     }
 
     fn expression(&mut self, parsed: &Expr) -> Result<Expression, CompileError> {
@@ -350,7 +340,8 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 ),
             ));
         }
-        let reinterpreted = || dialect::reinterpreted(expr).filter(|_| !self.has_legacy_planner());
+        let reinterpreted =
+            || dialect::reinterpreted(expr, self.has_legacy_state()).filter(|_| !self.is_untyped());
         if let Some(standard) = dialect::standard(expr)?.or_else(reinterpreted) {
             self.require(dialect::level_of(expr));
             return self.written_node(&standard, depth);
@@ -442,7 +433,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     value: Box::new(value),
                     low: bound(),
                     high: bound(),
-                    infers_units: self.infers_units(),
                     negated: *negated,
                 })
             }
@@ -583,12 +573,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
         }
         let right = right.pop().unwrap_or(NULL);
         Ok((
-            Node::Compare(
-                comparison,
-                Box::new(left),
-                Box::new(right),
-                self.infers_units(),
-            ),
+            Node::Compare(comparison, Box::new(left), Box::new(right)),
             StaticType::Boolean,
         ))
     }
@@ -617,7 +602,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
         }
         let arithmetic = match operator {
             BinaryOperator::Plus => Some(Arithmetic::Add),
-            BinaryOperator::Minus if self.has_legacy_planner() => Some(Arithmetic::Subtract),
             BinaryOperator::Minus => Some(Arithmetic::Difference),
             BinaryOperator::Multiply => Some(Arithmetic::Multiply),
             BinaryOperator::Divide => Some(Arithmetic::Divide),
@@ -636,8 +620,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 && right.declared_type().is_integer()
             {
                 arithmetic = Arithmetic::DivideIntegers;
-                self.compilation
-                    .note(|it| _ = it.integer_divisions.insert(expr.to_string()));
             }
             return Ok((
                 Node::Arithmetic(arithmetic, Box::new(left), Box::new(right)),

@@ -141,11 +141,8 @@ impl Compiler<'_, '_> {
         let name = call.text.as_str().into();
         let (function, argument) = (call.function, call.argument.as_ref());
         (inner.projection).note_result(&call.text, Some(function), argument);
-        let declared = DeclaredType::of_aggregate(
-            function,
-            argument,
-            inner.projection.naming.has_legacy_planner,
-        );
+        let declared =
+            DeclaredType::of_aggregate(function, argument, inner.projection.naming.is_untyped());
         let truncates =
             inner.projection.naming.has_types() && is_integer_average(function, argument);
         let known = columns
@@ -247,8 +244,7 @@ fn node_of(column: FlowColumn, name: &str, projection: &mut Projection) -> Node 
         (FlowColumn::Of(_, Origin::Path(path)), false) => projection.slot(&path),
         (column, _) => projection.naming.slot(column),
     };
-    // The reason of a dead letter is in the log, where the legacy planner's must stay the same.
-    let name = match name.starts_with("$subquery") && !projection.naming.has_legacy_planner {
+    let name = match name.starts_with("$subquery") {
         true => "(SELECT …)".into(),
         false => name.into(),
     };

@@ -41,7 +41,7 @@ impl Compiler<'_, '_> {
                 || matches!(it.0, Node::Timestamp | Node::Field { .. })
         };
         if operator == "-"
-            && !self.has_legacy_planner()
+            && !self.is_untyped()
             && compiled.iter().any(is_time)
             && compiled.iter().all(may_be_time)
         {
@@ -160,13 +160,12 @@ impl Compiler<'_, '_> {
         nodes: &mut [Node],
     ) {
         const BOUNDS: [&str; 4] = ["window_start", "window_end", "match_start", "match_end"];
-        let has_legacy_planner = self.has_legacy_planner();
         let is_time = |at: usize| match &nodes[at] {
             Node::Field { name, .. } => {
                 types[at] == StaticType::String && BOUNDS.contains(&&**name)
             }
             Node::Call(call) => call.function.returns.is_time(),
-            Node::Literal(Value::Timestamp(_)) if !has_legacy_planner => true,
+            Node::Literal(Value::Timestamp(_)) => true,
             _ => time_literal(operands[at]).is_some(),
         };
         let others: Vec<usize> = (0..nodes.len()).filter(|at| !is_time(*at)).collect();
@@ -194,10 +193,8 @@ impl Compiler<'_, '_> {
 
     /// An operand into which a function looks, so that it may be an object or a list.
     pub(super) fn as_nested(&mut self, mut node: Node) -> Node {
-        if !self.has_legacy_planner() {
-            for result in node.alternatives_mut() {
-                *result = self.as_nested(std::mem::replace(result, NULL));
-            }
+        for result in node.alternatives_mut() {
+            *result = self.as_nested(std::mem::replace(result, NULL));
         }
         let Some((projection, slot)) = self.record_field(&node) else {
             return node;
@@ -261,7 +258,7 @@ impl Compiler<'_, '_> {
         };
         self.require(Required::Level31);
         let mut node = Node::Literal(Value::Timestamp(time));
-        if expr.written_type() == Some(&TypeKind::Date) && !self.has_legacy_planner() {
+        if expr.written_type() == Some(&TypeKind::Date) && !self.is_untyped() {
             self.convert_time(&mut node, TimeForm::Date);
         }
         Ok((node, StaticType::String))

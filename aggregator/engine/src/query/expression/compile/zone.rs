@@ -121,7 +121,7 @@ impl Compiler<'_, '_> {
     pub(super) fn folded(&self, node: Node) -> Node {
         let is_time = node.is_timestamp()
             || matches!(&node, Node::Call(call) if *call.function == WITH_TIME_ZONE);
-        let value = (is_time && !self.has_legacy_planner()).then(|| node.constant());
+        let value = is_time.then(|| node.constant());
         match value.flatten().as_ref().and_then(Value::instant) {
             Some((time, "")) => Node::Literal(Value::Timestamp(time)),
             _ => node,

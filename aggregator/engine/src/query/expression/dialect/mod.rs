@@ -80,12 +80,13 @@ fn time_of_day(time: &Expr) -> Expr {
     })
 }
 
-/// The meaning that other dialects give to an expression which the legacy planner accepts too, but
-/// with a result of no use.
-pub(crate) fn reinterpreted(expr: &Expr) -> Option<Expr> {
+/// The meaning that other dialects give to an expression that is valid as it stands, but has a
+/// result of no use. With `keeps_order`, the operands stay in the order in which they are written,
+/// and so do their slots.
+pub(crate) fn reinterpreted(expr: &Expr, keeps_order: bool) -> Option<Expr> {
     match expr {
         Expr::Form(form) if matches!(&form.kind, FormKind::Extract(it) if it == "EPOCH") => {
-            seconds_of(form.operands.first()?)
+            seconds_of(form.operands.first()?, keeps_order)
         }
         Expr::Call(function) if function.is_named("round") => to_tens("round", expr, function),
         Expr::Call(function) if function.is_named("truncate") => {
@@ -144,7 +145,9 @@ fn standard_call(expr: &Expr, function: &FunctionCall) -> Result<Option<Expr>, C
     };
     let is_zone = |zone: &Expr| zone.as_text().and_then(find_zone).is_some();
     Ok(match (name.as_str(), &arguments[..]) {
-        ("date_part" | "datepart", &[field, duration]) if is_epoch(field) => seconds_of(duration),
+        ("date_part" | "datepart", &[field, duration]) if is_epoch(field) => {
+            seconds_of(duration, false)
+        }
         ("time_bucket", &[width, time, zone]) if is_zone(zone) => {
             let time = call(WITH_TIME_ZONE, expr, [time, zone]);
             Some(call("time_bucket", expr, [width, &time]))
@@ -165,11 +168,15 @@ fn standard_call(expr: &Expr, function: &FunctionCall) -> Result<Option<Expr>, C
 }
 
 /// The seconds of a difference between two times.
-fn seconds_of(duration: &Expr) -> Option<Expr> {
+fn seconds_of(duration: &Expr, keeps_order: bool) -> Option<Expr> {
     let (later, earlier) = operators::difference(duration)?;
     let unit = text("millisecond", duration);
-    let milliseconds = call("date_diff", duration, [&unit, earlier, later]);
-    let seconds = binary(&milliseconds, BinaryOperator::Divide, &number("1000.0"));
+    let (from, to, second) = match keeps_order {
+        true => (later, earlier, "-1000.0"),
+        false => (earlier, later, "1000.0"),
+    };
+    let milliseconds = call("date_diff", duration, [&unit, from, to]);
+    let seconds = binary(&milliseconds, BinaryOperator::Divide, &number(second));
     Some(operand(&seconds))
 }
 

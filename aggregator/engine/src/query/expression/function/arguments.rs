@@ -101,11 +101,7 @@ impl<'c, 'r> Arguments<'c, 'r> {
 
     /// The date and time: in UTC, or as a text without an offset has it.
     pub(super) fn written_time(&self, at: usize) -> Fallible<DateTime> {
-        // The reason of a dead letter is in the log, where the legacy planner's must stay the same.
-        let reason = match self.call.declared {
-            Some(_) => "needs a time: ISO-8601 text, or an epoch number",
-            None => "needs a time: ISO-8601 text, or milliseconds since 1970",
-        };
+        let reason = "needs a time: ISO-8601 text, or an epoch number";
         time_of(self.value(at)).ok_or_else(|| self.error(reason))
     }
 
@@ -120,25 +116,17 @@ impl<'c, 'r> Arguments<'c, 'r> {
     }
 
     pub(super) fn compare(&self, left: &Value<'_>, right: &Value<'_>) -> Fallible<Ordering> {
-        if self.call.declared.is_some()
-            && let Some((left, right)) = left.array_key().zip(right.array_key())
-        {
+        if let Some((left, right)) = left.array_key().zip(right.array_key()) {
             return Ok(left.total_cmp(&right));
         }
-        let as_times = || {
-            self.call
-                .declared
-                .as_ref()
-                .and(left.compare_with_epoch(right))
-        };
+        let as_times = || left.compare_with_epoch(right);
         let order = left.compare_as_written(right).or_else(as_times);
         order.ok_or_else(|| self.error(incomparable(left, right)))
     }
 
     /// The order of the elements of an array.
     pub(super) fn sort_key<'v>(&self, element: &Value<'v>) -> Value<'v> {
-        let key = || element.sortable_time().or_else(|| element.array_key());
-        let key = self.call.declared.as_ref().and_then(|_| key());
+        let key = element.sortable_time().or_else(|| element.array_key());
         key.unwrap_or_else(|| element.clone())
     }
 

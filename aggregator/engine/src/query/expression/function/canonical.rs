@@ -30,6 +30,11 @@ impl Call {
         let declared = value.declared_type();
         Call::typed(&KEY, vec![value], Vec::new(), declared)
     }
+
+    /// True for the calls that give an array, a map or a row the bytes by which it is compared.
+    pub(crate) fn is_key(&self) -> bool {
+        matches!(self.function.name(), "key" | "comparison")
+    }
 }
 
 fn canonical(value: &Value<'_>, declared: &DeclaredType) -> Option<Value<'static>> {

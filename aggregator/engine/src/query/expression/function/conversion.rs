@@ -114,10 +114,6 @@ impl Call {
                     result => result,
                 }
             });
-        let target = match target {
-            CastTarget::Boolean => CastTarget::Truth,
-            other => other,
-        };
         let element = Node::Cast(Box::new(Node::Literal(Value::Null)), target, false);
         let declared = (0..levels).fold(element.declared_type(), |inner, _| {
             DeclaredType::Array(inner.into())

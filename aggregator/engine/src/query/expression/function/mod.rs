@@ -56,7 +56,7 @@ pub(crate) struct Call {
     pub arguments: Vec<Node>,
     /// The arguments that were read when the call was compiled, such as patterns.
     pub(super) constants: Vec<Constant>,
-    /// The type of the result. `None` with the legacy planner, whose calls compute as they did.
+    /// The type of the result. `None` until the compiler has converted the arguments.
     pub(super) declared: Option<DeclaredType>,
 }
 

@@ -37,7 +37,7 @@ impl Necessary {
             Node::Not(inner) => Necessary::of(inner, !truth, slots),
             Node::And(parts) => Necessary::junction(each(parts), truth),
             Node::Or(parts) => Necessary::junction(each(parts), !truth),
-            Node::Compare(comparison, left, right, _) => compared(*comparison, left, right, truth),
+            Node::Compare(comparison, left, right) => compared(*comparison, left, right, truth),
             Node::Between {
                 value,
                 low,

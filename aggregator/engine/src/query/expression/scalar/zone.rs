@@ -53,7 +53,7 @@ fn attach(node: &mut Expr, zone: &str) -> bool {
         && let Some(next) = standard(node)
             .ok()
             .flatten()
-            .or_else(|| reinterpreted(node))
+            .or_else(|| reinterpreted(node, false))
     {
         *node = next;
     }

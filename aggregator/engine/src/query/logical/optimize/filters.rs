@@ -172,7 +172,7 @@ fn cannot_fail(node: &Node) -> bool {
     };
     match node {
         Node::IsNull(column, _) => matches!(**column, Node::Field { .. }),
-        Node::Compare(_, left, right, _) => fits(left, right) || fits(right, left),
+        Node::Compare(_, left, right) => fits(left, right) || fits(right, left),
         Node::InList { needle, list, .. } => list.iter().all(|it| fits(needle, it)),
         Node::Not(inner) => cannot_fail(inner),
         Node::And(parts) | Node::Or(parts) => parts.iter().all(cannot_fail),

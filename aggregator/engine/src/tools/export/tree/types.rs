@@ -70,18 +70,15 @@ impl Translator<'_> {
         let declared = self.type_of(number);
         let is_declared = self.has_types() && declared != DeclaredType::Unknown;
         let is_clock = declared.is_integer() && names_clock(&number.to_string());
-        !self.job.has_legacy_planner() && !is_declared && !is_clock
+        !is_declared && !is_clock
     }
 
     pub fn type_of(&self, expr: &Expr) -> DeclaredType {
-        if self.job.has_legacy_planner() {
-            return DeclaredType::Unknown;
-        }
         let naming = self.site.map(|at| {
             let relation = self.nodes[at].relation;
             Naming::of_scope(match relation.inputs.as_slice() {
-                [only] => only.typed_scope(false),
-                _ => relation.typed_scope(false),
+                [only] => only.typed_scope(self.job.has_legacy_planner()),
+                _ => relation.typed_scope(self.job.has_legacy_planner()),
             })
         });
         let naming = naming.unwrap_or_else(|| self.naming.clone());

@@ -281,8 +281,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 pub(crate) const LENGTH: Function = Function::new("length(s)", &[Text], Returns::Integer, |call| {
     Ok(integer(match call.value(0) {
-        // With the legacy planner, an array is an error.
-        Value::List(json) if call.call.declared.is_some() => child_count(json).unwrap_or(0),
+        Value::List(json) => child_count(json).unwrap_or(0),
         _ => call.text(0)?.chars().count(),
     }))
 })

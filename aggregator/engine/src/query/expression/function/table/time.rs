@@ -347,7 +347,7 @@ fn part(call: &Arguments<'_, '_>, part: TimePart) -> Outcome<'static> {
     let time = call.time(0).or_else(|error| {
         let is_of_clock = matches!(part, Hour | Minute | Second | Millisecond);
         let text = call.text(0).ok().filter(|text| text.contains(':'));
-        let text = text.filter(|_| is_of_clock && call.call.declared.is_some());
+        let text = text.filter(|_| is_of_clock);
         let clock = text.and_then(|text| text.parse::<jiff::civil::Time>().ok());
         clock.map(|clock| clock.on(1970, 1, 1)).ok_or(error)
     });

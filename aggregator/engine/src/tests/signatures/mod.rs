@@ -7,7 +7,10 @@
 //! ```
 //!
 //! Generated jobs have the hash of their signature in place of a name. `UPDATE_SIGNATURES=1` pins
-//! new jobs and drops those that are gone. It never changes the signature of a pinned job.
+//! new jobs, drops those that are gone, and takes corrected expressions. It never changes the
+//! [layout] of a pinned job, whose hash is in the file of the same name in `signatures/layouts`.
+
+mod layout;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -108,22 +111,33 @@ fn a_signature_has_the_order_of_slots_and_not_the_spelling() {
 }
 
 #[test]
-fn an_update_adds_jobs_and_changes_no_signature() {
-    let failures = |pinned: Option<&str>, is_update| {
+fn an_update_adds_jobs_and_changes_no_layout() {
+    let failures = |signature: Option<&str>, layout: Option<&str>, is_update| {
         let text = "topic: t\nsql: SELECT x FROM a";
-        let entry = |mark| Some((key_of(text, mark), pinned?.to_owned()));
+        let of_plan = |mark| layout::hash(&stored_plan(text, mark, &BTreeMap::new()).unwrap());
+        let layout = |mark| {
+            (
+                key_of(text, mark),
+                layout.map_or_else(|| of_plan(mark), str::to_owned),
+            )
+        };
+        let signature = |mark| Some((key_of(text, mark), signature?.to_owned()));
         let mut pins = Pins {
-            pinned: MARKS.into_iter().filter_map(entry).collect(),
+            pinned: MARKS.into_iter().filter_map(signature).collect(),
+            layouts: MARKS.into_iter().map(layout).collect(),
             is_update,
             ..Pins::default()
         };
         pins.check(None, text, &BTreeMap::new());
         pins.failures.len()
     };
-    for pinned in [None, Some(REFUSED)] {
-        assert_eq!([failures(pinned, false), failures(pinned, true)], [3, 0]);
+    for signature in [None, Some(REFUSED), Some("another")] {
+        assert_eq!(
+            [false, true].map(|is_update| failures(signature, None, is_update)),
+            [3, 0]
+        );
     }
-    assert_eq!(failures(Some("another"), true), 3);
+    assert_eq!(failures(Some("another"), Some("another"), true), 3);
 }
 
 /// Plans a job as a broker does that has stored it with this mark, beside the `others`.
@@ -151,21 +165,27 @@ fn key_of(text: &str, mark: u8) -> String {
 #[derive(Default)]
 struct Pins {
     file: String,
+    layout_file: String,
     is_update: bool,
     pinned: BTreeMap<String, String>,
+    layouts: BTreeMap<String, String>,
     checked: BTreeSet<String>,
-    /// The file's text after an update.
+    /// The texts of the files after an update.
     updated: String,
+    updated_layouts: String,
     failures: Vec<String>,
 }
 
 impl Pins {
     fn open(name: &str) -> Pins {
         let file = format!("{}/signatures/{name}", root().display());
+        let layout_file = format!("{}/signatures/layouts/{name}", root().display());
         Pins {
+            layouts: entries(&fs::read_to_string(&layout_file).unwrap()),
             pinned: entries(&fs::read_to_string(&file).unwrap()),
             is_update: env::var_os("UPDATE_SIGNATURES").is_some(),
             file,
+            layout_file,
             ..Pins::default()
         }
     }
@@ -185,7 +205,15 @@ impl Pins {
             if !self.checked.insert(key.clone()) {
                 continue;
             }
-            let lines = stored_plan(text, mark, others).map_or(Vec::new(), |it| it.signature());
+            let plan = stored_plan(text, mark, others);
+            let lines = plan.as_ref().map_or(Vec::new(), Plan::signature);
+            let layout = plan.as_ref().map(layout::hash);
+            self.updated_layouts
+                .extend(layout.iter().map(|it| format!("{key} {it}\n")));
+            let has_moved = self
+                .layouts
+                .get(&key)
+                .is_some_and(|it| Some(it) != layout.as_ref());
             let printed = abridged(&lines, &earlier);
             let (label, found) = match name {
                 _ if lines.is_empty() => ("", REFUSED.to_owned()),
@@ -193,17 +221,23 @@ impl Pins {
                 None => ("", digest(&lines.join("\n"))),
             };
             self.updated += &format!("{key} {label}{found}\n");
-            match self.pinned.get(&key).map(String::as_str) {
-                Some(pinned) if pinned == found => {}
-                None | Some(REFUSED) if self.is_update => {}
-                None | Some(REFUSED) => self.failures.push(format!(
-                    "{key} is new; pin it with UPDATE_SIGNATURES=1\n{text}"
-                )),
-                Some(pinned) => self.failures.push(format!(
-                    "{key} would misread its stored state; plan it as before, and put the change \
-                     behind a new planner mark\n{text}\npinned: {pinned}\nnow: {printed}"
-                )),
-            }
+            let pinned = self.pinned.get(&key).map_or(REFUSED, String::as_str);
+            let is_pinned = self.pinned.get(&key) == Some(&found)
+                && self.layouts.contains_key(&key) == layout.is_some();
+            let problem = match () {
+                () if has_moved => {
+                    Some("would misread its stored state; keep its layout, or convert it")
+                }
+                () if is_pinned || self.is_update => None,
+                () if pinned == REFUSED => Some("is new; pin it with UPDATE_SIGNATURES=1"),
+                () => Some(
+                    "computes something else; if that is meant and changes no stored key, pin it with \
+                     UPDATE_SIGNATURES=1",
+                ),
+            };
+            let failure =
+                |problem| format!("{key} {problem}\n{text}\npinned: {pinned}\nnow: {printed}");
+            self.failures.extend(problem.map(failure));
             if mark <= 2 {
                 earlier = lines;
             }
@@ -228,6 +262,7 @@ impl Pins {
             return self.pinned;
         }
         fs::write(&self.file, &self.updated).unwrap();
+        fs::write(&self.layout_file, &self.updated_layouts).unwrap();
         entries(&self.updated)
     }
 }
