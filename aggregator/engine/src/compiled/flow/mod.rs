@@ -1,12 +1,11 @@
 //! Records that travel to merge one by one: the inputs, selections and patterns that a
 //! [tree](super::tree) is made of.
 
-#[path = "../../legacy/chain/mod.rs"]
-mod chain;
 mod columns;
 mod compiler;
 mod input;
 mod keys;
+mod legacy;
 pub(crate) mod pattern;
 mod revise;
 mod selection;
@@ -21,13 +20,13 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
 
-pub use chain::Flow;
-pub(crate) use chain::{Columns, JoinStage, Sink, TableChange};
 pub(crate) use columns::Events;
 pub(crate) use compiler::{FlowCompiler, is_record_key, naming};
 pub use input::Input;
 pub(crate) use input::{Scratch, is_in_key, may_have_time, put_result};
 pub(crate) use keys::{KeyColumns, ShuffleKey, field_at};
+pub use legacy::Flow;
+pub(crate) use legacy::{Columns, JoinStage, Sink, TableChange};
 pub(crate) use revise::with_numbered_key;
 pub use selection::Written;
 pub(crate) use selection::{Selection, write_object};

@@ -14,8 +14,6 @@ pub(crate) mod alerts;
 mod arguments;
 mod auto_lateness;
 mod bounded;
-#[path = "../../legacy/chain/plan.rs"]
-mod chain;
 mod columns;
 mod corrected;
 mod counters;
@@ -26,6 +24,7 @@ mod job;
 mod joins;
 mod large_records;
 mod latest;
+mod legacy;
 mod lineage;
 mod measure;
 mod reader;
@@ -165,7 +164,7 @@ impl Plan {
         }
         match &declaration.tree {
             Some(tree) => Plan::of_query(declaration, tree),
-            None if chain::is_chain(declaration) => Plan::of_chain(declaration),
+            None if legacy::is_chain(declaration) => Plan::of_chain(declaration),
             None => Plan::of_query(declaration, &declaration.logical_plan()),
         }
     }

@@ -14,14 +14,13 @@
 mod broadcast;
 mod changes;
 mod compile;
-#[path = "../../legacy/debezium.rs"]
-mod debezium;
 mod exact_time;
 mod fill;
 mod in_place;
 mod inputs;
 mod join;
 mod lateness;
+mod legacy;
 mod lookup;
 mod output;
 mod over;

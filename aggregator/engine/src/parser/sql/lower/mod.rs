@@ -5,8 +5,6 @@ mod apply;
 mod asof;
 mod block;
 mod condition;
-#[path = "../../../legacy/correlation.rs"]
-mod correlation;
 mod frame;
 mod gaps;
 mod generated;
@@ -15,10 +13,7 @@ mod grouping;
 mod grouping_sets;
 mod join_order;
 mod joins;
-#[path = "../../../legacy/lateral.rs"]
-mod lateral;
-#[path = "../../../legacy/subquery.rs"]
-mod legacy_subquery;
+mod legacy;
 mod limit;
 mod outer_names;
 mod over;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use super::Lowering;
 use super::condition::conjunction;
-use super::correlation::unsupported_correlation;
 use super::group_keys::expand_aliases;
+use super::legacy::unsupported_correlation;
 use super::limit::whole_number;
 use super::query::Target;
 use crate::parser::sql::refusal::Refusal;

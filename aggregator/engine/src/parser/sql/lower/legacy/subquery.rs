@@ -9,10 +9,10 @@
 //! The keys are those of `correlation.rs`. The joined columns begin with `$`, so `*` omits them.
 
 use super::correlation::Correlation;
-use super::query::{Target, rename};
-use super::sources::Spelling;
-use super::subquery::{operators, values_in};
-use super::{Lowering, outer_names};
+use crate::parser::sql::lower::query::{Target, rename};
+use crate::parser::sql::lower::sources::Spelling;
+use crate::parser::sql::lower::subquery::{operators, values_in};
+use crate::parser::sql::lower::{Lowering, outer_names};
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{Expr, Kind, Subquery, Word};
 use crate::query::declaration::JoinKind;
@@ -39,7 +39,7 @@ struct Outer<'o> {
 
 impl Lowering<'_> {
     /// Applies a conjunct of WHERE that has subqueries.
-    pub(super) fn nested_condition(
+    pub(in crate::parser::sql::lower) fn nested_condition(
         &mut self,
         relation: Relation,
         condition: &Expr,

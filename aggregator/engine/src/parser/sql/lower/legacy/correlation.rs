@@ -1,10 +1,10 @@
 //! Takes the references to the outer query out of a subquery of WHERE. Each equality between the
 //! two becomes a column of the subquery, on which it is joined.
 
-use super::Lowering;
-use super::block::expanded;
-use super::condition::{conjunction, conjuncts};
-use super::query::Target;
+use crate::parser::sql::lower::Lowering;
+use crate::parser::sql::lower::block::expanded;
+use crate::parser::sql::lower::condition::{conjunction, conjuncts};
+use crate::parser::sql::lower::query::Target;
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{
     Binding, Body, Expr, Grouping, Query, Select, Subquery, misplaced_subquery,
@@ -112,7 +112,7 @@ pub(super) fn in_outer_query(expr: &Expr, subquery: &Subquery) -> Expr {
     })
 }
 
-pub(super) fn unsupported_correlation(place: &Expr) -> Refusal {
+pub(in crate::parser::sql::lower) fn unsupported_correlation(place: &Expr) -> Refusal {
     let refusal =
         place.refuse("a subquery can read the outer tables only in equalities of its WHERE");
     refusal.suggest("write it as a join")

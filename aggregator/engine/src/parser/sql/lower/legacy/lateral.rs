@@ -1,18 +1,18 @@
 //! LATERAL subqueries that equate their own columns with those of the tables before them. Such a
 //! subquery is an ordinary one, joined on these equalities. Its LIMIT applies to each key.
 
-use super::condition::{conjunction, conjuncts};
 use super::correlation::in_outer_query;
-use super::joins::Joined;
-use super::query::Target;
-use super::{Lowering, outer_names};
+use crate::parser::sql::lower::condition::{conjunction, conjuncts};
+use crate::parser::sql::lower::joins::Joined;
+use crate::parser::sql::lower::query::Target;
+use crate::parser::sql::lower::{Lowering, outer_names};
 use crate::parser::sql::refusal::Refusal;
 use crate::parser::sql::syntax::{Body, Subquery, Word};
 use crate::query::logical::{NamedScalar, Operator, Relation};
 
 impl Lowering<'_> {
     /// `number` is that of the subquery in FROM, and `first` the first table there.
-    pub(super) fn lateral(
+    pub(in crate::parser::sql::lower) fn lateral(
         &mut self,
         subquery: &Subquery,
         alias: &str,
