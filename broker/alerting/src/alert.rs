@@ -2,7 +2,7 @@
 
 pub(crate) use streamgauge_engine::alert::bounds;
 pub use streamgauge_engine::alert::change::{
-    ALERT, ALERT_NAME, AlertId, Change, NULL, NULL_COLUMNS, State, Time, digest, rounded_text, text,
+    ALERT, ALERT_NAME, AlertId, Change, NULL, NULL_COLUMNS, State, Time, digest, text,
 };
 
 #[cfg(test)]

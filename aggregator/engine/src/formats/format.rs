@@ -13,8 +13,8 @@ pub enum Format {
     Avro,
     Protobuf,
     JsonSchema,
-    /// Also the format `regex`: see [`Csv`].
     Csv(Csv),
+    Regex(LinePattern),
     Plain(Plain),
     /// Kafka Connect's JSON, with a schema beside each payload.
     ConnectJson,
@@ -43,54 +43,27 @@ pub enum Plain {
 }
 
 /// The typed columns of a line.
-///
-/// Programs match on [`Format`] and build this struct, so neither can grow. Later features use
-/// values that describe no CSV file: names that begin with NUL mark skipped columns, and hold the
-/// pattern of the format `regex`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Csv {
-    pub columns: Vec<(String, CsvType)>,
+    /// `None` for a column that is skipped.
+    pub columns: Vec<Option<(String, CsvType)>>,
+    /// True if any number of further columns is skipped.
+    pub skips_rest: bool,
     /// An ASCII character.
     pub delimiter: u8,
 }
 
 impl Csv {
-    /// The name of a column that is skipped.
-    pub(crate) const SKIPPED: &str = "\0skip";
-    /// The name of a last column that stands for any number of them.
-    pub(crate) const REST: &str = "\0rest";
-    const PATTERN: &str = "\0regex ";
-
-    /// The format `regex`, with a column for each named group.
-    pub(crate) fn of_pattern(pattern: &str, mut groups: Vec<(String, CsvType)>) -> Csv {
-        groups.push(([Csv::PATTERN, pattern].concat(), CsvType::Text));
-        Csv {
-            columns: groups,
-            delimiter: b'\n',
-        }
-    }
-
-    /// The regular expression, if this is the format `regex`.
-    pub(crate) fn pattern(&self) -> Option<&str> {
-        let (last, _) = self.columns.last().filter(|_| self.delimiter == b'\n')?;
-        last.strip_prefix(Csv::PATTERN)
-    }
-
-    pub(crate) fn skips_rest(&self) -> bool {
-        self.columns.last().is_some_and(|it| it.0 == Csv::REST)
-    }
-
     pub(crate) fn skips_any(&self) -> bool {
-        self.skips_rest() || self.columns.iter().any(|it| it.0 == Csv::SKIPPED)
+        self.skips_rest || self.columns.contains(&None)
     }
+}
 
-    /// The columns that stand for one cell or group each.
-    pub(crate) fn cells(&self) -> &[(String, CsvType)] {
-        match self.columns.split_last() {
-            Some((_, cells)) if self.skips_rest() || self.pattern().is_some() => cells,
-            _ => &self.columns,
-        }
-    }
+/// A regular expression for a line. Its named groups are the fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinePattern {
+    pub pattern: String,
+    pub groups: Vec<(String, CsvType)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Builds the format `regex`, for YAML and for the options of a table.
 
-use crate::formats::format::{Csv, CsvType, Format};
+use crate::formats::format::{CsvType, Format, LinePattern};
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::did_you_mean;
 
@@ -32,5 +32,8 @@ pub(super) fn regex_format(
         let declared = types.iter().find(|(typed, _)| typed == name);
         (name.to_owned(), declared.map_or(CsvType::Text, |it| it.1))
     });
-    Ok(Format::Csv(Csv::of_pattern(pattern, groups.collect())))
+    Ok(Format::Regex(LinePattern {
+        pattern: pattern.to_owned(),
+        groups: groups.collect(),
+    }))
 }

@@ -316,7 +316,7 @@ impl Change {
         }
     }
 
-    /// Like [`rounded_text`], with the digits that tell a value from this alert's thresholds.
+    /// Like [`text`], with a number rounded to the digits that tell it from the thresholds.
     pub fn value_text(&self, value: &Value) -> String {
         let columns = self.values.iter().map(|it| (it.0.as_str(), it.1.as_f64()));
         text_beside(value, &Thresholds::of(&self.expr, columns))
@@ -338,12 +338,8 @@ pub fn text(value: Value) -> String {
     }
 }
 
-/// Like [`text`], with a number rounded. For the values of an alert, use [`Change::value_text`].
-pub fn rounded_text(value: &Value) -> String {
-    text_beside(value, &Thresholds::default())
-}
-
-/// Like [`rounded_text`], with the digits that tell a value from the numbers in a condition.
+/// Like [`text`], with a number rounded to the digits that tell it from the numbers in a
+/// condition. For the values of an alert, use [`Change::value_text`].
 pub fn rounded_for(value: &Value, condition: &str) -> String {
     text_beside(value, &Thresholds::of(condition, std::iter::empty()))
 }

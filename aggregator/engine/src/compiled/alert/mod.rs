@@ -265,12 +265,6 @@ impl Rules {
         expression.evaluate(&row).ok().map(Value::into_owned)
     }
 
-    /// The `$value` of a rule for a result in JSON. `None` if there is no such rule.
-    pub fn value_in(&self, alert: &str, result: &str) -> Option<Value<'static>> {
-        let rule = self.rules.iter().find(|rule| rule.alert == alert)?;
-        Some(rule.value(self.columns.decode(result).as_ref()))
-    }
-
     pub(crate) fn without_rules(&self) -> Rules {
         Rules {
             rules: Vec::new(),

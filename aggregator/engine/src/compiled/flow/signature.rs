@@ -3,7 +3,7 @@
 use super::input::InputColumn;
 use super::{Conditions, Grouping, Input, JoinKey, JoinStage, Selection, Sink};
 use crate::formats::decode::{Decoder, PathStep};
-use crate::formats::format::Format;
+use crate::formats::format::{CsvType, Format};
 use crate::formats::source::{BadValues, Source};
 use crate::query::declaration::{AfterMatch, JoinKind, Quantifier, Unit, Within};
 use crate::query::event_time::EventTime;
@@ -27,7 +27,28 @@ canonical! { struct JoinStage {
 } }
 canonical! { enum Sink { Records(selection), Pattern(pattern), Windows(grouping) } }
 canonical! { struct Grouping { windows, group_by, functions, arguments } }
-canonical! { debug AfterMatch<usize>, BadValues, Format, JoinKind, Quantifier, Unit, Within }
+canonical! { debug AfterMatch<usize>, BadValues, JoinKind, Quantifier, Unit, Within }
+
+impl Canonical for Format {
+    /// The pinned signatures have skipped columns and patterns as columns with reserved names.
+    fn canonical(&self) -> String {
+        let reserved = |name: &str| (format!("\0{name}"), CsvType::Text);
+        let (columns, delimiter): (Vec<_>, _) = match self {
+            Format::Csv(csv) => {
+                let columns = csv.columns.iter().cloned();
+                let columns = columns.map(|it| it.unwrap_or_else(|| reserved("skip")));
+                let rest = csv.skips_rest.then(|| reserved("rest"));
+                (columns.chain(rest).collect(), csv.delimiter)
+            }
+            Format::Regex(it) => {
+                let pattern = reserved(&format!("regex {}", it.pattern));
+                (it.groups.iter().cloned().chain([pattern]).collect(), b'\n')
+            }
+            other => return format!("{other:?}"),
+        };
+        format!("Csv(Csv {{ columns: {columns:?}, delimiter: {delimiter} }})")
+    }
+}
 
 impl Canonical for Decoder {
     /// The path of each slot.

@@ -311,7 +311,12 @@ impl Plan {
     pub(crate) fn required(&self) -> Required {
         let decoders = self.decoders().into_iter().chain([&self.decoder]);
         let reads_dotted_column = |(decoder, (source, _)): (&Decoder, (&Source, _))| {
-            let has_dots = |csv: &Csv| csv.columns.iter().any(|(name, _)| name.contains('.'));
+            let has_dots = |csv: &Csv| {
+                csv.columns
+                    .iter()
+                    .flatten()
+                    .any(|(name, _)| name.contains('.'))
+            };
             let mut paths = (0..).map(|slot| decoder.projection().path(slot));
             matches!(&source.format, Format::Csv(csv) if has_dots(csv))
                 && paths

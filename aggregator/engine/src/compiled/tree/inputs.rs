@@ -99,7 +99,7 @@ impl Compiler<'_> {
                     lines,
                     LineFormat::Logfmt | LineFormat::Influx | LineFormat::Otlp
                 ),
-                Format::Csv(_) | Format::Plain(_) => true,
+                Format::Csv(_) | Format::Regex(_) | Format::Plain(_) => true,
                 _ => false,
             };
             for name in scan.absent_fields.iter().filter(|_| !has_fixed_fields) {

@@ -62,8 +62,8 @@ impl Reader {
     pub fn new(csv: &Csv, projection: &Projection) -> Reader {
         Reader {
             delimiter: csv.delimiter,
-            columns: Column::all(csv, projection),
-            skips_rest: csv.skips_rest(),
+            columns: Column::all(csv.columns.iter().map(Option::as_ref), projection),
+            skips_rest: csv.skips_rest,
             skips_any: csv.skips_any(),
         }
     }
@@ -329,14 +329,22 @@ impl Reader {
 }
 
 impl Column {
-    pub fn all(csv: &Csv, projection: &Projection) -> Vec<Column> {
+    /// `None` stands for a column that is skipped.
+    pub fn all<'c>(
+        declared: impl Iterator<Item = Option<&'c (String, CsvType)>>,
+        projection: &Projection,
+    ) -> Vec<Column> {
         let paths: Vec<String> = projection.paths.iter().map(|it| path_text(it)).collect();
-        let columns = csv.cells().iter().map(|(name, kind)| Column {
-            name: name.clone(),
-            kind: *kind,
-            is_skipped: name == Csv::SKIPPED,
-            slots: (0..paths.len()).filter(|at| paths[*at] == *name).collect(),
-            reason: OnceLock::new(),
+        let columns = declared.map(|column| {
+            let (name, kind) = column.cloned().unwrap_or((String::new(), CsvType::Text));
+            let is_read = |at: &usize| column.is_some() && paths[*at] == name;
+            Column {
+                slots: (0..paths.len()).filter(is_read).collect(),
+                name,
+                kind,
+                is_skipped: column.is_none(),
+                reason: OnceLock::new(),
+            }
         });
         columns.collect()
     }

@@ -68,10 +68,8 @@ impl Decoder {
             Format::JsonSchema => Method::JsonAfterId,
             Format::Avro => Method::BySchema(SchemaType::Avro, schemas.clone()),
             Format::Protobuf => Method::BySchema(SchemaType::Protobuf, schemas.clone()),
-            Format::Csv(csv) => match csv.pattern() {
-                Some(regex) => Method::Pattern(pattern::Reader::new(regex, csv, &projection)),
-                None => Method::Csv(csv::Reader::new(csv, &projection)),
-            },
+            Format::Csv(csv) => Method::Csv(csv::Reader::new(csv, &projection)),
+            Format::Regex(regex) => Method::Pattern(pattern::Reader::new(regex, &projection)),
             Format::ConnectJson => Method::Connect(connect::Reader::new(&projection)),
             Format::Lines(LineFormat::Otlp) => Method::Otlp,
             Format::Lines(format) => Method::Lines(lines::Reader::new(*format, &projection)),

@@ -10,7 +10,7 @@ use super::binary::Slots;
 use super::csv::Column;
 use super::lines::{BYTE_ORDER_MARK, Framing, text_of, without_line_breaks};
 use super::{DecodeError, Field, Projection};
-use crate::formats::format::{Csv, CsvType};
+use crate::formats::format::{CsvType, LinePattern};
 use crate::types::fault::Fault;
 use crate::types::regexp::RegexBudget;
 use crate::types::value::{Value, write_json_string};
@@ -26,11 +26,11 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub fn new(pattern: &str, groups: &Csv, projection: &Projection) -> Reader {
+    pub fn new(LinePattern { pattern, groups }: &LinePattern, projection: &Projection) -> Reader {
         Reader {
             regex: shared(pattern),
             framing: Framing::of_pattern(pattern),
-            groups: Column::all(groups, projection),
+            groups: Column::all(groups.iter().map(Some), projection),
         }
     }
 

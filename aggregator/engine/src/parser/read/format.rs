@@ -92,25 +92,38 @@ impl Reader<'_> {
                 return None;
             }
         };
-        let (mut columns, mut seen) = (Vec::new(), HashSet::new());
+        let (mut columns, mut seen, mut skips_rest) = (Vec::new(), HashSet::new(), false);
         for (at, node) in nodes.iter().enumerate() {
             if let Some(count) = skip_count(node) {
-                match skipped(&count.text, columns.len(), at + 1 == nodes.len()) {
-                    Ok(names) => columns.extend(names.map(|it| (it.to_owned(), CsvType::Text))),
-                    Err(reason) => self.mistake(count, &path, reason, None),
+                let room = SKIPPED_MAX.saturating_sub(columns.len());
+                let is_last = at + 1 == nodes.len();
+                match count.text.parse::<usize>() {
+                    _ if is_last && count.text.eq_ignore_ascii_case("rest") => skips_rest = true,
+                    Ok(count) if count <= room => columns.extend(repeat_n(None, count)),
+                    _ => {
+                        let reason = format!(
+                            "skip takes a number of columns, up to column {SKIPPED_MAX}, or 'rest' \
+                             at the end of the list"
+                        );
+                        self.mistake(count, &path, reason, None);
+                    }
                 }
             } else if let Some(column) = self.csv_column(node, &path) {
                 if !seen.insert(column.0.clone()) {
                     let reason = format!("the column '{}' is named twice", column.0);
                     self.mistake(&list.place, &path, reason, None);
                 }
-                columns.push(column);
+                columns.push(Some(column));
             }
         }
         if nodes.iter().all(|node| skip_count(node).is_some()) {
             self.mistake(&list.place, &path, "names no column", None);
         }
-        Some(Csv { columns, delimiter })
+        Some(Csv {
+            columns,
+            skips_rest,
+            delimiter,
+        })
     }
 
     fn csv_column(&mut self, node: &Node, path: &str) -> Option<(String, CsvType)> {
@@ -152,23 +165,5 @@ fn skip_count(node: &Node) -> Option<&Text> {
             Some(&count.place).filter(|count| !is_type(&count.text))
         }
         _ => None,
-    }
-}
-
-/// The names of the columns for which `skip` stands at this position.
-fn skipped(
-    count: &str,
-    position: usize,
-    is_last: bool,
-) -> Result<impl Iterator<Item = &'static str>, String> {
-    match count.parse::<usize>() {
-        _ if is_last && count.eq_ignore_ascii_case("rest") => Ok(repeat_n(Csv::REST, 1)),
-        Ok(count) if count <= SKIPPED_MAX.saturating_sub(position) => {
-            Ok(repeat_n(Csv::SKIPPED, count))
-        }
-        _ => Err(format!(
-            "skip takes a number of columns, up to column {SKIPPED_MAX}, or 'rest' at the end of \
-             the list"
-        )),
     }
 }

@@ -252,7 +252,7 @@ impl TableDefinition {
         let in_key = self.only_in_key();
         let fields = Vec::from_iter(self.physical().filter(|(name, _)| !in_key.contains(name)));
         let typed = |(name, kind): &(&String, &DeclaredType)| ((*name).clone(), csv_type(kind));
-        let mut columns = Vec::from_iter(fields.iter().map(typed));
+        let columns = Vec::from_iter(fields.iter().map(typed));
         Ok(match (name, fields.as_slice()) {
             // This also reads events without the envelope of Kafka Connect.
             ("debezium-json", _) => Format::ConnectJson,
@@ -260,10 +260,11 @@ impl TableDefinition {
             ("debezium-avro-confluent" | "avro-debezium-registry", _) => Format::Avro,
             ("csv", _) => {
                 let skips_rest = self.value_option("csv.skip-rest");
-                let skips_rest = skips_rest.filter(|it| it.text.eq_ignore_ascii_case("true"));
-                columns.extend(skips_rest.map(|_| (Csv::REST.to_owned(), CsvType::Text)));
-                let delimiter = self.delimiter()?;
-                Format::Csv(Csv { columns, delimiter })
+                Format::Csv(Csv {
+                    columns: columns.into_iter().map(Some).collect(),
+                    skips_rest: skips_rest.is_some_and(|it| it.text.eq_ignore_ascii_case("true")),
+                    delimiter: self.delimiter()?,
+                })
             }
             ("regex", _) => {
                 let missing = || Refusal::at(place, "the format 'regex' needs 'regex.pattern'");

@@ -56,7 +56,9 @@ pub use plain_topic::PlainTopic;
 pub use rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 
 pub use super::logical::{INPUTS_MAX, RANK_MAX};
-pub use crate::formats::format::{Csv, CsvType, Format, LineFormat, Plain, ResultFormat};
+pub use crate::formats::format::{
+    Csv, CsvType, Format, LineFormat, LinePattern, Plain, ResultFormat,
+};
 pub use crate::formats::source::{BadValues, Source, Start};
 pub use crate::types::timestamp::Unit;
 pub use text::Text;

@@ -45,7 +45,7 @@ pub use fields::{Field, Fields, TimeField};
 pub use rows::{DELETED, Row};
 pub use run::unreadable_warnings;
 pub use run::{Run, RunOptions, Step, Tally, Watermarks};
-pub use scan::{PAST_PERIOD_RECORDS_MAX, PartitionScan};
+pub use scan::PartitionScan;
 
 /// The name of the statement in errors.
 pub const FILE: &str = "sql";
@@ -79,11 +79,6 @@ impl AdHoc {
     /// Reads a query that ends, to be run with [`Watermarks::Held`]. It has no current time.
     pub fn parse(sql: &str) -> Result<AdHoc, Diagnostic> {
         AdHoc::parse_in(sql, &Environment::timeless(true))
-    }
-
-    /// Reads a query that follows its topics or runs as a job. It can have only what a job can.
-    pub fn parse_unbounded(sql: &str) -> Result<AdHoc, Diagnostic> {
-        AdHoc::parse_in(sql, &Environment::following())
     }
 
     /// Reads a query with a current time or a time zone.

@@ -8,8 +8,6 @@ use streamgauge_protocol::batch::retain::retain;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, Pieces, ReadError, TimestampType};
 use streamgauge_protocol::memory::Wait;
 
-/// No longer used: a query reads all records of its period, in whatever order they come.
-pub const PAST_PERIOD_RECORDS_MAX: usize = 10_000;
 /// With more than this in the buffers, batches are taken without waiting for other partitions.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
 

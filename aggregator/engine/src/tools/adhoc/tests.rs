@@ -29,7 +29,7 @@ impl Rig {
     fn new(sql: &str, log: Vec<(i64, Value)>, period: Range<i64>, options: RunOptions) -> Rig {
         let query = match options.watermarks {
             Watermarks::Held => AdHoc::parse(sql).unwrap(),
-            _ => AdHoc::parse_unbounded(sql).unwrap(),
+            _ => AdHoc::parse_in(sql, &super::Environment::following()).unwrap(),
         };
         let plan = Plan::compile(&query.declaration(&Settings::default()).unwrap()).unwrap();
         let scans = (0..plan.inputs().len()).map(|input| PartitionScan {

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::string;
 use crate::formats::decode::naming::Schema;
-use crate::formats::format::{CSV_TYPES, Csv, CsvType, FORMATS, Format};
+use crate::formats::format::{CSV_TYPES, CsvType, FORMATS, Format};
 use crate::formats::source::{BadValues, Source};
 use crate::query::logical::{ChangelogMode, Scan, quoted};
 use crate::types::declared::DeclaredType;
@@ -67,23 +67,26 @@ fn sources(scan: &Scan) -> impl Iterator<Item = &Source> {
 
 /// One line of YAML.
 fn format_text(format: &Format) -> String {
-    let Format::Csv(csv) = format else {
-        let named = FORMATS.iter().find(|(_, known)| *known == format);
-        return named.map_or("json", |(name, _)| name).to_owned();
-    };
     let typed = |(name, kind): &(String, CsvType)| {
         let kind = CSV_TYPES.iter().find(|(_, known)| known == kind);
         format!("{}: {}", json!(name), kind.map_or("text", |it| it.0))
     };
-    if let Some(pattern) = csv.pattern() {
-        let types = Vec::from_iter(csv.cells().iter().map(typed)).join(", ");
-        return format!("{{ regex: {}, types: {{ {types} }} }}", json!(pattern));
-    }
-    let columns = csv.columns.iter().map(|column| match column.0.as_str() {
-        Csv::SKIPPED => "skip: 1".to_owned(),
-        Csv::REST => "skip: rest".to_owned(),
-        _ => typed(column),
-    });
+    let csv = match format {
+        Format::Csv(csv) => csv,
+        Format::Regex(it) => {
+            let types = Vec::from_iter(it.groups.iter().map(typed)).join(", ");
+            return format!("{{ regex: {}, types: {{ {types} }} }}", json!(it.pattern));
+        }
+        _ => {
+            let named = FORMATS.iter().find(|(_, known)| *known == format);
+            return named.map_or("json", |(name, _)| name).to_owned();
+        }
+    };
+    let columns = csv
+        .columns
+        .iter()
+        .map(|it| it.as_ref().map_or("skip: 1".to_owned(), typed));
+    let columns = columns.chain(csv.skips_rest.then(|| "skip: rest".to_owned()));
     let (columns, delimiter) = (
         Vec::from_iter(columns).join(", "),
         char::from(csv.delimiter),
@@ -106,21 +109,24 @@ fn create_table(name: &str, schema: &Schema, source: &Source) -> Result<String, 
                 "a query cannot declare the job's table in the format {format}"
             ));
         }
+        Format::Regex(it) => {
+            columns.extend(it.groups.iter().map(|group| csv_column(schema, group)));
+            option("regex.pattern", &it.pattern);
+            "regex".to_owned()
+        }
         Format::Csv(csv) => {
-            columns.extend(
-                (1..)
-                    .zip(csv.cells())
-                    .map(|(at, cell)| csv_column(schema, at, cell)),
-            );
-            match (csv.pattern(), csv.delimiter) {
-                (Some(pattern), _) => option("regex.pattern", pattern),
-                (None, b'\t') => option("csv.field-delimiter", "\\t"),
-                (None, other) => option("csv.field-delimiter", &char::from(other).to_string()),
+            columns.extend((1..).zip(&csv.columns).map(|(at, cell)| match cell {
+                Some(cell) => csv_column(schema, cell),
+                None => format!("skipped_{at} STRING"),
+            }));
+            match csv.delimiter {
+                b'\t' => option("csv.field-delimiter", "\\t"),
+                other => option("csv.field-delimiter", &char::from(other).to_string()),
             }
-            if csv.skips_rest() {
+            if csv.skips_rest {
                 option("csv.skip-rest", "true");
             }
-            csv.pattern().map_or("csv", |_| "regex").to_owned()
+            "csv".to_owned()
         }
     };
     option("format", &format);
@@ -150,9 +156,8 @@ fn create_table(name: &str, schema: &Schema, source: &Source) -> Result<String, 
     ))
 }
 
-fn csv_column(schema: &Schema, position: usize, (name, kind): &(String, CsvType)) -> String {
+fn csv_column(schema: &Schema, (name, kind): &(String, CsvType)) -> String {
     let declared = match (schema.type_of(name), kind) {
-        _ if name == Csv::SKIPPED => return format!("skipped_{position} STRING"),
         (DeclaredType::Unknown, CsvType::Text) => DeclaredType::String,
         (DeclaredType::Unknown, CsvType::Number) => DeclaredType::Double,
         (DeclaredType::Unknown, CsvType::Boolean) => DeclaredType::Boolean,

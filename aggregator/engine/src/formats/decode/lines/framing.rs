@@ -19,7 +19,7 @@ impl Framing {
         match format {
             Format::Lines(LineFormat::Otlp) => None,
             Format::Lines(format) => Some(Framing::of_lines(*format)),
-            Format::Csv(csv) => Framing::of_pattern(csv.pattern()?),
+            Format::Regex(it) => Framing::of_pattern(&it.pattern),
             _ => None,
         }
     }

@@ -144,8 +144,7 @@ impl<'l> Table<'l> {
         });
         let mut columns = Vec::new();
         for (at, name) in header.iter().enumerate() {
-            // The decoder finds the header under such numbered names too, and without a NUL, with
-            // which the reserved names of `Csv` begin.
+            // The decoder finds the header under such numbered names too, and without a NUL.
             let name = name.replace('\0', "");
             let first = if name.is_empty() { at + 1 } else { 2 };
             let numbered = (first..).map(|number| format!("{name}_{number}"));

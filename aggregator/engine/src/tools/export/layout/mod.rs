@@ -63,7 +63,7 @@ impl<'d> Layout<'d> {
         }
         let layout = || match &source.format {
             Format::Json => Ok(Layout::Json),
-            Format::Csv(csv) if csv.pattern().is_some() => Err("regex is not exported".to_owned()),
+            Format::Regex(_) => Err("regex is not exported".to_owned()),
             Format::Csv(csv) if csv.skips_any() => {
                 Err("csv with skip is not exported; list all columns".to_owned())
             }
@@ -96,7 +96,11 @@ impl<'d> Layout<'d> {
         let stored = match self {
             Layout::Json | Layout::Changes(_) => return Ok(None),
             Layout::Csv(csv) => {
-                let column = csv.columns.iter().find(|(name, _)| path == [name.clone()]);
+                let column = csv
+                    .columns
+                    .iter()
+                    .flatten()
+                    .find(|(name, _)| path == [name.clone()]);
                 column.map(|(_, kind)| of_cell(*kind, number))
             }
             Layout::Plain(plain) => (path == ["value"]).then(|| of_plain(*plain)),
@@ -112,9 +116,12 @@ impl<'d> Layout<'d> {
     pub fn columns(&self, fields: &Declared) -> Result<Vec<String>, String> {
         let column = |name: &str, declared: &str| format!("{} {declared}", quoted(name));
         Ok(match self {
-            Layout::Csv(csv) => {
-                Vec::from_iter(csv.columns.iter().map(|(name, _)| column(name, "STRING")))
-            }
+            Layout::Csv(csv) => Vec::from_iter(
+                csv.columns
+                    .iter()
+                    .flatten()
+                    .map(|(name, _)| column(name, "STRING")),
+            ),
             Layout::Plain(plain) => vec![column("value", &of_plain(*plain).declared)],
             Layout::Protobuf(message, _) if fields.is_empty() => {
                 let (name, stored) = protobuf::any_field(message)?;
