@@ -197,10 +197,7 @@ fn durations_may_be_in_iso_8601_or_in_capitals() {
     ] {
         let job = with("1m", written);
         assert_eq!(job.window, with("1m", usual).window, "{written}");
-        assert!(
-            job.warnings.is_empty() && job.required_level() == 31,
-            "{written}"
-        );
+        assert!(job.warnings.is_empty(), "{written}");
     }
 }
 
@@ -222,9 +219,7 @@ fn a_path_names_its_column_after_its_last_step() {
     };
     for job in [sql(""), sql("labels['app-tier'],")] {
         assert_eq!(names(&job.group_by), expected[..2]);
-        assert!(job.required_level() == 31);
     }
-    assert!(sql("labels['app-tier'] AS app_tier,").required_level() < 31);
     for (columns, advice) in [
         (
             "a.name, b.name",
@@ -238,69 +233,6 @@ fn a_path_names_its_column_after_its_last_step() {
         ("'items[1]'", "name it: 'some_name: items[1]'"),
     ] {
         check_refused(&JOB.replace("shop", columns), advice);
-    }
-}
-
-#[test]
-fn only_what_older_brokers_refuse_requires_their_upgrade() {
-    for (old, new, needs) in [
-        ("", "", false),
-        ("1m", "5M", false),
-        ("1m", "1mo", false),
-        ("[shop]", "[host: tags.host]", false),
-        ("topic: t", "topic: t\ndescription: what if (ever)", false),
-        ("topic: t", "topic: t\nwhere: a = 'if(b)'", false),
-        (
-            "topic: s",
-            "topic: s, format: { csv: [at, shop, unnest: text] }",
-            false,
-        ),
-        ("shop", "tags.host", true),
-        ("count(*)", "count_if(a)", true),
-        ("topic: t", "topic: t\nhaving: shop ILIKE 'a%'", true),
-        ("topic: t", "topic: t\nwhere: trim(a) > 5", true),
-        ("topic: s", "topic: s, format: logfmt", true),
-        ("topic: s", "topic: s, unnest: ~", true),
-        ("topic: s", "topic: s, bad_values: reject", true),
-        ("topic: s", "topic: s, format: JSON", true),
-        ("{ field: at }", "Record", true),
-        ("at }", "at, time_zone: UTC }", true),
-        ("at }", "at, max_ahead: 1mo }", true),
-        ("topic: t", "\u{feff}topic: t", true),
-    ] {
-        assert_eq!(with(old, new).required_level() == 31, needs, "{new}");
-    }
-}
-
-#[test]
-fn a_newer_function_raises_the_level_in_every_place() {
-    const SELECT: &str = "topic: t\nfrom: { topic: s, as: s }\ntime: record\nselect: [v: s.v]\n";
-    let join = |rest| format!("{SELECT}join: {{ topic: o, as: o, within: 1m, {rest} }}");
-    let pattern = |rest| format!("{SELECT}pattern: {{ within: 1m, {rest} }}");
-    for text in [
-        JOB.replace("field: at", "field: F(at)"),
-        JOB.replace("[shop]", "[shop: F(shop)]"),
-        JOB.replace("count(*)", "max(F(a))"),
-        JOB.replace("count(*)", "F(max(a))"),
-        format!("{JOB}where: F(a) = 1"),
-        format!("{JOB}having: F(n) = 1"),
-        SELECT.replace("s.v", "F(s.v)"),
-        format!("{SELECT}where: F(a) = 1"),
-        format!("{SELECT}key: [k: F(a)]"),
-        join("on: F(s.k) = o.k"),
-        join("on: s.k = F(o.k)"),
-        join("on: s.k = o.k AND F(s.v) < o.v"),
-        join("on: s.k = o.k, time: { field: F(at) }"),
-        join("on: s.k = o.k").replace("record", "{ field: F(at) }"),
-        pattern("sequence: [a: F(v) = 1]"),
-        pattern("by: [k: F(k)], sequence: [a: v = 1]"),
-        pattern("sequence: [a: v = 1]").replace("s.v", "F(sum(a.v))"),
-        ALERTS.replace("n > 1", "F(n) > 1"),
-    ] {
-        for (function, needs) in [("abs(", false), ("sign(", true)] {
-            let job = read(&text.replace("F(", function));
-            assert_eq!(job.required_level() == 31, needs, "{function} in {text}");
-        }
     }
 }
 

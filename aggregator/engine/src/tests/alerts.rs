@@ -360,15 +360,3 @@ proptest! {
         judge_through_crashes(vec![sources.0, sources.1], internals, &steps, true);
     }
 }
-
-#[test]
-fn a_rule_that_earlier_brokers_refuse_requires_their_upgrade() {
-    let source = "topic: s\nfrom: { topic: o }\ntime: record\nwindow: { tumbling: 1m }\n\
-                  aggregate: { n: count(*) }";
-    for (rule, is_newer) in [("n > 5", false), ("n > '5'", true)] {
-        let text = format!("topic: t\nfrom: {{ topic: s }}\nrules:\n- alert: A\n  expr: {rule}");
-        let find = |_: &str| crate::validation::check::SourceTopic::Derived(source.to_owned());
-        let plan = crate::validation::check::compile_over("t", &text, find).unwrap();
-        assert_eq!(plan.required_level() == 31, is_newer, "{rule}");
-    }
-}

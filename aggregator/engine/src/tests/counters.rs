@@ -270,11 +270,6 @@ fn the_legacy_planner_keeps_its_results_and_warns() {
             .text
             .ends_with("streamgauge job reset t --from earliest")
     );
-
-    let level = |text: &str| Declaration::parse_all(text, "t.yaml").unwrap()[0].required_level();
-    let levels = ["(n)", "(n, s)", "(n, start => z)"].map(|it| level(&text.replace("(n)", it)));
-    assert_eq!(levels, [31, 32, 32]);
-    assert_eq!(level(&text.replace("(n)", "(n, replica => r)")), 33);
 }
 
 #[test]

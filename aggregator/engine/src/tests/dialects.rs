@@ -1,15 +1,15 @@
-//! The levels of the spellings of other dialects, and what becomes of the current time.
+//! The spellings of other dialects, and what becomes of the current time.
 
 use crate::query::declaration::Declaration;
 use crate::tools::adhoc::{AdHoc, Environment, Settings};
 
-fn level(fields: &str) -> i16 {
+fn check(fields: &str) {
     let jobs = Declaration::parse_all(&format!("topic: t\n{fields}\n"), "t.yaml");
-    jobs.unwrap_or_else(|errors| panic!("{fields}: {errors:?}"))[0].required_level()
+    assert!(jobs.is_ok(), "{fields}: {jobs:?}");
 }
 
 #[test]
-fn every_new_spelling_requires_level_32() {
+fn each_spelling_is_accepted_in_yaml_and_in_sql() {
     let values = [
         "date_trunc('hour', t)",
         "toHour(t)",
@@ -41,12 +41,12 @@ fn every_new_spelling_requires_level_32() {
             format!("sql: |\n  {flat}"),
             format!("sql: |\n  SELECT count(v) AS n FROM ({flat})"),
         ] {
-            assert_eq!(level(&fields), 32, "{fields}");
+            check(&fields);
         }
     }
     let script = |zone: &str| format!("sql: |\n  SET {zone}; SELECT hour(t) AS h FROM a");
-    assert_eq!(level(&script("timezone = 'Asia/Tokyo'")), 32);
-    assert_eq!(level(&script("'table.local-time-zone' = 'UTC'")), 31);
+    check(&script("timezone = 'Asia/Tokyo'"));
+    check(&script("'table.local-time-zone' = 'UTC'"));
 }
 
 #[test]

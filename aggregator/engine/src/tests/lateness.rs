@@ -5,7 +5,7 @@ use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::health::{on_dropping, on_late_records};
 use crate::validation::binding::{rebind, with_default_lateness, with_defaults};
-use crate::validation::check::{SourceTopic, compile, parse};
+use crate::validation::check::{SourceTopic, compile};
 use crate::windowing::disorder::Disorder;
 
 const MINUTES: &str = "window: { tumbling: 1m }\naggregate: { n: count(*) }";
@@ -75,18 +75,10 @@ fn a_new_job_revises_its_results_or_waits_for_records_to_sort() {
 }
 
 #[test]
-fn level_33_keeps_its_defaults_and_lacks_the_newer_state() {
+fn only_windows_inherit_auto() {
     for query in [JOIN, DISTINCT, PATTERN, TOTAL, MOVING] {
         assert_eq!(with_default_lateness(bound(query)), bound(query));
     }
-    let level = |query: &str| {
-        let text = bound(&format!("{query}\nallowed_lateness: auto"));
-        parse(&text).unwrap().required_level()
-    };
-    assert_eq!(
-        [MINUTES, SESSIONS, JOIN, DISTINCT].map(level),
-        [33, 34, 34, 34]
-    );
 }
 
 #[test]

@@ -369,7 +369,6 @@ fn check(key: &str, fields: &str, minutes: &Minutes, has_late_records: bool) {
         rules.push_str(", { alert: Silent, expr: v > 9, for: 2m, no_data: firing }");
     }
     let own = jobs.rules("t", &rules).expect(fields);
-    assert_eq!(own.required_level(), 32);
     let expected = backtested(&jobs.rules("wrapped", &rules).unwrap(), &wrapped);
     assert_eq!(backtested(&own, &steps), expected, "{fields}");
     let found = live(&own, &steps);

@@ -14,7 +14,6 @@ pub(crate) mod fault;
 pub mod levels;
 pub mod message;
 pub mod regexp;
-pub(crate) mod required;
 pub mod share;
 pub mod timestamp;
 pub mod value;

@@ -6,12 +6,8 @@ use crate::compiled::alert::check_alone;
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::check_rules_among;
 use crate::parser::{AdHocJob, Draft, File, SCRIPT_MARGIN, declarations_of_script, name_statement};
-use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{Dashboard, Declaration, PlainTopic, Redeclare};
-use crate::query::expression::over_any_results;
-use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
-use crate::types::required::Required;
 
 /// Stands for the file name in the mistakes of a declaration:
 /// `aggregation:line:column: field: reason`.
@@ -91,27 +87,6 @@ impl Declaration {
     pub fn parse_all(text: &str, file_name: &str) -> Result<Vec<Declaration>, Vec<Diagnostic>> {
         Documents::parse(text, file_name).map(|documents| documents.declarations)
     }
-
-    /// The lowest metadata.version at which a cluster takes this text.
-    pub fn required_level(&self) -> i16 {
-        if self.has_legacy_planner() {
-            return self.required as i16;
-        }
-        let required_by = |semantics: Semantics| {
-            let jobs = Declaration::parse_all(&semantics.apply_to(&self.text), &self.file);
-            Some(jobs.ok()?.first()?.required)
-        };
-        let of_level_32 = || required_by(Semantics::LEVEL_32).and(Some(Required::Level32));
-        let required = required_by(Semantics::LEGACY).or_else(of_level_32);
-        required.unwrap_or(Required::Level33).max(self.required) as i16
-    }
-
-    /// True if the text has a field, format, function or spelling that brokers below
-    /// metadata.version 31 refuse.
-    #[deprecated(note = "use required_level")]
-    pub fn needs_level_31(&self) -> bool {
-        self.required_level() >= 31
-    }
 }
 
 impl Redeclare for AdHocJob {
@@ -155,15 +130,12 @@ fn validated_by(
 ) -> Result<Documents, Vec<Diagnostic>> {
     let mut declarations = Vec::new();
     for Draft {
-        mut declaration,
+        declaration,
         is_complete,
     } in file.jobs.drain(..)
     {
-        match required_by_expressions(&declaration) {
-            Ok((required, plan)) => {
-                declaration.required.raise(required);
-                take_plan(plan);
-            }
+        match checked_plan(&declaration) {
+            Ok(plan) => take_plan(plan),
             Err(mut errors) => {
                 if declaration.sql.is_some() {
                     name_statement(&mut errors);
@@ -190,22 +162,10 @@ fn validated_by(
     }
 }
 
-/// Compiles the expressions of a job, and returns the level that they need, and its plan.
-fn required_by_expressions(job: &Declaration) -> Result<(Required, Option<Plan>), Vec<Diagnostic>> {
-    if job.rules.is_empty() {
-        return Plan::compile(job).map(|plan| (plan.required(), Some(plan)));
+/// Compiles the expressions of a job. Rules have no plan without their source.
+fn checked_plan(job: &Declaration) -> Result<Option<Plan>, Vec<Diagnostic>> {
+    match job.rules.is_empty() {
+        true => Plan::compile(job).map(Some),
+        false => check_alone(job).map(|()| None),
     }
-    check_alone(job)?;
-    let compilation = Compilation::begin();
-    let of_rules = job.rules.iter().flat_map(|rule| {
-        let measured = rule.anomaly.as_ref().map(|anomaly| &anomaly.of);
-        [rule.expr.as_ref(), rule.recover.as_ref(), measured]
-    });
-    let compiled = of_rules
-        .flatten()
-        .flat_map(|it| over_any_results(&it.text, &compilation));
-    Ok((
-        compiled.map(|it| it.required).max().unwrap_or_default(),
-        None,
-    ))
 }

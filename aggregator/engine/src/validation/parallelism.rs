@@ -233,8 +233,6 @@ mod tests {
             let mistake = parse(&yaml(count)).unwrap_err().to_string();
             assert!(mistake.contains("from 1 to 64"), "{mistake}");
         }
-        assert_eq!(parse(&yaml("2")).unwrap().required_level(), 32);
-        assert!(parse(&script("2")).unwrap().required_level() < 32);
     }
 
     #[test]

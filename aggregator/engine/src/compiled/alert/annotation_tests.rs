@@ -31,13 +31,9 @@ fn rendered(template: &str, value: Json) -> String {
     change.annotations["a"].clone()
 }
 
-fn level(template: &str) -> i16 {
-    parse(&declaration(template)).unwrap().required_level()
-}
-
 /// The expected texts are those of release 0.1.5.
 #[test]
-fn released_templates_render_as_before_and_need_no_new_level() {
+fn released_templates_render_as_before() {
     for (template, value, expected) in [
         ("", json!(1), ""),
         (" a }} { {b}\n", json!(1), " a }} { {b}\n"),
@@ -58,9 +54,8 @@ fn released_templates_render_as_before_and_need_no_new_level() {
         ),
     ] {
         assert_eq!(rendered(template, value), expected, "{template}");
-        assert_eq!(level(template), 29, "{template}");
     }
-    assert_eq!(level("{{ $labels.1² }} {{ $values.größe }}"), 29);
+    parse(&declaration("{{ $labels.1² }} {{ $values.größe }}")).unwrap();
     let long = rendered(&"{{ $labels.shop }}ü".repeat(1_000), json!(1));
     assert_eq!(long, "amberü".repeat(584) + "amber…");
     let empty = "{{$labels.team}}".repeat(2_000);
@@ -68,7 +63,7 @@ fn released_templates_render_as_before_and_need_no_new_level() {
 }
 
 #[test]
-fn every_other_action_needs_level_34() {
+fn other_actions_are_accepted() {
     for action in [
         "$value | humanize",
         "($value)",
@@ -81,11 +76,8 @@ fn every_other_action_needs_level_34() {
         "`{{ $value }}`",
         "",
     ] {
-        assert_eq!(
-            level(&["{{$value}}{{", action, "}}"].concat()),
-            34,
-            "{action}"
-        );
+        let template = ["{{$value}}{{", action, "}}"].concat();
+        assert!(parse(&declaration(&template)).is_ok(), "{action}");
     }
 }
 

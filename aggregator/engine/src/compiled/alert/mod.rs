@@ -44,7 +44,6 @@ use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
 use crate::query::expression::{Expression, over_any_results};
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
-use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::{Accumulator, empty_row};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -92,14 +91,6 @@ pub struct Rules {
 }
 
 impl Rules {
-    pub(crate) fn required(&self) -> Required {
-        let levels = self.rules.iter().map(Rule::required);
-        levels.fold(
-            Required::Level32.when(self.source.is_series_view()),
-            Ord::max,
-        )
-    }
-
     /// Compiles the rules of a declaration. `source` is the plan of the job that makes the source
     /// topic.
     pub fn compile(declaration: &Declaration, source: &Plan) -> Result<Rules, Vec<Diagnostic>> {

@@ -12,7 +12,6 @@ use crate::formats::decode::Row;
 use crate::query::declaration::{Declaration, Direction, NoData, Rule as DeclaredRule, Text};
 use crate::query::expression::{CompileError, Expression};
 use crate::types::diagnostic::{Diagnostic, shortened};
-use crate::types::required::Required;
 use crate::types::value::Value;
 
 /// See the top of this file.
@@ -166,11 +165,6 @@ type Check = fn(&Expression) -> Result<(), CompileError>;
 const SENSITIVITY: f64 = 3.0;
 
 impl Rule {
-    pub(super) fn required(&self) -> Required {
-        let levels = self.expressions().map(|it| it.required);
-        levels.max().unwrap_or_default()
-    }
-
     /// The conditions, and the value that the rule is about.
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expression> {
         let conditions = match &self.condition {

@@ -565,10 +565,6 @@ fn rules_of_one_name_are_told_apart_by_a_label() {
     };
     let (ticket, page) = (rule(100, "severity: ticket"), rule(10, "severity: page"));
     let both = format!("{ticket}{page}");
-    let level = |rules: &str| {
-        declaration(&format!("topic: a\nfrom: {{ topic: b }}\nrules:\n{rules}")).required_level()
-    };
-    assert_eq!((level(&ticket), level(&both)), (29, 32));
     for alike in ["", "severity: ticket", "team: db"] {
         assert!(
             rules_over(SOURCE, &(rule(5, alike) + &ticket)).is_err(),

@@ -5,7 +5,6 @@ use super::Plan;
 use crate::compiled::tree::{Elements, Kind, Node, OVERLAP_MAX, Tree};
 use crate::query::declaration::{Declaration, DeclaredLateness, Limits};
 use crate::query::logical::{Firing, JoinBound, Operator};
-use crate::types::required::Required;
 use crate::windowing::window::WindowAssigner;
 
 /// How long a job that sorts by time waits for records, unless it declares a bound.
@@ -116,26 +115,21 @@ impl Plan {
             && !self.has_legacy_planner
     }
 
-    /// The level at which this job can have `auto` as its default.
-    pub(crate) fn level_of_default_lateness(&self) -> Required {
-        let is_of_level_33 = |tree: &Tree| {
+    /// True if only windows would keep state for late records. Such a job inherits `auto`.
+    pub(crate) fn can_inherit_lateness(&self) -> bool {
+        let ends_with_windows = |tree: &Tree| {
             let keeps_limits = self.limits == Limits::default() || tree.is_plain_window();
             tree.outermost_windows().is_some() && keeps_limits
         };
-        let is_newer = !self.tree.as_deref().is_some_and(is_of_level_33)
-            || self.writes_table()
-            || self.has_newer_floor_state();
-        Required::Level33.max(Required::Level34.when(is_newer))
-    }
-
-    /// True if an operator that earlier releases refuse with `auto` would keep state to the floor.
-    pub(super) fn has_newer_floor_state(&self) -> bool {
-        self.has_sessions()
-            || self.kinds().any(|kind| match kind {
-                Kind::Join(it) if it.bound != JoinBound::None => it.lookup.is_none(),
-                Kind::Over(_) => true,
-                other => other.time_to_live_ms().is_some(),
-            })
+        let has_other_state = self.kinds().any(|kind| match kind {
+            Kind::Join(it) if it.bound != JoinBound::None => it.lookup.is_none(),
+            Kind::Over(_) => true,
+            other => other.time_to_live_ms().is_some(),
+        });
+        self.tree.as_deref().is_some_and(ends_with_windows)
+            && !self.writes_table()
+            && !self.has_sessions()
+            && !has_other_state
     }
 
     /// The name of an operator whose results a late record cannot correct.

@@ -45,12 +45,10 @@ use super::tree::{Stages, Tree};
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, Projection, Schemas};
 use crate::formats::encode::AvroResults;
-use crate::formats::format::{Csv, Format};
 use crate::formats::source::Source;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey};
 use crate::query::expression::Expression;
 use crate::types::diagnostic::Diagnostic;
-use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
@@ -293,47 +291,6 @@ impl Plan {
     pub(crate) fn event_inputs(&self) -> Option<&[Input]> {
         let of_flow = self.flow.as_ref().map(|flow| &flow.inputs[..]);
         of_flow.or(self.tree.as_ref().map(|tree| &tree.inputs[..]))
-    }
-
-    /// True if an expression has a function, operator or literal that brokers below
-    /// metadata.version 31 refuse.
-    #[deprecated(note = "use required_level")]
-    pub fn needs_level_31(&self) -> bool {
-        self.is_nested() || self.is_table || self.required_level() >= 31
-    }
-
-    /// The lowest metadata.version at which brokers know all its expressions. Those of rules depend
-    /// on the types of their source, so this may exceed [`Declaration::required_level`].
-    pub fn required_level(&self) -> i16 {
-        self.required() as i16
-    }
-
-    pub(crate) fn required(&self) -> Required {
-        let decoders = self.decoders().into_iter().chain([&self.decoder]);
-        let reads_dotted_column = |(decoder, (source, _)): (&Decoder, (&Source, _))| {
-            let has_dots = |csv: &Csv| {
-                csv.columns
-                    .iter()
-                    .flatten()
-                    .any(|(name, _)| name.contains('.'))
-            };
-            let mut paths = (0..).map(|slot| decoder.projection().path(slot));
-            matches!(&source.format, Format::Csv(csv) if has_dots(csv))
-                && paths
-                    .find(|path| path.len() != 1)
-                    .is_some_and(|path| !path.is_empty())
-        };
-        let mut inputs = self.decoders().into_iter().zip(self.inputs());
-        let of_columns = Required::Level31.when(inputs.any(reads_dotted_column));
-        let of_floor =
-            Required::Level34.when(self.auto_lateness.is_some() && self.has_newer_floor_state());
-        let of_decoders = decoders.map(|decoder| decoder.projection().required);
-        let of_rules = self.rules.iter().map(|rules| rules.required());
-        let of_tree = self.tree.iter().map(|tree| tree.required);
-        of_decoders
-            .chain(of_rules)
-            .chain(of_tree)
-            .fold(of_columns.max(of_floor), Ord::max)
     }
 
     /// The warning for a lookup by event time in a view that has no versions in event time.

@@ -149,7 +149,6 @@ impl<'c> Compiler<'c> {
                     Semantics::LEVEL_32 => Losers::DroppedIfFinal,
                     _ => Losers::SetAside,
                 },
-                required: Default::default(),
             },
         }
     }
@@ -333,7 +332,6 @@ impl<'c> Compiler<'c> {
         projection: &mut Projection,
     ) -> Option<Expression> {
         let compiled = condition.compile(projection);
-        self.tree.required.raise(projection.required);
         self.take(
             condition,
             "where",
@@ -348,7 +346,6 @@ impl<'c> Compiler<'c> {
             return Conditions(Vec::from_iter(self.condition(condition, projection)));
         }
         let parts = condition.compile_conjuncts(projection);
-        self.tree.required.raise(projection.required);
         let parts = self.take(condition, "where", parts).into_iter().flatten();
         Conditions(parts.map(|part| part.whole.expression).collect())
     }

@@ -52,7 +52,6 @@ impl Compiler<'_> {
         let (keys, residual) =
             condition.unwrap_or_else(|| self.join_condition(join, width, &mut slots));
         let nearest = self.sort_keys(&mut slots, &nearest_last(join).unwrap_or_default());
-        self.tree.required.raise(slots.0.required);
         let is_new = !self.tree.has_legacy_planner;
         let shape = (is_new && join.bound.is_temporal()).then(|| Shape::of(right, join.bound));
         let is_interleaved = is_new

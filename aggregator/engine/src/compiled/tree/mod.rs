@@ -48,7 +48,6 @@ use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
 use crate::query::logical::{Firing, JoinBound, LogicalPlan, RankFunction, RecordField};
-use crate::types::required::Required;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
 pub(crate) use broadcast::{BROADCAST_COUNTS, Broadcast, JOINED_EVENT};
@@ -107,8 +106,6 @@ pub struct Tree {
     pub(crate) join_windows: Option<WindowAssigner>,
     /// The canonical text of a flat query's `select` and `key`.
     pub(crate) selection_lines: Vec<String>,
-    /// The level that a flat query's expressions require. Nested queries came with level 31.
-    pub(crate) required: Required,
     /// For the warnings about fields that no element has.
     pub(crate) unnested: Vec<Unnested>,
     pub(crate) losers: Losers,

@@ -80,7 +80,6 @@ impl Compiler<'_> {
         };
         let selection = Selection::compile(select, &key, &mut compiler);
         (self.tree.columns, self.tree.selection_lines) = (selection.columns(), compiler.lines);
-        self.tree.required.raise(slots.0.required);
         selection
     }
 

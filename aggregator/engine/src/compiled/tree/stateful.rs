@@ -111,7 +111,6 @@ impl Compiler<'_> {
                 Aggregation::compile(self.declaration, declared, &mut slots.0, &mut self.mistakes)
             }
         };
-        self.tree.required.raise(slots.0.required);
         let rows = self.relation(input, &slots.wanted(), need);
         let partials = self.tree.scans.last().and_then(|it| it.partials.as_ref());
         if let Some(partials) = partials.filter(|_| takes_partials) {
@@ -336,7 +335,6 @@ impl Compiler<'_> {
         let pattern = Arc::new(Pattern::compile(found, &mut compiler));
         let lines = compiler.lines;
         let times = self.time_slot(input, &mut slots);
-        self.tree.required.raise(slots.0.required);
         if self.tree.is_flat {
             self.tree.columns = pattern.columns();
         }

@@ -10,7 +10,6 @@ use crate::query::expression::{Expression, NamedScalar, Scalar, TimeForm};
 use crate::query::logical::{ColumnRef, ColumnSource};
 use crate::query::logical::{Operator, Relation};
 use crate::types::declared::DeclaredType;
-use crate::types::required::Required;
 use crate::types::value::Value;
 
 /// The columns of a union, each with the form of its times if the parts differ in it.
@@ -125,10 +124,6 @@ impl Compiler<'_> {
         convert: impl FnOnce(Expression, &mut Projection) -> Expression,
     ) -> Output {
         let compiled = scalar.compile(&mut slots.0);
-        // Earlier releases took a projection at any level, so only later levels count.
-        self.tree
-            .required
-            .raise(slots.0.required.when(slots.0.required >= Required::Level33));
         match self.take(scalar, field, compiled) {
             Some(compiled) => Output::of(name, convert(compiled, &mut slots.0)),
             None => Output::Constant(Value::Null),

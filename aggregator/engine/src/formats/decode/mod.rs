@@ -46,7 +46,6 @@ use streamgauge_protocol::batch::RecordRef;
 use crate::formats::decode::naming::Naming;
 use crate::types::decimal::{Decimal, DecimalError};
 use crate::types::fault::Fault;
-use crate::types::required::Required;
 use crate::types::timestamp::timestamp_text;
 use crate::types::value::{Value, nearest_double};
 use json_text::{Source, holds_json};
@@ -466,8 +465,6 @@ pub struct Projection {
     nodes: Vec<Node>,
     paths: Vec<Vec<PathStep>>,
     reads_headers: bool,
-    /// The highest level of the expressions that were compiled with this projection.
-    pub(crate) required: Required,
     /// The slots with [`Projection::keep_json`].
     kept_json: Vec<usize>,
     /// Says what the names in expressions mean.

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use super::naming::Naming;
 use super::{DecodeError, Field, JSON_TEXT, Node, PathStep, Projection, ROOT, Row, text_at};
-use crate::types::required::Required;
 use crate::types::value::Value;
 
 /// The most names of a path that one key with dots can join.
@@ -57,7 +56,6 @@ impl Default for Projection {
             nodes: vec![Node::default()],
             paths: Vec::new(),
             reads_headers: false,
-            required: Required::default(),
             kept_json: Vec::new(),
             naming: Naming::default(),
         }
@@ -195,12 +193,6 @@ impl Projection {
             Some(PathStep::Field(name)) if !served.contains(&slot) => Some(name.as_str()),
             _ => None,
         })
-    }
-
-    /// True if brokers below metadata.version 31 refuse an expression that was compiled with it.
-    #[deprecated(note = "use Declaration::required_level")]
-    pub fn needs_level_31(&self) -> bool {
-        self.required >= Required::Level31
     }
 
     /// Notes that the event time is the field in this slot. Unless another expression reads it too,

@@ -7,16 +7,15 @@ use crate::query::declaration::dashboard::{
     CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, ChartView, Dashboard, DashboardChart,
     DashboardRange, DashboardView, LARGEST_MAX, NAMES_MAX, ROWS_MAX,
 };
-use crate::types::required::Required;
 use crate::types::timestamp::read_timestamp;
 
 /// The field that only dashboards have.
 const DASHBOARD: &str = "dashboard";
 const VARIABLES: &str = "variables";
-const FIRST_CHART_FIELDS: [&str; 6] = ["topic", "column", "title", "groups", "largest", "size"];
-/// Brokers below level 32 refuse these fields, even if they are null.
-const NEWER_CHART_FIELDS: [&str; 6] = ["type", "columns", "by", "unit", "compare", "reduce"];
-/// The same for level 33.
+const CHART_FIELDS: [&str; 12] = [
+    "topic", "column", "title", "groups", "largest", "size", "type", "columns", "by", "unit",
+    "compare", "reduce",
+];
 const VIEW_FIELDS: [&str; 2] = ["zero", "stack"];
 const RANGE: &str = "range";
 
@@ -64,9 +63,6 @@ impl Reader<'_> {
             "charts",
         ];
         let mapping = self.mapping(root, "", &fields)?;
-        self.required = Required::default();
-        self.require_for(&mapping, &[VARIABLES], Required::Level32);
-        self.require_for(&mapping, &[RANGE], Required::Level33);
         let range = self.dashboard_range(&mapping);
         // The name is part of an address, as those of topics are.
         let name = self.topic(&mapping, DASHBOARD, true);
@@ -93,7 +89,6 @@ impl Reader<'_> {
             variables: variables.unwrap_or_default(),
             charts,
             text,
-            required_level: self.required as i16,
         };
         let charts = views;
         Some((dashboard, DashboardView { range, charts }))
@@ -124,7 +119,6 @@ impl Reader<'_> {
     }
 
     fn chart_view(&mut self, mapping: &Mapping<'_>, kind: ChartType) -> ChartView {
-        self.require_for(mapping, &VIEW_FIELDS, Required::Level33);
         let truths = [("true", true), ("false", false)];
         let [zero, stack] = VIEW_FIELDS.map(|field| self.choice(mapping, field, &truths));
         let (zero, stack) = (zero.unwrap_or(true), stack.unwrap_or(false));
@@ -139,9 +133,8 @@ impl Reader<'_> {
     }
 
     fn chart(&mut self, node: &Node) -> Option<(DashboardChart, ChartView)> {
-        let fields = [&FIRST_CHART_FIELDS[..], &NEWER_CHART_FIELDS, &VIEW_FIELDS].concat();
+        let fields = [&CHART_FIELDS[..], &VIEW_FIELDS].concat();
         let mapping = self.mapping(node, "charts", &fields)?;
-        self.require_for(&mapping, &NEWER_CHART_FIELDS, Required::Level32);
         let topic = self.topic(&mapping, "topic", true);
         let kind = self.choice(&mapping, "type", ChartType::NAMED);
         let kind = kind.unwrap_or_default();
@@ -188,12 +181,6 @@ impl Reader<'_> {
             place: (node.place.line, node.place.column),
         };
         Some((chart, view))
-    }
-
-    fn require_for(&mut self, mapping: &Mapping<'_>, fields: &[&str], level: Required) {
-        let mut entries = mapping.entries.iter();
-        let has_any = entries.any(|(key, _)| fields.contains(&key.text.as_str()));
-        self.required.raise(level.when(has_any));
     }
 
     /// A list of distinct column names, or a single name.

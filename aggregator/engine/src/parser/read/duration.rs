@@ -5,7 +5,6 @@ use jiff::Span;
 use super::{Mapping, Reader};
 use crate::query::declaration::DeclaredLateness;
 use crate::query::declaration::Text;
-use crate::types::required::Required;
 
 /// The longest duration: a thousand years.
 pub(super) const DURATION_MS_MAX: i64 = 366_000 * 86_400_000;
@@ -26,7 +25,6 @@ impl Reader<'_> {
             return (DeclaredLateness::Omitted, 0);
         };
         if text.text.trim().eq_ignore_ascii_case("auto") {
-            self.required.raise(Required::Level33);
             return (DeclaredLateness::Auto, 0);
         }
         let duration_ms = self.duration_in(&text, &mapping.path("allowed_lateness"), "auto, or ");
@@ -38,7 +36,6 @@ impl Reader<'_> {
         let usual = self.usual_duration(text, path);
         // humantime has another abbreviation for months.
         let spelled = replace_units(&usual, |unit| if unit == "mo" { "M" } else { unit }.into());
-        self.note_newer(spelled != text.text);
         let (reason, advice) = match humantime::parse_duration(&spelled) {
             Ok(duration) if duration.subsec_nanos() % 1_000_000 != 0 => {
                 ("is finer than a millisecond", None)
@@ -77,7 +74,6 @@ impl Reader<'_> {
                 _ => unit.to_lowercase(),
             })
         });
-        self.note_newer(usual != text.text);
         let with = |other: &str| {
             replace_units(&usual, |unit| if unit == "M" { other } else { unit }.into())
         };

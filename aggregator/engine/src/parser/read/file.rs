@@ -9,7 +9,6 @@ use crate::query::declaration::{
     DECLARATION_BYTES_MAX, Dashboard, Declaration, PlainTopic, Text, legacy,
 };
 use crate::types::diagnostic::Diagnostic;
-use crate::types::required::Required;
 
 /// The documents of a file before their expressions are compiled, and the errors so far.
 pub(crate) struct File {
@@ -129,7 +128,6 @@ impl File {
                 bindings if bindings == Bindings::default() => own_text,
                 bindings => bindings.apply_to(&own_text),
             };
-            reader.required = Required::Level31.when(written.len() != text.len());
             reader.is_legacy = legacy::is_marked(&own_text);
             reader.meaning = Meaning::new(Semantics::of(&own_text));
             if reader.meaning.semantics > Semantics::CURRENT {
@@ -137,10 +135,9 @@ impl File {
                     "is stored for the planner of a later release; help: upgrade this broker";
                 reader.mistake(&document.root.place, "", reason, None);
             }
-            let Some(mut draft) = reader.declaration(&document.root, own_text) else {
+            let Some(draft) = reader.declaration(&document.root, own_text) else {
                 continue;
             };
-            reader.settle_level(&mut draft.declaration);
             let declaration = &draft.declaration;
             if draft.is_complete
                 && declarations

@@ -5,10 +5,9 @@ use std::iter::repeat_n;
 
 use super::{Kind, Mapping, Node, Reader};
 use crate::formats::format::{CSV_TYPES, FORMATS};
-use crate::formats::format::{Csv, CsvType, Format, OTLP, ResultFormat};
+use crate::formats::format::{Csv, CsvType, Format, ResultFormat};
 use crate::parser::regex_format::regex_format;
 use crate::query::declaration::Text;
-use crate::types::required::Required;
 
 const CSV_FORM: &str = "needs its columns in order, as in { csv: [shop, amount: number] }";
 const REGEX_FORM: &str = r"regex needs its pattern, as in { regex: 'took (?<ms>\d+) ms' }";
@@ -43,8 +42,6 @@ impl Reader<'_> {
             }
             _ => {
                 let format = self.choice_in(node.place.clone(), &path, &FORMATS)?;
-                self.note_newer(matches!(format, Format::ConnectJson | Format::Lines(_)));
-                self.required.raise(Required::Level34.when(*format == OTLP));
                 Some(format.clone())
             }
         }

@@ -72,10 +72,10 @@ impl Reader<'_> {
             return None;
         };
         let (before_ms, after_ms) = match node.kind {
-            Kind::Scalar if self.is_word(&node.place, "same window") => {
+            Kind::Scalar if node.place.text.eq_ignore_ascii_case("same window") => {
                 return Some(Within::SameWindow);
             }
-            Kind::Scalar if self.is_word(&node.place, "unbounded") => {
+            Kind::Scalar if node.place.text.eq_ignore_ascii_case("unbounded") => {
                 self.additions.unbounded_joins.push(input);
                 (0, 0)
             }

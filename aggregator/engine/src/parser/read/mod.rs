@@ -6,7 +6,6 @@ mod duration;
 mod file;
 mod format;
 mod join;
-mod level;
 mod limits;
 mod pattern;
 mod plain_topic;
@@ -37,7 +36,6 @@ use crate::query::logical::Additions;
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::{Diagnostic, did_you_mean};
-use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 pub(crate) use adhoc::AdHocJob;
 pub(crate) use file::{Draft, File};
@@ -90,7 +88,6 @@ struct Reader<'f> {
     warnings: Vec<Diagnostic>,
     /// The lines of a statement, and advice for any error in them.
     advice_on_sql: Vec<(std::ops::RangeInclusive<usize>, String)>,
-    required: Required,
     is_legacy: bool,
     meaning: Meaning,
     regex_budget: Compilation,
@@ -156,7 +153,6 @@ impl Reader<'_> {
     /// `None` if a mistake makes the declaration unusable; the mistakes are in `self.mistakes`.
     fn declaration(&mut self, root: &Node, text: String) -> Option<Draft> {
         let mapping = self.mapping(root, "", FIELDS)?;
-        self.note_newer_fields(&mapping, &["blind_alert", "distinct", "top"]);
         (self.additions, self.regex_budget) = Default::default();
         let has_sql =
             self.find(&mapping, "sql").is_some() && self.find(&mapping, "rules").is_none();
@@ -304,7 +300,6 @@ impl Reader<'_> {
             file: self.file.to_string(),
             warnings: Vec::new(),
             misread: self.meaning.take_misread(),
-            required: Required::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
             lateness,
@@ -344,9 +339,6 @@ impl Reader<'_> {
     }
 
     fn parallelism(&mut self, mapping: &Mapping<'_>) -> Option<i32> {
-        let mut fields = mapping.entries.iter();
-        let is_written = fields.any(|(key, _)| key.text == "parallelism");
-        self.required.raise(Required::Level32.when(is_written));
         let text = self.text(mapping, "parallelism", false)?;
         let count = text.text.parse().ok();
         let count = count.filter(|count| (1..=PARALLELISM_MAX).contains(count));
@@ -564,7 +556,6 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
     fn unnamed_column(&mut self, expression: &Text) -> Column {
         let text = &expression.text;
         let of_path = super::sql::column_name(text).filter(|_| !is_column_name(text));
-        self.note_newer(of_path.is_some());
         Column {
             name: of_path.unwrap_or_else(|| text.clone()),
             expression: expression.clone(),
@@ -703,7 +694,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
     fn choice_in<T: Copy>(&mut self, text: Text, path: &str, choices: &[(&str, T)]) -> Option<T> {
         let chosen = choices
             .iter()
-            .find(|(name, _)| self.is_word(&text, name))
+            .find(|(name, _)| text.text.eq_ignore_ascii_case(name))
             .map(|(_, choice)| *choice);
         if chosen.is_none() {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();

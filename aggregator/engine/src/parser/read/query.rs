@@ -7,7 +7,6 @@ use crate::query::declaration::{
     Column, Declaration, DeclaredLateness, Join, Pattern, ResultKey, Text, Time, Window, Within,
 };
 use crate::query::logical::{Additions, LogicalPlan, Scalar};
-use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
 /// The parts of a declaration that an SQL statement can give too.
@@ -139,7 +138,6 @@ impl Reader<'_> {
             (Some(_), _) => {}
             // Only the cluster knows whether the source has the results of a job.
             (None, DeclaredLateness::Auto) => {
-                self.required.raise(Required::Level34);
                 self.refuse_fields(mapping, &["late"], reason);
             }
             (None, _) => self.refuse_fields(mapping, &["allowed_lateness", "late"], reason),

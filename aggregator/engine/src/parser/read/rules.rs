@@ -10,7 +10,6 @@ use crate::formats::source::BadValues;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 use crate::query::declaration::{Declaration, ResultKey, Text, Time, is_column_name};
-use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
 /// The fields that mean something beside `rules`.
@@ -160,7 +159,6 @@ impl Reader<'_> {
             file: self.file.to_string(),
             warnings: Vec::new(),
             misread: Vec::new(),
-            required: Default::default(),
             schema: Default::default(),
             has_periodic_watermarks: false,
             declares_disorder: false,
@@ -188,7 +186,6 @@ impl Reader<'_> {
             let mut namesakes = rules[..at]
                 .iter()
                 .filter(|it| it.alert.text == rule.alert.text);
-            (self.required).raise(Required::Level32.when(namesakes.clone().next().is_some()));
             if !namesakes.all(differs) {
                 let path = format!("rules.{}", rule.alert.text);
                 let reason = "is the name of two alerts that receivers could not tell apart; help: \
@@ -252,10 +249,6 @@ impl Reader<'_> {
             }
         }
         let annotations = self.texts(&mapping, "annotations");
-        let has_actions = !annotations
-            .values()
-            .all(|it| has_only_placeholders(&it.text));
-        self.required.raise(Required::Level34.when(has_actions));
         Some(Rule {
             alert: alert?,
             expr,
@@ -357,17 +350,4 @@ impl Reader<'_> {
         }
         is_good.then_some(name)
     }
-}
-
-/// True for a template that brokers below level 34 can run: each action names one value.
-fn has_only_placeholders(template: &str) -> bool {
-    template.split("{{").skip(1).all(|rest| {
-        let action = rest.split_once("}}").map_or("", |it| it.0.trim());
-        match action.split_once('.') {
-            Some(("$labels" | "$values", name)) => {
-                !name.is_empty() && name.chars().all(|it| it.is_alphanumeric() || it == '_')
-            }
-            _ => action == "$value",
-        }
-    })
 }

@@ -24,7 +24,6 @@ impl Reader<'_> {
     pub(super) fn source(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Source> {
         let of_yaml: &[&str] = read_by_sql.map_or(&["topic_pattern"], |_| &[]);
         let mapping = self.mapping(node, "from", &[SOURCE_FIELDS, of_yaml].concat())?;
-        self.note_newer_fields(&mapping, of_yaml);
         self.additions.topic_pattern = self.text(&mapping, "topic_pattern", false);
         let changelog = self.changelog(&mapping);
         self.additions
@@ -63,7 +62,6 @@ impl Reader<'_> {
 
     /// Returns the first topic of a list, and notes the others.
     fn topics(&mut self, list: &Node) -> Option<String> {
-        self.note_newer(true);
         let mut topics = Vec::new();
         for node in if let Kind::List(nodes) = &list.kind {
             &nodes[..]
@@ -94,7 +92,6 @@ impl Reader<'_> {
         mapping: &Mapping<'_>,
         topic: Option<String>,
     ) -> Option<Source> {
-        self.note_newer_fields(mapping, &["key_format", "unnest", "bad_values"]);
         let format = self.source_format(mapping, "format").unwrap_or_default();
         let key_format = self.source_format(mapping, "key_format");
         let unnest = self.unnest(mapping).unwrap_or_default();

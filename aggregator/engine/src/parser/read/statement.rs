@@ -8,7 +8,6 @@ use crate::query::declaration::{Join, Pattern, Text, Time, Within};
 use crate::query::logical::flat::{Flat, Joined};
 use crate::query::logical::{NamedScalar, Scalar};
 use crate::types::diagnostic::Diagnostic;
-use crate::types::required::Required;
 
 /// The fields that a statement replaces.
 const REPLACED: [&str; 8] = [
@@ -48,15 +47,10 @@ impl Reader<'_> {
     ) -> Query {
         self.check_comments(sql);
         match read {
-            Ok(Read::Flat {
-                flat,
-                has_generated_names,
-                warnings,
-            }) => {
+            Ok(Read::Flat { flat, warnings }) => {
                 for warning in warnings {
                     self.warn(&warning.place(), "sql", warning.reason, None);
                 }
-                self.note_newer(has_generated_names);
                 self.flat(mapping, *flat)
             }
             Ok(Read::Nested(planned)) => self.planned(mapping, planned.0, planned.1),
@@ -68,8 +62,6 @@ impl Reader<'_> {
     }
 
     fn check_comments(&mut self, sql: &Text) {
-        let has_slash_comments = sql::with_dashes(&sql.text) != sql.text;
-        (self.required).raise(Required::Level33.when(has_slash_comments));
         for warning in sql::comment_warnings(sql) {
             self.warn(&warning.place(), "sql", warning.reason, None);
         }

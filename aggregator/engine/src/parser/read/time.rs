@@ -64,13 +64,13 @@ impl Reader<'_> {
     }
 
     fn clock(&mut self, name: &Text) -> Option<Clock> {
-        if self.is_word(name, "append") {
+        if name.text.eq_ignore_ascii_case("append") {
             return Some(Clock::Append);
         }
-        if self.is_word(name, "processing") {
+        if name.text.eq_ignore_ascii_case("processing") {
             return Some(Clock::Processing);
         }
-        if !self.is_word(name, "record") {
+        if !name.text.eq_ignore_ascii_case("record") {
             let reason = format!(
                 "'{}' is neither 'record', 'append', 'processing' nor a mapping such as \
                  {{ field: order_time }}",
@@ -83,7 +83,7 @@ impl Reader<'_> {
 
     pub(super) fn join_time(&mut self, mapping: &Mapping<'_>) -> Option<JoinTime> {
         let node = self.find(mapping, "time")?;
-        if matches!(node.kind, Kind::Scalar) && self.is_word(&node.place, "record") {
+        if matches!(node.kind, Kind::Scalar) && node.place.text.eq_ignore_ascii_case("record") {
             return Some(JoinTime::default());
         }
         let time = self.mapping(node, &mapping.path("time"), &OF_FIELD)?;
@@ -92,7 +92,6 @@ impl Reader<'_> {
     }
 
     fn time_field(&mut self, mapping: &Mapping<'_>, field: Option<Text>) -> JoinTime {
-        self.note_newer_fields(mapping, &["format", "time_zone"]);
         let units = [
             ("s", Unit::S),
             ("ms", Unit::Ms),

@@ -13,7 +13,6 @@ use crate::query::logical::{
 };
 use crate::types::message::not_in_legacy_state;
 use crate::types::regexp::RegexBudget;
-use crate::types::required::Required;
 
 const NEW_JOB: &str = "declare a new job";
 
@@ -28,7 +27,6 @@ const CHANGELOGS: [(&str, ChangelogMode); 5] = [
 impl Reader<'_> {
     /// Reads `changelog` of a source.
     pub(super) fn changelog(&mut self, source: &Mapping<'_>) -> Option<ChangelogMode> {
-        self.note_newer_fields(source, &["changelog"]);
         let mode = self.choice(source, "changelog", &CHANGELOGS)?;
         if mode != ChangelogMode::Append {
             self.refuse_unnest_of_table(source);
@@ -100,7 +98,6 @@ impl Reader<'_> {
         mut plan: LogicalPlan,
         settings: Settings,
     ) -> Query {
-        (self.required).raise(Required::Level32.when(settings.needs_level_32));
         for warning in &settings.warnings {
             self.warn(
                 &warning.place(),

@@ -30,18 +30,17 @@ pub(super) use meaning::Meaning;
 pub(super) use refusal::Refusal;
 use syntax::SqlText;
 pub(crate) use syntax::Truncation;
+pub(crate) use syntax::computes_with_value;
 pub use syntax::{FileTables, Inspection, with_tumble};
 pub(super) use syntax::{
     Settings, advice_on_slashes, column_name, comment_warnings, quoted_names, similar_time_zone,
 };
-pub(crate) use syntax::{computes_with_value, with_dashes};
 
 /// `topic` is that of the declaration. It chooses among the targets of a script.
 pub(super) fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result<Read, Refusal> {
     let text = SqlText::of_job(sql, meaning.semantics)?;
     let mut script = text.parse()?;
     bind(&mut script, meaning, None);
-    script.settings.needs_level_32 = text.has_asof_join() || text.zone.is_some();
     Lowering::new(&text, &script, meaning).script(&script, topic)
 }
 

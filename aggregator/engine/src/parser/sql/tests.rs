@@ -134,7 +134,7 @@ const WORDS: [&str; 44] = [
 ];
 
 #[test]
-fn the_newer_forms_of_from_and_group_by_require_level_32() {
+fn the_rarer_forms_of_from_and_group_by_are_accepted() {
     for statement in [
         "SELECT a, COUNT(*) AS n FROM s GROUP BY ROLLUP (a)",
         "SELECT a, GROUPING(a) AS g, COUNT(*) AS n FROM s GROUP BY a",
@@ -155,13 +155,12 @@ fn the_newer_forms_of_from_and_group_by_require_level_32() {
     ] {
         let text = format!("topic: t\nsql: {statement}");
         let jobs = Declaration::parse_all(&text, "t.yaml");
-        let jobs = jobs.unwrap_or_else(|errors| panic!("{statement}: {errors:?}"));
-        assert_eq!(jobs[0].required_level(), 32, "{statement}");
+        assert!(jobs.is_ok(), "{statement}: {jobs:?}");
     }
 }
 
 #[test]
-fn the_forms_that_the_earlier_planners_refuse_require_level_33() {
+fn the_forms_that_the_earlier_planners_refuse_are_accepted() {
     let list = Vec::from_iter((0..500).map(|it| it.to_string())).join(", ");
     for statement in [
         "SELECT hour(t) AS hour, COUNT(*) AS n FROM s GROUP BY hour",
@@ -174,7 +173,7 @@ fn the_forms_that_the_earlier_planners_refuse_require_level_33() {
         &format!("SELECT x FROM s WHERE x IN ({list})"),
     ] {
         let jobs = Declaration::parse_all(&format!("topic: t\nsql: {statement}"), "t.yaml");
-        assert_eq!(jobs.unwrap()[0].required_level(), 33, "{statement}");
+        assert!(jobs.is_ok(), "{statement}: {jobs:?}");
     }
 }
 

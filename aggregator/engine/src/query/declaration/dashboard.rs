@@ -42,9 +42,6 @@ pub struct Dashboard {
     /// The dashboard as written.
     #[schemars(skip)]
     pub text: String,
-    /// The lowest metadata.version at which every broker can read the text.
-    #[schemars(skip)]
-    pub required_level: i16,
 }
 
 /// A chart of a dashboard.

@@ -42,7 +42,6 @@ use super::expression::{CompileError, Scalar, without_own_names};
 use super::logical::LogicalPlan;
 use crate::formats::decode::naming::Schema;
 use crate::types::diagnostic::Diagnostic;
-use crate::types::required::Required;
 use crate::windowing::emission::Emission;
 
 pub use dashboard::{
@@ -209,8 +208,6 @@ pub struct Declaration {
     /// The expressions that the current planner may read in another way than that of the text.
     #[schemars(skip)]
     pub(crate) misread: Vec<Text>,
-    #[schemars(skip)]
-    pub(crate) required: Required,
     /// The columns of `from`, if a script declares them.
     #[schemars(skip)]
     pub(crate) schema: Schema,

@@ -57,7 +57,6 @@ pub(crate) use scalar::{
 
 use crate::formats::decode::naming::TimeField;
 use crate::types::declared::DeclaredType;
-use crate::types::required::Required;
 use crate::types::value::Value;
 use function::Call;
 pub(crate) use function::nested::{unescaped, value_of};
@@ -117,7 +116,6 @@ pub struct Expression {
     pub(crate) node: Node,
     pub(crate) text: String,
     pub(crate) static_type: StaticType,
-    pub(crate) required: Required,
 }
 
 impl Expression {
@@ -128,13 +126,6 @@ impl Expression {
 
     pub fn static_type(&self) -> StaticType {
         self.static_type
-    }
-
-    /// True if it has a function, an operator or a literal that brokers below metadata.version 31
-    /// refuse.
-    #[deprecated(note = "use Declaration::required_level")]
-    pub fn needs_level_31(&self) -> bool {
-        self.required >= Required::Level31
     }
 
     /// The slot of the field, if the expression is a field and nothing else.
@@ -156,7 +147,6 @@ impl Expression {
             node: Node::WholeValue,
             text: "value".to_string(),
             static_type: StaticType::String,
-            required: Required::default(),
         }
     }
 
@@ -166,7 +156,6 @@ impl Expression {
             node,
             text: String::new(),
             static_type: StaticType::Unknown,
-            required: Required::default(),
         }
     }
 

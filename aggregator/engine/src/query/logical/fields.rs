@@ -14,7 +14,6 @@ use crate::formats::decode::change::Dialect;
 use crate::formats::decode::naming::Schema;
 use crate::formats::source::Source;
 use crate::query::declaration::{Column, Declaration, Pattern, Text, Within};
-use crate::types::required::Required;
 
 /// The column that `top` adds.
 const RANK: &str = "rank";
@@ -183,10 +182,6 @@ impl Declaration {
         self.from = plan.root.sources().next().cloned().unwrap_or_default();
         self.has_periodic_watermarks = plan.root.scans().any(|scan| scan.has_periodic_watermarks);
         self.declares_disorder |= (plan.root.scans()).any(|scan| scan.watermark_column.is_some());
-        // The legacy planner makes a plan only of what level 30 lacks.
-        let has_legacy_planner = self.has_legacy_planner();
-        self.required
-            .raise(Required::Level31.when(has_legacy_planner));
         if self.take_flat(&plan).is_none() {
             plan.root.bind_names();
             self.tree = Some(Arc::new(plan));

@@ -12,7 +12,6 @@ use super::documents::in_lines;
 use crate::compiled::plan::Plan;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{Declaration, DeclaredLateness, INPUTS_MAX, planner};
-use crate::types::required::Required;
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
@@ -142,15 +141,15 @@ fn with_inherited_lateness(text: String, find: &impl Fn(&str) -> SourceTopic) ->
 }
 
 /// The text of a version that has `allowed_lateness: auto`, if it can and declares nothing else.
-/// This needs `metadata.version` 33, and leaves out the jobs that need [`with_defaults`].
+/// This leaves out the jobs that need [`with_defaults`].
 pub fn with_default_lateness(text: String) -> String {
-    with_defaults_of(Required::Level33, text)
+    with_defaults_of(false, text)
 }
 
-/// The text of a new version at `metadata.version` 34. If it declares nothing about lateness, it
+/// The text of a new version. If it declares nothing about lateness, it
 /// gets `allowed_lateness: auto`, or else waits 5 s if it sorts by time.
 pub fn with_defaults(text: String, find: &impl Fn(&str) -> SourceTopic) -> String {
-    with_revising_over(&text, find).unwrap_or_else(|| with_defaults_of(Required::Level34, text))
+    with_revising_over(&text, find).unwrap_or_else(|| with_defaults_of(true, text))
 }
 
 /// An OVER on another job's results gets `auto`, if it would otherwise count their revisions twice.
@@ -166,20 +165,15 @@ fn with_revising_over(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Option
     (is_default && !bound.bindings.results.is_empty()).then_some(revising)
 }
 
-/// The `metadata.version` from which a job that supports `allowed_lateness: auto` can have it.
-pub fn level_of_auto_lateness(plan: &Plan) -> i16 {
-    plan.level_of_default_lateness() as i16
-}
-
-fn with_defaults_of(level: Required, text: String) -> String {
+fn with_defaults_of(is_new: bool, text: String) -> String {
     let definition = Definition::of(&text);
     let Some((plan, job)) = definition.plan().zip(definition.job()) else {
         return text;
     };
     let mut bindings = definition.bindings.clone();
     bindings.auto_lateness |=
-        plan.defaults_to_auto_lateness(job) && plan.level_of_default_lateness() <= level;
-    bindings.default_bound |= plan.defaults_to_bound() && level >= Required::Level34;
+        plan.defaults_to_auto_lateness(job) && (is_new || plan.can_inherit_lateness());
+    bindings.default_bound |= plan.defaults_to_bound() && is_new;
     match bindings == definition.bindings {
         true => text,
         false => bindings.apply_to(&text),

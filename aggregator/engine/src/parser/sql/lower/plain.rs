@@ -16,61 +16,39 @@ use crate::parser::sql::syntax::{
 };
 use crate::query::logical::{Relation, WINDOW_COLUMNS};
 
-/// The properties of a plain statement that are known before it is planned.
-pub(super) struct Plain {
-    /// True if a column is named by its position, or after a path such as `labels['app-tier']`.
-    pub(super) has_generated_names: bool,
-}
-
-impl Plain {
-    /// `None` unless the script is one plain statement.
-    pub(super) fn of(script: &Script, lowering: &Lowering<'_>) -> Option<Plain> {
-        // Only a plan has settings.
-        let is_alone = script.statements == 1 && lowering.zone.is_none();
-        let Body::Select(select) = &script
-            .queries
-            .first()
-            .filter(|it| is_alone && it.target.is_none())?
-            .query
-            .body
-        else {
-            return None;
-        };
-        let from = &select.from;
-        let is_whole = |(_, star): (usize, &Star)| {
-            let names = from
-                .recognize
-                .as_ref()
-                .map_or(from.table.names().to_vec(), |it| {
-                    Vec::from_iter(it.alias.as_deref())
-                });
-            let is_table = |it: &Word| from.joins.is_empty() && names.contains(&it.name());
-            select.selected.len() == 1
-                && star.excluded.is_empty()
-                && star.table.iter().all(is_table)
-        };
-        let spelling = Spelling::of(from, true);
-        let items = Vec::from_iter(select.items().map(|it| Item {
-            expr: spelling.normal(&it.expr),
-            ..it.clone()
-        }));
-        let is_plain = !select.has_steps_after_grouping()
-            && !select.has_subquery()
-            && has_only_topics(from)
-            && select.star().is_none_or(is_whole)
-            && items.iter().all(Item::has_plain_name)
-            && (select.grouping.is_some() || !has_duplicate(items.iter().map(Item::name)));
-        let is_named_by_subscript = |key: Expr| {
-            key.field_name().is_none()
-                && key.path_name().is_some()
-                && !items.iter().any(|it| it.expr.is_spelled_as(&key))
-        };
-        let mut keys = select.keys().iter().map(|it| spelling.normal(it));
-        is_plain.then(|| Plain {
-            has_generated_names: items.iter().any(Item::has_generated_name)
-                || keys.any(is_named_by_subscript),
-        })
-    }
+/// True if the script is one plain statement.
+pub(super) fn is_plain(script: &Script, lowering: &Lowering<'_>) -> bool {
+    // Only a plan has settings.
+    let is_alone = script.statements == 1 && lowering.zone.is_none();
+    let query = script
+        .queries
+        .first()
+        .filter(|it| is_alone && it.target.is_none());
+    let Some(Body::Select(select)) = query.map(|it| &it.query.body) else {
+        return false;
+    };
+    let from = &select.from;
+    let is_whole = |(_, star): (usize, &Star)| {
+        let names = from
+            .recognize
+            .as_ref()
+            .map_or(from.table.names().to_vec(), |it| {
+                Vec::from_iter(it.alias.as_deref())
+            });
+        let is_table = |it: &Word| from.joins.is_empty() && names.contains(&it.name());
+        select.selected.len() == 1 && star.excluded.is_empty() && star.table.iter().all(is_table)
+    };
+    let spelling = Spelling::of(from, true);
+    let items = Vec::from_iter(select.items().map(|it| Item {
+        expr: spelling.normal(&it.expr),
+        ..it.clone()
+    }));
+    !select.has_steps_after_grouping()
+        && !select.has_subquery()
+        && has_only_topics(from)
+        && select.star().is_none_or(is_whole)
+        && items.iter().all(Item::has_plain_name)
+        && (select.grouping.is_some() || !has_duplicate(items.iter().map(Item::name)))
 }
 
 fn has_only_topics(from: &FromClause) -> bool {

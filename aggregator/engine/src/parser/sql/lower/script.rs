@@ -1,7 +1,7 @@
 //! Makes the plan that writes one of the targets of a script.
 
 use super::Lowering;
-use super::plain::Plain;
+use super::plain::is_plain;
 use super::query::{Target, unite};
 use crate::parser::sql::connector::Sink;
 use crate::parser::sql::refusal::Refusal;
@@ -15,7 +15,6 @@ use crate::query::logical::{Firing, LogicalPlan, Operator, Relation, ScanTime, W
 pub(crate) enum Read {
     Flat {
         flat: Box<Flat>,
-        has_generated_names: bool,
         warnings: Vec<Refusal>,
     },
     Nested(Box<(LogicalPlan, Settings)>),
@@ -28,15 +27,12 @@ impl Lowering<'_> {
             is_flat: true,
             ..self.clone()
         };
-        if let Some(Plain {
-            has_generated_names,
-        }) = Plain::of(script, self)
+        if is_plain(script, self)
             && let Ok((plan, _)) = flat.plan(script, topic)
             && let Some(flat) = Flat::of(&plan.root).map(Box::new)
         {
             return Ok(Read::Flat {
                 flat,
-                has_generated_names,
                 warnings: script.settings.warnings.clone(),
             });
         }

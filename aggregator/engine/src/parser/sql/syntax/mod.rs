@@ -57,7 +57,7 @@ pub use files::FileTables;
 pub use inspection::Inspection;
 pub(crate) use interval::REACH_MS_MAX;
 pub(crate) use keywords::{GAPFILL, GAPFILL_USAGE};
-use keywords::{is_asof, mark_asof_joins, mark_exclusions, quote_members, quote_offsets};
+use keywords::{mark_asof_joins, mark_exclusions, quote_members, quote_offsets};
 pub(crate) use over::{FrameBound, FrameClause};
 pub(crate) use query::DEPTH_MAX;
 pub(crate) use recognize::Recognize;
@@ -177,10 +177,6 @@ impl SqlText {
     pub fn words_of(&self, expr: &Expr) -> impl Iterator<Item = &str> {
         let tokens = self.tokens.get(expr.span()).into_iter().flatten();
         tokens.filter(|it| !it.is("SELECT")).filter_map(Token::name)
-    }
-
-    pub fn has_asof_join(&self) -> bool {
-        self.tokens.iter().any(is_asof)
     }
 
     pub fn edited(&self, edits: &Edits) -> SqlText {

@@ -25,8 +25,6 @@ pub(crate) struct Settings {
     pub time_zone: Option<String>,
     /// True if the query fills gaps, which a job does as with `empty: zero`.
     pub reports_empty: bool,
-    /// True if the legacy planner may accept the script, but with another meaning.
-    pub needs_level_32: bool,
     pub warnings: Vec<Refusal>,
 }
 

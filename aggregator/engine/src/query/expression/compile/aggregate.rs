@@ -18,7 +18,6 @@ use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
 use crate::types::expr::{Argument, Expr};
 
-use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::combined::Combination;
 use crate::windowing::accumulator::list::Order;
@@ -113,19 +112,6 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("regr_sxx", Arguments::Pair(Statistic::SquaresX)),
     ("regr_syy", Arguments::Pair(Statistic::SquaresY)),
     ("regr_sxy", Arguments::Pair(Statistic::Products)),
-];
-
-/// The aggregates that brokers below metadata.version 31 refuse.
-const NEWER: [&str; 9] = [
-    "stddev",
-    "increase",
-    "rate",
-    "count_if",
-    "variance",
-    "collect",
-    "listagg",
-    "json_arrayagg",
-    "json_objectagg",
 ];
 
 /// The arguments that an aggregate function takes.
@@ -312,7 +298,6 @@ pub(super) fn compile_call(
     if is_aggregate(&name)
         && let Some(standard) = standard_aggregate(call)
     {
-        projection.required.raise(super::dialect::level_of(parsed));
         return compile_call(&standard.into(), projection);
     }
     let Some((canonical_name, signature)) = find(&name) else {
@@ -341,9 +326,6 @@ pub(super) fn compile_call(
         Arguments::Counter(_) => split_named(call, parsed, ["start", "replica"])?,
         _ => (plain_arguments(call, parsed)?, [None; 2]),
     };
-    if NEWER.contains(canonical_name) {
-        compiler.require(Required::Level31);
-    }
     let (mut counted, mut separator, mut tuple) = (None, ",", Vec::new());
     let (function, argument, by) = match (signature, arguments) {
         (Arguments::Condition, [Argument::Value(condition)]) => {
@@ -367,18 +349,14 @@ pub(super) fn compile_call(
                 && arguments.len() <= ARGUMENTS_MAX
                 && expressions(arguments).count() == arguments.len() =>
         {
-            compiler.require(Required::Level31);
             tuple.extend(expressions(arguments));
             (AggregateFunction::Count, Some(first), None)
         }
-        (Arguments::Array, [Argument::Value(element)]) => {
-            compiler.require(Required::Level31);
-            (
-                AggregateFunction::Combined(Combination::Array),
-                Some(element),
-                None,
-            )
-        }
+        (Arguments::Array, [Argument::Value(element)]) => (
+            AggregateFunction::Combined(Combination::Array),
+            Some(element),
+            None,
+        ),
         (Arguments::Array, [Argument::Value(element), Argument::Value(limit)]) => {
             let limit = read_limit(limit, "limit", LIST_MAX)?;
             (AggregateFunction::ArrayAgg { limit }, Some(element), None)
@@ -450,20 +428,16 @@ pub(super) fn compile_call(
             ));
         }
     };
-    compiler.require(Required::Level32.when(function.multiset().is_some()));
     let function = match (function, call.is_distinct()) {
         (function, false) => function,
         (AggregateFunction::Count, true) if argument.is_some() => AggregateFunction::CountDistinct,
-        (function, true) => {
-            compiler.require(Required::Level31);
-            of_distinct_values(function).ok_or_else(|| {
-                refuse(
-                    parsed,
-                    "DISTINCT is supported only in count, sum, avg, min and max of values, and in \
+        (function, true) => of_distinct_values(function).ok_or_else(|| {
+            refuse(
+                parsed,
+                "DISTINCT is supported only in count, sum, avg, min and max of values, and in \
                      lists",
-                )
-            })?
-        }
+            )
+        })?,
     };
     let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
     let (function, by) = match argument.filter(|_| is_extreme) {
@@ -647,7 +621,6 @@ impl Compiler<'_, '_> {
             node,
             text: call.to_string(),
             static_type,
-            required: self.required,
         }
     }
 }

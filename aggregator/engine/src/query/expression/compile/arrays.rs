@@ -5,7 +5,6 @@ use crate::query::expression::function::{Call, Parameter, Returns};
 use crate::query::expression::{Node, OUTER_VALUE, StaticType};
 use crate::types::declared::DeclaredType;
 use crate::types::expr::{Expr, SqlType, TypeKind};
-use crate::types::required::Required;
 
 impl Compiler<'_, '_> {
     /// Replaces the operands of a comparison by their keys, if one of them is an array or all may
@@ -129,7 +128,6 @@ impl Compiler<'_, '_> {
         is_lenient: bool,
         depth: usize,
     ) -> Result<Typed, CompileError> {
-        self.require(Required::Level32);
         let mut levels = 0;
         while let TypeKind::Array(Some(element)) = &target.kind {
             (target, levels) = (&**element, levels + 1);

@@ -7,10 +7,26 @@ use super::{CompileError, Compiler, Typed, cast_target, refuse};
 use crate::query::expression::function::{
     Body, Call, Constant, Function, Invocation, LENGTH, NULLIF, Parameter, Returns,
 };
-use crate::query::expression::{CastTarget, Node, StaticType, keyword_of};
+use crate::query::expression::{CastTarget, Node, StaticType};
 use crate::types::expr::{Argument, Expr, FunctionCall, OnNull};
-use crate::types::required::Required;
 use crate::types::value::Value;
+
+/// Stored jobs may give these a literal fraction for a whole number, and fail for each record.
+const ACCEPT_FRACTIONS: [&str; 5] = [
+    "round",
+    "truncate",
+    "substring",
+    "split_index",
+    "regexp_extract",
+];
+/// Stored jobs may give PostgreSQL's `'{1,2}'` to the other functions of arrays.
+const REFUSE_BRACES: [&str; 5] = [
+    "equals_any",
+    "compare_any",
+    "array_has_all",
+    "array_has_any",
+    "slice",
+];
 
 impl Compiler<'_, '_> {
     pub(super) fn call(
@@ -36,7 +52,6 @@ impl Compiler<'_, '_> {
         keeps_wall_clock: bool,
     ) -> Result<Typed, CompileError> {
         let function = invocation.function;
-        self.require(function.required);
         match (function.body, &invocation.arguments[..]) {
             (Body::Case, [condition, then, otherwise]) => {
                 return self.case(None, &[(condition, then)], Some(otherwise), depth);
@@ -50,13 +65,7 @@ impl Compiler<'_, '_> {
             if parameter == Parameter::Pattern && self.naming().is_some_and(|it| it.is_for_types) {
                 continue;
             }
-            if matches!(parameter, Parameter::Unit | Parameter::Part) {
-                let word = argument.to_string();
-                self.require(
-                    Required::Level32.when(!keyword_of(&word).eq_ignore_ascii_case(&word)),
-                );
-            }
-            if parameter == Parameter::Array && function.required >= Required::Level32 {
+            if parameter == Parameter::Array && REFUSE_BRACES.contains(&function.name()) {
                 refuse_braces(argument)?;
             }
             let constant = Constant::read(parameter, argument, &mut self.compilation);
@@ -80,21 +89,13 @@ impl Compiler<'_, '_> {
                 None => {
                     let node = self.operand(argument, parameter, &user, depth);
                     let node = node.map_err(|error| with_hint(error, function, parameter))?;
-                    // The older functions accept such a literal, and fail for each record.
-                    if function.required >= Required::Level31 {
+                    if !ACCEPT_FRACTIONS.contains(&function.name()) {
                         check_literal(at, &node, parameter, &user)?;
                     }
                     operands.push((parameter, node));
                 }
             }
         }
-        self.require(
-            constants
-                .iter()
-                .map(Constant::required)
-                .max()
-                .unwrap_or_default(),
-        );
         if let [Constant::PrintfFormat(format)] = &constants[..]
             && format.conversions() != operands.len()
         {
@@ -117,7 +118,6 @@ impl Compiler<'_, '_> {
             arguments.push(self.timestamp_for_year(expr, depth)?);
         }
         if let Some(zone) = &invocation.zone {
-            self.require(Required::Level32);
             constants.extend(
                 Constant::read(Parameter::LiteralZone, zone, &mut Default::default())
                     .map_err(|reason| refuse(zone, reason))?,
@@ -134,7 +134,6 @@ impl Compiler<'_, '_> {
         if self.is_untyped() {
             return Err(error);
         }
-        self.require(Required::Level32);
         let remedy = "the year can come from the record's timestamp only in an expression over the \
                       records of one topic, so call the function in a subquery or an aggregate";
         error.suggestion = Some(remedy.to_owned());

@@ -5,7 +5,6 @@ use crate::query::expression::function::{ARGUMENTS_MAX, Call, Parameter};
 use crate::query::expression::{Expression, Node, StaticType};
 use crate::types::expr::{Argument, Expr, FunctionCall};
 use crate::types::message::not_in_legacy_state;
-use crate::types::required::Required;
 use crate::types::value::Value;
 
 /// The values of a call's two named arguments.
@@ -54,8 +53,6 @@ impl Compiler<'_, '_> {
             let reason = format!("a call has at most {ARGUMENTS_MAX} arguments");
             return Err(refuse(call, reason));
         }
-        self.require(Required::Level32);
-        self.require(Required::Level33.when(replica.is_some()));
         let mut parts = vec![match start {
             Some(start) => {
                 let mut time = self.operand(start, Parameter::Time, "start", 1)?;
@@ -72,7 +69,6 @@ impl Compiler<'_, '_> {
             node: Call::series(parts, replica.is_some()),
             text: call.to_string(),
             static_type: StaticType::Unknown,
-            required: self.required,
         }))
     }
 }

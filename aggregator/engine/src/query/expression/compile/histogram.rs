@@ -8,7 +8,6 @@ use crate::query::expression::function::{Call, POINT_FIELDS, Parameter};
 use crate::query::expression::{Node, StaticType};
 use crate::types::expr::{Argument, ColumnName, Expr, FunctionCall, Name};
 use crate::types::message::not_in_legacy_state;
-use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 
@@ -24,7 +23,6 @@ impl Compiler<'_, '_> {
         if self.has_legacy_state() {
             return Err(refuse(parsed, not_in_legacy_state(name)));
         }
-        self.require(Required::Level32);
         let misuse = || refuse(parsed, format!("{name} is written {usage}"));
         let (arguments, labels) = match function.is_counter() {
             true => split_named(call, parsed, ["replica_labels", "sparse_labels"])?,
@@ -49,7 +47,6 @@ impl Compiler<'_, '_> {
             _ if !function.is_counter() => Call::delta_histogram(fields),
             [None, None] => Call::histogram_point(fields),
             [replica, sparse] => {
-                self.require(Required::Level33);
                 // The points that FILTER leaves out still show which series a scrape lacked.
                 let filter = filter.take_if(|_| sparse.is_some());
                 let one = Node::Literal(Value::Int(1));

@@ -23,9 +23,7 @@ use std::collections::BTreeSet;
 
 use super::dialect;
 use super::function::Invocation;
-use super::{
-    Arithmetic, CastTarget, Comparison, EXPRESSION_DEPTH_MAX, Expression, Node, Scalar, StaticType,
-};
+use super::{Arithmetic, Comparison, EXPRESSION_DEPTH_MAX, Expression, Node, Scalar, StaticType};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::query::expression::scalar::is_value_of_subquery;
@@ -33,7 +31,6 @@ use crate::types::compilation::Compilation;
 use crate::types::decimal::Decimal;
 use crate::types::declared::DeclaredType;
 use crate::types::expr::{BinaryOperator, Expr, Matching, Test, TypeKind, UnaryOperator};
-use crate::types::required::Required;
 use crate::types::value::Value;
 
 pub(super) use super::parse::parse;
@@ -185,7 +182,7 @@ fn over_results(
     Ok((expression, used))
 }
 
-/// Compiles an expression over results that are not known yet, for its errors and its level.
+/// Compiles an expression over results that are not known yet, for its errors.
 pub(crate) fn over_any_results(
     text: &str,
     compilation: &Compilation,
@@ -222,7 +219,6 @@ fn want(at: &Expr, found: StaticType, wanted: StaticType, user: &str) -> Result<
 struct Compiler<'p, 'i> {
     scope: Scope<'p, 'i>,
     compilation: Compilation,
-    required: Required,
     /// The nesting depth of the node that is being compiled.
     depth: usize,
     /// The nodes so far, and how many of them stand for computed columns.
@@ -259,7 +255,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
         let mut compiler = Compiler {
             scope,
             compilation: Compilation::default(),
-            required: Required::default(),
             depth: 0,
             nodes: 0,
             expanded_nodes: 0,
@@ -269,18 +264,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
             .map(|it| it.compilation.clone())
             .unwrap_or_default();
         compiler
-    }
-
-    fn require(&mut self, level: Required) {
-        self.required.raise(level);
-        match &mut self.scope {
-            Scope::Record(projection) => projection.required.raise(level),
-            Scope::Match(scope) => scope.projection.required.raise(level),
-            Scope::Result {
-                inner: Some(inner), ..
-            } => inner.projection.required.raise(level),
-            Scope::Result { inner: None, .. } | Scope::AnyResult => {}
-        }
     }
 
     /// `None` over results that are there already, as in alert rules.
@@ -319,7 +302,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
             node,
             text: parsed.to_string(),
             static_type,
-            required: self.required,
         })
     }
 
@@ -343,7 +325,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
         let reinterpreted =
             || dialect::reinterpreted(expr, self.has_legacy_state()).filter(|_| !self.is_untyped());
         if let Some(standard) = dialect::standard(expr)?.or_else(reinterpreted) {
-            self.require(dialect::level_of(expr));
             return self.written_node(&standard, depth);
         }
         if let Scope::Match(scope) = &mut self.scope
@@ -368,9 +349,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     && let Some(decimal) = Decimal::new(i128::from(whole) * 10, 1)
                 {
                     literal.0 = Node::Literal(Value::Decimal(decimal));
-                }
-                if let (Node::Literal(Value::Double(_)), _) = literal {
-                    self.require(Required::Level31);
                 }
                 literal
             }
@@ -409,9 +387,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 if let Expr::Row(members) = &**needle {
                     return self.row_in_list(members, list, *negated, depth);
                 }
-                self.require(
-                    Required::Level33.when(2 * list.len() + 3 > super::EXPRESSION_TOKENS_MAX),
-                );
                 let (node, items) = self.compared(needle, &Vec::from_iter(list), depth)?;
                 boolean(Node::InList {
                     needle: Box::new(node),
@@ -445,9 +420,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
             } => {
                 let text = self.typed(inner, StaticType::String, "LIKE", depth)?;
                 let ignores_case = *how == Matching::ILike;
-                if ignores_case {
-                    self.require(Required::Level31);
-                }
                 boolean(Node::Like {
                     text: Box::new(text),
                     pattern: like_pattern(pattern, escape.as_deref(), ignores_case)?,
@@ -469,12 +441,6 @@ impl<'p, 'i> Compiler<'p, 'i> {
                     return self.cast_of_array(expr, inner, data_type, lenient, depth);
                 }
                 let (target, static_type) = cast_target(expr, data_type)?;
-                use CastTarget::{Char, SmallInt, TinyInt, Varchar};
-                if matches!(target, SmallInt | TinyInt | Varchar(_) | Char(_))
-                    || data_type.kind == TypeKind::Real
-                {
-                    self.require(Required::Level31);
-                }
                 (
                     Node::Cast(Box::new(self.node(inner, depth)?.0), target, lenient),
                     static_type,

@@ -8,7 +8,6 @@ use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::query::expression::function::{HASH, Returns};
 use crate::query::expression::{CastTarget, Node, StaticType, TimeForm};
 use crate::types::expr::{Expr, TypeKind};
-use crate::types::required::Required;
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, read_instant, read_number};
 
@@ -45,7 +44,6 @@ impl Compiler<'_, '_> {
             && compiled.iter().any(is_time)
             && compiled.iter().all(may_be_time)
         {
-            self.require(Required::Level33);
             return Ok(compiled.map(|(node, _)| self.as_time(node)));
         }
         for (side, (node, found)) in sides.into_iter().zip(&compiled) {
@@ -96,7 +94,6 @@ impl Compiler<'_, '_> {
             return want(expr, found, wanted, user)
                 .map_err(|error| suggest_cast(error, expr, node));
         }
-        self.require(Required::Level31);
         Ok(())
     }
 
@@ -134,11 +131,11 @@ impl Compiler<'_, '_> {
                 _ if left_type == right_type => None,
                 _ => return Err(mismatch()),
             };
-            if let Some((expr, node)) = text {
-                if !may_spell_number(node) && !node.is_timestamp() {
-                    return Err(suggest_cast(mismatch(), expr, node));
-                }
-                self.require(Required::Level31);
+            if let Some((expr, node)) = text
+                && !may_spell_number(node)
+                && !node.is_timestamp()
+            {
+                return Err(suggest_cast(mismatch(), expr, node));
             }
             nodes.push(right);
             types.push(right_type);
@@ -256,7 +253,6 @@ impl Compiler<'_, '_> {
                 format!("{expr} is not a time; help: write TIMESTAMP '2026-03-02 10:01:00'");
             return Err(refuse(expr, reason));
         };
-        self.require(Required::Level31);
         let mut node = Node::Literal(Value::Timestamp(time));
         if expr.written_type() == Some(&TypeKind::Date) && !self.is_untyped() {
             self.convert_time(&mut node, TimeForm::Date);

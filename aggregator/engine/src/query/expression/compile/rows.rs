@@ -3,7 +3,6 @@
 use super::{CompileError, Compiler, Typed, refuse};
 use crate::query::expression::{Node, StaticType};
 use crate::types::expr::{BinaryOperator, Expr};
-use crate::types::required::Required;
 
 /// The left side is compiled once for each row, so nested lists would multiply.
 const NODES_MAX: usize = 10_000;
@@ -16,7 +15,6 @@ impl Compiler<'_, '_> {
         is_negated: bool,
         depth: usize,
     ) -> Result<Typed, CompileError> {
-        self.require(Required::Level31);
         let mut rows = Vec::new();
         for row in list {
             let values = match row {

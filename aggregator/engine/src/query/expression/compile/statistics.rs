@@ -7,7 +7,6 @@ use crate::query::expression::dialect::{self};
 use crate::query::expression::function::{Call, Parameter};
 use crate::query::expression::{Node, StaticType};
 use crate::types::expr::{Argument, Expr, FunctionCall};
-use crate::types::required::Required;
 use crate::types::value::Value;
 use crate::windowing::accumulator::multiset::{DESCENDING, NULLS_FIRST};
 use crate::windowing::accumulator::{AggregateFunction, MultisetFunction};
@@ -27,7 +26,6 @@ impl Compiler<'_, '_> {
         name: &str,
         function: Option<AggregateFunction>,
     ) -> Result<AggregateCall, CompileError> {
-        self.require(Required::Level32);
         let (function, argument, by) = match function {
             Some(function) => self.numbers(parsed, call, name, function)?,
             None => self.sorted_list(parsed, call, name)?,

@@ -67,7 +67,7 @@ fn without_if(name: &str) -> Option<&str> {
 
 /// The usual spelling of an aggregate's call. `None` if it has that one.
 pub(crate) fn standard_aggregate(written: &FunctionCall) -> Option<FunctionCall> {
-    if let Some(call) = of_level_33(written) {
+    if let Some(call) = with_usual_argument(written) {
         return Some(call);
     }
     let own_name = written.name.clone();
@@ -145,7 +145,7 @@ pub(crate) fn standard_aggregate(written: &FunctionCall) -> Option<FunctionCall>
 }
 
 /// Rewrites `sum(a > b)`, `count(DISTINCT (a, b))` and `last_value(x ORDER BY t)`.
-pub(super) fn of_level_33(written: &FunctionCall) -> Option<FunctionCall> {
+fn with_usual_argument(written: &FunctionCall) -> Option<FunctionCall> {
     let (name, mut call) = (written.name.to_ascii_lowercase(), written.clone());
     let [Argument::Value(value)] = &written.arguments[..] else {
         return None;

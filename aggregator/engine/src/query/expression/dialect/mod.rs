@@ -1,7 +1,6 @@
 //! Translates the spellings of PostgreSQL, DuckDB and ClickHouse into those that the compiler and
 //! the Flink export read. Each function rewrites only the root of a tree, and never copies a part
-//! twice. Whoever applies one must require its [`level_of`].
-
+//! twice.
 mod aggregates;
 mod formats;
 mod operators;
@@ -13,7 +12,6 @@ use crate::types::expr::{
     BinaryOperator, CastKind, Expr, FormKind, FunctionCall, Position, SqlType, TypeKind,
     UnaryOperator,
 };
-use crate::types::required::Required;
 
 pub(crate) use aggregates::{aggregate_synonyms, is_aggregate_synonym, standard_aggregate};
 pub(crate) use operators::{interval_of, split_interval};
@@ -23,7 +21,7 @@ pub(super) use synonyms::{is_synonym, synonym_names};
 /// The name of the function that attaches a time zone to a time.
 pub(super) const WITH_TIME_ZONE: &str = "with_time_zone";
 
-/// The usual spelling of an expression that earlier releases refuse. `None` if it has that one.
+/// The usual spelling of an expression. `None` if it has that one.
 pub(crate) fn standard(expr: &Expr) -> Result<Option<Expr>, CompileError> {
     Ok(match expr {
         Expr::Call(function) => return standard_call(expr, function),
@@ -51,19 +49,6 @@ pub(crate) fn standard(expr: &Expr) -> Result<Option<Expr>, CompileError> {
         }
         _ => None,
     })
-}
-
-/// The metadata.version that has brought the spelling of this node.
-pub(crate) fn level_of(expr: &Expr) -> Required {
-    let is_newer = match expr {
-        Expr::Call(call) => {
-            call.is_named("contains")
-                || call.is_named("len")
-                || aggregates::of_level_33(call).is_some()
-        }
-        _ => matches!(expr.written_type(), Some(TypeKind::Time { .. })),
-    };
-    Required::Level33.when(is_newer).max(Required::Level32)
 }
 
 /// A TIME is a text such as `09:30:00`, with the milliseconds if there are any.

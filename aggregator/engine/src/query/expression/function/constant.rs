@@ -14,7 +14,6 @@ use crate::query::expression::dialect::interval_of;
 use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
 use crate::types::expr::Expr;
-use crate::types::required::Required;
 use crate::types::timestamp::TimeReading;
 use crate::types::timestamp::interval::Interval;
 
@@ -88,16 +87,6 @@ impl Constant {
             }
             _ => return Ok(None),
         }))
-    }
-
-    /// The level that it needs even in a function that older brokers know.
-    pub fn required(&self) -> Required {
-        match self {
-            Constant::OutputFormat(format) if format.has_zone() => Required::Level32,
-            Constant::OutputFormat(format) => Required::Level31.when(format.is_newer()),
-            Constant::Unit(unit) => Required::Level31.when(*unit == TimeUnit::Milliseconds(1)),
-            _ => Required::default(),
-        }
     }
 
     pub(super) fn pattern(&self) -> Option<&Regex> {

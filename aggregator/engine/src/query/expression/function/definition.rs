@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 
 use super::arguments::{Arguments, Outcome};
 use crate::query::expression::StaticType;
-use crate::types::required::Required;
 
 /// The most arguments of a call.
 pub(crate) const ARGUMENTS_MAX: usize = 64;
@@ -30,7 +29,6 @@ pub(crate) struct Function {
     pub(in crate::query::expression) body: Body,
     /// The result is NULL if one of this many first evaluated arguments is.
     pub(in crate::query::expression) strict_arguments: usize,
-    pub required: Required,
     pub flink: Flink,
     pub(super) summary: &'static str,
     /// An expression, and its value as JSON.
@@ -188,7 +186,6 @@ impl Function {
             returns,
             body,
             strict_arguments: ARGUMENTS_MAX,
-            required: Required::Level31,
             flink: Flink::SameName,
             summary: "",
             example: ("", ""),
@@ -224,23 +221,6 @@ impl Function {
     /// Lets the body see NULL in the evaluated arguments from this position on.
     pub(super) const fn accepts_null_from(mut self, position: usize) -> Function {
         self.strict_arguments = position;
-        self
-    }
-
-    /// Marks a function that brokers below metadata.version 31 know too.
-    pub(super) const fn at_every_level(mut self) -> Function {
-        self.required = Required::Level29;
-        self
-    }
-
-    /// Marks a function that brokers below metadata.version 32 do not know.
-    pub(super) const fn at_level_32(mut self) -> Function {
-        self.required = Required::Level32;
-        self
-    }
-
-    pub(super) const fn at_level_33(mut self) -> Function {
-        self.required = Required::Level33;
         self
     }
 

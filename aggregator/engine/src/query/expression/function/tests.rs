@@ -19,7 +19,6 @@ fn every_example_calls_its_function_and_has_its_result() {
             is_called |= matches!(node, Node::Call(call) if call.function == function);
         });
         assert!(is_called, "{example} does not call {function:?}");
-        assert!(compiled.required >= function.required, "{example}");
         assert!(!function.summary.is_empty(), "{function:?}");
     }
 }
@@ -28,21 +27,6 @@ fn every_example_calls_its_function_and_has_its_result() {
 fn entries_have_usages_of_their_own() {
     let usages: BTreeSet<&str> = Function::all().map(|function| function.usage).collect();
     assert_eq!(usages.len(), Function::all().count());
-}
-
-/// This list is closed: brokers below metadata.version 31 know no other name.
-#[test]
-fn only_the_functions_of_older_brokers_are_not_gated() {
-    let old = Function::all().filter(|function| (function.required as i16) < 31);
-    let old = Vec::from_iter(BTreeSet::from_iter(old.flat_map(Function::names)));
-    assert_eq!(
-        old.join(" "),
-        "abs acos asin atan2 ceil ceiling char_length character_length coalesce concat cos \
-         date_format dayofmonth dayofweek dayofyear exp floor geo_distance greatest hash header \
-         hour least length ln lower minute mod month nullif power quarter radians regexp_extract \
-         replace round second sha256 sin split_index sqrt substr substring timestampdiff trim \
-         truncate upper week year"
-    );
 }
 
 /// Applies each body to all combinations of extreme values, with the constants of its example.

@@ -49,24 +49,6 @@ impl TimeFormat {
         }
     }
 
-    pub(super) fn is_newer(&self) -> bool {
-        let mut pieces = self.0.iter();
-        pieces.any(|piece| {
-            use Piece::*;
-            matches!(
-                piece,
-                Directive(_) | WeekYear(_) | Week(_) | Number(TimePart::Quarter, _)
-            )
-        })
-    }
-
-    /// True if it writes the zone, which needs metadata.version 32.
-    pub(super) fn has_zone(&self) -> bool {
-        self.0
-            .iter()
-            .any(|it| matches!(it, Piece::Zone(_) | Piece::IsoOffset(_)))
-    }
-
     /// `time` is what the clocks of `zone` show at `instant_ms`.
     pub(super) fn write(&self, time: DateTime, instant_ms: i64, zone: Option<&TimeZone>) -> String {
         let zoned = || {

@@ -76,14 +76,6 @@ fn slashes_divide_beside_any_keyword_that_can_be_a_name() {
 }
 
 #[test]
-fn a_stored_comment_needs_level_33() {
-    let level = |sql| parse(sql).unwrap().required_level();
-    assert_eq!(level("SELECT x FROM a // all orders"), 33);
-    assert_eq!(level("SELECT x FROM a LIMIT ALL; // orders"), 33);
-    assert_eq!(level("SELECT x // 2 AS h FROM a"), 32);
-}
-
-#[test]
 fn a_division_that_may_be_meant_as_a_comment_names_the_remedy() {
     for (sql, has_remedy) in [
         ("SELECT k, sum(x) // 24 hours\nFROM a GROUP BY k", true),

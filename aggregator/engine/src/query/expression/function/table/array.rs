@@ -27,7 +27,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         series,
     )
     .optional(1)
-    .at_level_32()
     .flink(Flink::Computed(series_in_flink))
     .doc("The whole numbers from `start` up to `stop`, or down to it with a negative step")
     .example("generate_series(1, 7, 3)", "[1,4,7]"),
@@ -86,7 +85,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .accepts_null_from(0)
-    .at_level_32()
     .flink(Flink::Template(
         "CASE WHEN CARDINALITY({1}) = 0 THEN FALSE WHEN {0} IS NULL THEN CAST(NULL AS BOOLEAN) \
          WHEN ARRAY_CONTAINS({1}, {0}) THEN TRUE \
@@ -101,7 +99,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         compare_any,
     )
     .accepts_null_from(0)
-    .at_level_32()
     .flink(Flink::OfArguments)
     .doc("`x < ANY(array)` and the like; `x >= ALL(array)` is its negation")
     .example("compare_any(2, '<', ARRAY[1, 3])", "true"),
@@ -112,7 +109,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| Ok(Value::Bool(!found_in_first(call)?.contains(&false))),
     )
     .aliases(&["list_has_all", "hasall"])
-    .at_level_32()
     .flink(Flink::Template(
         "(CARDINALITY(ARRAY_EXCEPT(ARRAY_DISTINCT({1}), \
          ARRAY_REMOVE({0}, CAST(NULL AS STRING)))) = 0)",
@@ -126,7 +122,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| Ok(Value::Bool(found_in_first(call)?.contains(&true))),
     )
     .aliases(&["list_has_any", "hasany"])
-    .at_level_32()
     .flink(Flink::Template(
         "(CARDINALITY(ARRAY_INTERSECT(ARRAY_REMOVE({0}, CAST(NULL AS STRING)), {1})) > 0)",
     ))
@@ -293,7 +288,6 @@ pub(crate) const EMPTY_ARRAY: Function = Function::new("ARRAY[]", &[], Returns::
     call.array(call.values)
 })
 .syntax("ARRAY")
-.at_level_32()
 .flink(Flink::Template(EMPTY_IN_FLINK))
 .doc("An array without elements")
 .example("ARRAY[]", "[]");
@@ -312,7 +306,6 @@ pub(crate) const SLICE: Function = Function::new(
     },
 )
 .syntax("slice")
-.at_level_32()
 // Flink takes position 0 for the first element.
 .flink(Flink::Template(
     "CASE WHEN {1} >= 0 AND {2} >= 0 THEN ARRAY_SLICE({0}, \

@@ -9,7 +9,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Int(call.whole(0)? & call.whole(1)?))
     })
     .aliases(&["bitwise_and"])
-    .at_level_32()
     .flink(Flink::Computed(and_in_flink))
     .doc("The bits that are set in both; also `a & b`")
     .example("bitand(12, 10)", "8"),
@@ -17,7 +16,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Int(call.whole(0)? | call.whole(1)?))
     })
     .aliases(&["bitwise_or"])
-    .at_level_32()
     .flink(Flink::Computed(|all| sum_in_flink(all, 1)))
     .doc("The bits that are set in either")
     .example("bitor(12, 10)", "14"),
@@ -25,7 +23,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Int(call.whole(0)? ^ call.whole(1)?))
     })
     .aliases(&["bitwise_xor", "xor"])
-    .at_level_32()
     .flink(Flink::Computed(|all| sum_in_flink(all, 2)))
     .doc("The bits that are set in exactly one")
     .example("bitxor(12, 10)", "6"),
@@ -33,7 +30,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Int(!call.whole(0)?))
     })
     .aliases(&["bitwise_not"])
-    .at_level_32()
     .flink(Flink::Template("(-1 - CAST({0} AS BIGINT))"))
     .doc("All bits inverted; also `~a`")
     .example("bitnot(0)", "-1"),
@@ -47,7 +43,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .aliases(&["bitshiftleft"])
-    .at_level_32()
     .flink(Flink::Computed(left_in_flink))
     .doc("`a` shifted left by `n` bits, without those beyond 64; also `a << n`")
     .example("shiftleft(1, 4)", "16"),
@@ -58,7 +53,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| shift_right(call).map(Value::Int),
     )
     .aliases(&["bitshiftright"])
-    .at_level_32()
     .flink(Flink::Computed(right_in_flink))
     .doc("`a` shifted right by `n` bits, with its sign; also `a >> n`")
     .example("shiftright(-16, 2)", "-4"),
@@ -66,7 +60,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Value::Int(call.whole(0)?.count_ones().into()))
     })
     .aliases(&["bitcount"])
-    .at_level_32()
     .flink(Flink::Template("CHAR_LENGTH(REPLACE(BIN({0}), '0', ''))"))
     .doc("The number of bits that are set")
     .example("bit_count(18)", "2"),
@@ -77,7 +70,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| Ok(Value::Bool(shift_right(call)? & 1 == 1)),
     )
     .aliases(&["bittest"])
-    .at_level_32()
     .flink(Flink::Template(
         "(SUBSTRING(LPAD(BIN({0}), 64, '0'), 64 - LEAST({1}, 63), 1) = '1')",
     ))

@@ -28,7 +28,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .aliases(&["datetrunc"])
-    .at_level_32()
     .flink(Flink::Computed(|all| {
         Some(floor_in_flink(all.first()?, all.get(1)?))
     }))
@@ -48,7 +47,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .optional(1)
-    .at_level_32()
     .flink(Flink::Computed(bucket_in_flink))
     .doc(
         "The start of the bucket of this width. Buckets count from `origin`, by default Monday \
@@ -65,7 +63,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         date_part,
     )
     .aliases(&["datepart"])
-    .at_level_32()
     .flink(Flink::Computed(part_in_flink))
     .doc(
         "Like `extract`, but Sunday is 0 in `dow`, `epoch` has a fraction, and `millisecond` \
@@ -84,7 +81,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
             }
         },
     )
-    .at_level_33()
     .flink(Flink::Unsupported)
     .doc("The milliseconds between two times; also `later - earlier`, unless both are numbers")
     .example(
@@ -98,7 +94,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         date_diff,
     )
     .aliases(&["datediff"])
-    .at_level_32()
     .flink(Flink::Computed(difference_in_flink))
     .doc("The number of starts of a unit that lie after `from`, up to `to`")
     .example(
@@ -112,7 +107,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         add,
     )
     .aliases(&["date_add"])
-    .at_level_32()
     .flink(Flink::Named("TIMESTAMPADD"))
     .doc("The same as `timestampadd`")
     .example(
@@ -127,7 +121,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
             false => Value::Int(call.instant(0)?),
         })
     })
-    .at_level_32()
     .flink(Flink::OfTimes)
     .doc("The milliseconds since the epoch of a time, or the timestamp of such a number")
     .example("epoch_ms('2026-03-02T10:00:00Z')", "1772445600000"),
@@ -148,7 +141,6 @@ pub(crate) const AT_TIME_ZONE: Function = Function::new(
     },
 )
 .syntax("AT TIME ZONE")
-.at_level_32()
 .flink(Flink::OfTimes)
 .doc(
     "What the clocks of the zone show at an instant. For a time without an offset, the \
@@ -171,7 +163,6 @@ pub(crate) const WITH_TIME_ZONE: Function = Function::new(
         })
     },
 )
-.at_level_32()
 .flink(Flink::OfTimes)
 .doc(
     "As the argument of another function, makes that compute in the zone. Elsewhere, reads a time \

@@ -131,7 +131,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
 pub(crate) const HASH: Function =
     Function::new("hash(x)", &[AsText], Returns::Text, hash::<Sha256>)
         .aliases(&["sha256"])
-        .at_every_level()
         .flink(Flink::Named("SHA256"))
         .doc("The SHA-256 hash")
         .example("left(hash('a'), 8)", r#""ca978112""#);

@@ -12,7 +12,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Body::FirstNotNull,
     )
     .repeated(1)
-    .at_every_level()
     .doc("The first argument that is not NULL")
     .example("coalesce(nullif(1, 1), 2, 3)", "2"),
     Function::with_body(
@@ -40,7 +39,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         }))
     })
     .accepts_null_from(0)
-    .at_level_33()
     .flink(Flink::Unsupported)
     .doc("The type of this value, which can differ between the records of a topic")
     .example("typeof(2.5)", r#""DECIMAL""#),
@@ -77,14 +75,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
             false => Ok(Value::Bool(false)),
         },
     )
-    .at_level_32()
     .flink(Flink::Template("NULLIF({0}, TRUE)"))
     .doc("FALSE, unless the condition is true: the row is then unreadable, for that reason")
     .example("throw_if(1 > 2, 'the order is wrong')", "false"),
     GREATEST,
     LEAST,
     Function::with_body("header('name')", &[Text], Returns::Scalar, Body::Header)
-        .at_every_level()
         .flink(Flink::Unsupported)
         .doc("The value of the record's last header with that name; NULL if there is none")
         .example("header('absent')", "null"),
@@ -97,7 +93,6 @@ pub(crate) const NULLIF: Function =
         Ok(if is_equal { Value::Null } else { first.clone() })
     })
     .accepts_null_from(1)
-    .at_every_level()
     .doc("NULL if `a` equals `b`, otherwise `a`, also if `b` is NULL")
     .example("nullif('-', '-')", "null");
 
@@ -106,7 +101,6 @@ pub(crate) const GREATEST: Function =
         extreme(call, Ordering::Greater)
     })
     .repeated(1)
-    .at_every_level()
     .doc("The largest argument")
     .example("greatest(1, 5, 2)", "5");
 
@@ -115,7 +109,6 @@ pub(crate) const LEAST: Function =
         extreme(call, Ordering::Less)
     })
     .repeated(1)
-    .at_every_level()
     .doc("The smallest argument")
     .example("least(4, 5, 2)", "2");
 

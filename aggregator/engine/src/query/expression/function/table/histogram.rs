@@ -10,7 +10,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Double,
         quantile,
     )
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The value below which the share `p` of the observations lies; `p` is from 0 to 1")
     .example(
@@ -23,7 +22,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Double,
         fraction,
     )
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The share of the observations from `lower` to `upper`")
     .example(
@@ -33,7 +31,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("histogram_count(h)", &[Json], Returns::Number, |call| {
         Ok(count_value(rounded(call.histogram(0)?.count())))
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The number of observations")
     .example(
@@ -44,7 +41,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let sum = call.histogram(0)?.sum.map(Value::Double);
         sum.ok_or_else(|| call.error("the histogram has no sum: for le series, use their _sum"))
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The sum of the observations")
     .example(

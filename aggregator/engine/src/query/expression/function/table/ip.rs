@@ -18,7 +18,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .repeated(1)
     .aliases(&["isipaddressinrange", "cidr_match"])
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("True if the address is in any of the subnets; also `ip << '10.0.0.0/8'`")
     .example("ip_in_subnet('10.1.2.3', '10.0.0.0/8', 'fd00::/8')", "true"),
@@ -30,14 +29,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .optional(1)
     .aliases(&["ip_prefix"])
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The subnet of the address with a prefix of this length, at most 32 for IPv4")
     .example("ip_subnet('192.0.2.77', 24, 64)", r#""192.0.2.0/24""#),
     Function::new("is_private_ip(ip)", &[Text], Returns::Boolean, |call| {
         Ok(address(call.text(0)?).map_or(Value::Null, |it| Value::Bool(is_private(it))))
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("True for private (RFC 1918, `fc00::/7`), loopback and link-local addresses")
     .example("is_private_ip('172.20.0.1')", "true"),
@@ -46,7 +43,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
             address(call.text(0)?).is_some_and(|it| it.is_ipv4()),
         ))
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("True if `s` is an IPv4 address, also a mapped one")
     .example("is_ipv4('::ffff:192.0.2.7')", "true"),
@@ -55,7 +51,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
             address(call.text(0)?).is_some_and(|it| it.is_ipv6()),
         ))
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("True if `s` is any other IPv6 address")
     .example("is_ipv6('2001:db8::1')", "true"),
@@ -66,7 +61,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         })
     })
     .aliases(&["ipv4stringtonum"])
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("An IPv4 address as a number, for sorting and ranges")
     .example("inet_aton('10.0.0.1')", "167772161"),
@@ -75,7 +69,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(address.map_or(Value::Null, |it| string(it.to_string())))
     })
     .aliases(&["ipv4numtostring"])
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The IPv4 address of a number; NULL outside 32 bits")
     .example("inet_ntoa(167772161)", r#""10.0.0.1""#),

@@ -34,7 +34,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Element,
         |call| Ok(path(call)?.value(call.value(0))),
     )
-    .at_level_32()
     .flink(ANY_VALUE_IN_FLINK)
     .doc("The value at the path, of any type; also `x -> 'key'`, `x -> 0` and `x #> '{key,0}'`")
     .example(r#"'{"a":[7]}' -> 'a' -> 0"#, "7"),
@@ -44,7 +43,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Scalar,
         |call| Ok(path(call)?.text(call.value(0))),
     )
-    .at_level_32()
     .flink(ANY_VALUE_IN_FLINK)
     .doc("The same as a string; also `x ->> 'key'`, `x ->> 0` and `x #>> '{key,0}'`")
     .example(r#"'{"a":[7]}' ->> 'a'"#, r#""[7]""#),

@@ -17,7 +17,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("abs(x)", &[Number], Returns::Number, |call| {
         exactly(call, Decimal::abs, f64::abs)
     })
-    .at_every_level()
     .doc("The absolute value")
     .example("abs(-2.5)", "2.5"),
     Function::new("sign(x)", &[Number], Returns::Number, |call| {
@@ -39,14 +38,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("floor(x)", &[Number], Returns::Number, |call| {
         exactly(call, Decimal::floor, f64::floor)
     })
-    .at_every_level()
     .doc("`x` rounded down to a whole number")
     .example("floor(-1.5)", "-2"),
     Function::new("ceil(x)", &[Number], Returns::Number, |call| {
         exactly(call, Decimal::ceil, f64::ceil)
     })
     .aliases(&["ceiling"])
-    .at_every_level()
     .doc("`x` rounded up to a whole number")
     .example("ceil(1.2)", "2"),
     Function::new(
@@ -56,7 +53,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| to_places(call, Decimal::round, f64::round),
     )
     .optional(1)
-    .at_every_level()
     .doc("`x` rounded half away from zero to `digits` decimal places (default 0)")
     .example("round(12.345, 2)", "12.35"),
     Function::new(
@@ -66,13 +62,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| to_places(call, Decimal::truncate, f64::trunc),
     )
     .optional(1)
-    .at_every_level()
     .doc("`x` rounded towards zero to `digits` decimal places (default 0)")
     .example("truncate(12.349, 2)", "12.34"),
     Function::new("div(x, y)", &[Number, Divisor], Returns::Number, |call| {
         arithmetic(Arithmetic::DivideIntegers, call.value(0), call.value(1))
     })
-    .at_level_32()
     .flink(Flink::Template("(({0} - MOD({0}, {1})) / {1})"))
     .doc("The quotient, rounded towards zero; also `x // y`")
     .example("div(-7, 2)", "-3"),
@@ -82,7 +76,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Integer,
         width_bucket,
     )
-    .at_level_32()
     .flink(Flink::Template(
         "CAST(LEAST(GREATEST(FLOOR(CAST(({0} - {1}) * {3} AS DOUBLE) / ({2} - {1})) + 1, 0), \
          {3} + 1) AS BIGINT)",
@@ -93,32 +86,27 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("sqrt(x)", &[Number], Returns::Double, |call| {
         of_double(call, f64::sqrt)
     })
-    .at_every_level()
     .doc("The square root")
     .example("sqrt(6.25)", "2.5"),
     Function::new("cbrt(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::cbrt)
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The cube root")
     .example("cbrt(-27)", "-3"),
     Function::new("power(x, y)", &[Number, Number], Returns::Double, |call| {
         Ok(double(libm::pow(call.double(0)?, call.double(1)?)))
     })
-    .at_every_level()
     .doc("`x` raised to the power of `y`")
     .example("power(2, 10)", "1024"),
     Function::new("exp(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::exp)
     })
-    .at_every_level()
     .doc("e raised to the power of `x`")
     .example("exp(0)", "1"),
     Function::new("ln(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::log)
     })
-    .at_every_level()
     .doc("The natural logarithm")
     .example("ln(2)", "0.6931471805599453"),
     Function::new(
@@ -147,13 +135,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("sin(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::sin)
     })
-    .at_every_level()
     .doc("The sine")
     .example("round(sin(1), 4)", "0.8415"),
     Function::new("cos(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::cos)
     })
-    .at_every_level()
     .doc("The cosine")
     .example("cos(0)", "1"),
     Function::new("tan(x)", &[Number], Returns::Double, |call| {
@@ -169,13 +155,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("asin(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::asin)
     })
-    .at_every_level()
     .doc("The arc sine")
     .example("round(asin(1), 4)", "1.5708"),
     Function::new("acos(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::acos)
     })
-    .at_every_level()
     .doc("The arc cosine")
     .example("acos(1)", "0"),
     Function::new("atan(x)", &[Number], Returns::Double, |call| {
@@ -186,7 +170,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("atan2(y, x)", &[Number, Number], Returns::Double, |call| {
         Ok(double(libm::atan2(call.double(0)?, call.double(1)?)))
     })
-    .at_every_level()
     .doc("The angle of the point (`x`, `y`)")
     .example("round(atan2(1, -1), 4)", "2.3562"),
     Function::new("sinh(x)", &[Number], Returns::Double, |call| {
@@ -207,28 +190,24 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("asinh(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::asinh)
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The inverse hyperbolic sine")
     .example("round(asinh(1), 4)", "0.8814"),
     Function::new("acosh(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::acosh)
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The inverse hyperbolic cosine")
     .example("acosh(1)", "0"),
     Function::new("atanh(x)", &[Number], Returns::Double, |call| {
         of_double(call, libm::atanh)
     })
-    .at_level_32()
     .flink(Flink::Unsupported)
     .doc("The inverse hyperbolic tangent")
     .example("round(atanh(0.5), 4)", "0.5493"),
     Function::new("radians(x)", &[Number], Returns::Double, |call| {
         of_double(call, radians)
     })
-    .at_every_level()
     .doc("The angle `x` converted from degrees to radians")
     .example("round(radians(90), 4)", "1.5708"),
     Function::new("degrees(x)", &[Number], Returns::Double, |call| {
@@ -248,7 +227,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Double,
         geo_distance,
     )
-    .at_every_level()
     .flink(Flink::Unsupported)
     .doc("The great-circle distance in kilometres between two points given in degrees")
     .example("round(geo_distance(0, 0, 0, 1))", "111"),
@@ -258,7 +236,6 @@ pub(crate) const MOD: Function =
     Function::new("mod(x, y)", &[Number, Divisor], Returns::Number, |call| {
         arithmetic(Arithmetic::Modulo, call.value(0), call.value(1))
     })
-    .at_every_level()
     .doc("The remainder, which has the sign of `x`")
     .example("mod(-7, 3)", "-1");
 

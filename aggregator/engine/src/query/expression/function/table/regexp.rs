@@ -33,7 +33,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         },
     )
     .defaults(&["0"])
-    .at_every_level()
     .doc(
         "Capture group `n` of the first match, or the whole match without `n`; NULL if \
          there is none",
@@ -61,7 +60,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         split,
     )
     .aliases(&["string_split_regex"])
-    .at_level_32()
     .flink(Flink::OfArguments)
     .doc("The parts of `s` between the matches, as an array")
     .example(
@@ -121,7 +119,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Text,
         replace_with_groups,
     )
-    .at_level_32()
     .flink(Flink::OfArguments)
     .doc(
         "Replaces the first match, or with the flag `g` all; `i` ignores letter case. `\\1` in \

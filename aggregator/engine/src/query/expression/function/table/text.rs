@@ -15,7 +15,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(integer(call.bytes(0)?.len()))
     })
     .aliases(&["strlen"])
-    .at_level_32()
     .flink(Flink::Template(
         "(CHAR_LENGTH(HEX(CAST({0} AS STRING))) / 2)",
     ))
@@ -24,13 +23,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("lower(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.to_lowercase()))
     })
-    .at_every_level()
     .doc("`s` in lower case")
     .example("lower('WARN')", r#""warn""#),
     Function::new("upper(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.to_uppercase()))
     })
-    .at_every_level()
     .doc("`s` in upper case")
     .example("upper('warn')", r#""WARN""#),
     Function::new("initcap(s)", &[Text], Returns::Text, initcap)
@@ -73,7 +70,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     )
     .optional(1)
     .aliases(&["substr"])
-    .at_every_level()
     .doc(
         "The characters from position `from` on, counted from the end if it is negative; also \
          `SUBSTRING(s FROM from FOR length)`",
@@ -97,7 +93,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Text,
         split_index,
     )
-    .at_every_level()
     .doc("The part with the 0-based index `n`, or NULL if there is none")
     .example("split_index('a/b/c', '/', 1)", r#""b""#),
     Function::new(
@@ -106,14 +101,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Text,
         split_part,
     )
-    .at_level_32()
     .flink(Flink::Computed(split_part_in_flink))
     .doc("Part `n`, counted from 1, or from the end if it is negative; empty if there is none")
     .example("split_part('a/b/c', '/', -1)", r#""c""#),
     Function::new("trim(s)", &[Text], Returns::Text, |call| {
         Ok(string(call.text(0)?.trim_matches(' ')))
     })
-    .at_every_level()
     .doc("`s` without leading and trailing spaces")
     .example("trim(' a ')", r#""a""#),
     Function::new(
@@ -189,7 +182,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .doc("The characters in reverse order")
     .example("reverse('abc')", r#""cba""#),
     Function::new("replace(s, old, new)", &[Text; 3], Returns::Text, replace)
-        .at_every_level()
         .doc("`s` with every occurrence of `old` replaced")
         .example("replace('a-b-c', '-', '.')", r#""a.b.c""#),
     Function::new(
@@ -286,7 +278,6 @@ pub(crate) const LENGTH: Function = Function::new("length(s)", &[Text], Returns:
     }))
 })
 .aliases(&["char_length", "character_length"])
-.at_every_level()
 .flink(Flink::Named("CHAR_LENGTH"))
 .doc("The number of characters, or of the elements of a computed or declared array")
 .example("length('héé')", "3");
@@ -294,7 +285,6 @@ pub(crate) const LENGTH: Function = Function::new("length(s)", &[Text], Returns:
 const CONCAT: Function =
     Function::with_body("concat(a, b, …)", &[AsText], Returns::Text, Body::Concat)
         .repeated(1)
-        .at_every_level()
         .doc("The concatenation of the arguments, which can have any type")
         .example("concat('shop-', 7)", r#""shop-7""#);
 

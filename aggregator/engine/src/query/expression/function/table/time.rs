@@ -15,61 +15,51 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("year(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::Year)
     })
-    .at_every_level()
     .doc("The year")
     .example("year('2026-03-02 10:01:30')", "2026"),
     Function::new("quarter(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::Quarter)
     })
-    .at_every_level()
     .doc("The quarter, from 1 to 4")
     .example("quarter('2026-03-02 10:01:30')", "1"),
     Function::new("month(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::Month)
     })
-    .at_every_level()
     .doc("The month, from 1 to 12")
     .example("month('2026-03-02 10:01:30')", "3"),
     Function::new("week(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::Week)
     })
-    .at_every_level()
     .doc("The week, numbered as in ISO 8601")
     .example("week('2026-03-02 10:01:30')", "10"),
     Function::new("dayofyear(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::DayOfYear)
     })
-    .at_every_level()
     .doc("The day of the year, from 1")
     .example("dayofyear('2026-03-02 10:01:30')", "61"),
     Function::new("dayofmonth(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::DayOfMonth)
     })
-    .at_every_level()
     .doc("The day of the month, from 1")
     .example("dayofmonth('2026-03-02 10:01:30')", "2"),
     Function::new("dayofweek(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::DayOfWeek)
     })
-    .at_every_level()
     .doc("The day of the week; Sunday is 1")
     .example("dayofweek('2026-03-02 10:01:30')", "2"),
     Function::new("hour(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::Hour)
     })
-    .at_every_level()
     .doc("The hour, from 0 to 23")
     .example("hour('2026-03-02 10:01:30')", "10"),
     Function::new("minute(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::Minute)
     })
-    .at_every_level()
     .doc("The minute, from 0 to 59")
     .example("minute('2026-03-02 10:01:30')", "1"),
     Function::new("second(t)", &[Time], Returns::Integer, |call| {
         part(call, TimePart::Second)
     })
-    .at_every_level()
     .doc("The second, from 0 to 59")
     .example("second('2026-03-02 10:01:30')", "30"),
     Function::new(
@@ -107,7 +97,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
             }))
         },
     )
-    .at_every_level()
     .doc("The number of whole units between two times")
     .example("timestampdiff(DAY, '2026-03-02', '2026-04-01')", "30"),
     Function::new(
@@ -116,7 +105,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::TimeText,
         |call| format(call, call.time(0)?, call.instant(0)?),
     )
-    .at_every_level()
     .doc("`t` formatted as a string")
     .example(
         "date_format('2026-03-02 14:05:00', 'd MMM, h:mm a')",
