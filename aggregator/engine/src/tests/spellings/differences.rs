@@ -129,40 +129,24 @@ const MEANT: &[Rule] = &[
         },
     ),
     (
-        "with the legacy planner, a time that was read stays a text where it meets a computed one",
+        "with the legacy planner, a time that was read stays a text in a union and in a join's key",
         |it| {
-            let mixes = [
-                "COALESCE(u",
-                "THEN u",
-                " IN (",
-                "UNION",
-                "INTERSECT",
-                "EXCEPT",
-                "= b.u",
-            ];
+            let mixes = [" IN (", "UNION", "INTERSECT", "EXCEPT", "= b.u"];
             let mixes = mixes.iter().any(|part| it.text.contains(part));
             it.spelling == LegacyPlanner && it.aspect != Refusal && it.case.is_random && mixes
         },
     ),
     (
-        "the legacy planner keeps the wrong times, types and failures that these cases are about",
+        "the legacy planner keeps the keys, the types between operators and the names that these \
+         cases are about",
         |it| {
             let files = [
                 "queries/times.txt",
                 "queries/failures.txt",
                 "queries/epochs.txt",
                 "queries/names.txt",
-                "queries/durations.txt",
             ];
-            let types = [
-                "ARRAY_MAX(a) / 2",
-                "ARRAY_AGG(n)) / 2",
-                "CAST(a AS STRING)",
-                "CAST(n AS BOOLEAN)",
-            ];
-            let is_corrected = files.iter().any(|file| it.case.name.contains(file))
-                || types.iter().any(|part| it.text.contains(part));
-            it.spelling == LegacyPlanner && is_corrected
+            it.spelling == LegacyPlanner && files.iter().any(|file| it.case.name.contains(file))
         },
     ),
     (
