@@ -240,8 +240,8 @@ fn run(plan: &Arc<Plan>, topics: &[(&str, Topic)]) -> Outcome {
 }
 
 struct Job {
-    combiner: Combiner<Plan>,
-    mergers: Vec<Merger<Plan>>,
+    combiner: Combiner,
+    mergers: Vec<Merger>,
     outcome: Outcome,
 }
 

@@ -421,7 +421,7 @@ struct Merged {
     digest: u64,
 }
 
-fn merge(plan: &Arc<Plan>, partials: &[PartialBatch]) -> (Merged, Merger<Plan>) {
+fn merge(plan: &Arc<Plan>, partials: &[PartialBatch]) -> (Merged, Merger) {
     let mut merger = Merger::new(plan.clone(), 0, 1, MergerConfig::default());
     let mut results = 0;
     let mut digest = std::hash::DefaultHasher::new();

@@ -166,7 +166,7 @@ impl EventTime {
     }
 
     /// `Err` says why the record is bad. The text holds no data of the record, so that reasons can
-    /// be counted. For `earliest_ms` see [`crate::compiled::job::Job::read`]. With
+    /// be counted. For `earliest_ms` see [`crate::compiled::plan::Plan::read`]. With
     /// [`EventTime::Processing`] the runtime keeps the watermark right behind its clock, so that
     /// this is the clock's time.
     pub fn read(&self, row: &Row<'_>, earliest_ms: i64) -> Result<i64, Cow<'static, str>> {

@@ -21,7 +21,7 @@ pub struct Cluster {
     has_faults: bool,
     /// Set if the state is on disk, with an empty cache.
     runs: Option<Arc<MemoryRuns>>,
-    pub mergers: Vec<Merger<Plan>>,
+    pub mergers: Vec<Merger>,
     logs: Vec<Vec<Vec<Bytes>>>,
     /// The first times in the batches' tallies, by partition and offset.
     first_times: BTreeMap<(usize, i64), i64>,
@@ -226,7 +226,7 @@ impl Cluster {
         }
     }
 
-    fn restore(&mut self, at: usize) -> Merger<Plan> {
+    fn restore(&mut self, at: usize) -> Merger {
         let config = MergerConfig {
             targets: match self.plan.writes_own_partition() {
                 true => 1,

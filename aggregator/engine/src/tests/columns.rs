@@ -298,7 +298,7 @@ struct Chunk {
 fn combined(
     plan: &Arc<Plan>,
     chunks: &[Chunk],
-    mut combiner: Combiner<Plan>,
+    mut combiner: Combiner,
     is_version: bool,
     shares: bool,
 ) -> (String, Vec<PartialBatch>) {

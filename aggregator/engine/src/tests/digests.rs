@@ -40,7 +40,7 @@ fn plan(kind: usize) -> Arc<Plan> {
     Arc::new(compile("t", &text).unwrap())
 }
 
-fn combiner(plan: &Arc<Plan>) -> Combiner<Plan> {
+fn combiner(plan: &Arc<Plan>) -> Combiner {
     let config = CombinerConfig {
         empty_cover_interval_ms: 0,
         ..CombinerConfig::new(2, 3)
@@ -120,7 +120,7 @@ fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<S
     let mut combiner = combiner(plan);
     let mut mergers =
         [0, 1].map(|at| Merger::new(Arc::clone(plan), at, 3, MergerConfig::default()));
-    let add = |combiner: &mut Combiner<Plan>, (source, batch): &(i32, Bytes)| {
+    let add = |combiner: &mut Combiner, (source, batch): &(i32, Bytes)| {
         let Some(wanted) = plan.wanted_of(0).filter(|_| way == Way::Columns) else {
             return combiner.add_batch(*source, batch, NOW_MS);
         };
@@ -234,7 +234,7 @@ fn a_digest_is_refused_once_the_combiner_has_gone_on() {
         .record(0, None, Some(br#"{"t":1760000000000,"k":1}"#))
         .build()
         .unwrap();
-    let is_taken_after = |meanwhile: fn(&mut Combiner<Plan>)| {
+    let is_taken_after = |meanwhile: fn(&mut Combiner)| {
         let mut combiner = combiner(&plan);
         let start = combiner.digest_start(&[0]);
         meanwhile(&mut combiner);

@@ -10,8 +10,8 @@ use crate::tests::text_job::{TextJob, batch, result_text};
 /// A job over one source partition.
 struct Pipeline {
     job: Arc<Plan>,
-    combiner: Combiner<Plan>,
-    merger: Merger<Plan>,
+    combiner: Combiner,
+    merger: Merger,
     next_offset: i64,
 }
 

@@ -29,7 +29,7 @@ const WAITING: &str = "time: { max_out_of_orderness: 1h }\n";
 /// The internal log of a job.
 struct Log {
     plan: Arc<Plan>,
-    combiner: Combiner<Plan>,
+    combiner: Combiner,
     offsets: Vec<i64>,
     batches: Vec<Vec<Bytes>>,
     is_backlog: bool,
@@ -149,7 +149,7 @@ impl Log {
         }
     }
 
-    fn merger(&self) -> Merger<Plan> {
+    fn merger(&self) -> Merger {
         let sources = self.offsets.len() as i32;
         Merger::new(Arc::clone(&self.plan), 0, sources, Log::config())
     }
@@ -187,11 +187,7 @@ impl Log {
     }
 }
 
-fn apply(
-    merger: &mut Merger<Plan>,
-    records: &[Bytes],
-    mut pause: impl FnMut(&mut Merger<Plan>),
-) -> Outputs {
+fn apply(merger: &mut Merger, records: &[Bytes], mut pause: impl FnMut(&mut Merger)) -> Outputs {
     let values = Vec::from_iter(records.iter().map(|record| &record[..]));
     let offset = merger.next_offset();
     let mut outputs = merger.apply(offset, offset + 1, &values).unwrap();
@@ -203,7 +199,7 @@ fn apply(
     outputs
 }
 
-fn commit(merger: &mut Merger<Plan>, runs: &MemoryRuns) {
+fn commit(merger: &mut Merger, runs: &MemoryRuns) {
     while let Some(chunk) = merger.next_run_chunk() {
         runs.add(&chunk);
         if chunk.is_last {

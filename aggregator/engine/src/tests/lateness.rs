@@ -1,7 +1,6 @@
 //! The defaults of a new job for late records, and what `apply` says of them.
 
 use super::cases::adhoc::{Topics, answer};
-use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::health::{on_dropping, on_late_records};
 use crate::validation::binding::{rebind, with_default_lateness, with_defaults};

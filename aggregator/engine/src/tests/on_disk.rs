@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::flows::gather;
-use crate::compiled::plan::Plan;
 use crate::compiled::tree::Kind;
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
@@ -19,7 +18,7 @@ const CHUNK_BYTES: usize = 200;
 /// Its cache keeps only the cells with the first timers. It flushes after each portion of work and
 /// takes a checkpoint after each batch. Most batches are followed by a restore from that.
 pub struct OnDisk {
-    merger: Merger<Plan>,
+    merger: Merger,
     runs: Arc<MemoryRuns>,
     snapshots: Vec<Vec<Bytes>>,
     batches: u128,
@@ -31,7 +30,7 @@ pub struct OnDisk {
 
 impl OnDisk {
     /// The twin of a new merger; `None` if its job keeps nothing in runs.
-    pub fn beside(other: &Merger<Plan>) -> Option<OnDisk> {
+    pub fn beside(other: &Merger) -> Option<OnDisk> {
         let twin = OnDisk::both(|runs| {
             let (plan, sources) = (Arc::clone(&other.job), other.source_partition_count);
             let mut merger = Merger::new(plan, other.internal_partition, sources, config(other));
@@ -42,11 +41,11 @@ impl OnDisk {
     }
 
     /// Moves the state of snapshots without runs to disk.
-    pub fn restored(other: &Merger<Plan>, snapshots: Vec<Vec<Bytes>>) -> OnDisk {
+    pub fn restored(other: &Merger, snapshots: Vec<Vec<Bytes>>) -> OnDisk {
         OnDisk::both(|runs| restore(other, snapshots.clone(), runs, 0))
     }
 
-    fn both(new: impl Fn(&Arc<MemoryRuns>) -> Merger<Plan>) -> OnDisk {
+    fn both(new: impl Fn(&Arc<MemoryRuns>) -> Merger) -> OnDisk {
         let mut twin = OnDisk::of(&new, false);
         let mut nodes = twin.merger.job.tree.iter().flat_map(|tree| &tree.nodes);
         let expires = nodes.any(|node| match &node.kind {
@@ -58,7 +57,7 @@ impl OnDisk {
         twin
     }
 
-    fn of(new: impl Fn(&Arc<MemoryRuns>) -> Merger<Plan>, has_slices: bool) -> OnDisk {
+    fn of(new: impl Fn(&Arc<MemoryRuns>) -> Merger, has_slices: bool) -> OnDisk {
         let runs = Arc::new(MemoryRuns::new(CHUNK_BYTES));
         let merger = new(&runs);
         let mut on_disk = OnDisk {
@@ -82,7 +81,7 @@ impl OnDisk {
     }
 
     /// Applies a batch that has given `expected` in `other`.
-    pub fn check(&mut self, records: &[Bytes], expected: &Outputs, other: &Merger<Plan>) {
+    pub fn check(&mut self, records: &[Bytes], expected: &Outputs, other: &Merger) {
         if let Some(sliced) = &mut self.sliced {
             sliced.check(records, expected, other);
         }
@@ -93,7 +92,7 @@ impl OnDisk {
     }
 
     /// Makes the change in place that has given `expected` in `other`.
-    pub fn check_change(&mut self, now_ms: i64, expected: &Outputs, other: &Merger<Plan>) {
+    pub fn check_change(&mut self, now_ms: i64, expected: &Outputs, other: &Merger) {
         if let Some(sliced) = &mut self.sliced {
             sliced.check_change(now_ms, expected, other);
         }
@@ -101,7 +100,7 @@ impl OnDisk {
         self.finish(Outputs::default(), expected, other);
     }
 
-    fn finish(&mut self, mut outputs: Outputs, expected: &Outputs, other: &Merger<Plan>) {
+    fn finish(&mut self, mut outputs: Outputs, expected: &Outputs, other: &Merger) {
         while !self.merger.is_done() {
             self.flush();
             gather(&mut outputs, self.merger.go_on().unwrap());
@@ -120,7 +119,7 @@ impl OnDisk {
             Kind::Aggregate(it) => matches!(it.windows, Some(WindowAssigner::Session(_))),
             _ => false,
         });
-        let seen = |it: &Merger<Plan>| {
+        let seen = |it: &Merger| {
             let due = (!has_sessions).then(|| (it.next_due(), it.next_final()));
             let (size, times) = (it.state_size(), (due, it.holds_back_rows()));
             // The size of a job with `auto` leaves out what is on disk.
@@ -187,7 +186,7 @@ impl OnDisk {
 }
 
 /// Short portions give more places for a flush.
-fn config(other: &Merger<Plan>) -> MergerConfig {
+fn config(other: &Merger) -> MergerConfig {
     MergerConfig {
         results_max: other.config.results_max.min(40),
         ..other.config
@@ -195,11 +194,11 @@ fn config(other: &Merger<Plan>) -> MergerConfig {
 }
 
 fn restore(
-    like: &Merger<Plan>,
+    like: &Merger,
     snapshots: Vec<Vec<Bytes>>,
     runs: &Arc<MemoryRuns>,
     seed: u128,
-) -> Merger<Plan> {
+) -> Merger {
     let (plan, partition) = (Arc::clone(&like.job), like.internal_partition);
     Merger::restore_with_runs(plan, partition, config(like), snapshots, runs.clone(), seed).unwrap()
 }

@@ -122,8 +122,8 @@ const TOTALS: &str = "topic: t\nfrom: { topic: a }\ngroup_by: [k]\naggregate: { 
 /// A job with two internal partitions, whose mergers are restored before each batch.
 struct Totals {
     plan: Arc<Plan>,
-    combiner: Combiner<Plan>,
-    mergers: [Merger<Plan>; 2],
+    combiner: Combiner,
+    mergers: [Merger; 2],
     offset: i64,
 }
 

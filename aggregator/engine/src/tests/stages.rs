@@ -34,7 +34,7 @@ type Record = (i64, i64, Option<String>, Option<String>);
 /// A job with two derived partitions, over topics of one partition each.
 struct Job {
     plan: Arc<Plan>,
-    combiner: Combiner<Plan>,
+    combiner: Combiner,
     cluster: Cluster,
     logs: Vec<Vec<Record>>,
 }
@@ -53,7 +53,7 @@ impl Job {
     }
 
     /// A combiner that goes on from what the first stage has.
-    fn combiner(plan: &Arc<Plan>, cluster: &Cluster) -> Combiner<Plan> {
+    fn combiner(plan: &Arc<Plan>, cluster: &Cluster) -> Combiner {
         let (count, inputs) = (plan.layout().unwrap().sources(), plan.inputs().len());
         let config = CombinerConfig::new(count, inputs as i32);
         let mut combiner = Combiner::new(Arc::clone(plan), config);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::operator::{Extent, StateSize};
@@ -134,10 +133,10 @@ pub struct World {
     /// How many batches of each source have arrived.
     pub arrived: Vec<usize>,
     pub internals: Vec<InternalPartition>,
-    pub combiner: Combiner<Plan>,
+    pub combiner: Combiner,
     pub combiner_id: i32,
     /// The combiner of the broker that is inactive at the moment.
-    pub other_combiner: Option<Combiner<Plan>>,
+    pub other_combiner: Option<Combiner>,
     pub sent: Vec<PartialBatch>,
     pub now_ms: i64,
     /// The event time of the record that ends each source.
@@ -149,7 +148,7 @@ pub struct World {
 
 pub struct InternalPartition {
     pub log: Vec<Vec<Bytes>>,
-    pub merger: Merger<Plan>,
+    pub merger: Merger,
     pub applied: usize,
     pub saved: Saved,
     /// The snapshot that is being written.
@@ -331,7 +330,7 @@ impl World {
     }
 
     /// Makes a combiner that knows what the mergers have.
-    pub fn new_combiner(&mut self) -> Combiner<Plan> {
+    pub fn new_combiner(&mut self) -> Combiner {
         let config = CombinerConfig {
             combiner_id: self.combiner_id,
             ..CombinerConfig::new(self.internals.len() as i32, self.sources.len() as i32)

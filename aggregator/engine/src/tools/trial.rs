@@ -21,8 +21,8 @@ use crate::windowing::watermark::UNORDERED;
 /// A combiner and a merger without a log between them.
 #[derive(Debug)]
 pub struct Trial {
-    combiner: Combiner<Plan>,
-    merger: Merger<Plan>,
+    combiner: Combiner,
+    merger: Merger,
     now_ms: i64,
     outputs: Outputs,
     disorder: Disorder,
@@ -173,8 +173,8 @@ impl Trial {
 
 /// Passes what combine has to merge, and the outputs to `take`.
 fn flush_into(
-    combiner: &mut Combiner<Plan>,
-    merger: &mut Merger<Plan>,
+    combiner: &mut Combiner,
+    merger: &mut Merger,
     now_ms: i64,
     mut take: impl FnMut(Outputs),
 ) -> Result<(), MergeError> {
@@ -193,7 +193,7 @@ fn flush_into(
 }
 
 /// The counters of combine, with the conditions and failures of merge.
-pub(super) fn counters_of(combiner: &Combiner<Plan>, merger: &Merger<Plan>) -> CombinerCounters {
+pub(super) fn counters_of(combiner: &Combiner, merger: &Merger) -> CombinerCounters {
     let mut counters = combiner.counters().clone();
     merger.operator.add_observed(&mut counters.observed);
     counters.observed.failures = merger.failures();

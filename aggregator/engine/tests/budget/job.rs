@@ -7,7 +7,6 @@ use streamgauge_engine::check::{compile, parse};
 use streamgauge_engine::combine::{Combiner, CombinerConfig};
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::merge::{MergeError, Merger, MergerConfig};
-use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use crate::allocator::peak_of;
@@ -37,8 +36,8 @@ pub struct Outcome {
 }
 
 struct Job {
-    combiner: Combiner<Plan>,
-    merger: Merger<Plan>,
+    combiner: Combiner,
+    merger: Merger,
     portions_left: usize,
     outcome: Outcome,
 }

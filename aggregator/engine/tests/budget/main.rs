@@ -12,7 +12,6 @@ use streamgauge_engine::check::compile;
 use streamgauge_engine::combine::{Combiner, CombinerConfig};
 use streamgauge_engine::merge::operator::Extent;
 use streamgauge_engine::merge::{Merger, MergerConfig};
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::trial::Trial;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 use streamgauge_protocol::compression::{Compression, compress, decompress};
@@ -335,7 +334,7 @@ fn closing_a_window_needs_little_memory_beside_its_state() {
     let mut combiner = Combiner::new(Arc::clone(&plan), CombinerConfig::new(1, 1));
     let mut merger = Merger::new(plan, 0, 1, MergerConfig::default());
     combiner.assign_source(0, 0, 0, 0);
-    let mut apply = |merger: &mut Merger<Plan>, offset, time_ms, value: String| {
+    let mut apply = |merger: &mut Merger, offset, time_ms, value: String| {
         let batch = BatchBuilder::new().base_offset(offset);
         let batch = batch.record(time_ms, None, Some(value.as_bytes()));
         combiner

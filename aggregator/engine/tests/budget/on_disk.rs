@@ -9,7 +9,6 @@ use streamgauge_engine::check::{compile, parse};
 use streamgauge_engine::combine::{Combiner, CombinerConfig};
 use streamgauge_engine::merge::operator::Extent;
 use streamgauge_engine::merge::{MergeError, Merger, MergerConfig};
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::runs::{CompactionScope, MemoryRuns, RunChunk, RunError, RunId, RunSource};
 use streamgauge_protocol::batch::BatchBuilder;
 
@@ -45,7 +44,7 @@ impl RunSource for Disk {
 }
 
 struct Job {
-    merger: Merger<Plan>,
+    merger: Merger,
     disk: Arc<Disk>,
     /// Of all results, in their order.
     digest: DefaultHasher,

@@ -38,7 +38,6 @@ mod visibility;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::job::Job;
 use super::plan::Plan;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
 use crate::query::expression::{Expression, over_any_results};
@@ -158,7 +157,7 @@ impl Rules {
             windows,
             forget_after_ms,
             empty: matches!(silence, Silence::NoRecords | Silence::Unknown)
-                .then(|| empty_row(source.functions())),
+                .then(|| empty_row(&source.functions)),
             source,
             skipped: BTreeMap::new(),
             source_disorder_ms: 0,

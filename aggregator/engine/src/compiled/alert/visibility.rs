@@ -11,7 +11,6 @@
 use super::history::Verdicts;
 use super::record::Sight;
 use super::{Judge, Rule, Rules, Verdict};
-use crate::compiled::job::Job;
 use crate::formats::decode::Field;
 use crate::types::blindness::{Cause, NAMED_GROUPS_MAX, SLACK_MS};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
@@ -103,7 +102,7 @@ impl Presence {
         let was_blind =
             self.is_regular() && self.is_known() && is_blind(rules, self.missing.into());
         let is_baseline = (self.present, self.missing) == (0, 1)
-            && rules.source.functions().iter().any(|it| it.is_counter());
+            && rules.source.functions.iter().any(|it| it.is_counter());
         if was_blind {
             *self = Presence::default();
         } else if !is_baseline {

@@ -1,4 +1,4 @@
-//! The plan over a block of decoded records: the counterpart of `Job::read`.
+//! The plan over a block of decoded records: the counterpart of `Plan::read`.
 
 use std::ops::Range;
 

@@ -2,7 +2,6 @@
 
 use super::{EventTime, Plan};
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
 use crate::compiled::tree::Kind;
 use crate::formats::decode::PathStep;
 use crate::formats::format::Format;

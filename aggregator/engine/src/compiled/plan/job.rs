@@ -1,16 +1,13 @@
-//! The plan as a [`Job`]: from records to rows, and from accumulators to results.
+//! What combine and merge ask of a plan: from records to rows, and from accumulators to results.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::{Arguments, AutoLateness, Latest, Plan};
+use super::{Arguments, AutoLateness, Plan, ResultText};
 use crate::compiled::alert::Rules;
-use crate::compiled::flow::{self, Flow, Sink, split_source};
-use crate::compiled::job::{Job, ResultText};
+use crate::compiled::flow::{self, Sink, split_source};
 use crate::compiled::observed::{self, Observed, Sample};
-use crate::compiled::tree::{Stages, Tree};
 use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
@@ -19,16 +16,16 @@ use crate::query::declaration::legacy::NEVER_MS;
 use crate::types::bounds::check_row;
 use crate::types::value::Value;
 use crate::windowing::accumulator::row::{Place, RowState};
-use crate::windowing::accumulator::{Accumulator, AggregateFunction, Position};
-use crate::windowing::emission::Emission;
+use crate::windowing::accumulator::{Accumulator, Position};
 use crate::windowing::window::{Window, WindowAssigner};
 
-/// The record that was read last, with the arguments of the aggregates.
+/// The record that was read last, with the arguments of the aggregates. The memory is reused for
+/// each record of a batch.
 #[derive(Debug, Default)]
-pub struct Inputs<'a> {
+pub struct Scratch<'a> {
     /// The arguments that are more than a field.
     computed: Vec<Value<'static>>,
-    /// See [`Job::argument_bytes`].
+    /// See [`Plan::argument_bytes`].
     argument_bytes: usize,
     position: Position,
     /// With `unnest`: how many rows of the record were read before.
@@ -36,30 +33,28 @@ pub struct Inputs<'a> {
     decoded: flow::Scratch<'a>,
 }
 
-impl Job for Plan {
-    type Scratch<'a> = Inputs<'a>;
-
-    fn next_scratch<'a>(last: Inputs<'_>) -> Inputs<'a> {
-        Inputs {
-            decoded: last.decoded.reuse(),
-            ..Inputs::default()
+impl<'a> Scratch<'a> {
+    /// The scratch for the next batch. It keeps what the job has learned about its records.
+    pub fn reuse<'b>(self) -> Scratch<'b> {
+        Scratch {
+            decoded: self.decoded.reuse(),
+            ..Scratch::default()
         }
     }
 
-    fn begin_batch<'a>(scratch: &mut Self::Scratch<'a>, records: &'a [u8]) {
-        if scratch.decoded.rows.is_empty() {
-            scratch.decoded.rows.push(Row::new());
+    /// Shows the bytes that the next records are parts of. This only makes decoding faster.
+    pub(crate) fn begin_batch(&mut self, records: &'a [u8]) {
+        if self.decoded.rows.is_empty() {
+            self.decoded.rows.push(Row::new());
         }
-        for row in &mut scratch.decoded.rows {
+        for row in &mut self.decoded.rows {
             row.batch = records;
         }
     }
+}
 
-    fn functions(&self) -> &[AggregateFunction] {
-        &self.functions
-    }
-
-    fn windows(&self) -> WindowAssigner {
+impl Plan {
+    pub fn windows(&self) -> WindowAssigner {
         match self.flow.as_ref().map(|flow| &flow.sink) {
             Some(Sink::Windows(grouping)) => grouping.windows.clone(),
             _ if self.is_table => WindowAssigner::endless(),
@@ -67,99 +62,99 @@ impl Job for Plan {
         }
     }
 
-    fn shown_start(&self, window: Window) -> i64 {
-        self.shown(window).start()
-    }
-
-    fn flow(&self) -> Option<&Arc<Flow>> {
-        self.flow.as_ref()
-    }
-
-    fn tree(&self) -> Option<&Arc<Tree>> {
-        self.tree.as_ref()
-    }
-
-    fn stages(&self) -> Option<&Arc<Stages>> {
-        self.stages.as_ref()
-    }
-
-    fn latest(&self) -> Option<&Arc<Latest>> {
-        self.latest.as_ref()
-    }
-
-    fn max_out_of_orderness_ms(&self) -> i64 {
-        self.max_out_of_orderness_ms
-    }
-
-    fn idle_timeout_ms(&self) -> Option<i64> {
+    /// After this long without records, a source partition no longer holds back the watermark.
+    /// `None` means never.
+    pub fn idle_timeout_ms(&self) -> Option<i64> {
         // The job that makes the results says how far they are complete.
         let is_told = self.event_time.follows_clock() || self.rules.is_some();
         (!is_told && self.idle_timeout_ms != NEVER_MS).then_some(self.idle_timeout_ms)
     }
 
-    fn reports_by_clock(&self) -> bool {
+    /// False if windows wait for the watermark even while all source partitions are quiet.
+    pub fn reports_by_clock(&self) -> bool {
         !self.is_legacy
     }
 
-    fn allowed_lateness_ms(&self) -> i64 {
-        self.allowed_lateness_ms
-    }
-
-    fn has_floor(&self) -> bool {
+    /// True if closed windows are kept down to a floor, which combine sets. The floor then takes
+    /// the place of [`Plan::late_at`]. The same for the whole life of a job.
+    pub fn has_floor(&self) -> bool {
         self.auto_lateness.is_some()
     }
 
-    fn keeps_closed_windows(&self) -> bool {
+    /// False if the floor follows the watermark, so that all state counts towards the limits.
+    pub fn keeps_closed_windows(&self) -> bool {
         (self.auto_lateness).is_some_and(|it| it != AutoLateness::Withdrawn)
     }
 
-    fn caps_watermark_at_clock(&self) -> bool {
+    /// True if no record moves the watermark past the broker's clock.
+    pub fn caps_watermark_at_clock(&self) -> bool {
         self.auto_lateness == Some(AutoLateness::Declared)
             || self.rules.as_deref().is_some_and(Rules::has_group_time)
     }
 
-    fn max_ahead_ms(&self) -> i64 {
-        self.max_ahead_ms
+    /// True for the partitions of a table that a join looks up. They do not move the watermark.
+    pub fn is_table(&self, source_partition: i32) -> bool {
+        let of_tree = self.tree.as_ref().map(|tree| &tree.inputs);
+        let inputs = self.flow.as_ref().map(|flow| &flow.inputs).or(of_tree);
+        let input = inputs.and_then(|inputs| inputs.get(split_source(source_partition).0));
+        input.is_some_and(|input| input.is_table)
     }
 
-    fn has_periodic_watermarks(&self) -> bool {
-        self.has_periodic_watermarks
+    /// The number of lookups whose tables the rows of a partition make up; 0 for a stream. The
+    /// partitions with the highest number are read first.
+    pub fn lookup_depth(&self, source_partition: i32) -> usize {
+        let of_tree = self
+            .tree
+            .as_ref()
+            .map(|tree| tree.lookup_depth(source_partition));
+        of_tree.unwrap_or_else(|| self.is_table(source_partition).into())
     }
 
-    fn emission(&self) -> Emission {
-        self.emission
+    /// True if records travel to merge one by one. Combine then does not know their windows, and
+    /// waits for the time that merge names.
+    pub fn sends_events(&self) -> bool {
+        self.flow.is_some()
+            || self.latest.is_some()
+            || self.tree.as_ref().is_some_and(|tree| tree.takes_events())
     }
 
-    fn forget_after_ms(&self) -> Option<i64> {
-        self.forget_after_ms
+    /// True if combine computes the result of each record.
+    pub(crate) fn is_filter(&self) -> bool {
+        self.tree
+            .as_ref()
+            .is_some_and(|tree| tree.selection.is_some())
     }
 
-    fn rules(&self) -> Option<&Arc<Rules>> {
-        self.rules.as_ref()
-    }
-
-    fn keeps_latest_only(&self) -> bool {
+    /// True if all results of a group have the same key, so that only its latest window counts.
+    pub fn keeps_latest_only(&self) -> bool {
         self.key == ResultKey::Group
     }
 
-    fn keeps_late_records(&self) -> bool {
+    /// A record is late if its window was over at this time, given the watermark when it arrived.
+    pub fn late_at(&self, watermark: i64) -> i64 {
+        watermark.saturating_sub(self.allowed_lateness_ms)
+    }
+
+    /// True if late records are to be kept whole, not only counted.
+    pub(crate) fn keeps_late_records(&self) -> bool {
         self.late_topic.is_some()
     }
 
-    fn keeps_dead_letters(&self) -> bool {
+    /// True if records that cannot be read are to be kept whole, not only counted.
+    pub(crate) fn keeps_dead_letters(&self) -> bool {
         self.dead_letter_topic.is_some()
     }
 
-    fn may_split(&self, source_partition: i32) -> bool {
+    /// False if the records of this partition are always [`Split::Whole`].
+    pub fn may_split(&self, source_partition: i32) -> bool {
         self.rows(split_source(source_partition).0)
             .is_some_and(Rows::may_split)
     }
 
-    fn split<'a>(&self, source_partition: i32, record: &RecordRef<'a>) -> Split<'a> {
-        self.split_with_keys(source_partition, record).0
-    }
-
-    fn split_with_keys<'a>(
+    /// The rows of a record that has a list or several lines. [`Plan::read`] then takes each of them
+    /// in place of the record's value, all with the same fresh scratch.
+    /// The keys are those of the first rows, if these have their own.
+    pub fn split_with_keys<'a>(
         &self,
         source_partition: i32,
         record: &RecordRef<'a>,
@@ -168,18 +163,27 @@ impl Job for Plan {
         rows.map_or((Split::Whole, Vec::new()), |rows| rows.split(record))
     }
 
-    fn may_delegate(&self) -> bool {
+    /// False if other brokers cannot fold the job's records, since they would have to send nearly
+    /// all of them on.
+    pub fn may_delegate(&self) -> bool {
         let mut inputs = self.event_inputs().into_iter().flatten();
         let is_otlp = self.rows(0).is_some_and(|rows| rows.is_otlp);
         self.latest.is_none() && !is_otlp && !inputs.any(|input| input.rows.unnests())
     }
 
-    fn read<'a>(
+    /// Evaluates a record. The caller passes an empty `group`. After [`Reading::Row`], `group`
+    /// holds the canonical bytes of the group key and `scratch` holds what [`Plan::add`] needs.
+    /// Everything is checked here: a value that an aggregate cannot take makes the record
+    /// [`Reading::Bad`].
+    ///
+    /// `earliest_ms` is the first instant after the partition's watermark. A job whose event times
+    /// follow the order of the records gives none before it.
+    pub fn read<'a>(
         &self,
         source_partition: i32,
         record: &RecordRef<'a>,
         earliest_ms: i64,
-        scratch: &mut Inputs<'a>,
+        scratch: &mut Scratch<'a>,
         group: &mut Vec<u8>,
     ) -> Reading {
         self.try_read(source_partition, record, earliest_ms, group, scratch)
@@ -189,7 +193,9 @@ impl Job for Plan {
             })
     }
 
-    fn trace(&self, scratch: &Inputs<'_>) -> (Option<i64>, Option<Vec<u8>>) {
+    /// The event time and the group of the record that was last read, as far as it tells them
+    /// although it is unreadable.
+    pub(crate) fn trace(&self, scratch: &Scratch<'_>) -> (Option<i64>, Option<Vec<u8>>) {
         let Some((input, row)) = scratch.decoded.decoded() else {
             return (None, None);
         };
@@ -212,7 +218,8 @@ impl Job for Plan {
         (time.ok(), group)
     }
 
-    fn group_columns(&self, source_partition: i32, mut group: &[u8]) -> Option<String> {
+    /// The columns of a group that [`Plan::read`] has given, as a JSON object.
+    pub(crate) fn group_columns(&self, source_partition: i32, mut group: &[u8]) -> Option<String> {
         let mut members = Vec::new();
         for column in self.folding(split_source(source_partition).0)?.group_by {
             let (name, value) = (
@@ -224,8 +231,9 @@ impl Job for Plan {
         Some(format!("{{{}}}", members.join(",")))
     }
 
+    /// Notes which fields the record had that was last read into `scratch`.
     #[inline]
-    fn observe(&self, scratch: &Inputs<'_>, observed: &mut Observed) {
+    pub(crate) fn observe(&self, scratch: &Scratch<'_>, observed: &mut Observed) {
         if let Some((input, row)) = scratch.decoded.decoded() {
             observed.note_row(input, row);
             if let Some(is_kept) = scratch.decoded.is_kept {
@@ -235,55 +243,67 @@ impl Job for Plan {
         }
     }
 
-    fn add(&self, scratch: &Inputs<'_>, accumulators: &mut [Accumulator]) {
+    /// Adds the record that was last read into `scratch` to the accumulators of its row, which has
+    /// one for each of [`Plan::functions`].
+    pub(crate) fn add(&self, scratch: &Scratch<'_>, accumulators: &mut [Accumulator]) {
         if let Some((arguments, row)) = self.arguments_of(scratch) {
             arguments.add(row, &scratch.computed, scratch.position, accumulators);
         }
     }
 
-    fn argument_bytes(&self, scratch: &Inputs<'_>) -> usize {
+    /// The bytes of the texts that the aggregates take from the record that was read last.
+    pub(crate) fn argument_bytes(&self, scratch: &Scratch<'_>) -> usize {
         scratch.argument_bytes
     }
 
-    fn places(&self) -> Vec<Place> {
-        self.arguments.places().to_vec()
+    /// Where the rows of combine keep the state of each aggregate.
+    pub(crate) fn places(&self) -> &[Place] {
+        self.arguments.places()
     }
 
-    fn add_to_row(&self, scratch: &Inputs<'_>, row: &mut RowState<'_>) {
+    /// Adds the record that was last read into `scratch` to a row of combine, which has the places
+    /// that [`Plan::places`] gives.
+    pub(crate) fn add_to_row(&self, scratch: &Scratch<'_>, row: &mut RowState<'_>) {
         if let Some((arguments, record)) = self.arguments_of(scratch) {
             arguments.add_to_row(record, &scratch.computed, scratch.position, row);
         }
     }
 
-    fn write_group_key(&self, group: &[u8], out: &mut String) {
+    /// Appends the group as the key of its results has it. The hash of these bytes chooses the
+    /// group's internal partition, which has the same number as the derived topic's partition. So
+    /// all results of a group are in one partition.
+    pub(crate) fn write_group_key(&self, group: &[u8], out: &mut String) {
         out.push('{');
         self.write_group(group, out);
         out.push('}');
     }
 
-    fn write_result_key<'t>(
-        &self,
-        group_key: &str,
-        window: Window,
-        text: &'t mut ResultText,
-    ) -> &'t [u8] {
-        self.write_key(group_key, window, text)
+    /// [`Plan::write_group_key`] for a single group.
+    pub fn group_key(&self, group: &[u8]) -> String {
+        let mut key = String::with_capacity(group.len() + 64);
+        self.write_group_key(group, &mut key);
+        key
     }
 
-    fn write_result_value<'t>(
+    /// [`Plan::write_result_key`] for a single result.
+    pub(crate) fn result_key(&self, group_key: String, window: Window) -> Vec<u8> {
+        self.write_result_key(&group_key, window, &mut ResultText::default())
+            .to_vec()
+    }
+
+    /// [`Plan::write_result_value`] for a single result.
+    pub(crate) fn result_value(
         &self,
         group: &[u8],
-        group_key: &str,
         window: Window,
         revision: u32,
         accumulators: &[Accumulator],
-        text: &'t mut ResultText,
-    ) -> Option<&'t [u8]> {
-        self.write_value(group, group_key, window, revision, accumulators, text)
+    ) -> Option<Vec<u8>> {
+        let (key, mut text) = (self.group_key(group), ResultText::default());
+        self.write_result_value(group, &key, window, revision, accumulators, &mut text)
+            .map(<[u8]>::to_vec)
     }
-}
 
-impl Plan {
     /// The value of a sample, or the new row in its change event.
     pub(crate) fn value_of<'s>(&self, sample: &'s Sample) -> Option<Cow<'s, [u8]>> {
         let (value, input) = (sample.value.as_deref()?, sample.input());
@@ -308,7 +328,7 @@ impl Plan {
 
     /// The record that was read last, with the arguments of its aggregates.
     #[inline]
-    fn arguments_of<'s, 'a>(&self, scratch: &'s Inputs<'a>) -> Option<(&Arguments, &'s Row<'a>)> {
+    fn arguments_of<'s, 'a>(&self, scratch: &'s Scratch<'a>) -> Option<(&Arguments, &'s Row<'a>)> {
         let (input, row) = scratch.decoded.decoded()?;
         Some((self.folding(input)?.arguments, row))
     }
@@ -319,7 +339,7 @@ impl Plan {
         record: &RecordRef<'a>,
         earliest_ms: i64,
         group: &mut Vec<u8>,
-        inputs: &mut Inputs<'a>,
+        inputs: &mut Scratch<'a>,
     ) -> Result<Reading, Unread> {
         let ((number, partition), scratch) = (split_source(source_partition), &mut inputs.decoded);
         let folding = match (self.folding(number), &self.flow, &self.tree) {

@@ -1,7 +1,7 @@
 //! A declaration compiled into what runs: the fields to read, the filter, the group key, the
 //! aggregates and the windows.
 //!
-//! A plan is a [`Job`]: combine and merge run it. Results are JSON. The key is an object of the
+//! Combine and merge run a plan. Results are JSON. The key is an object of the
 //! group columns, `window_start` and `window_end`, so that it names one result. The group alone
 //! chooses the partition. The value is an object of `window_start`, `window_end`, the group columns
 //! and the aggregates, in the declared order. A result that replaces an earlier one has `revision`
@@ -61,9 +61,11 @@ pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
 pub(crate) use series::{FindJob, SeriesView};
 pub use stored_key::{RECOMPUTED_HEADER, StoredKey};
+pub(crate) use write::ResultText;
 
 pub use crate::query::event_time::EventTime;
 pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
+pub use job::Scratch;
 pub use latest::Latest;
 pub use measure::{Fold, Measures, Recipe, RecipePart};
 pub use reader::{ResultReader, StoredResult, group_text};
@@ -91,28 +93,37 @@ pub struct Plan {
     /// Single milliseconds if the job has no windows.
     pub window: WindowAssigner,
     pub event_time: EventTime,
+    /// How far, in milliseconds, a record's event time may lie behind the latest one seen and still
+    /// be on time.
     pub max_out_of_orderness_ms: i64,
     pub idle_timeout_ms: i64,
+    /// How far, in milliseconds, a record's event time may be ahead of the broker's clock when the
+    /// record is read.
     pub max_ahead_ms: i64,
+    /// How long after the end of a window, in event time, its records still count. The same for the
+    /// whole life of a job, because merge must judge a replay as it did the first time.
     pub allowed_lateness_ms: i64,
     /// With `auto`, `allowed_lateness_ms` is 0, because nothing waits for late records.
     pub(crate) auto_lateness: Option<AutoLateness>,
+    /// When results of open windows are reported.
     pub emission: Emission,
-    /// See [`super::job::Job::forget_after_ms`].
+    /// If set, a group also gets results for windows without records, for this long (in
+    /// milliseconds) after its last one.
     pub forget_after_ms: Option<i64>,
     pub key: ResultKey,
     pub late_topic: Option<String>,
     pub dead_letter_topic: Option<String>,
     pub limits: Limits,
-    /// See [`super::job::Job::rules`].
+    /// If set, the results are alerts: merge judges these rules on each window, and does not write
+    /// the window itself.
     pub rules: Option<Arc<Rules>>,
-    /// See [`super::job::Job::flow`].
+    /// Set only for a flat join or pattern of the legacy planner, which has no tree.
     pub flow: Option<Arc<Flow>>,
-    /// See [`super::job::Job::latest`].
+    /// If set, the records of the source replace each other, and travel to merge one by one.
     pub latest: Option<Arc<Latest>>,
-    /// See [`super::job::Job::tree`].
+    /// If set, merge runs these operators.
     pub(crate) tree: Option<Arc<Tree>>,
-    /// See [`Plan::with_layout`].
+    /// If set, each internal partition runs only its share of the tree; see [`Plan::with_layout`].
     pub(crate) stages: Option<Arc<Stages>>,
     /// See [`Plan::is_series_view`].
     pub(crate) series: Option<Arc<SeriesView>>,
@@ -120,14 +131,17 @@ pub struct Plan {
     is_table: bool,
     /// The bounds of their windows that results have only in their keys.
     pub(crate) omitted_bounds: Vec<&'static str>,
-    has_periodic_watermarks: bool,
+    /// True if the job's watermark advances only when combine flushes, and not with each record.
+    /// Flink's does so by default, and scripts that were written for it rely on that.
+    pub(crate) has_periodic_watermarks: bool,
     declares_disorder: bool,
     /// True if `max_out_of_orderness_ms` is the default of a job that sorts by time.
     has_default_bound: bool,
     /// True if `allowed_lateness: auto` would make its OVER revise rows.
     pub(crate) has_over_on_windows: bool,
     rows: Rows,
-    functions: Vec<AggregateFunction>,
+    /// The aggregates, in the order of the accumulators in a row.
+    pub(crate) functions: Vec<AggregateFunction>,
     arguments: Arguments,
     state_text: String,
     is_legacy: bool,

@@ -267,7 +267,6 @@ mod tests {
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;
-    use crate::compiled::job::Job;
     use crate::validation::check::compile;
     use crate::windowing::accumulator::Accumulator;
     use crate::windowing::window::Window;
@@ -309,7 +308,7 @@ mod tests {
         Value::String("am\"ber".into()).encode(&mut group);
         Value::Int(7).encode(&mut group);
         let window = Window::new(60_000, 120_000).unwrap();
-        let functions = plan.functions().iter();
+        let functions = plan.functions.iter();
         let mut accumulators: Vec<Accumulator> = functions
             .map(|function| Accumulator::new(*function))
             .collect();

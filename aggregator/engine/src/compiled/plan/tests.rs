@@ -91,7 +91,6 @@ fn implausible_times_are_refused() {
 
 #[test]
 fn results_are_json_with_window_group_and_aggregates() {
-    use crate::compiled::job::Job;
     use crate::types::value::Value;
     use crate::windowing::accumulator::Accumulator;
     use crate::windowing::window::Window;
@@ -106,7 +105,7 @@ fn results_are_json_with_window_group_and_aggregates() {
         r#"{"shop":"a\"b","window_start":"1970-01-01T00:01:00.000Z","window_end":"1970-01-01T00:02:00.000Z"}"#
     );
     let accumulators: Vec<Accumulator> = plan
-        .functions()
+        .functions
         .iter()
         .map(|function| Accumulator::new(*function))
         .collect();
@@ -126,7 +125,6 @@ fn results_are_json_with_window_group_and_aggregates() {
 /// Compiles a job by `shop` with these columns (separated by semicolons) and other lines, and gives
 /// the result of the shop "x" after the records.
 fn result(columns: &str, other: &str, records: &[&str]) -> Result<Option<String>, String> {
-    use crate::compiled::job::Job;
     use crate::formats::decode::reading::Reading;
     use crate::windowing::accumulator::Accumulator;
     use crate::windowing::window::Window;
@@ -146,7 +144,7 @@ fn result(columns: &str, other: &str, records: &[&str]) -> Result<Option<String>
     }
     let batch = builder.build().unwrap();
     let batch = BatchRecords::open(&batch, 1 << 20).unwrap();
-    let functions = plan.functions().iter().copied();
+    let functions = plan.functions.iter().copied();
     let mut accumulators: Vec<_> = functions.map(Accumulator::new).collect();
     let (mut scratch, mut group) = (Default::default(), Vec::new());
     for record in batch.iter() {

@@ -4,8 +4,7 @@ use std::borrow::Cow;
 
 use super::result::note_overflows;
 use super::{Plan, ResultSource};
-use crate::compiled::failures::Inaccuracy;
-use crate::compiled::job::ResultText;
+use crate::compiled::failures::{Failures, Inaccuracy};
 use crate::query::declaration::ResultKey;
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::timestamp::timestamp_text;
@@ -13,9 +12,25 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::window::Window;
 
+/// Memory in which a job writes one result after another.
+#[derive(Debug, Default)]
+pub(crate) struct ResultText {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: String,
+    /// The window of the last result. The next one mostly has the same.
+    pub(crate) window: Option<Window>,
+    /// The start, the end and the last millisecond of that window.
+    pub(crate) times: [String; 3],
+    /// The start and the end as members of a JSON object.
+    pub(crate) bounds: String,
+    /// The values in the results so far that could not be computed.
+    pub(crate) failures: Failures,
+}
+
 impl Plan {
-    /// See [`crate::compiled::job::Job::write_result_key`].
-    pub(super) fn write_key<'t>(
+    /// The key of a group's result for a window, made from [`Plan::group_key`]. A result replaces
+    /// the one before it with the same key.
+    pub(crate) fn write_result_key<'t>(
         &self,
         group_key: &str,
         window: Window,
@@ -37,8 +52,9 @@ impl Plan {
         json
     }
 
-    /// See [`crate::compiled::job::Job::write_result_value`].
-    pub(super) fn write_value<'t>(
+    /// The value of a window's result; `None` if the job does not want it (`having`). `revision` is
+    /// the number of results with the same key before this one.
+    pub(crate) fn write_result_value<'t>(
         &self,
         group: &[u8],
         group_key: &str,
@@ -128,7 +144,7 @@ impl Plan {
     }
 
     /// The declared window for one of the job's windows, which are steps after some window joins.
-    pub(super) fn shown(&self, window: Window) -> Window {
+    pub(crate) fn shown(&self, window: Window) -> Window {
         let of_tree = self.tree.as_ref().and_then(|it| it.join_windows.as_ref());
         let joined = of_tree.or_else(|| self.flow.as_ref()?.join_windows.as_ref());
         joined

@@ -106,7 +106,7 @@ impl Tree {
         self.lookups_from(edge).next().is_some()
     }
 
-    /// See [`crate::compiled::job::Job::lookup_depth`]. A stream counts only if a join by processing
+    /// See [`crate::compiled::plan::Plan::lookup_depth`]. A stream counts only if a join by processing
     /// time looks its rows up, and they do not wait for the watermark on their way there.
     pub(crate) fn lookup_depth(&self, source: i32) -> usize {
         let mut inputs = self.scans.iter().zip(&self.inputs);

@@ -4,7 +4,6 @@
 //! only after the next batch without the mark. So merge still depends on its log alone.
 
 use super::Combiner;
-use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
 
 /// Fewer unread offsets are the usual lag of a live stream.
@@ -27,7 +26,7 @@ struct Hold {
     to_position: i128,
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Says how many offsets of the sources are ready to be read right after the next flush. That
     /// flush may then hold back the results of a table. A flush without this call releases them.
     pub fn note_lag(&mut self, offsets: u64) {
@@ -36,8 +35,12 @@ impl<J: Job> Combiner<J> {
 
     /// True if merge holds back results after a marked batch.
     pub(super) fn marks_backlogs(&self) -> bool {
-        !matches!(self.job.emission(), Emission::Every(_))
-            && self.job.tree().is_some_and(|it| it.holds_back_backlogs())
+        !matches!(self.job.emission, Emission::Every(_))
+            && self
+                .job
+                .tree
+                .as_ref()
+                .is_some_and(|it| it.holds_back_backlogs())
     }
 
     /// Decides whether the batches of this flush are marked.

@@ -8,8 +8,8 @@ use std::ops::Range;
 use super::tally::{Cause, Missed, Tallies, Tally};
 use super::{Combiner, Internal};
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
 use crate::compiled::observed::Place;
+use crate::compiled::plan::Plan;
 use crate::windowing::pane_counts::{PaneCount, PaneCounter};
 use crate::windowing::window::WindowAssigner;
 
@@ -51,8 +51,8 @@ enum Trouble {
 }
 
 /// The windows by whose panes a job's records are counted. Sessions have no fixed panes.
-pub(crate) fn counted_windows(job: &impl Job) -> Option<WindowAssigner> {
-    let windows = match job.tree() {
+pub(crate) fn counted_windows(job: &Plan) -> Option<WindowAssigner> {
+    let windows = match job.tree.as_ref() {
         Some(tree) => tree.outermost_windows()?.clone(),
         None => job.windows(),
     };
@@ -60,7 +60,7 @@ pub(crate) fn counted_windows(job: &impl Job) -> Option<WindowAssigner> {
 }
 
 impl Counting {
-    pub fn new(job: &impl Job) -> Counting {
+    pub fn new(job: &Plan) -> Counting {
         Counting {
             panes: PaneCounter::new(counted_windows(job)),
             ..Counting::default()
@@ -90,7 +90,7 @@ impl Internal {
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// The tallies of the last batch that was flushed for an internal partition.
     pub fn flushed_tallies(&self, internal_partition: i32) -> Option<&Tallies> {
         let internal = self
@@ -145,7 +145,7 @@ impl<J: Job> Combiner<J> {
                 // A digest tells only its watermark, and its record that is furthest ahead.
                 let by_watermark = source
                     .own_watermark()
-                    .saturating_add(self.job.max_out_of_orderness_ms() + 1);
+                    .saturating_add(self.job.max_out_of_orderness_ms + 1);
                 let ahead_ms = tally.disorder.ahead.map(|it| it.event_time_ms);
                 tally.newest_ms = Some(by_watermark.max(source.newest_ms))
                     .max(ahead_ms)

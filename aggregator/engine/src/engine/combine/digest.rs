@@ -29,8 +29,8 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchRecords, RecordRef};
 use super::broadcast::{LookupStart, TableExtent, Tables};
 use super::tally::Tally;
 use super::{CombineError, Combiner, CombinerConfig, DELTA_SAVED_BYTES, Source};
-use crate::compiled::job::Job;
 use crate::compiled::observed::Observed;
+use crate::compiled::plan::Plan;
 use crate::engine::version::Scope;
 use crate::formats::decode::reading::Reading;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
@@ -130,7 +130,7 @@ struct Share {
 }
 
 /// Makes a digest.
-pub struct Digester<J: Job> {
+pub struct Digester<J = Plan> {
     /// Has one source at a time, so that it judges by that source's watermark.
     combiner: Combiner<J>,
     sources: BTreeMap<i32, Source>,
@@ -144,8 +144,8 @@ pub struct Digester<J: Job> {
     tallies: Option<Vec<Tally>>,
 }
 
-impl<J: Job> Digester<J> {
-    pub fn new(job: Arc<J>, start: DigestStart) -> Digester<J> {
+impl Digester {
+    pub fn new(job: Arc<Plan>, start: DigestStart) -> Digester {
         let config = CombinerConfig {
             decompressed_bytes_max: start.decompressed_bytes_max,
             ..CombinerConfig::new(start.internal_partitions.max(1), 1)
@@ -214,7 +214,7 @@ impl<J: Job> Digester<J> {
     pub fn read<T>(
         &mut self,
         partition: i32,
-        read: impl FnOnce(&mut Combiner<J>) -> Result<T, CombineError>,
+        read: impl FnOnce(&mut Combiner) -> Result<T, CombineError>,
     ) -> Result<T, CombineError> {
         let missing = || CombineError::NotAssigned(partition);
         let mut source = self.sources.remove(&partition).ok_or_else(missing)?;
@@ -269,9 +269,9 @@ impl<J: Job> Digester<J> {
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// False for a partition that is idle, and while some internal partitions have its next records
-    /// already. See also [`Job::may_delegate`].
+    /// already. See also [`Plan::may_delegate`].
     pub fn may_delegate(&self, partition: i32) -> bool {
         let source = self.sources.get(&partition);
         // The copy of a table needs each of its records.

@@ -4,7 +4,6 @@
 use super::Combiner;
 use super::flush::crosses_pane_end;
 use super::pending::PendingRows;
-use crate::compiled::job::Job;
 use crate::windowing::emission::Emission;
 use crate::windowing::watermark::WATERMARK_MIN;
 
@@ -22,7 +21,7 @@ pub enum Due {
     Result,
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// For flows: takes [`crate::engine::merge::Merger::next_due`] of an internal partition.
     pub fn note_awaited(&mut self, internal_partition: usize, time: Option<i64>) {
         if let Some(internal) = self.internals.get_mut(internal_partition) {
@@ -59,7 +58,7 @@ impl<J: Job> Combiner<J> {
             .watermark
             .max(self.reported_to().unwrap_or(WATERMARK_MIN));
         let changes_results = |rows: &PendingRows| {
-            !rows.is_empty() && (rows.keeps_latest() || self.job.emission() == Emission::OnChange)
+            !rows.is_empty() && (rows.keeps_latest() || self.job.emission == Emission::OnChange)
         };
         let (told, mut first_end) = (self.internal_watermark_max, self.first_end());
         // A sender that is behind revises windows all the time, so these wait for the next flush.
@@ -77,7 +76,7 @@ impl<J: Job> Combiner<J> {
             Some(end) if is_over(end, reached) => Due::Result,
             _ if self.all_pending().any(changes_results) => Due::Refinement,
             // The rows of a digest are encoded already.
-            _ if self.encoded_bytes > 0 && self.job.emission() == Emission::OnChange => {
+            _ if self.encoded_bytes > 0 && self.job.emission == Emission::OnChange => {
                 Due::Refinement
             }
             _ if self.has_woken() => Due::Refinement,

@@ -3,10 +3,9 @@
 //! The floor changes only right after a flush, so all records of a batch meet the same one.
 
 use super::Combiner;
-use crate::compiled::job::Job;
 
-impl<J: Job> Combiner<J> {
-    /// `None` unless the job [has one](Job::has_floor).
+impl Combiner {
+    /// `None` unless the job [has one](crate::compiled::plan::Plan::has_floor).
     pub fn floor(&self) -> Option<i64> {
         self.floor
     }

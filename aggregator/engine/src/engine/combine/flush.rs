@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Combiner, Internal, SourceCover};
 use crate::compiled::alert::hash::{HASH_START, hash_text};
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{
     Cover, FloorMark, Flush, Marks, PartialBatch, PartialHeader, RuleMark, checksum_of_covers,
@@ -12,7 +12,7 @@ use crate::windowing::partial::{
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::windowing::window::WindowAssigner;
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Lets batches omit the covers that have not changed. This needs `metadata.version` 33.
     pub fn omit_unchanged_covers(&mut self) {
         self.omits_covers = true;
@@ -22,7 +22,11 @@ impl<J: Job> Combiner<J> {
     /// all internal partitions get a batch with the same requests, or none does. So do those of a
     /// rollup, where an upsert and its removal elsewhere must meet the same watermark.
     pub(super) fn flush_internals(&mut self, is_backlog: bool, now_ms: i64) -> Vec<PartialBatch> {
-        let is_rollup = self.job.stages().is_some_and(|it| it.layout.is_rollup);
+        let is_rollup = self
+            .job
+            .stages
+            .as_ref()
+            .is_some_and(|it| it.layout.is_rollup);
         let (indexes, is_joint) = (
             0..self.internals.len(),
             is_rollup || self.has_later_stages(),
@@ -65,7 +69,7 @@ impl<J: Job> Combiner<J> {
     }
 
     fn has_later_stages(&self) -> bool {
-        (self.job.stages()).is_some_and(|it| it.layout.stages.len() > 1)
+        (self.job.stages.as_ref()).is_some_and(|it| it.layout.stages.len() > 1)
     }
 
     /// Makes a batch if there are rows for the internal partition, if its covers close a window, if
@@ -102,7 +106,7 @@ impl<J: Job> Combiner<J> {
             reaches_awaited || report_to.is_some() && internal.awaited.is_some();
         let is_early_due = reports_early
             && internal.open_panes.have_changed
-            && match self.job.emission() {
+            && match self.job.emission {
                 Emission::OnClose => false,
                 Emission::OnChange => true,
                 Emission::Every(interval_ms) => internal
@@ -306,9 +310,9 @@ impl Internal {
 
 /// True if a row of a closed pane can change open windows: the next step of a counter, or the zeros
 /// of a new group. The open panes do not show that.
-fn revises_later_windows(job: &impl Job) -> bool {
-    (job.has_floor() || job.allowed_lateness_ms() > 0)
-        && (job.forget_after_ms().is_some() || job.functions().iter().any(|it| it.is_counter()))
+fn revises_later_windows(job: &Plan) -> bool {
+    (job.has_floor() || job.allowed_lateness_ms > 0)
+        && (job.forget_after_ms.is_some() || job.functions.iter().any(|it| it.is_counter()))
 }
 
 fn as_sent(cover: &Cover, combiner_id: i32) -> SourceCover {

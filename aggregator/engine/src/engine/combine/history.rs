@@ -16,8 +16,6 @@ use super::pending::PendingRows;
 use super::survey::{Straggler, Survey};
 use super::{Combiner, Source};
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
-use crate::compiled::plan::Plan;
 use crate::query::declaration::Limits;
 use crate::windowing::watermark::{SourceWatermark, UNORDERED, WATERMARK_MIN};
 
@@ -76,7 +74,7 @@ impl Source {
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Lets the watermark go on, since no record of the partition before `offset` is left to read.
     pub(super) fn pass_history(&mut self, source_partition: i32, offset: i64) {
         let Some(source) = self.sources.get_mut(&source_partition) else {
@@ -120,7 +118,7 @@ impl<J: Job> Combiner<J> {
     }
 }
 
-impl Combiner<Plan> {
+impl Combiner {
     /// Says that the records of a partition before `to_offset` were stored when the job began. Call
     /// this before it is read, and after [`Combiner::set_disorder`]. It has no effect unless the
     /// plan [holds its history](Plan::holds_history).
@@ -162,7 +160,12 @@ impl Combiner<Plan> {
     /// Stops holding back the watermark for history that is far out of order and may not fit, if
     /// the job can revise its windows instead. Call this after the surveys, before a flush.
     pub fn release_history(&mut self, limits: Limits) {
-        let Some(windows) = self.job.tree().and_then(|tree| tree.outermost_windows()) else {
+        let Some(windows) = self
+            .job
+            .tree
+            .as_ref()
+            .and_then(|tree| tree.outermost_windows())
+        else {
             return;
         };
         if !self.job.keeps_closed_windows() || !self.may_not_fit(limits) {

@@ -22,7 +22,6 @@
 use std::collections::VecDeque;
 
 use super::{CombineError, Combiner, Internal, Source, assigned};
-use crate::compiled::job::Job;
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 
 /// The usual grace period. It covers a producer's linger time, a new connection, a few retries at
@@ -192,7 +191,7 @@ impl Source {
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Call this when the partition has unread records. From then on it holds back the watermark
     /// again: otherwise records of other partitions, read first, could make its records late.
     pub fn has_unread(&mut self, source_partition: i32) -> Result<(), CombineError> {

@@ -8,7 +8,6 @@ use super::Combiner;
 use super::fold::bypass::records_to_bypass;
 use super::fold::known_rows::KnownRows;
 use super::pending::PendingRows;
-use crate::compiled::job::Job;
 use crate::compiled::tree::Partials;
 use crate::windowing::partial::RowTime;
 use crate::windowing::window::WindowAssigner;
@@ -28,7 +27,7 @@ struct Lane {
     bypass_left: usize,
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Makes the lane of a tagged aggregate the present one.
     pub(super) fn turn_to(&mut self, partials: &Partials) {
         if partials.tag == self.pending.tag() {

@@ -16,8 +16,6 @@ use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::RecordRef;
 
 use super::Combiner;
-use crate::compiled::job::Job;
-use crate::compiled::plan::Plan;
 use crate::types::blindness::{Cause, SLACK_MS, Streak};
 use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::{LossMark, Partial, PartialBatch, decode_partial};
@@ -129,10 +127,10 @@ impl Losses {
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Begins to track lost groups. Rules then write batches that need `metadata.version` 33.
     pub fn track_losses(&mut self, now_ms: i64) {
-        match self.job.rules() {
+        match self.job.rules.as_ref() {
             Some(_) => _ = self.lost.mark.get_or_insert_default(),
             None => _ = self.lost.since_ms.get_or_insert(now_ms),
         }
@@ -199,7 +197,7 @@ impl<J: Job> Combiner<J> {
     }
 
     fn step_ms(&self) -> i64 {
-        let windows = self.job.tree().and_then(|it| it.outermost_windows());
+        let windows = self.job.tree.as_ref().and_then(|it| it.outermost_windows());
         windows.and_then(|it| it.step_ms(0)).unwrap_or(0)
     }
 
@@ -307,7 +305,7 @@ impl<J: Job> Combiner<J> {
                     (losses.streak.failures, losses.late) = (0, 0);
                     // Losses within the row's own pane have left no window empty.
                     let LostGroup { from_ms, to_ms, .. } = losses.group;
-                    let from_ms = from_ms.saturating_add(self.job.max_out_of_orderness_ms() + 1);
+                    let from_ms = from_ms.saturating_add(self.job.max_out_of_orderness_ms + 1);
                     if ahead_ms <= 0 && row.pane.start() <= from_ms && to_ms < row.pane.end() {
                         self.lost.by_group.remove(row.group);
                     }
@@ -317,7 +315,7 @@ impl<J: Job> Combiner<J> {
     }
 }
 
-impl Combiner<Plan> {
+impl Combiner {
     /// Takes the [`Combiner::lost_groups`] of the job that writes an input.
     pub fn inherit_lost_groups(&mut self, input: usize, groups: Vec<LostGroup>) {
         let Some(mark) = &mut self.lost.mark else {

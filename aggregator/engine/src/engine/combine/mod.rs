@@ -97,7 +97,7 @@ use streamgauge_protocol::compression::CompressionError;
 use thiserror::Error;
 
 use super::version::Scope;
-use crate::compiled::job::Job;
+use crate::compiled::plan::{Plan, Scratch};
 use crate::windowing::partial::{PartialBatch, PartialBatchBuilder};
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -211,10 +211,10 @@ impl CombineError {
 
 /// The state machine that the top of this file describes.
 #[derive(Debug)]
-pub struct Combiner<J: Job> {
+pub struct Combiner<J = Plan> {
     job: Arc<J>,
     /// Between batches: what the job keeps of the last one.
-    scratch: J::Scratch<'static>,
+    scratch: Scratch<'static>,
     config: CombinerConfig,
     assigner: WindowAssigner,
     sources: BTreeMap<i32, Source>,
@@ -238,7 +238,7 @@ pub struct Combiner<J: Job> {
     /// The watermark of the sources: the highest it has been since the last one was assigned.
     watermark: i64,
     grace: Grace,
-    /// Set if the job [has one](Job::has_floor).
+    /// Set if the job [has one](Plan::has_floor).
     floor: Option<i64>,
     /// See [`Combiner::raise_floor`].
     wanted_floor: i64,
@@ -346,27 +346,28 @@ struct Internal {
     flushed_tallies: Tallies,
 }
 
-impl<J: Job> Combiner<J> {
-    pub fn new(job: Arc<J>, config: CombinerConfig) -> Combiner<J> {
+impl Combiner {
+    pub fn new(job: Arc<Plan>, config: CombinerConfig) -> Combiner {
         assert!(
             config.internal_partition_count > 0,
             "a job without internal partitions"
         );
-        let counting = Counting::new(&*job);
+        let counting = Counting::new(&job);
         let internals = (0..config.internal_partition_count).map(|_| Internal {
             watermark: WATERMARK_MIN,
             judged_at: WATERMARK_MIN,
             judged_times: job
-                .stages()
+                .stages
+                .as_ref()
                 .filter(|it| it.aligns(1))
                 .map(|_| BTreeSet::new()),
             told_to_report: WATERMARK_MIN,
-            open_panes: OpenPanes::new(job.forget_after_ms()),
+            open_panes: OpenPanes::new(job.forget_after_ms),
             ..Internal::default()
         });
         Combiner {
             assigner: job.windows(),
-            pending: PendingRows::new(job.functions(), &job.places()),
+            pending: PendingRows::new(&job.functions, job.places()),
             internals: internals.collect(),
             grace: Grace::new(job.idle_timeout_ms()),
             floor: job.has_floor().then_some(WATERMARK_MIN),
@@ -375,7 +376,10 @@ impl<J: Job> Combiner<J> {
             flushed_source_ms: WATERMARK_MIN,
             lost: LostGroups::default(),
             awaits_producers: false,
-            has_group_time: job.rules().is_some_and(|rules| rules.has_group_time()),
+            has_group_time: job
+                .rules
+                .as_ref()
+                .is_some_and(|rules| rules.has_group_time()),
             job,
             known_rows: KnownRows::default(),
             bypass_left: 0,
@@ -512,7 +516,11 @@ impl<J: Job> Combiner<J> {
             unconfirmed: true,
             is_quiet: false,
             reported_to: WATERMARK_MIN,
-            disorder_ms: self.job.rules().map_or(0, |rules| rules.source_disorder_ms),
+            disorder_ms: self
+                .job
+                .rules
+                .as_ref()
+                .map_or(0, |rules| rules.source_disorder_ms),
             newest_ms: WATERMARK_MIN,
             skew_ms: 0,
             tally: Tally::default(),
@@ -727,7 +735,7 @@ impl<J: Job> Combiner<J> {
         self.send_counts();
         self.send_summaries();
         self.distribute_tallies();
-        if self.job.has_periodic_watermarks() {
+        if self.job.has_periodic_watermarks {
             self.advance_watermark_of_job();
         }
         let is_backlog = self.is_in_backlog(now_ms);
@@ -794,7 +802,7 @@ impl<J: Job> Combiner<J> {
             _ if !self.reports_early || !self.job.reports_by_clock() => None,
             Some(time_ms) => Some(
                 time_ms
-                    .saturating_sub(self.job.max_out_of_orderness_ms())
+                    .saturating_sub(self.job.max_out_of_orderness_ms)
                     .saturating_sub(1),
             ),
             None => self.reported_to().filter(|time| *time > self.watermark),

@@ -16,7 +16,7 @@ pub(super) struct OpenPanes {
     pub have_changed: bool,
     /// True if merge has reported windows by the clock since all panes were last reopened.
     have_reports: bool,
-    /// See [`crate::compiled::job::Job::forget_after_ms`].
+    /// See [`crate::compiled::plan::Plan::forget_after_ms`].
     forget_after_ms: Option<i64>,
 }
 

@@ -5,7 +5,6 @@
 //! rules on its results hold back only the alerts that missing records would cause.
 
 use super::Combiner;
-use crate::compiled::job::Job;
 use crate::windowing::watermark::UNORDERED;
 
 /// See the top of this file.
@@ -22,7 +21,7 @@ pub trait AwaitsProducers {
     fn await_producers(&mut self, are_awaited: bool);
 }
 
-impl<J: Job> AwaitsProducers for Combiner<J> {
+impl AwaitsProducers for Combiner {
     fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64) {
         let Some(source) = self.sources.get_mut(&source_partition) else {
             return;
@@ -34,7 +33,7 @@ impl<J: Job> AwaitsProducers for Combiner<J> {
                 false => source.newest_ms,
             };
             let mut state = source.state;
-            state.observe(newest_ms, self.job.max_out_of_orderness_ms());
+            state.observe(newest_ms, self.job.max_out_of_orderness_ms);
             source.raise(state.watermark);
             self.grace.raise(source.state.watermark);
             self.advance_watermark_of_job();
@@ -42,7 +41,7 @@ impl<J: Job> AwaitsProducers for Combiner<J> {
     }
 
     fn resume_hold(&mut self, source_partition: i32, newest_ms: i64) -> bool {
-        let bound_ms = self.job.max_out_of_orderness_ms();
+        let bound_ms = self.job.max_out_of_orderness_ms;
         let source = self.sources.get_mut(&source_partition).filter(|it| {
             let mut state = it.state;
             state.observe(newest_ms, bound_ms);

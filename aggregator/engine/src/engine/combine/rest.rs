@@ -2,13 +2,12 @@
 //! sleep. Only the end of a window gives one: by an event time, or by the clock on a quiet stream.
 
 use super::Combiner;
-use crate::compiled::job::Job;
-use crate::compiled::plan::{EventTime, Plan};
+use crate::compiled::plan::EventTime;
 use crate::windowing::emission::Emission;
 use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::WindowAssigner;
 
-impl Combiner<Plan> {
+impl Combiner {
     /// A text that is equal for jobs which read the same event time of a record. `None` if a record
     /// that ends no window can give a result which must not wait for the next flush.
     pub fn deferrable_time(&self) -> Option<String> {

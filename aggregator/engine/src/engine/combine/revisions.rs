@@ -9,7 +9,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use streamgauge_protocol::batch::{BatchRecords, RecordRef};
 
 use super::Combiner;
-use crate::compiled::job::Job;
 use crate::windowing::incomplete::Loss;
 use crate::windowing::watermark::WATERMARK_MIN;
 
@@ -47,8 +46,8 @@ impl SeenResults {
 
 /// Has the revisions in an assigned partition marked. `newest_ms` is the latest event time that was
 /// read from it before a restart.
-pub fn mark_revisions<J: Job>(
-    combiner: &mut Combiner<J>,
+pub fn mark_revisions(
+    combiner: &mut Combiner,
     partition: i32,
     lag_ms: i64,
     newest_ms: Option<i64>,
@@ -62,7 +61,7 @@ pub fn mark_revisions<J: Job>(
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Takes the records that were folded up to an offset. Call this before the source moves there.
     pub(super) fn note_results(&mut self, partition: i32, records: &BatchRecords, to_offset: i64) {
         if let Some(source) = self.sources.get_mut(&partition)

@@ -9,8 +9,7 @@ use std::ops::Range;
 
 use streamgauge_protocol::batch::{BatchRecords, RecordRef};
 
-use crate::compiled::job::Job;
-use crate::compiled::plan::{PlainTime, Plan};
+use crate::compiled::plan::{PlainTime, Plan, Scratch};
 use crate::formats::decode::member_times::visit_member_times;
 use crate::formats::decode::reading::{Reading, Split};
 
@@ -119,10 +118,10 @@ impl Stretch {
         if !is_within || self.least_of_all_ms.is_none() && self.add_if_ordered(plan, records) {
             return;
         }
-        let (mut scratch, mut group) = (Default::default(), Vec::new());
-        Plan::begin_batch(&mut scratch, records.as_bytes());
+        let (mut scratch, mut group) = (Scratch::default(), Vec::new());
+        scratch.begin_batch(records.as_bytes());
         let (source, may_split) = (self.source, plan.may_split(self.source));
-        let timed = |reading, event: &[u8]| match (reading, plan.tree()) {
+        let timed = |reading, event: &[u8]| match (reading, plan.tree.as_ref()) {
             (Reading::Event { .. }, Some(tree)) if tree.lacks_time(source, event) => {
                 Reading::Skipped
             }
@@ -132,7 +131,7 @@ impl Stretch {
             if !self.offsets.contains(&record.offset) {
                 continue;
             }
-            match may_split.then(|| plan.split(source, &record)) {
+            match may_split.then(|| plan.split_with_keys(source, &record).0) {
                 None | Some(Split::Whole) => {
                     group.clear();
                     let reading = timed(
@@ -143,7 +142,7 @@ impl Stretch {
                 }
                 Some(Split::Unread(reading)) => self.add_reading(record.offset, &reading),
                 Some(Split::Rows(values)) => {
-                    let mut own = Plan::next_scratch(std::mem::take(&mut scratch));
+                    let mut own = std::mem::take(&mut scratch).reuse();
                     for value in &values {
                         let row = RecordRef {
                             value: Some(value),
@@ -156,7 +155,7 @@ impl Stretch {
                         );
                         self.add_reading(record.offset, &reading);
                     }
-                    scratch = Plan::next_scratch(own);
+                    scratch = own.reuse();
                 }
             }
         }

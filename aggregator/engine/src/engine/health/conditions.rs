@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::compiled::observed::{Observed, Place};
-use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
 use crate::engine::merge::Merger;
 
@@ -19,7 +18,7 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    pub fn of(merger: &Merger<Plan>) -> Conditions {
+    pub fn of(merger: &Merger) -> Conditions {
         let (mut observed, mut conditions) = (Observed::default(), Conditions::default());
         merger.operator.add_observed(&mut observed);
         for (place, passage) in observed.passages {

@@ -3,7 +3,6 @@
 
 use super::count_text;
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
 use crate::compiled::plan::{EventTime, Form, Plan, timestamp_text};
 use crate::query::declaration::window::duration_text;
 use crate::query::expression::is_bare_name;

@@ -18,7 +18,6 @@ use streamgauge_protocol::batch::BatchRecords;
 
 use super::operator::StateSize;
 use super::{MergeError, Merger};
-use crate::compiled::job::Job;
 use crate::query::declaration::Limits;
 use crate::windowing::partial::{Cover, PartialHeader, decode_header};
 
@@ -72,7 +71,7 @@ pub(super) struct Budget {
     pub room: Amount,
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// Changes the bound from [`super::MergerConfig`].
     pub fn set_state_bytes_max(&mut self, bytes: usize) {
         self.config.state_bytes_max = bytes;
@@ -185,8 +184,12 @@ impl<J: Job> Merger<J> {
         };
         // Events move from their queue to the next stage, where they may take more memory.
         // Overlapping windows build a running total for each group when they first report.
-        let has_nodes = self.job.tree().is_some_and(|it| !it.is_plain_window());
-        let before = match self.job.flow().is_some() || has_nodes {
+        let has_nodes = self
+            .job
+            .tree
+            .as_ref()
+            .is_some_and(|it| !it.is_plain_window());
+        let before = match self.job.flow.is_some() || has_nodes {
             true => before,
             false => StateSize::default(),
         };
@@ -208,7 +211,7 @@ impl<J: Job> Merger<J> {
     /// With a TTL, the ceiling has room for a key of each new row in each node. An interrupted
     /// batch could never be drained, because no later one is read meanwhile.
     fn room_for_keys(&self, added_bytes: usize) -> Amount {
-        let tree = self.job.tree();
+        let tree = self.job.tree.as_ref();
         let tree = tree.filter(|it| it.times_to_live_ms().next().is_some());
         let groups = added_bytes / ROW_BYTES_MIN * tree.map_or(0, |it| it.nodes.len());
         Amount {

@@ -8,7 +8,6 @@ use super::operator::Due;
 use super::spill::Export;
 use super::steps::Step;
 use super::tree::{Converter, Times, TreeOperator};
-use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::types::codec::{CodecError, Reader};
 use crate::windowing::emission::Emission;
@@ -24,7 +23,7 @@ pub(crate) struct Conversion {
     converter: Converter,
 }
 
-impl Merger<Plan> {
+impl Merger {
     /// The plan of the present state.
     pub fn plan(&self) -> &Arc<Plan> {
         &self.job
@@ -38,7 +37,7 @@ impl Merger<Plan> {
         if plan.state_text() == self.job.state_text() {
             return;
         }
-        let (Some(old), Some(new)) = (self.job.tree(), plan.tree()) else {
+        let (Some(old), Some(new)) = (self.job.tree.as_ref(), plan.tree.as_ref()) else {
             return;
         };
         let before = TreeOperator::new(old, &*self.job, self.internal_partition);
@@ -64,7 +63,7 @@ impl Merger<Plan> {
             and_open: converter.has_new_columns() && matches!(plan.emission, Emission::Every(_)),
         };
         let old = self.replace_operator(Box::new(after));
-        if let Some((exchange, stages)) = self.exchange.as_mut().zip(plan.stages()) {
+        if let Some((exchange, stages)) = self.exchange.as_mut().zip(plan.stages.as_ref()) {
             exchange.change_stages(stages);
         }
         self.job = plan;
@@ -90,7 +89,7 @@ impl Merger<Plan> {
     }
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// Converts one portion. Returns false if there is more.
     pub(super) fn convert(&mut self, conversion: &mut Conversion) -> Result<bool, CodecError> {
         let items = conversion.old.next(PORTION_BYTES);

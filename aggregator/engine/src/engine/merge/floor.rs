@@ -16,7 +16,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Merger, Refusal, RefusalReason};
-use crate::compiled::job::Job;
 use crate::types::codec::{CodecError, Reader, put_signed, put_unsigned};
 use crate::windowing::partial::FloorMark;
 use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
@@ -79,7 +78,7 @@ impl Floor {
     }
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// `None` unless the job has `allowed_lateness: auto`.
     pub fn floor(&self) -> Option<i64> {
         self.floor.as_ref().map(|floor| floor.time)

@@ -231,7 +231,7 @@ impl GroupReporter<'_> {
         }
     }
 
-    /// See [`crate::compiled::job::Job::keeps_latest_only`].
+    /// See [`crate::compiled::plan::Plan::keeps_latest_only`].
     pub fn keeps_latest_only(&self) -> bool {
         self.reporter.keeps_latest_only()
     }

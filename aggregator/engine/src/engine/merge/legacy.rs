@@ -10,7 +10,6 @@ use super::budget::Amount;
 use super::operator::StateSize;
 use super::steps::Step;
 use super::{DeadLetterRecord, LateRecord, MergeError, Merger, Outputs};
-use crate::compiled::job::Job;
 use crate::types::codec::CodecError;
 use crate::windowing::partial::{LateCandidate, Partial, PartialHeader, decode_header, legacy};
 use crate::windowing::watermark::least_active;
@@ -20,7 +19,7 @@ pub(super) fn is_batch(values: &[&[u8]]) -> bool {
     values.first().is_some_and(|first| legacy::is_header(first))
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// [`Merger::apply`] for such a batch. It is applied whatever the size of the state: the first
     /// release had a limit, and no such batches are written any more.
     pub(super) fn apply_legacy(
@@ -131,7 +130,6 @@ fn decode_batch<'a>(values: &[&'a [u8]]) -> Result<(PartialHeader, Vec<Partial<'
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compiled::plan::Plan;
     use crate::engine::merge::MergerConfig;
     use crate::tests::text_job::{FUNCTIONS, TextJob, group_bytes};
     use crate::types::codec::{put_bytes, put_signed, put_unsigned, put_written};
@@ -179,11 +177,11 @@ mod tests {
         [with_row(out, start, "late"), vec![0; 6]].concat()
     }
 
-    fn merger() -> Merger<Plan> {
+    fn merger() -> Merger {
         Merger::new(TextJob::new(10, 0).plan(), 0, 2, MergerConfig::default())
     }
 
-    fn apply(merger: &mut Merger<Plan>, records: &[Vec<u8>]) -> Outputs {
+    fn apply(merger: &mut Merger, records: &[Vec<u8>]) -> Outputs {
         let values: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
         let offset = merger.next_offset();
         merger.apply(offset, offset + 1, &values).unwrap()

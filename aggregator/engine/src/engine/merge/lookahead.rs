@@ -16,7 +16,6 @@ use streamgauge_protocol::batch::BatchRecords;
 
 use super::exchange::{Item, Record, is_exchange_record, items};
 use super::{Merger, decode_batch};
-use crate::compiled::job::Job;
 use crate::compiled::tree::{Edge, Stages, Tree};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Position;
@@ -46,24 +45,24 @@ pub struct Lookahead {
     stages: Option<Arc<Stages>>,
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// Call this when a batch must wait. `None` if no TTL will free state.
     pub fn look_ahead(&self) -> Option<Lookahead> {
         let (held, lifetime_ms) = self.operator.expiring_keys()?;
         let wanted = held.checked_shr(self.budget.drains).filter(|it| *it > 0)?;
         let shift = (wanted / SAMPLE_KEYS).checked_ilog2().unwrap_or(0);
-        let disorder_ms = self.job.max_out_of_orderness_ms();
+        let disorder_ms = self.job.max_out_of_orderness_ms;
         let held_to = self.watermark.saturating_add(disorder_ms).saturating_add(1);
         Some(Lookahead {
             covers: BTreeMap::new(),
-            lifetime_ms: lifetime_ms.saturating_add(self.job.allowed_lateness_ms()),
+            lifetime_ms: lifetime_ms.saturating_add(self.job.allowed_lateness_ms),
             held_to,
             newest: held_to,
             keys: HashMap::new(),
             keys_max: wanted >> shift,
             mask: (1 << shift) - 1,
             hasher: RandomState::default(),
-            stages: self.job.stages().cloned(),
+            stages: self.job.stages.clone(),
         })
     }
 
@@ -75,7 +74,7 @@ impl<J: Job> Merger<J> {
         };
         let records = records.iter().map_while(Result::ok);
         let values = Vec::from_iter(records.map(|record| record.value.unwrap_or_default()));
-        let Some(tree) = self.job.tree() else {
+        let Some(tree) = self.job.tree.as_ref() else {
             return false;
         };
         // A damaged batch is reported when it is applied.

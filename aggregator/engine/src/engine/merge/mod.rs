@@ -94,8 +94,8 @@ use super::snapshot::SnapshotWriter;
 use super::version::Scope;
 use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
 pub use crate::compiled::failures::{ChangeFaults, Failures};
-use crate::compiled::job::Job;
 use crate::compiled::observed::Observed;
+use crate::compiled::plan::Plan;
 use crate::types::codec::CodecError;
 use crate::types::levels::LevelError;
 use crate::windowing::accumulator::row::RowLayout;
@@ -283,7 +283,7 @@ pub struct MergerCounters {
 
 /// The state machine that the top of this file describes.
 #[derive(Debug)]
-pub struct Merger<J> {
+pub struct Merger<J = Plan> {
     pub(crate) job: Arc<J>,
     pub(crate) config: MergerConfig,
     budget: Budget,
@@ -318,31 +318,31 @@ pub struct Merger<J> {
     pub(crate) spill: Spill,
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// An empty merger that begins at the start of its internal partition. `source_partition_count`
     /// is the number of source partitions known so far; covers may raise it.
     pub fn new(
-        job: Arc<J>,
+        job: Arc<Plan>,
         internal_partition: i32,
         source_partition_count: i32,
         config: MergerConfig,
-    ) -> Merger<J> {
-        let layout = RowLayout::new(job.functions(), &job.places());
+    ) -> Merger {
+        let layout = RowLayout::new(&job.functions, job.places());
         // A tree of one node needs nothing beside that node's operator.
-        let tree = job.tree().filter(|tree| !tree.is_plain_window());
-        let operator: Box<dyn Operator> = match (tree, job.rules()) {
-            (Some(tree), _) => Box::new(TreeOperator::new(tree, &*job, internal_partition)),
+        let tree = job.tree.as_ref().filter(|tree| !tree.is_plain_window());
+        let operator: Box<dyn Operator> = match (tree, job.rules.as_ref()) {
+            (Some(tree), _) => Box::new(TreeOperator::new(tree, &job, internal_partition)),
             (None, Some(rules)) if rules.are_over_table() => {
                 Box::new(Windows::<AlertsOfRow>::new(Arc::clone(rules), layout))
             }
             (None, Some(rules)) => {
                 Box::new(Windows::<AlertsOfGroup>::new(Arc::clone(rules), layout))
             }
-            (None, None) => windows_operator(&*job, None, job.windows(), job.functions(), layout),
+            (None, None) => windows_operator(&job, None, job.windows(), &job.functions, layout),
         };
-        let operator: Box<dyn Operator> = match (job.latest(), job.flow()) {
+        let operator: Box<dyn Operator> = match (job.latest.as_ref(), job.flow.as_ref()) {
             (Some(latest), _) => Box::new(LatestOperator::new(
-                &*job,
+                &job,
                 latest.upserts,
                 internal_partition,
             )),
@@ -351,7 +351,7 @@ impl<J: Job> Merger<J> {
         };
         Merger {
             sequences: vec![0; config.targets.max(1)],
-            exchange: Exchange::new(&*job, internal_partition),
+            exchange: Exchange::new(&job, internal_partition),
             floor: job.has_floor().then(Floor::new),
             first_ms: None,
             job,
@@ -602,7 +602,7 @@ impl<J: Job> Merger<J> {
     /// The watermark at which a tree next emits final results or drops state.
     pub fn next_final(&self) -> Option<i64> {
         let late_at = self.operator.next_final()?;
-        Some(late_at.saturating_add(self.job.allowed_lateness_ms()))
+        Some(late_at.saturating_add(self.job.allowed_lateness_ms))
     }
 
     /// True while rows wait for the end of a backlog. The watermark may have passed their times.
@@ -651,7 +651,12 @@ impl<J: Job> Merger<J> {
 
     /// The part of that which is in tables that each task of their lookup keeps whole.
     pub fn replicated_table_bytes(&self) -> usize {
-        let places = self.job.stages().into_iter().flat_map(|it| &it.places);
+        let places = self
+            .job
+            .stages
+            .as_ref()
+            .into_iter()
+            .flat_map(|it| &it.places);
         let lookups = places.enumerate().filter(|(_, place)| place.is_replicated);
         lookups.map(|(at, _)| self.operator.bytes_of_node(at)).sum()
     }
@@ -678,15 +683,15 @@ impl<J: Job> Merger<J> {
 
     /// Ends all alerts, because the job ends. Unless [`Merger::is_done`], there are more outputs.
     pub fn end_alerts(&mut self) -> Outputs {
-        let none = self.job.rules().map(|rules| rules.without_rules());
+        let none = self.job.rules.as_ref().map(|rules| rules.without_rules());
         none.map_or_else(Outputs::default, |none| self.take_rules(&Arc::new(none)))
     }
 
     /// Goes on under other alert rules. Alerts whose rules are gone end. Unless
     /// [`Merger::is_done`], there are more outputs.
-    pub fn change_rules(&mut self, job: Arc<J>) -> Outputs {
+    pub fn change_rules(&mut self, job: Arc<Plan>) -> Outputs {
         assert!(self.is_done(), "the batch before has outputs left");
-        let outputs = job.rules().map(|rules| self.take_rules(rules));
+        let outputs = job.rules.as_ref().map(|rules| self.take_rules(rules));
         self.job = job;
         outputs.unwrap_or_default()
     }
@@ -695,14 +700,14 @@ impl<J: Job> Merger<J> {
     /// [`Rules::first_expected_window`]. This changes the outputs, so a replay must call it at the
     /// same place.
     pub fn expect_result(&mut self, after_ms: i64) -> Result<(), CodecError> {
-        let rules = self.job.rules();
+        let rules = self.job.rules.as_ref();
         let Some(pane) = rules.and_then(|rules| rules.first_expected_window(after_ms)) else {
             return Ok(());
         };
         self.operator.set_times(None);
         // A row without a value stands for a missing result, and any result replaces it.
         let mut accumulators = Vec::new();
-        encode_all(&empty_row(self.job.functions()), &mut accumulators);
+        encode_all(&empty_row(&self.job.functions), &mut accumulators);
         self.add_rows(&[RowBytes {
             time: RowTime::First,
             order: 0,
@@ -845,7 +850,7 @@ impl<J: Job> Merger<J> {
 
 /// `empty` and `key` of the job apply only to the windows at its root.
 fn windows_operator(
-    job: &impl Job,
+    job: &Plan,
     aggregate: Option<&crate::compiled::tree::Aggregate>,
     windows: WindowAssigner,
     functions: &[AggregateFunction],
@@ -853,7 +858,7 @@ fn windows_operator(
 ) -> Box<dyn Operator> {
     let is_root = aggregate.is_none_or(|it| it.is_root);
     let has_having = aggregate.is_some_and(|it| it.aggregation.results.having.is_some());
-    let empty_for_ms = job.forget_after_ms().filter(|_| is_root);
+    let empty_for_ms = job.forget_after_ms.filter(|_| is_root);
     let keeps_latest_only = job.keeps_latest_only() && is_root;
     match windows {
         WindowAssigner::Session(sessions) if job.has_floor() => {

@@ -256,7 +256,7 @@ pub trait Reporter {
         true
     }
 
-    /// See [`crate::compiled::job::Job::keeps_latest_only`].
+    /// See [`crate::compiled::plan::Plan::keeps_latest_only`].
     fn keeps_latest_only(&self) -> bool;
 
     /// Makes the result of a group in a window.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::compiled::failures::{Failures, Inaccuracy};
 use crate::compiled::flow::Written;
-use crate::compiled::job::{Job, ResultText};
+use crate::compiled::plan::{Plan, ResultText};
 use crate::engine::version::Scope;
 use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
@@ -32,8 +32,8 @@ const RECORD_OVERHEAD_BYTES: usize = 96;
 pub const RESULT_TOO_LARGE: &str = Fault::ResultTooLarge.text();
 
 /// See the top of this file.
-pub(super) struct Results<'a, J> {
-    job: &'a J,
+pub(super) struct Results<'a> {
+    job: &'a Plan,
     scope: &'a Scope,
     outputs: &'a mut Outputs,
     counters: &'a mut MergerCounters,
@@ -51,12 +51,12 @@ pub(super) struct Results<'a, J> {
     blocks: Blocks,
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// The operator, and a reporter for it that fills `outputs`.
     pub(super) fn reporting<'a>(
         &'a mut self,
         outputs: &'a mut Outputs,
-    ) -> (&'a mut dyn Operator, Results<'a, J>) {
+    ) -> (&'a mut dyn Operator, Results<'a>) {
         let results = Results {
             job: &*self.job,
             scope: &self.scope,
@@ -79,7 +79,7 @@ impl<J: Job> Merger<J> {
     }
 }
 
-impl<J: Job> Results<'_, J> {
+impl Results<'_> {
     /// Returns false unless the event is for a later stage.
     #[inline]
     pub fn forward(&mut self, event: &Event<'_>) -> bool {
@@ -183,7 +183,7 @@ impl<J: Job> Results<'_, J> {
     }
 }
 
-impl<J: Job> Reporter for Results<'_, J> {
+impl Reporter for Results<'_> {
     fn write_group_key(&self, group: &[u8], out: &mut String) {
         self.job.write_group_key(group, out);
     }
@@ -218,7 +218,7 @@ impl<J: Job> Reporter for Results<'_, J> {
             accumulators,
             ..
         } = report;
-        if !self.scope.times.contains(&self.job.shown_start(window)) {
+        if !self.scope.times.contains(&self.job.shown(window).start()) {
             return before;
         }
         let value = self

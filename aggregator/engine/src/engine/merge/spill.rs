@@ -8,7 +8,6 @@ use std::sync::Arc;
 use super::live_runs::{FLUSH_CELLS_MAX, LiveRuns};
 use super::operator::{Extent, Operator};
 use super::{MergeError, Merger};
-use crate::compiled::job::Job;
 use crate::engine::runs::{
     Compaction, CompactionScope, Run, RunChunk, RunError, RunId, RunInfo, RunSource, StateBytes,
 };
@@ -32,7 +31,7 @@ pub(crate) struct Spill {
     pub needs_base: bool,
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// Keeps keyed state in runs from now on, if the job has any. Does nothing while a snapshot is
     /// being written. `seed` must be random, so that no other merger gives a run the same id.
     pub fn use_runs(&mut self, source: Arc<dyn RunSource>, seed: u128) {

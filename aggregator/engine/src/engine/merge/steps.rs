@@ -10,7 +10,6 @@ use super::conversion::Conversion;
 use super::exchange::{Barrier, WindowResult};
 use super::operator::{Added, Due};
 use super::{LateRecord, MergeError, Merger, Outputs};
-use crate::compiled::job::Job;
 use crate::engine::version::Scope;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Position;
@@ -101,7 +100,7 @@ impl Step {
     }
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// True if everything that was applied has given all its outputs. Otherwise
     /// [`Merger::go_on`] comes first.
     pub fn is_done(&self) -> bool {
@@ -219,7 +218,11 @@ impl<J: Job> Merger<J> {
                 Step::Straggler(straggler) => {
                     let position = straggler.event().position;
                     let added = self.add_event(&straggler.event(), outputs);
-                    let defers = self.job.tree().is_some_and(|tree| tree.defers_lateness());
+                    let defers = self
+                        .job
+                        .tree
+                        .as_ref()
+                        .is_some_and(|tree| tree.defers_lateness());
                     added.map(|added| match added {
                         Added::Counted if defers => {
                             self.undecided.insert(position, straggler.record);
@@ -260,7 +263,7 @@ impl<J: Job> Merger<J> {
         outputs: &mut Outputs,
     ) -> Result<(), CodecError> {
         // The records of a join in overlapping windows multiply when they are added.
-        let overlapping = self.job.flow().filter(|flow| {
+        let overlapping = self.job.flow.as_ref().filter(|flow| {
             let windows = flow.join_windows.as_ref();
             windows.is_some_and(WindowAssigner::has_overlaps)
         });

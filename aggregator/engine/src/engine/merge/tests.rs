@@ -2,7 +2,6 @@
 //! guarantee together.
 
 use super::*;
-use crate::compiled::plan::Plan;
 use crate::tests::text_job::{FUNCTIONS, TextJob, group_bytes, result_text};
 use crate::types::levels::Levels;
 use crate::types::value::Value;
@@ -13,7 +12,7 @@ use crate::windowing::partial::{
 };
 
 struct Log {
-    merger: Merger<Plan>,
+    merger: Merger,
     next_offset: i64,
 }
 

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::header::crc32c;
 
 use super::{CHUNK_HEADER_BYTES, SnapshotError};
-use crate::compiled::job::Job;
 use crate::engine::merge::Merger;
 use crate::types::codec::Reader;
 use crate::types::levels::Format;
@@ -26,7 +25,7 @@ pub(super) fn is_first_chunk(chunk: &[u8]) -> bool {
     matches!(chunk, [_, _, 0, 0, 0, 0, ..])
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// Fills a new merger.
     pub(super) fn restore_legacy(
         &mut self,

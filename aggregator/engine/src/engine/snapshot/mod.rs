@@ -30,7 +30,7 @@ use super::combine::SourceCover;
 use super::merge::operator::Extent;
 use super::merge::{Merger, MergerConfig, MergerCounters};
 use super::runs::RunSource;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::engine::merge::Floor;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::levels::{self, Format, LevelError, Levels};
@@ -79,7 +79,7 @@ pub(crate) struct SnapshotWriter {
     encoded: Bytes,
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// False if the next snapshot must have [`Extent::Everything`], as after many removals.
     pub fn can_save_changes(&self) -> bool {
         self.operator.knows_changes() && !self.spill.needs_base
@@ -152,11 +152,11 @@ impl<J: Job> Merger<J> {
     /// Restores a merger from a snapshot of everything and those with changes after it. The chunks
     /// must be in their original order.
     pub fn restore<C: IntoIterator<Item = Bytes>>(
-        job: Arc<J>,
+        job: Arc<Plan>,
         internal_partition: i32,
         config: MergerConfig,
         snapshots: impl IntoIterator<Item = C>,
-    ) -> Result<Merger<J>, SnapshotError> {
+    ) -> Result<Merger, SnapshotError> {
         let mut merger = Merger::new(job, internal_partition, 0, config);
         merger.restore_chain(snapshots, |_, _| {
             Err(Reader::new("snapshot", &[]).invalid("its state is in runs"))
@@ -168,13 +168,13 @@ impl<J: Job> Merger<J> {
     /// The source must serve those of the last one. This reads only their first timers, and the
     /// merger has a [`Merger::run_error`] if that fails.
     pub fn restore_with_runs<C: IntoIterator<Item = Bytes>>(
-        job: Arc<J>,
+        job: Arc<Plan>,
         internal_partition: i32,
         config: MergerConfig,
         snapshots: impl IntoIterator<Item = C>,
         source: Arc<dyn RunSource>,
         seed: u128,
-    ) -> Result<Merger<J>, SnapshotError> {
+    ) -> Result<Merger, SnapshotError> {
         let mut merger = Merger::new(job, internal_partition, 0, config);
         merger.restore_chain(snapshots, |merger, manifest| {
             merger.restore_runs(manifest, Arc::clone(&source), seed)

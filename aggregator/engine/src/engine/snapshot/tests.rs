@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::tests::text_job::{TextJob, batch};
 
-fn merger(groups: usize) -> Merger<Plan> {
+fn merger(groups: usize) -> Merger {
     let job = TextJob::new(10, 0).plan();
     let mut combiner = Combiner::new(job.clone(), CombinerConfig::new(1, 1));
     combiner.assign_source(0, 1, 0, 0);
@@ -29,14 +28,14 @@ fn merger(groups: usize) -> Merger<Plan> {
 }
 
 /// Takes a whole snapshot at once.
-pub fn snapshot<J: Job>(merger: &mut Merger<J>, extent: Extent) -> Vec<Bytes> {
+pub fn snapshot(merger: &mut Merger, extent: Extent) -> Vec<Bytes> {
     merger.begin_snapshot(extent);
     let chunks = std::iter::from_fn(|| merger.next_chunk());
     chunks.map(|chunk| chunk.bytes).collect()
 }
 
 /// The items of a snapshot of everything. Equal states have equal ones.
-pub fn state<J: Job>(merger: &mut Merger<J>) -> BTreeSet<Vec<u8>> {
+pub fn state(merger: &mut Merger) -> BTreeSet<Vec<u8>> {
     let mut items = BTreeSet::new();
     read_items(snapshot(merger, Extent::Everything), |some| {
         assert!(some.iter().all(|item| items.insert(item.to_vec())), "twice");
@@ -46,7 +45,7 @@ pub fn state<J: Job>(merger: &mut Merger<J>) -> BTreeSet<Vec<u8>> {
     items
 }
 
-fn restore(chunks: Vec<Bytes>) -> Result<Merger<Plan>, SnapshotError> {
+fn restore(chunks: Vec<Bytes>) -> Result<Merger, SnapshotError> {
     let job = TextJob::new(10, 0).plan();
     Merger::restore(job, 0, MergerConfig::default(), [chunks])
 }

@@ -211,7 +211,7 @@ pub struct Declaration {
     /// The columns of `from`, if a script declares them.
     #[schemars(skip)]
     pub(crate) schema: Schema,
-    /// See [`crate::compiled::job::Job::has_periodic_watermarks`].
+    /// See [`crate::compiled::plan::Plan::has_periodic_watermarks`].
     #[schemars(skip)]
     pub(crate) has_periodic_watermarks: bool,
     /// True if `time.max_out_of_orderness` or a WATERMARK is written.

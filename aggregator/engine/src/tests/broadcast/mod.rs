@@ -11,7 +11,6 @@ use proptest::sample::select;
 use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 
 use crate::compiled::flow::{source_id, split_source};
-use crate::compiled::job::Job;
 use crate::compiled::layout::Layout;
 use crate::compiled::observed::Observed;
 use crate::compiled::plan::Plan;
@@ -134,12 +133,12 @@ impl Topics {
 struct Rig {
     plan: Arc<Plan>,
     sources: Vec<i32>,
-    combiner: Combiner<Plan>,
+    combiner: Combiner,
     /// Set if combine does lookups.
     tables: Option<Tables>,
     /// The tables of a remote worker.
     worker: TableLoader,
-    mergers: Vec<Merger<Plan>>,
+    mergers: Vec<Merger>,
     /// One for each partition that combine sends to.
     ledgers: Vec<BTreeMap<i32, Tally>>,
     /// True once a batch was lost. Merge's counts of lookups are not exact then.
@@ -347,7 +346,7 @@ impl Rig {
     }
 }
 
-fn fold(plan: &Plan, combiner: &mut Combiner<Plan>, topics: &Topics, source: i32, now_ms: i64) {
+fn fold(plan: &Plan, combiner: &mut Combiner, topics: &Topics, source: i32, now_ms: i64) {
     let (input, _) = split_source(source);
     let batches = topics.batches(source, combiner.next_offset(source).unwrap());
     let Some(wanted) = plan.wanted_of(input) else {

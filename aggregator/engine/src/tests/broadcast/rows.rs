@@ -6,7 +6,6 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::{BY_KEY, HEAD, Pair, Rig, Step, fold, run, sql, step, versions};
-use crate::compiled::job::Job;
 use crate::compiled::tree::JOINED_EVENT;
 use crate::types::value::Value;
 use crate::validation::check::compile;
@@ -202,7 +201,7 @@ fn joined_events_that_wait_for_the_watermark_survive_a_change_in_place() {
 #[test]
 fn a_task_at_a_limit_tells_the_keys_of_waiting_joined_events_apart() {
     let plan = compile("out", &format!("{HEAD}{}", deduplication("name"))).unwrap();
-    let (tree, position) = (Job::tree(&plan).unwrap(), Position::default());
+    let (tree, position) = (plan.tree.as_ref().unwrap(), Position::default());
     let keys = [1, 2].map(|number| {
         let (mut payload, mut key) = (vec![JOINED_EVENT], Vec::new());
         (0..8).for_each(|_| Value::Int(number).encode(&mut payload));

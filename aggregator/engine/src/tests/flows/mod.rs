@@ -37,8 +37,8 @@ const CONFIG: MergerConfig = MergerConfig {
 /// is restored from the snapshots so far, and to one [`OnDisk`]. Both must give the same outputs.
 pub(super) struct Rig {
     pub plan: Arc<Plan>,
-    combiner: Combiner<Plan>,
-    pub merger: Merger<Plan>,
+    combiner: Combiner,
+    pub merger: Merger,
     snapshots: Vec<Vec<Bytes>>,
     on_disk: Option<OnDisk>,
     /// The next offset of each source partition.
@@ -228,7 +228,7 @@ impl Rig {
     }
 }
 
-fn apply(merger: &mut Merger<Plan>, records: &[Bytes]) -> Outputs {
+fn apply(merger: &mut Merger, records: &[Bytes]) -> Outputs {
     let values: Vec<&[u8]> = records.iter().map(|record| &record[..]).collect();
     let offset = merger.next_offset();
     let mut outputs = merger.apply(offset, offset + 1, &values).unwrap();

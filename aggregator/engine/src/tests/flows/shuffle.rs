@@ -50,7 +50,7 @@ fn run(plan: &Arc<Plan>, internals: i32, records: &[Sent]) -> ([Vec<String>; 4],
     let merger = |at| Merger::new(Arc::clone(plan), at, 3, MergerConfig { targets, ..CONFIG });
     let mut mergers = Vec::from_iter((0..internals).map(merger));
     let (mut results, mut late) = <([Vec<String>; 4], Vec<i64>)>::default();
-    let flush = |combiner: &mut Combiner<Plan>| {
+    let flush = |combiner: &mut Combiner| {
         for batch in combiner.flush(0) {
             let at = batch.internal_partition as usize;
             let outputs = apply(&mut mergers[at], &batch.records);
@@ -110,11 +110,7 @@ fn run_in_stages(plan: &Plan, parallelism: i32, records: &[Sent]) -> (Vec<String
 }
 
 /// Sends the records, and ends the sources.
-fn feed(
-    combiner: &mut Combiner<Plan>,
-    records: &[Sent],
-    mut flush: impl FnMut(&mut Combiner<Plan>),
-) {
+fn feed(combiner: &mut Combiner, records: &[Sent], mut flush: impl FnMut(&mut Combiner)) {
     let sources = [0, 1, 2].map(|input| source_id(input, 0));
     for source in sources {
         combiner.assign_source(source, 0, 0, 0);

@@ -9,7 +9,6 @@ use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::Case;
 use crate::compiled::flow::{source_id, split_source};
-use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::tally::first_time_in;
 use crate::engine::combine::{Combiner, CombinerConfig};
@@ -77,8 +76,8 @@ pub enum Arrival {
 /// A job's combiner and mergers, arranged as in a broker.
 struct Runtime {
     plan: Arc<Plan>,
-    combiner: Combiner<Plan>,
-    mergers: Vec<Merger<Plan>>,
+    combiner: Combiner,
+    mergers: Vec<Merger>,
     on_disk: Vec<Option<OnDisk>>,
     outputs: Outputs,
     /// Has the mergers and their outputs instead, if the plan has a layout.

@@ -182,7 +182,7 @@ impl ReadAhead {
     /// Begins the work on the next stretch, unless it is empty.
     pub fn begin(
         &mut self,
-        combiner: &Combiner<Plan>,
+        combiner: &Combiner,
         sieve: impl FnOnce() -> Option<Sieve>,
         now_ms: i64,
     ) {
@@ -253,7 +253,7 @@ impl ReadAhead {
     pub fn fold(
         &self,
         piece: &Piece,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         now_ms: i64,
     ) -> Result<bool, CombineError> {
         combiner.has_unread(piece.source)?;
@@ -336,7 +336,7 @@ impl Shared {
     fn fold(
         &self,
         piece: &Piece,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         now_ms: i64,
     ) -> Result<bool, CombineError> {
         let (source, places) = (piece.source, self.places_of(piece.source));

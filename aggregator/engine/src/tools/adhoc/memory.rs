@@ -4,7 +4,6 @@ use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 
 use super::rows::{ROW_BYTES, Row, Rows};
 use super::scan::Scan;
-use crate::compiled::plan::Plan;
 use crate::engine::merge::Merger;
 
 /// For a fetch, the rows between combine and merge, and the results of one step.
@@ -39,7 +38,7 @@ impl Memory {
     pub fn covers(
         &mut self,
         scan: &Scan,
-        merger: &Merger<Plan>,
+        merger: &Merger,
         rows: &Rows,
         buffer_bytes: usize,
     ) -> bool {

@@ -27,7 +27,7 @@ pub struct PartitionScan {
 pub(super) struct Partition {
     /// Its offsets begin with the next one to fetch.
     pub scan: PartitionScan,
-    /// See [`crate::compiled::job::Job::lookup_depth`].
+    /// See [`crate::compiled::plan::Plan::lookup_depth`].
     depth: usize,
     pub batches: VecDeque<(BatchHeader, Bytes)>,
     bytes: usize,

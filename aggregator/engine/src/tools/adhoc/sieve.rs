@@ -10,7 +10,6 @@ use std::ops::Range;
 use super::ahead::Piece;
 use super::order::{Key, Keys, as_written, compare, is_ambiguous, key_of, owned};
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind, Output, Tree};
 use crate::engine::health::SortedValues;

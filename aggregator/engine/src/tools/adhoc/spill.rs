@@ -9,8 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use streamgauge_protocol::memory::BUDGET;
 
-use crate::compiled::job::Job;
-use crate::compiled::plan::Plan;
 use crate::engine::merge::{Merger, PaneSpill};
 use crate::engine::runs::CompactionScope;
 use crate::engine::runs::external_sort::{ExternalSort, SpillStore};
@@ -41,14 +39,14 @@ pub(super) struct Spill {
 }
 
 /// Lets the batch that passes the limit end, and the windows be reported.
-pub(super) fn set_limits(merger: &mut Merger<Plan>, memory_bytes_max: usize) {
+pub(super) fn set_limits(merger: &mut Merger, memory_bytes_max: usize) {
     let bytes = (memory_bytes_max.saturating_mul(2)).saturating_add(merger.index_bytes());
     merger.set_state_bytes_max(bytes);
     merger.set_memory_bytes_max(bytes);
 }
 
 /// True if the query must end. Within a batch, the merger itself bounds what no cache holds.
-pub(super) fn is_full(merger: &Merger<Plan>, bytes_max: usize) -> bool {
+pub(super) fn is_full(merger: &Merger, bytes_max: usize) -> bool {
     match merger.is_done() {
         true => {
             unwritten_bytes(merger) > bytes_max
@@ -59,7 +57,7 @@ pub(super) fn is_full(merger: &Merger<Plan>, bytes_max: usize) -> bool {
 }
 
 /// The state that only memory has.
-fn unwritten_bytes(merger: &Merger<Plan>) -> usize {
+fn unwritten_bytes(merger: &Merger) -> usize {
     let cached = merger.operator.cached();
     (merger.state_size().bytes).saturating_sub(cached.logical_bytes) + cached.changed_bytes
 }
@@ -68,7 +66,7 @@ impl Spill {
     pub fn new(
         store: Arc<dyn SpillStore>,
         seed: u128,
-        merger: &mut Merger<Plan>,
+        merger: &mut Merger,
         memory_bytes_max: usize,
     ) -> Spill {
         // Writing a run takes about half of the cache again, and the process must have that.
@@ -103,7 +101,7 @@ impl Spill {
     /// Call this after each portion of merge's work.
     pub fn relieve(
         &mut self,
-        merger: &mut Merger<Plan>,
+        merger: &mut Merger,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<(), String> {
         // Once there are runs, half of the cache is for the cells that are read from them.
@@ -139,11 +137,7 @@ impl Spill {
         Ok(())
     }
 
-    fn compact(
-        &self,
-        merger: &mut Merger<Plan>,
-        is_stopped: &dyn Fn() -> bool,
-    ) -> Result<(), String> {
+    fn compact(&self, merger: &mut Merger, is_stopped: &dyn Fn() -> bool) -> Result<(), String> {
         let Some(mut compaction) = merger.begin_compaction(CompactionScope::Due) else {
             return Ok(());
         };
@@ -167,7 +161,7 @@ impl Spill {
         Ok(())
     }
 
-    fn write_values(&mut self, merger: &mut Merger<Plan>) -> Result<(), String> {
+    fn write_values(&mut self, merger: &mut Merger) -> Result<(), String> {
         let mut sets = Vec::new();
         merger.operator.take_distinct(&mut |name, values| {
             let mut prefix = Vec::new();
@@ -187,7 +181,7 @@ impl Spill {
     }
 
     /// Gives some groups their distinct counts. Returns false once all have them.
-    pub fn count_values(&mut self, merger: &mut Merger<Plan>) -> Result<bool, String> {
+    pub fn count_values(&mut self, merger: &mut Merger) -> Result<bool, String> {
         if self.has_uncounted_values() {
             self.write_values(merger)?;
         }

@@ -3,7 +3,6 @@
 mod names;
 mod stages;
 
-use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::Stages;
 use crate::formats::decode::{Decoder, path_text};

@@ -9,7 +9,6 @@
 mod algebra;
 
 use super::{Aggregate, Plan, ResultColumns, ResultSource};
-use crate::compiled::job::Job;
 use crate::query::expression::Node;
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::query::logical::formula::{Aggregated, AggregatedRows, Formula, Operation};

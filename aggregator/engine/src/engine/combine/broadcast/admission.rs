@@ -14,8 +14,6 @@ use std::collections::VecDeque;
 use streamgauge_protocol::batch::{BatchRecords, RecordRef};
 
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
-use crate::compiled::plan::Plan;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::reading::Reading;
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
@@ -37,7 +35,7 @@ pub(super) struct Ahead {
     newest_ms: i64,
 }
 
-impl Combiner<Plan> {
+impl Combiner {
     /// The latest event time among the last records of a batch, as far as it moves the watermark.
     pub fn last_time(&self, source: i32, records: &BatchRecords, now_ms: i64) -> Option<i64> {
         let skipped =

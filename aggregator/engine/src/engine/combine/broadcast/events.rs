@@ -12,7 +12,6 @@ use super::row_list::RowList;
 use super::rows::{Found, Rows};
 use super::tables::Table;
 use crate::compiled::flow::{KeyColumns, split_source};
-use crate::compiled::job::Job;
 use crate::compiled::tree::{Calc, JOINED_EVENT, Join, Kind, Loaded, Node, Output, Tree};
 use crate::engine::combine::Combiner;
 use crate::formats::decode::columns::Outcome;
@@ -42,10 +41,14 @@ struct Joining<'j> {
     verdicts: Verdicts,
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// True if the next events of a source partition may be sent as joined events.
     pub(in crate::engine::combine) fn joins_events(&self, source: i32) -> bool {
-        let tree = self.job.tree().filter(|_| self.broadcasting.is_some());
+        let tree = self
+            .job
+            .tree
+            .as_ref()
+            .filter(|_| self.broadcasting.is_some());
         let way = tree.and_then(|tree| tree.broadcast(split_source(source).0));
         way.is_some_and(|way| way.partials.is_none())
             && (self.sources.get(&source)).is_some_and(|it| it.next_offset < it.admitted_to)
@@ -101,7 +104,7 @@ impl<J: Job> Combiner<J> {
     /// The outcome and the row of each event. `None` if merge must look up all of them.
     fn join_events(&mut self, events: &Deferred) -> Option<(Vec<Outcome>, RowList)> {
         let (job, source) = (Arc::clone(&self.job), events.heads.first()?.1.partition);
-        let (tree, state) = (job.tree()?, self.sources.get(&source)?);
+        let (tree, state) = (job.tree.as_ref()?, self.sources.get(&source)?);
         let way = tree.broadcast(split_source(source).0)?;
         let broadcasting = self.broadcasting.as_mut()?;
         let offsets = state.covered_max..state.admitted_to;
@@ -118,7 +121,7 @@ impl<J: Job> Combiner<J> {
             outcomes: outcomes.collect(),
             verdicts: Vec::new(),
         };
-        let steps = way.joined_steps(job.stages().map(Arc::as_ref));
+        let steps = way.joined_steps(job.stages.as_ref().map(Arc::as_ref));
         let rows = joining.take_steps(steps, &way.tables, &broadcasting.tables.read())?;
         let mut earliest_ms = i64::MAX;
         for (at, (_, position, _)) in events.heads.iter().enumerate() {

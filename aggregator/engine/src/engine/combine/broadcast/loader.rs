@@ -27,7 +27,7 @@ pub struct TableExtent {
 #[derive(Debug)]
 pub struct TableLoader {
     /// Makes the same events of the records as the job's combiner did.
-    combiner: Combiner<Plan>,
+    combiner: Combiner,
     pub(super) tables: Tables,
     pub(super) extents: Vec<TableExtent>,
     /// By input: the bytes that were read for these extents.

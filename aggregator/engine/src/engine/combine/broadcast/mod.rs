@@ -30,7 +30,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Combiner;
 use crate::compiled::flow::{Events, source_id, split_source};
-use crate::compiled::job::Job;
 use crate::compiled::observed::Passage;
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{BROADCAST_COUNTS, Broadcast, Tree};
@@ -130,7 +129,7 @@ impl Plan {
     }
 }
 
-impl Combiner<Plan> {
+impl Combiner {
     /// What a [`TableLoader`] must read for a combiner whose sources were just assigned. `stored`
     /// has the summaries in merge's ledgers, by source partition. A table without one is left out.
     pub fn stored_tables(
@@ -228,7 +227,7 @@ impl Combiner<Plan> {
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     pub(super) fn set_readable_to(&mut self, source: i32, offset: i64) {
         if let Some(source) = self.sources.get_mut(&source) {
             source.readable_to = offset;
@@ -237,7 +236,7 @@ impl<J: Job> Combiner<J> {
 
     /// Adds the event of a table's record to the copy. Returns false if merge is not to get it.
     pub(super) fn note_version(&mut self, event: &Event<'_>, covered_max: i64) -> bool {
-        let (Some(broadcasting), Some(tree)) = (&self.broadcasting, self.job.tree()) else {
+        let (Some(broadcasting), Some(tree)) = (&self.broadcasting, self.job.tree.as_ref()) else {
             return true;
         };
         // The loader has read what any internal partition has.

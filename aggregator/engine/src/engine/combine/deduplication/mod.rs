@@ -21,7 +21,6 @@ use smallvec::SmallVec;
 
 use super::Combiner;
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
 use crate::compiled::tree::Tree;
 use crate::windowing::partial::{Event, Partial, PartialBatchBuilder, decode_partial};
 use rule::{Contenders, Rule};
@@ -85,14 +84,14 @@ struct Candidate<'a> {
     contest: Option<(usize, f64, u64)>,
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Lets flushes drop the events that cannot win a deduplication, with a cache of so many bytes,
     /// and 128 MiB at most. This needs `metadata.version` 33.
     pub fn deduplicate(&mut self, bytes_max: usize) {
         let state = &mut self.deduplication;
         state.bytes_max = bytes_max.min(TABLE_BYTES_MAX);
-        if let Some(tree) = self.job.tree().filter(|_| state.tables.is_empty()) {
-            let stages = self.job.stages().map(|it| &**it);
+        if let Some(tree) = self.job.tree.as_ref().filter(|_| state.tables.is_empty()) {
+            let stages = self.job.stages.as_ref().map(|it| &**it);
             state.tables.extend(tree.scans.iter().map(|scan| {
                 Some(Table {
                     rule: Rule::of(tree, stages, scan)?,
@@ -107,7 +106,7 @@ impl<J: Job> Combiner<J> {
     pub(super) fn drop_duplicates(&mut self, now_ms: i64) {
         let (is_sole, state) = (self.is_sole(), &mut self.deduplication);
         let has_rules = state.tables.iter().any(Option::is_some);
-        let Some(tree) = self.job.tree().filter(|_| has_rules) else {
+        let Some(tree) = self.job.tree.as_ref().filter(|_| has_rules) else {
             return;
         };
         // Merge refuses a marked batch that follows the covers of another combiner.

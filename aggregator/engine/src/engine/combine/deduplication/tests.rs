@@ -66,8 +66,8 @@ fn jobs() -> Vec<(String, bool)> {
 /// A job over two source partitions.
 struct Rig {
     plan: Arc<Plan>,
-    combiner: Combiner<Plan>,
-    mergers: Vec<Merger<Plan>>,
+    combiner: Combiner,
+    mergers: Vec<Merger>,
     /// `None` if combine does not deduplicate.
     bytes_max: Option<usize>,
     log: Vec<(i32, Bytes)>,
@@ -96,7 +96,7 @@ impl Rig {
     }
 
     /// A new combiner that has read all records which merge lacks.
-    fn successor(&self, combiner_id: i32) -> Combiner<Plan> {
+    fn successor(&self, combiner_id: i32) -> Combiner {
         let config = CombinerConfig {
             combiner_id,
             empty_cover_interval_ms: 0,

@@ -9,15 +9,13 @@ use std::sync::Arc;
 
 use super::may_meet_closed_session;
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
-use crate::compiled::plan::Plan;
 use crate::engine::combine::digest::{Digest, Digester};
 use crate::engine::combine::{CombineError, Combiner};
 use crate::windowing::watermark::WATERMARK_MIN;
 
 /// Makes a [`DigestAhead`].
 pub struct DigesterAhead {
-    digester: Digester<Plan>,
+    digester: Digester,
     partition: i32,
     from_offset: Option<i64>,
     extent: Extent,
@@ -47,7 +45,7 @@ impl DigesterAhead {
     pub fn read<T>(
         &mut self,
         offset: i64,
-        read: impl FnOnce(&mut Combiner<Plan>) -> Result<T, CombineError>,
+        read: impl FnOnce(&mut Combiner) -> Result<T, CombineError>,
     ) -> Result<T, CombineError> {
         let (partition, extent) = (self.partition, &mut self.extent);
         self.from_offset.get_or_insert(offset);
@@ -91,16 +89,16 @@ impl DigestAhead {
     }
 }
 
-impl Combiner<Plan> {
+impl Combiner {
     /// False if the events or rows of a record depend on the records before it.
     pub fn may_digest_ahead(&self, partition: i32) -> bool {
         let (plan, input) = (&*self.job, split_source(partition).0);
         let time = plan.inputs().get(input).and_then(|(_, time)| *time);
-        let scan = plan.tree().and_then(|tree| tree.scans.get(input));
+        let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
         self.may_delegate(partition)
             && plan.lookup_depth(partition) == 0
             && plan.rules.is_none()
-            && !plan.has_periodic_watermarks()
+            && !plan.has_periodic_watermarks
             && time.is_some_and(|time| !time.follows_clock())
             && scan.is_some_and(|scan| !scan.is_changelog())
     }
@@ -108,7 +106,11 @@ impl Combiner<Plan> {
     /// True if the records of a partition are pre-aggregated, and not sent as events.
     pub fn pre_aggregates(&self, partition: i32) -> bool {
         let input = split_source(partition).0;
-        let way = self.job.tree().and_then(|tree| tree.broadcast(input));
+        let way = self
+            .job
+            .tree
+            .as_ref()
+            .and_then(|tree| tree.broadcast(input));
         let is_joined = way.is_some_and(|way| way.partials.is_some());
         self.job.folding(input).is_some() || is_joined && self.does_lookups()
     }

@@ -3,7 +3,7 @@
 //! The pending rows then save nothing. After a while they are tried again.
 
 use super::Fold;
-use crate::compiled::plan::{Plan, Readings};
+use crate::compiled::plan::Readings;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::cell::Cell;
 use crate::windowing::accumulator::summary::Summary;
@@ -24,12 +24,12 @@ pub(in crate::engine::combine) fn records_to_bypass(rows: usize, records: u64) -
     }
 }
 
-impl Combiner<Plan> {
+impl Combiner {
     /// Takes those records out of a run whose values fit summaries, and encodes their rows.
     #[inline(never)]
     pub(super) fn bypass(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         readings: &Readings<'_>,
         records: &mut Vec<(u32, u32)>,
         group: &mut Vec<u8>,

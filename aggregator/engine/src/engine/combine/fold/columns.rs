@@ -10,9 +10,8 @@ use std::sync::Arc;
 use super::known_rows::ROOT;
 use super::{EVENT_TIMES, Fold, may_meet_closed_session};
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
 use crate::compiled::observed::Sample;
-use crate::compiled::plan::{Folding, Plan, Readings};
+use crate::compiled::plan::{Folding, Readings};
 use crate::engine::combine::pending::RowIndex;
 use crate::engine::combine::{Added, CombineError, Combiner};
 use crate::formats::decode::cell::{Cell, TEXT_BYTES_MAX};
@@ -35,7 +34,7 @@ struct Run {
     group: Vec<u8>,
 }
 
-impl Fold<Plan> {
+impl Fold {
     /// Notes the disorder of a run in one pane. Only a pane that is over can make records late.
     #[inline]
     fn measure(&mut self, readings: &Readings<'_>, run: Range<usize>, pane: &Pane, latest: i64) {
@@ -51,7 +50,7 @@ impl Fold<Plan> {
     }
 }
 
-impl Combiner<Plan> {
+impl Combiner {
     /// Like [`Combiner::add_batch`], for all batches before [`Columns::rest`]. `places` is what
     /// [`crate::formats::decode::columns::Wanted::columns_of`] gives for this input of the job.
     pub fn add_columns(
@@ -111,7 +110,7 @@ impl Combiner<Plan> {
 
     fn add_blocks(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         folding: &Folding<'_>,
         columns: &Columns,
         places: &[usize],
@@ -141,8 +140,8 @@ impl Combiner<Plan> {
                     continue;
                 }
                 let record = record_at(start + at);
-                let scratch = scratch
-                    .get_or_insert_with(|| Plan::next_scratch(std::mem::take(&mut self.scratch)));
+                let scratch =
+                    scratch.get_or_insert_with(|| std::mem::take(&mut self.scratch).reuse());
                 run.group.clear();
                 self.add_record(fold, &record, scratch, &mut run.group);
                 if self.missing_schema.is_some() {
@@ -154,7 +153,7 @@ impl Combiner<Plan> {
             }
         }
         if let Some(scratch) = scratch {
-            self.scratch = Plan::next_scratch(scratch);
+            self.scratch = scratch.reuse();
         }
         is_complete
     }
@@ -162,7 +161,7 @@ impl Combiner<Plan> {
     /// Folds the usual records from `from` on, and returns their number.
     fn add_usual(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         readings: &mut Readings<'_>,
         from: usize,
         run: &mut Run,
@@ -206,7 +205,7 @@ impl Combiner<Plan> {
     #[inline(never)]
     fn find_panes(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         readings: &mut Readings<'_>,
         mut records: Range<usize>,
         run: &mut Run,
@@ -284,7 +283,7 @@ impl Combiner<Plan> {
 
     /// Goes from the nodes of panes to rows.
     #[inline(never)]
-    fn find_rows(&mut self, fold: &mut Fold<Plan>, readings: &Readings<'_>, run: &mut Run) {
+    fn find_rows(&mut self, fold: &mut Fold, readings: &Readings<'_>, run: &mut Run) {
         let (Run { records, group }, heaps) = (run, &readings.block.heaps);
         if !self.known_rows.is_of_use(records.len()) {
             for (at, node) in records {
@@ -313,7 +312,7 @@ impl Combiner<Plan> {
     #[inline(never)]
     fn row_by_bytes(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         readings: &Readings<'_>,
         at: usize,
         group: &mut Vec<u8>,
@@ -332,7 +331,7 @@ impl Combiner<Plan> {
     /// Does for sessions what `find_panes` and `find_rows` do.
     fn find_sessions(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         sessions: &SessionWindows,
         readings: &mut Readings<'_>,
         records: Range<usize>,
@@ -474,7 +473,7 @@ impl Run {
     }
 }
 
-impl Fold<Plan> {
+impl Fold {
     pub(super) fn usual_times(&self) -> Range<i64> {
         self.times.start.max(EVENT_TIMES.start)
             ..self.times.end.min(EVENT_TIMES.end).min(self.latest_ms)

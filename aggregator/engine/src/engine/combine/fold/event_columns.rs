@@ -6,9 +6,7 @@ use std::sync::Arc;
 use super::Fold;
 use super::columns::BLOCK_RECORDS;
 use crate::compiled::flow::{Events, split_source};
-use crate::compiled::job::Job;
 use crate::compiled::observed::Sample;
-use crate::compiled::plan::Plan;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::columns::{Columns, Head, Outcome};
 use crate::formats::decode::reading::Reading;
@@ -17,11 +15,11 @@ use crate::windowing::accumulator::Position;
 /// So many records are checked together. Each has a bit in a `u64`.
 const STRIDE: usize = if cfg!(test) { 4 } else { 64 };
 
-impl Combiner<Plan> {
+impl Combiner {
     /// Returns false if the combiner had to stop before the end.
     pub(super) fn add_event_blocks(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         columns: &Columns,
         places: &[usize],
     ) -> bool {
@@ -29,7 +27,7 @@ impl Combiner<Plan> {
         let (input, _) = split_source(fold.source_partition);
         let unread = columns.positions(fold.next_offset..fold.end_offset);
         let (mut record_at, mut key_at) = (columns.cursor(), columns.keys());
-        let mut scratch = Plan::next_scratch(std::mem::take(&mut self.scratch));
+        let mut scratch = std::mem::take(&mut self.scratch).reuse();
         let (waits, mut out) = (fold.waits(), Vec::new());
         let way = (plan.tree.as_deref()).and_then(|tree| Some((tree, tree.broadcast(input)?)));
         let way = way.filter(|(_, way)| way.partials.is_some());
@@ -94,11 +92,11 @@ impl Combiner<Plan> {
             }
             (self.counters.observed).note_columns(input, &events.block.fields, noted.min(at)..at);
             if at < events.block.heads.len() {
-                self.scratch = Plan::next_scratch(scratch);
+                self.scratch = scratch.reuse();
                 return false;
             }
         }
-        self.scratch = Plan::next_scratch(scratch);
+        self.scratch = scratch.reuse();
         true
     }
 
@@ -107,7 +105,7 @@ impl Combiner<Plan> {
     #[inline]
     fn add_stride<'c>(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         events: &mut Events<'c>,
         from: usize,
         out: &mut Vec<u8>,
@@ -180,7 +178,7 @@ impl Combiner<Plan> {
     #[inline]
     fn add_if_usual(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         &Head {
             offset, timestamp, ..
         }: &Head,

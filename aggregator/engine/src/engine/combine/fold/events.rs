@@ -6,20 +6,19 @@ use streamgauge_protocol::batch::RecordRef;
 use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, source_record};
-use crate::compiled::job::Job;
 use crate::engine::combine::{Combiner, DELTA_SAVED_BYTES};
 use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, PartialBatchBuilder, SourceRecord, Straggler};
 use crate::windowing::watermark::SourceWatermark;
 
-impl<J: Job> Fold<J> {
+impl Fold {
     /// True if merge holds the partition's events back for the watermark, so that they can be late.
     pub(super) fn waits(&self) -> bool {
         let (job, source) = (&self.job, self.source_partition);
-        match job.tree() {
+        match job.tree.as_ref() {
             Some(tree) => tree.waits(source),
-            None => !job.is_table(source) && job.flow().is_some(),
+            None => !job.is_table(source) && job.flow.is_some(),
         }
     }
 
@@ -27,7 +26,7 @@ impl<J: Job> Fold<J> {
     /// Only a route by offset gets the offset, since partials and joined events have none.
     #[inline]
     pub(super) fn routed(&self, offset: Option<i64>, row: &[u8]) -> Option<i32> {
-        let stages = self.job.stages()?;
+        let stages = self.job.stages.as_ref()?;
         let route = stages.route_of(self.source_partition)?;
         let mut position = Position {
             partition: self.source_partition,
@@ -40,11 +39,11 @@ impl<J: Job> Fold<J> {
     }
 }
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     #[inline]
     pub(super) fn partition_of_event(
         &self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         offset: Option<i64>,
         key: &[u8],
         payload: &[u8],
@@ -57,7 +56,7 @@ impl<J: Job> Combiner<J> {
             return partition;
         }
         let (source, text) = (fold.source_partition, &mut fold.key);
-        let of_joins = match (fold.job.tree(), fold.job.flow()) {
+        let of_joins = match (fold.job.tree.as_ref(), fold.job.flow.as_ref()) {
             (Some(tree), _) => tree.shuffle_key(source, payload, text),
             (_, flow) => {
                 flow.and_then(|it| it.shuffle_key.as_ref()?.of_event(source, payload, text))
@@ -72,7 +71,7 @@ impl<J: Job> Combiner<J> {
     #[inline(never)]
     pub(super) fn add_event(
         &mut self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         record: &RecordRef<'_>,
         event_time: i64,
         key: &[u8],
@@ -81,7 +80,8 @@ impl<J: Job> Combiner<J> {
         let is_table = fold.job.is_table(fold.source_partition);
         let lacks_time = fold
             .job
-            .tree()
+            .tree
+            .as_ref()
             .is_some_and(|it| it.lacks_time(fold.source_partition, payload));
         let waits = fold.waits() && !lacks_time;
         // Such a row is due next, so its result is in order and belongs to the current version.
@@ -111,7 +111,7 @@ impl<J: Job> Combiner<J> {
                 fold.meter.count(event_time);
             }
         } else if !is_ahead
-            && let Some(tree) = fold.job.tree()
+            && let Some(tree) = fold.job.tree.as_ref()
             && tree.moves_table_watermark(fold.source_partition, payload)
         {
             let versions = fold.versions.get_or_insert(SourceWatermark::NEW);
@@ -157,7 +157,7 @@ impl<J: Job> Combiner<J> {
     #[allow(clippy::too_many_arguments)]
     pub(super) fn send_event(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         partition: i32,
         watermark: i64,
@@ -189,7 +189,7 @@ impl<J: Job> Combiner<J> {
     /// applies it after the stragglers before it.
     pub(super) fn send_in_turn(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         partition: i32,
         watermark: i64,
@@ -231,7 +231,7 @@ impl<J: Job> Combiner<J> {
     #[inline]
     pub(super) fn send_on_time(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         partition: i32,
         position: Position,
         payload: &[u8],

@@ -3,7 +3,6 @@
 use super::Fold;
 use super::known_rows::ROOT;
 use crate::compiled::flow::Events;
-use crate::compiled::plan::Plan;
 use crate::compiled::tree::Broadcast;
 use crate::engine::combine::Combiner;
 use crate::engine::combine::broadcast::Joined;
@@ -13,11 +12,11 @@ use crate::formats::decode::columns::Outcome;
 use crate::windowing::partial::RowTime;
 use crate::windowing::window::{Pane, WindowAssigner};
 
-impl Combiner<Plan> {
+impl Combiner {
     /// Folds the records from `from` on that are decided and on time, and returns their number.
     pub(super) fn add_joined(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         way: &Broadcast,
         (events, joined): (&Events<'_>, &mut Joined<'_>),
         from: usize,
@@ -61,7 +60,7 @@ impl Combiner<Plan> {
     #[inline(never)]
     fn pass_joined(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         (events, joined): (&Events<'_>, &Joined<'_>),
         range: std::ops::Range<usize>,
         records: &mut Vec<(u32, u32)>,
@@ -103,7 +102,7 @@ impl Combiner<Plan> {
     /// Finds the internal partitions that the table does not know yet.
     fn route_joined(
         &mut self,
-        fold: &mut Fold<Plan>,
+        fold: &mut Fold,
         way: &Broadcast,
         (events, joined): (&Events<'_>, &mut Joined<'_>),
         records: &[(u32, u32)],

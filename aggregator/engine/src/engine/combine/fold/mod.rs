@@ -25,7 +25,7 @@ use super::counters::count_bad;
 use super::lost_groups::{Lost, sender_of};
 use super::pending::RowIndex;
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
+use crate::compiled::plan::{Plan, Scratch};
 use crate::formats::decode::columns::{SMALL_RECORD_BYTES, is_large};
 use crate::formats::decode::reading::Reading;
 use crate::types::bounds::{HEADER_BYTES, ROW_BYTES_MAX};
@@ -39,8 +39,8 @@ use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN};
 use crate::windowing::window::{Pane, SessionWindows, WindowAssigner};
 
 /// Values that stay the same over the records of a batch, or that are kept in registers meanwhile.
-struct Fold<J> {
-    job: Arc<J>,
+struct Fold {
+    job: Arc<Plan>,
     assigner: WindowAssigner,
     /// The pane of the last record that had one, unless the windows are sessions. The next record
     /// mostly has the same.
@@ -54,9 +54,9 @@ struct Fold<J> {
     /// Later event times move the watermark only as this one does.
     observed_ms_max: i64,
     always_whole: bool,
-    /// See [`Job::latest`].
+    /// See [`Plan::latest`].
     takes_upserts: bool,
-    /// See [`Job::may_split`].
+    /// See [`Plan::may_split`].
     may_split: bool,
     /// See [`Combiner::joins_events`].
     joins_events: bool,
@@ -88,7 +88,7 @@ struct Fold<J> {
 /// A time this close to the newest event time is neither a straggler's nor a replay's.
 const NEAR_MS_MAX: u64 = 60_000;
 
-impl<J> Fold<J> {
+impl Fold {
     /// Call this after the record has moved the newest event time.
     #[inline]
     fn note_skew(&mut self, event_time: i64, timestamp: i64) {
@@ -140,14 +140,14 @@ enum Judgement {
     },
 }
 
-impl<J: Job> Combiner<J> {
-    fn begin_fold(&mut self, source_partition: i32, now_ms: i64) -> Option<Fold<J>> {
+impl Combiner {
+    fn begin_fold(&mut self, source_partition: i32, now_ms: i64) -> Option<Fold> {
         let others = self
             .sources
             .iter()
             .filter(|(partition, _)| **partition != source_partition)
             .map(|(_, source)| source.watermark_max());
-        let others = match self.job.has_periodic_watermarks() {
+        let others = match self.job.has_periodic_watermarks {
             true => WATERMARK_MIN,
             false => others.min().unwrap_or(i64::MAX),
         };
@@ -156,7 +156,8 @@ impl<J: Job> Combiner<J> {
         self.settle();
         let job = self.job.clone();
         let (assigner, times) = match job
-            .tree()
+            .tree
+            .as_ref()
             .and_then(|it| it.tagged_partials(source_partition))
         {
             None => (
@@ -185,7 +186,7 @@ impl<J: Job> Combiner<J> {
         self.missing_schema = None;
         // A watermark stands for the records that were read elsewhere, or before a restart.
         let reached_ms = (source.state.watermark.max(self.watermark))
-            .saturating_add(self.job.max_out_of_orderness_ms())
+            .saturating_add(self.job.max_out_of_orderness_ms)
             .saturating_add(1);
         Some(Fold {
             meter: DisorderMeter {
@@ -203,17 +204,21 @@ impl<J: Job> Combiner<J> {
             },
             assigner,
             source_partition,
-            bound_ms: self.job.max_out_of_orderness_ms().max(source.disorder_ms),
-            latest_ms: now_ms.saturating_add(self.job.max_ahead_ms()),
+            bound_ms: self.job.max_out_of_orderness_ms.max(source.disorder_ms),
+            latest_ms: now_ms.saturating_add(self.job.max_ahead_ms),
             observed_ms_max: match self.job.caps_watermark_at_clock() {
                 true => now_ms,
                 false => i64::MAX,
             },
             always_whole: source.unconfirmed && !sole,
-            takes_upserts: self.job.latest().is_some(),
+            takes_upserts: self.job.latest.is_some(),
             may_split: self.job.may_split(source_partition),
             joins_events: self.joins_events(source_partition),
-            has_deltas: self.job.tree().is_some_and(|tree| !tree.has_legacy_planner),
+            has_deltas: self
+                .job
+                .tree
+                .as_ref()
+                .is_some_and(|tree| !tree.has_legacy_planner),
             covered_max: source.covered_max,
             others: others.min(source.ceiling()),
             state: SourceWatermark {
@@ -241,8 +246,8 @@ impl<J: Job> Combiner<J> {
             return Ok(true);
         };
         let mut group = Vec::new();
-        let mut scratch = J::next_scratch(std::mem::take(&mut self.scratch));
-        J::begin_batch(&mut scratch, records.as_bytes());
+        let mut scratch = std::mem::take(&mut self.scratch).reuse();
+        scratch.begin_batch(records.as_bytes());
         let mut outcome = Ok(true);
         self.sample(&fold, records, now_ms);
         for record in records.iter() {
@@ -268,7 +273,7 @@ impl<J: Job> Combiner<J> {
             }
             self.pass(&mut fold, record.offset);
         }
-        self.scratch = J::next_scratch(scratch);
+        self.scratch = scratch.reuse();
         self.note_results(source_partition, records, fold.next_offset);
         self.end_fold(&fold, now_ms);
         outcome
@@ -279,7 +284,7 @@ impl<J: Job> Combiner<J> {
         let Some(mut fold) = self.begin_fold(source_partition, now_ms) else {
             return;
         };
-        let scratch = J::next_scratch(std::mem::take(&mut self.scratch));
+        let scratch = std::mem::take(&mut self.scratch).reuse();
         for record in piece.iter().map_while(Result::ok) {
             if !(fold.next_offset..fold.end_offset).contains(&record.offset) {
                 continue;
@@ -295,11 +300,11 @@ impl<J: Job> Combiner<J> {
             }
             self.pass(&mut fold, record.offset);
         }
-        self.scratch = J::next_scratch(scratch);
+        self.scratch = scratch.reuse();
         self.end_fold(&fold, now_ms);
     }
 
-    fn sample(&mut self, fold: &Fold<J>, records: &BatchRecords, now_ms: i64) {
+    fn sample(&mut self, fold: &Fold, records: &BatchRecords, now_ms: i64) {
         let unread = records
             .iter()
             .map_while(Result::ok)
@@ -311,14 +316,14 @@ impl<J: Job> Combiner<J> {
 
     /// Moves past a record that has been folded.
     #[inline]
-    fn pass(&mut self, fold: &mut Fold<J>, offset: i64) {
+    fn pass(&mut self, fold: &mut Fold, offset: i64) {
         fold.next_offset = offset + 1;
         if offset < fold.covered_max {
             self.count_covered(fold.source_partition, offset);
         }
     }
 
-    fn end_fold(&mut self, fold: &Fold<J>, now_ms: i64) {
+    fn end_fold(&mut self, fold: &Fold, now_ms: i64) {
         if fold.joins_events {
             self.send_deferred();
         }
@@ -349,9 +354,9 @@ impl<J: Job> Combiner<J> {
     #[inline]
     fn add_record<'a>(
         &mut self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         record: &RecordRef<'a>,
-        scratch: &mut J::Scratch<'a>,
+        scratch: &mut Scratch<'a>,
         group: &mut Vec<u8>,
     ) {
         if !(fold.may_split && self.add_if_split(fold, record, scratch, group)) {
@@ -364,9 +369,9 @@ impl<J: Job> Combiner<J> {
     #[inline]
     fn read<'a>(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'a>,
-        scratch: &mut J::Scratch<'a>,
+        scratch: &mut Scratch<'a>,
         group: &mut Vec<u8>,
     ) -> Reading {
         let earliest_ms = fold.state.watermark.saturating_add(1);
@@ -382,10 +387,10 @@ impl<J: Job> Combiner<J> {
     #[inline]
     fn add_reading(
         &mut self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         record: &RecordRef<'_>,
         reading: Reading,
-        scratch: &J::Scratch<'_>,
+        scratch: &Scratch<'_>,
         group: &[u8],
     ) {
         let timed = match reading {
@@ -406,10 +411,10 @@ impl<J: Job> Combiner<J> {
     #[inline]
     fn fold_reading(
         &mut self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         record: &RecordRef<'_>,
         reading: Reading,
-        scratch: &J::Scratch<'_>,
+        scratch: &Scratch<'_>,
         group: &[u8],
     ) {
         self.counters.records_in += 1;
@@ -536,9 +541,13 @@ impl<J: Job> Combiner<J> {
     /// True if the record is in an earlier version's windows, and may be the last reading before
     /// those of this one. Merge writes no result of it.
     #[cold]
-    fn is_earlier_reading(&self, fold: &Fold<J>, record: &RecordRef<'_>, event_time: i64) -> bool {
+    fn is_earlier_reading(&self, fold: &Fold, record: &RecordRef<'_>, event_time: i64) -> bool {
         event_time < fold.times.start
-            && fold.job.tree().is_some_and(|tree| tree.look_back_ms() > 0)
+            && fold
+                .job
+                .tree
+                .as_ref()
+                .is_some_and(|tree| tree.look_back_ms() > 0)
             && !(self.scope).answers_for_late(event_time, fold.source_partition, record.offset)
     }
 
@@ -546,9 +555,9 @@ impl<J: Job> Combiner<J> {
     #[cold]
     fn add_of_another_version(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
-        scratch: &J::Scratch<'_>,
+        scratch: &Scratch<'_>,
         event_time: i64,
         group: &[u8],
     ) {
@@ -574,7 +583,7 @@ impl<J: Job> Combiner<J> {
 
     /// Moves the watermarks by a record's event time.
     #[inline]
-    fn observe(&mut self, fold: &mut Fold<J>, event_time: i64) {
+    fn observe(&mut self, fold: &mut Fold, event_time: i64) {
         fold.state
             .observe(event_time.min(fold.observed_ms_max), fold.bound_ms);
         fold.is_active = true;
@@ -585,7 +594,7 @@ impl<J: Job> Combiner<J> {
     #[inline(always)]
     fn row(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         offset: i64,
         pane: &Pane,
         time: RowTime,
@@ -615,7 +624,7 @@ impl<J: Job> Combiner<J> {
 
     /// `None` if merge has the record already.
     #[inline]
-    fn unless_covered(&self, fold: &Fold<J>, offset: i64, row: RowIndex) -> Option<RowIndex> {
+    fn unless_covered(&self, fold: &Fold, offset: i64, row: RowIndex) -> Option<RowIndex> {
         let is_covered = offset < fold.covered_max
             && self.is_covered(fold, offset, self.pending.internal_partition(row));
         (!is_covered).then_some(row)
@@ -623,7 +632,7 @@ impl<J: Job> Combiner<J> {
 
     /// Decides how a record goes to merge whose first window was over, as far as the greatest
     /// watermark of all internal partitions tells.
-    fn judge(&self, fold: &Fold<J>, watermark: i64, pane: &Pane, group: &[u8]) -> Judgement {
+    fn judge(&self, fold: &Fold, watermark: i64, pane: &Pane, group: &[u8]) -> Judgement {
         let partition = self.partition_of_group(fold, group);
         let internal = self.internals.get(partition as usize);
         let judged_at = internal.map_or(watermark, |internal| watermark.max(internal.watermark));
@@ -644,7 +653,7 @@ impl<J: Job> Combiner<J> {
         // The watermark at which the last of these windows closed stands for all up to now. So
         // records that missed the same windows share a row.
         Judgement::Row(closed.map_or(RowTime::First, |window| {
-            let lateness = fold.job.allowed_lateness_ms();
+            let lateness = fold.job.allowed_lateness_ms;
             RowTime::At(window.max_timestamp().saturating_add(lateness))
         }))
     }
@@ -653,9 +662,9 @@ impl<J: Job> Combiner<J> {
     #[allow(clippy::too_many_arguments)]
     fn add_late_candidate(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
-        scratch: &J::Scratch<'_>,
+        scratch: &Scratch<'_>,
         judged_at: i64,
         event_time: i64,
         pane: &Pane,
@@ -697,7 +706,7 @@ impl<J: Job> Combiner<J> {
     #[cold]
     fn add_from_the_future(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         wanted: bool,
         group: &[u8],
@@ -716,7 +725,7 @@ impl<J: Job> Combiner<J> {
         );
     }
 
-    fn partition_of_group(&self, fold: &Fold<J>, group: &[u8]) -> i32 {
+    fn partition_of_group(&self, fold: &Fold, group: &[u8]) -> i32 {
         if self.config.internal_partition_count == 1 {
             return 0;
         }
@@ -730,7 +739,7 @@ impl<J: Job> Combiner<J> {
     }
 
     /// The internal partition for records without a group.
-    fn partition_of_source(&self, fold: &Fold<J>) -> i32 {
+    fn partition_of_source(&self, fold: &Fold) -> i32 {
         self.dead_letter_partition(fold.source_partition)
     }
 
@@ -741,7 +750,7 @@ impl<J: Job> Combiner<J> {
 
     fn add_dead_letter(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         partition: i32,
         reason: Cow<'static, str>,
@@ -752,7 +761,7 @@ impl<J: Job> Combiner<J> {
     /// Takes a record with its event time and its group, as far as these are known.
     fn add_unreadable(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         partition: i32,
         reason: Cow<'static, str>,
@@ -803,7 +812,7 @@ impl<J: Job> Combiner<J> {
     }
 
     #[cold]
-    fn is_covered(&self, fold: &Fold<J>, offset: i64, internal_partition: i32) -> bool {
+    fn is_covered(&self, fold: &Fold, offset: i64, internal_partition: i32) -> bool {
         let internal = self.internals.get(internal_partition as usize);
         let cover = internal.and_then(|internal| internal.sent.get(&fold.source_partition));
         cover.is_some_and(|cover| offset < cover.to_offset)
@@ -811,11 +820,7 @@ impl<J: Job> Combiner<J> {
 }
 
 /// The accumulators of the record that was last read into `scratch`, alone.
-fn accumulators_of<J: Job>(
-    job: &J,
-    layout: &RowLayout,
-    scratch: &J::Scratch<'_>,
-) -> Vec<Accumulator> {
+fn accumulators_of(job: &Plan, layout: &RowLayout, scratch: &Scratch<'_>) -> Vec<Accumulator> {
     let functions = layout.places().iter().map(|(function, _)| *function);
     let mut accumulators: Vec<_> = functions.map(Accumulator::new).collect();
     job.add(scratch, &mut accumulators);

@@ -6,7 +6,7 @@
 use streamgauge_protocol::batch::RecordRef;
 
 use super::Fold;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Scratch;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::reading::{Reading, Split};
 use crate::types::bounds::SPLIT_BYTES_MAX;
@@ -15,14 +15,14 @@ use crate::windowing::watermark::WATERMARK_MIN;
 const TOO_LARGE: &str = "the rows of the record are larger than 32 MiB together, so the remaining \
                          ones were skipped; send fewer rows per record";
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Returns false, and does nothing, if the record is a single row.
     #[inline(never)]
     pub(super) fn add_if_split<'a>(
         &mut self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         record: &RecordRef<'a>,
-        scratch: &mut J::Scratch<'a>,
+        scratch: &mut Scratch<'a>,
         group: &mut Vec<u8>,
     ) -> bool {
         let (split, keys) = fold.job.split_with_keys(fold.source_partition, record);
@@ -36,7 +36,7 @@ impl<J: Job> Combiner<J> {
                 return true;
             }
             Split::Rows(values) => {
-                let mut own = J::next_scratch(std::mem::take(scratch));
+                let mut own = std::mem::take(scratch).reuse();
                 // Senders do not sort their batches, so no row makes another of its record late.
                 let others = std::mem::replace(&mut fold.others, WATERMARK_MIN);
                 let mut bytes = 0;
@@ -66,7 +66,7 @@ impl<J: Job> Combiner<J> {
                 if fold.is_active {
                     self.watermark = self.watermark.max(fold.state.watermark.min(others));
                 }
-                *scratch = J::next_scratch(own);
+                *scratch = own.reuse();
                 return true;
             }
         };

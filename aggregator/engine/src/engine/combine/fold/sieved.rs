@@ -1,13 +1,11 @@
 //! Reads only the candidates of an ad hoc top-N, and counts the other records.
 
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
 use crate::compiled::observed::Sample;
-use crate::compiled::plan::Plan;
 use crate::engine::combine::{CombineError, Combiner};
 use crate::formats::decode::columns::{Columns, Outcome};
 
-impl Combiner<Plan> {
+impl Combiner {
     /// Like [`Combiner::add_columns`], with an outcome for each record. Only undecided ones are
     /// read, and move the watermark. Returns false if the combiner had to stop before the end.
     pub(crate) fn add_sieved(
@@ -29,7 +27,7 @@ impl Combiner<Plan> {
         self.counters.observed.leave_unclear(input, &mut block);
         let sample_at = |at| Sample::of(source, &columns.cursor()(at));
         (self.counters.observed.exemplars).classify_block(input, &block, sample_at);
-        let mut scratch = Plan::next_scratch(std::mem::take(&mut self.scratch));
+        let mut scratch = std::mem::take(&mut self.scratch).reuse();
         let (mut record_at, mut event) = (columns.cursor(), Vec::new());
         let mut at = columns.positions(fold.next_offset..i64::MAX).start;
         while at < outcomes.len() && !self.is_full() {
@@ -54,7 +52,7 @@ impl Combiner<Plan> {
             at += decided.max(1);
             fold.next_offset = block.heads[at - 1].offset + 1;
         }
-        self.scratch = Plan::next_scratch(scratch);
+        self.scratch = scratch.reuse();
         self.end_fold(&fold, now_ms);
         Ok(at == outcomes.len())
     }

@@ -5,25 +5,24 @@ use std::collections::BTreeMap;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::Fold;
-use crate::compiled::job::Job;
 use crate::engine::combine::Combiner;
 
 /// For each source partition: whether all partitions have heard of a gap in it, and the earliest
 /// substitute time that they have heard of.
 pub(in crate::engine::combine) type Announced = BTreeMap<i32, (bool, i64)>;
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     /// Sends each change of an event to the partition of its row. Returns false, and sends nothing,
     /// unless the source is a sharded table of change events.
     #[inline]
     pub(super) fn send_changes(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         (event_time, event): (i64, &[u8]),
     ) -> bool {
         let (source, watermark) = (fold.source_partition, self.watermark);
-        let route = fold.job.stages().and_then(|it| it.route_of(source));
+        let route = fold.job.stages.as_ref().and_then(|it| it.route_of(source));
         let Some(changes) = route.and_then(|it| it.split(event)) else {
             return false;
         };
@@ -38,13 +37,13 @@ impl<J: Job> Combiner<J> {
     /// `owner` is the partition that gets the event itself.
     pub(super) fn send_notices(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         owner: i32,
         (event_time, event): (i64, &[u8]),
     ) {
         let source = fold.source_partition;
-        let route = fold.job.stages().and_then(|it| it.route_of(source));
+        let route = fold.job.stages.as_ref().and_then(|it| it.route_of(source));
         let Some((route, notice)) = route.and_then(|it| Some((it, it.notice(event)?))) else {
             return;
         };

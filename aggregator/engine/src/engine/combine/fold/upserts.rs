@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, accumulators_of};
-use crate::compiled::job::Job;
+use crate::compiled::plan::Scratch;
 use crate::engine::combine::Combiner;
 use crate::formats::decode::reading::Reading;
 use crate::types::codec::put_bytes;
@@ -21,24 +21,29 @@ use crate::windowing::accumulator::encode_all;
 use crate::windowing::partial::Upsert;
 use crate::windowing::watermark::UNORDERED;
 
-impl<J: Job> Combiner<J> {
+impl Combiner {
     #[inline(never)]
     pub(super) fn add_upsert(
         &mut self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         record: &RecordRef<'_>,
         reading: Reading,
-        scratch: &J::Scratch<'_>,
+        scratch: &Scratch<'_>,
         group: &[u8],
     ) {
         let job = fold.job.clone();
-        let Some(latest) = job.latest() else { return };
+        let Some(latest) = job.latest.as_ref() else {
+            return;
+        };
         let (source, watermark) = (fold.source_partition, self.watermark);
         // The source's job has checked the times, and its early results lie in the future.
         let is_chained = latest.upserts.lag_ms.is_some();
         let row = self.upserted_row(fold, record, reading, is_chained, scratch, group);
         let has_sessions = fold.sessions.is_some();
-        let partition = match (job.stages().and_then(|it| it.route_of(source)), record.key) {
+        let partition = match (
+            job.stages.as_ref().and_then(|it| it.route_of(source)),
+            record.key,
+        ) {
             _ if has_sessions && matches!(row, Ok(Some(_))) => self.partition_of_group(fold, group),
             (Some(route), Some(key)) => route.partition_of_key(key),
             _ => self.partition_of_source(fold),
@@ -81,7 +86,7 @@ impl<J: Job> Combiner<J> {
     /// upserts after it go as stragglers too, or its row would outlive a later removal.
     fn send_to_sessions(
         &mut self,
-        fold: &Fold<J>,
+        fold: &Fold,
         record: &RecordRef<'_>,
         owner: i32,
         (watermark, time): (i64, i64),
@@ -116,11 +121,11 @@ impl<J: Job> Combiner<J> {
     /// the reason why the record is unreadable.
     fn upserted_row(
         &mut self,
-        fold: &mut Fold<J>,
+        fold: &mut Fold,
         record: &RecordRef<'_>,
         reading: Reading,
         is_chained: bool,
-        scratch: &J::Scratch<'_>,
+        scratch: &Scratch<'_>,
         group: &[u8],
     ) -> Result<Option<(i64, Vec<u8>)>, Cow<'static, str>> {
         let (event_time, row) = match reading {

@@ -7,7 +7,7 @@ const IDLE_TIMEOUT_MS: i64 = 10_000;
 const WAKE_MS: i64 = 60_000;
 
 /// Three idle partitions, of which merge knows that. The watermark is 49.
-fn idle_combiner() -> Combiner<Plan> {
+fn idle_combiner() -> Combiner {
     let job = TextJob {
         idle_timeout_ms: Some(IDLE_TIMEOUT_MS),
         ..TextJob::new(10, 0)
@@ -19,7 +19,7 @@ fn idle_combiner() -> Combiner<Plan> {
     combiner
 }
 
-fn add_at(combiner: &mut Combiner<Plan>, source: i32, times: &[i64], now_ms: i64) {
+fn add_at(combiner: &mut Combiner, source: i32, times: &[i64], now_ms: i64) {
     let values = Vec::from_iter(times.iter().map(|time| format!("{time},a,1")));
     let values = Vec::from_iter(values.iter().map(String::as_str));
     let bytes = batch(combiner.next_offset(source).unwrap(), &values);
@@ -28,14 +28,14 @@ fn add_at(combiner: &mut Combiner<Plan>, source: i32, times: &[i64], now_ms: i64
 }
 
 /// The watermark once all partitions have been found read to their ends.
-fn watermark_at(combiner: &mut Combiner<Plan>, now_ms: i64) -> i64 {
+fn watermark_at(combiner: &mut Combiner, now_ms: i64) -> i64 {
     for source in 0..3 {
         combiner.caught_up(source, now_ms).unwrap();
     }
     combiner.watermark()
 }
 
-fn covers(combiner: &mut Combiner<Plan>, now_ms: i64) -> Vec<String> {
+fn covers(combiner: &mut Combiner, now_ms: i64) -> Vec<String> {
     let mut described = describe(&combiner.flush(now_ms));
     described.retain(|text| text.contains('@'));
     described

@@ -9,18 +9,17 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::due::Due;
 use super::*;
-use crate::compiled::plan::Plan;
 use crate::tests::text_job::{MALFORMED, TextJob, batch, group_name};
 use crate::windowing::accumulator::row::Place;
 use crate::windowing::partial::{LateCandidate, Partial, RowTime, decode_header, decode_partial};
 
 const FIRST_FLUSH_MS: i64 = 1_000_000;
 
-fn combiner(internal_partitions: i32, sources: &[i32]) -> Combiner<Plan> {
+fn combiner(internal_partitions: i32, sources: &[i32]) -> Combiner {
     combiner_of(TextJob::new(10, 0), internal_partitions, sources)
 }
 
-fn combiner_of(job: TextJob, internal_partitions: i32, sources: &[i32]) -> Combiner<Plan> {
+fn combiner_of(job: TextJob, internal_partitions: i32, sources: &[i32]) -> Combiner {
     let mut combiner = Combiner::new(
         job.plan(),
         CombinerConfig::new(internal_partitions, sources.len() as i32),
@@ -31,7 +30,7 @@ fn combiner_of(job: TextJob, internal_partitions: i32, sources: &[i32]) -> Combi
     combiner
 }
 
-fn add(combiner: &mut Combiner<Plan>, source: i32, values: &[&str]) {
+fn add(combiner: &mut Combiner, source: i32, values: &[&str]) {
     let base_offset = combiner.next_offset(source).unwrap();
     let added = combiner
         .add_batch(source, &batch(base_offset, values), 0)

@@ -28,7 +28,7 @@ use super::operator::Due;
 use super::steps::{self, Step};
 use super::{MergeError, Merger, Outputs};
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::compiled::tree::Stages;
 use crate::types::codec::{CodecError, Reader, put_unsigned};
 use crate::windowing::accumulator::Position;
@@ -61,9 +61,10 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub fn new(job: &impl Job, partition: i32) -> Option<Box<Exchange>> {
+    pub fn new(job: &Plan, partition: i32) -> Option<Box<Exchange>> {
         let has_peers = |stages: &Stages| !stages.peers(partition).is_empty();
-        let stages = (job.stages()).filter(|it| it.layout.stages.len() > 1 || has_peers(it))?;
+        let stages =
+            (job.stages.as_ref()).filter(|it| it.layout.stages.len() > 1 || has_peers(it))?;
         let is_first = partition < stages.layout.sources();
         let forward = |node: usize| {
             let start = stages.range_of(node).start;
@@ -187,7 +188,7 @@ impl Exchange {
     }
 }
 
-impl<J: Job> Merger<J> {
+impl Merger {
     /// Takes out what the last portion of work has made for later stages. Call this after each one.
     pub fn take_exchanged(&mut self) -> Vec<ExchangeBatch> {
         (self.exchange.as_mut()).map_or_else(Vec::new, |it| it.outbox.take())
@@ -334,7 +335,7 @@ impl<J: Job> Merger<J> {
         // Combine does not know of the items of peers, so no later batch may ask for their results.
         let mut after_peers = exchange.reached;
         after_peers.ends_batch = true;
-        after_peers.due.and_open = matches!(self.job.emission(), Emission::Every(_));
+        after_peers.due.and_open = matches!(self.job.emission, Emission::Every(_));
         let inbox = &mut exchange.inbox;
         let round = match &mut exchange.turns {
             Some(turns) => turns.next_round(inbox)?,

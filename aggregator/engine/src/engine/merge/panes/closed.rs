@@ -19,7 +19,7 @@ use crate::windowing::window::WindowAssigner;
 #[derive(Debug)]
 pub(super) struct ClosedPanes {
     pub blocks: Blocks,
-    /// See [`crate::compiled::job::Job::keeps_latest_only`].
+    /// See [`crate::compiled::plan::Plan::keeps_latest_only`].
     keeps_latest_only: bool,
     windows: WindowAssigner,
     layout: RowLayout,

@@ -32,7 +32,7 @@ pub(super) struct PaneRules {
     windows: WindowAssigner,
     /// Recent panes by a hash of their start. All groups of a window ask for the same few.
     recent: Box<[Cell<Option<Pane>>; RECENT_PANES]>,
-    /// See [`crate::compiled::job::Job::forget_after_ms`].
+    /// See [`crate::compiled::plan::Plan::forget_after_ms`].
     forget_after_ms: Option<i64>,
     /// The aggregates of a window without records.
     empty: Vec<Accumulator>,

@@ -28,7 +28,7 @@ pub(super) struct ClosedSessions {
     pub blocks: Blocks,
     gap_ms: i64,
     layout: RowLayout,
-    /// See [`crate::compiled::job::Job::keeps_latest_only`].
+    /// See [`crate::compiled::plan::Plan::keeps_latest_only`].
     keeps_latest_only: bool,
 }
 

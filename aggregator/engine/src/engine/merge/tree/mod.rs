@@ -52,8 +52,8 @@ use super::operator::{Added, Due, Operator, Reporter};
 use super::store::{AnyStore, Backing};
 use super::table::Table;
 use crate::compiled::failures::Inaccuracy;
-use crate::compiled::job::Job;
 use crate::compiled::observed::Passage;
+use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind, Loaded, Node, Tree, View};
 use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader};
@@ -104,7 +104,7 @@ pub(super) struct TreeOperator {
     done: usize,
     /// True if the job's `emit` says when continuous aggregates emit.
     is_paced: bool,
-    /// See [`Job::keeps_closed_windows`].
+    /// See [`Plan::keeps_closed_windows`].
     keeps_closed: bool,
     /// One for each node.
     expiries: Vec<Expiry>,
@@ -293,15 +293,15 @@ struct Context<'c> {
 
 impl TreeOperator {
     /// If the job has a layout, this runs the share of one internal partition.
-    pub fn new(tree: &Arc<Tree>, job: &impl Job, partition: i32) -> TreeOperator {
-        let is_paced = matches!(job.emission(), Emission::Every(_));
-        let gather = job.stages().and_then(|stages| stages.gather);
-        let keeps_results = match job.stages() {
+    pub fn new(tree: &Arc<Tree>, job: &Plan, partition: i32) -> TreeOperator {
+        let is_paced = matches!(job.emission, Emission::Every(_));
+        let gather = job.stages.as_ref().and_then(|stages| stages.gather);
+        let keeps_results = match job.stages.as_ref() {
             Some(stages) => stages.orders.keeps_results,
             None => tree.keeps_results(),
         };
         let stage = |(at, node): (usize, &Node)| -> Box<dyn Stage> {
-            if let Some(stages) = job.stages().filter(|it| !it.runs(at, partition)) {
+            if let Some(stages) = job.stages.as_ref().filter(|it| !it.runs(at, partition)) {
                 return Box::new(sender::Sender::new(stages, at, partition));
             }
             if let (Kind::Aggregate(it), false) = (&node.kind, tree.has_legacy_planner)
@@ -340,7 +340,8 @@ impl TreeOperator {
                 Kind::Join(join) => match &join.lookup {
                     Some(lookup) => {
                         let share = job
-                            .stages()
+                            .stages
+                            .as_ref()
                             .and_then(|it| lookup::Share::of(it, at, partition));
                         Box::new(lookup::LookupStage::new(node, join, lookup, share))
                     }
@@ -372,7 +373,7 @@ impl TreeOperator {
         let passage = |at| (!having.contains(&at)).then(Passage::default);
         TreeOperator {
             passages: (0..tree.nodes.len()).map(passage).collect(),
-            bypasses: Bypass::of_nodes(tree, job.stages().map(Arc::as_ref)),
+            bypasses: Bypass::of_nodes(tree, job.stages.as_ref().map(Arc::as_ref)),
             first_time: None,
             tree: Arc::clone(tree),
             expiries: expiries.collect(),
@@ -380,7 +381,7 @@ impl TreeOperator {
             reported_watermark: WATERMARK_MIN,
             stages,
             tables: (0..tree.scans.len())
-                .map(|scan| ChangeTable::new(tree, job.stages(), scan, partition))
+                .map(|scan| ChangeTable::new(tree, job.stages.as_ref(), scan, partition))
                 .collect(),
             reorders: (0..tree.nodes.len())
                 .map(|node| ReorderQueue::new(tree, job, node, partition))

@@ -12,7 +12,7 @@
 use super::changes::{Changes, Head};
 use super::{Functions, INBOX_BYTES, STEP_ROWS};
 use crate::compiled::flow::split_source;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Reorder, Sorting, Tree, column_at, hash_bytes};
 use crate::engine::merge::queue::{Moment, Queue};
 use crate::engine::merge::store::{AnyStore, Cell, Timers, put_time, read_time};
@@ -46,8 +46,8 @@ struct Tied {
 
 impl ReorderQueue {
     /// `None` unless the node reorders its rows, and runs in this internal partition.
-    pub fn new(tree: &Tree, job: &impl Job, node: usize, partition: i32) -> Option<ReorderQueue> {
-        let order = match job.stages() {
+    pub fn new(tree: &Tree, job: &Plan, node: usize, partition: i32) -> Option<ReorderQueue> {
+        let order = match job.stages.as_ref() {
             Some(stages) if !stages.runs(node, partition) => return None,
             Some(stages) => stages.orders.reorder(node)?.clone(),
             None => tree.reorder_without_layout(node)?,
@@ -56,7 +56,10 @@ impl ReorderQueue {
             order,
             rows: Queue::default(),
             released: Changes::default(),
-            has_senders: job.stages().is_some_and(|it| it.places[node].stage > 0),
+            has_senders: job
+                .stages
+                .as_ref()
+                .is_some_and(|it| it.places[node].stage > 0),
             has_whole_round: false,
             encoded: Vec::new(),
         })

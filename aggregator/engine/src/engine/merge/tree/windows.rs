@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::changes::Head;
 use super::{Context, Stage, State, StateMut};
 use crate::compiled::flow::Grouping;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Aggregate, Loaded};
 use crate::engine::merge::fold::Fold;
 use crate::engine::merge::operator::{Added, Operator};
@@ -26,7 +26,7 @@ pub(super) struct WindowStage {
 }
 
 impl WindowStage {
-    pub fn new(aggregate: &Arc<Aggregate>, windows: &WindowAssigner, job: &impl Job) -> Self {
+    pub fn new(aggregate: &Arc<Aggregate>, windows: &WindowAssigner, job: &Plan) -> Self {
         let aggregation = &aggregate.aggregation;
         let functions = &aggregation.functions;
         let layout = RowLayout::new(functions, aggregation.arguments.places());

@@ -74,7 +74,7 @@ impl Rows {
         self.unnests() || self.framing.is_some() || self.is_otlp
     }
 
-    /// See [`crate::compiled::job::Job::split`].
+    /// See [`crate::compiled::plan::Plan::split_with_keys`].
     pub fn split<'a>(&self, record: &RecordRef<'a>) -> (Split<'a>, RowKeys) {
         let (split, keys) = self.split_value(record.value, record.timestamp);
         let Split::Rows(rows) = &split else {

@@ -17,7 +17,6 @@ use super::one_row::OneRow;
 use super::rows::{DELETED, Row, Rows};
 use super::scan::{PartitionScan, Scan};
 use super::spill::{self, Spill};
-use crate::compiled::job::Job;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::health::{self, Warning};
@@ -101,8 +100,8 @@ pub struct Run {
     /// True if combine has folded pieces since its last flush. A digest would overtake their rows.
     has_folded: bool,
     spill: Option<Spill>,
-    combiner: Combiner<Plan>,
-    merger: Merger<Plan>,
+    combiner: Combiner,
+    merger: Merger,
     scan: Scan,
     one_row: OneRow,
     /// The partitions that have been read to the end that they had at the start.

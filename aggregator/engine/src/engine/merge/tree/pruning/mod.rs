@@ -25,7 +25,7 @@ use super::latest::{FIRST, FirstResults, Latest};
 use super::reorder::ReorderQueue;
 use super::rows::RowKeys;
 use super::{Context, INBOX_BYTES, STEP_ROWS, Stage, State, StateMut};
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Aggregate, Kind, Loaded, Local, Losers, Tree};
 use crate::query::logical::WINDOW_COLUMNS;
 use crate::types::codec::{Reader, put_bytes};
@@ -65,7 +65,7 @@ pub(super) struct PruningStage {
 
 impl PruningStage {
     /// `None` unless only filters and projections lie between this node and a top-N.
-    pub fn new(tree: &Arc<Tree>, at: usize, job: &impl Job, partition: i32) -> Option<Self> {
+    pub fn new(tree: &Arc<Tree>, at: usize, job: &Plan, partition: i32) -> Option<Self> {
         let aggregate = tree.windows_below(at)?;
         let (mut calcs, mut top) = (Vec::new(), tree.nodes[at].parent?.node);
         while let Kind::Calc(_) = tree.nodes[top].kind {
@@ -73,7 +73,7 @@ impl PruningStage {
             top = tree.nodes[top].parent?.node;
         }
         // Exchanged rows are numbered, so a replay of an earlier release's log must send them all.
-        let is_ranked_here = job.stages().is_none_or(|stages| {
+        let is_ranked_here = job.stages.as_ref().is_none_or(|stages| {
             calcs.iter().all(|calc| stages.runs(*calc, partition))
                 && (stages.runs(top, partition) || stages.local(top) == Local::Rank)
         });

@@ -17,7 +17,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::changes::Head;
 use super::{Context, Stage, State, StateMut};
 use crate::compiled::flow::failed_in;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Aggregate, Loaded};
 use crate::query::logical::Firing;
 use crate::types::bounds::check_row;
@@ -34,11 +34,11 @@ pub(super) struct RevisedStage {
 
 impl RevisedStage {
     /// `None` unless the aggregation needs its rows.
-    pub fn new(aggregate: &Arc<Aggregate>, job: &impl Job) -> Option<RevisedStage> {
+    pub fn new(aggregate: &Arc<Aggregate>, job: &Plan) -> Option<RevisedStage> {
         let rules = Rules {
             windows: (aggregate.windows.clone()).filter(|_| aggregate.takes_retractions)?,
             functions: aggregate.aggregation.functions.clone(),
-            forget_after_ms: job.forget_after_ms().filter(|_| aggregate.is_root),
+            forget_after_ms: job.forget_after_ms.filter(|_| aggregate.is_root),
         };
         let needs_rows = rules.windows.is_session()
             || rules.has_counters()

@@ -18,7 +18,7 @@ use super::rows::Rules;
 use super::share::{RowChange, Share};
 use super::windows::RetractingWindows;
 use crate::compiled::flow::Written;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
 use crate::engine::merge::ClosedState;
 use crate::engine::merge::exchange::Item;
@@ -45,7 +45,7 @@ const FILTER_MEMORY_MS: i64 = 3_600_000;
 pub(in crate::engine::merge) struct LatestOperator {
     upserts: Upserts,
     share: Share,
-    /// See [`Job::keeps_closed_windows`].
+    /// See [`Plan::keeps_closed_windows`].
     keeps_closed: bool,
     watermark: i64,
     keys: LatestKeys,
@@ -60,7 +60,7 @@ pub(in crate::engine::merge) struct LatestOperator {
 }
 
 impl LatestOperator {
-    pub fn new(job: &impl Job, upserts: Upserts, partition: i32) -> LatestOperator {
+    pub fn new(job: &Plan, upserts: Upserts, partition: i32) -> LatestOperator {
         LatestOperator {
             upserts,
             share: Share::new(job, partition),
@@ -70,8 +70,8 @@ impl LatestOperator {
             windows: (!job.is_filter()).then(|| {
                 RetractingWindows::new(Rules {
                     windows: job.windows(),
-                    functions: job.functions().to_vec(),
-                    forget_after_ms: job.forget_after_ms(),
+                    functions: job.functions.to_vec(),
+                    forget_after_ms: job.forget_after_ms,
                 })
                 .with_slices(job)
             }),

@@ -51,7 +51,7 @@ impl RowId {
 pub(super) struct Rules {
     pub windows: WindowAssigner,
     pub functions: Vec<AggregateFunction>,
-    /// See [`crate::compiled::job::Job::forget_after_ms`].
+    /// See [`crate::compiled::plan::Plan::forget_after_ms`].
     pub forget_after_ms: Option<i64>,
 }
 

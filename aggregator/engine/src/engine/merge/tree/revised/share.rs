@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::rows::RowId;
 use super::windows::RetractingWindows;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Route, Stages};
 use crate::engine::merge::exchange::Item;
 use crate::engine::merge::operator::Reporter;
@@ -36,9 +36,10 @@ pub(super) struct RowChange<'a> {
 }
 
 impl Share {
-    pub fn new(job: &impl Job, partition: i32) -> Share {
+    pub fn new(job: &Plan, partition: i32) -> Share {
         let staged = job
-            .stages()
+            .stages
+            .as_ref()
             .and_then(|it| Some((it, it.normalized.first()?.as_ref()?)));
         match staged {
             None => Share::All,

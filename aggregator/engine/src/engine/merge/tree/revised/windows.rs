@@ -7,7 +7,7 @@
 use super::rows::{GroupRows, Output, RowId, Rules};
 use super::sessions;
 use super::spans::Spans;
-use crate::compiled::job::Job;
+use crate::compiled::plan::Plan;
 use crate::engine::merge::operator::{Due, Reporter};
 use crate::engine::merge::store::{AnyStore, Store};
 use crate::windowing::accumulator::empty_row;
@@ -53,7 +53,7 @@ impl RetractingWindows {
     }
 
     /// Slices the groups, unless a window depends on other windows of its group.
-    pub fn with_slices(mut self, job: &impl Job) -> RetractingWindows {
+    pub fn with_slices(mut self, job: &Plan) -> RetractingWindows {
         let is_linked = self.rules.has_counters()
             || self.rules.windows.is_session()
             || self.rules.forget_after_ms.is_some()
