@@ -182,11 +182,6 @@ impl Combiner {
         }
         // The first batch of a combiner has all covers, so that merge knows who sends them.
         let may_omit = self.omits_covers && sole && internal.sent_at_ms.is_some();
-        for cover in covers.iter().filter(|cover| cover.idle) {
-            if let Some(source) = self.sources.get_mut(&cover.source_partition) {
-                source.unconfirmed = true;
-            }
-        }
         let omitted_covers = may_omit
             .then(|| internal.omit_unchanged(&mut covers, self.config.combiner_id))
             .flatten();

@@ -29,8 +29,7 @@
 //! the covers: for each internal partition, the combiner tracks the watermark that its covers lead
 //! to, and it judges by the greater of the two. With several combiners it could fail for a
 //! partition that merge does not wait for, because the partition was just assigned or is marked
-//! idle. All records of such a partition go to merge whole, until [`Combiner::confirm_active`] says
-//! that merge waits for it again.
+//! idle. So a combiner that lacks a partition sends all records to merge whole.
 //!
 //! **History.** Unless the job declares a bound on out-of-orderness, a partition's watermark stays
 //! below the unread records that were stored when the job began (`history.rs`).
@@ -291,8 +290,6 @@ struct Source {
     admitted_to: i64,
     /// The records from here on wait in their topic; see [`Combiner::look_ahead`].
     readable_to: i64,
-    /// True while merge may not be waiting for this partition: see "Lateness".
-    unconfirmed: bool,
     /// See "Quiet streams".
     is_quiet: bool,
     /// See [`Combiner::note_reported`].
@@ -513,7 +510,6 @@ impl Combiner {
             covered_max,
             admitted_to: i64::MIN,
             readable_to: i64::MAX,
-            unconfirmed: true,
             is_quiet: false,
             reported_to: WATERMARK_MIN,
             disorder_ms: self
@@ -535,31 +531,12 @@ impl Combiner {
         next_offset
     }
 
-    /// Gives up a source partition. Flushes first, because a pending row may hold records of
-    /// several sources. Those records were committed, so merge takes them unless the partition's
-    /// next combiner was faster.
-    pub fn revoke_source(&mut self, source_partition: i32, now_ms: i64) -> Vec<PartialBatch> {
-        let batches = self.flush(now_ms);
-        self.sources.remove(&source_partition);
-        for internal in &mut self.internals {
-            internal.sent.remove(&source_partition);
-            internal.unreported.remove(&source_partition);
-            internal.tallies.by_source.remove(&source_partition);
-        }
-        batches
-    }
-
     /// Says how far the records of a source partition are known to lie behind earlier ones. The
     /// job's own bound counts if it is greater.
     pub fn set_disorder(&mut self, source_partition: i32, disorder_ms: i64) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             source.disorder_ms = disorder_ms;
         }
-    }
-
-    /// Call this when the source topic has grown.
-    pub fn set_source_partition_count(&mut self, count: i32) {
-        self.config.source_partition_count = self.config.source_partition_count.max(count);
     }
 
     /// Chooses the partition to read next among those with unread records: one of a table, or else
@@ -656,11 +633,6 @@ impl Combiner {
         })
     }
 
-    /// Changes [`CombinerConfig::decompressed_bytes_max`].
-    pub fn set_decompressed_bytes_max(&mut self, bytes: usize) {
-        self.config.decompressed_bytes_max = bytes;
-    }
-
     /// The id of the schema for want of which the last batch was not completed.
     pub fn missing_schema(&self) -> Option<i32> {
         self.missing_schema
@@ -706,23 +678,6 @@ impl Combiner {
     /// time, even if there are none. On a quiet stream, nobody would tell otherwise.
     pub fn want_report(&mut self, time_ms: i64) {
         self.wanted_report = self.wanted_report.max(time_ms);
-    }
-
-    /// Confirms that merge has a cover in every internal partition that shows the source partition
-    /// active, and that its watermark is nowhere above `watermark`. Needed only where several
-    /// combiners share a job.
-    pub fn confirm_active(
-        &mut self,
-        source_partition: i32,
-        watermark: i64,
-    ) -> Result<(), CombineError> {
-        let source = assigned(&mut self.sources, source_partition)?;
-        source.unconfirmed = source.state.idle;
-        self.internal_watermark_max = self.internal_watermark_max.max(watermark);
-        for internal in &mut self.internals {
-            internal.watermark = internal.watermark.max(watermark);
-        }
-        Ok(())
     }
 
     /// Takes out everything pending: at most one batch for each internal partition. Each is to be

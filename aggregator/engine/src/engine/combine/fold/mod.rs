@@ -151,7 +151,6 @@ impl Combiner {
             true => WATERMARK_MIN,
             false => others.min().unwrap_or(i64::MAX),
         };
-        let sole = self.is_sole();
         // A digest has its own tallies.
         self.settle();
         let job = self.job.clone();
@@ -210,7 +209,7 @@ impl Combiner {
                 true => now_ms,
                 false => i64::MAX,
             },
-            always_whole: source.unconfirmed && !sole,
+            always_whole: !self.is_sole(),
             takes_upserts: self.job.latest.is_some(),
             may_split: self.job.may_split(source_partition),
             joins_events: self.joins_events(source_partition),

@@ -430,7 +430,7 @@ fn what_an_internal_partition_has_is_skipped_for_it_alone() {
 }
 
 #[test]
-fn a_source_that_merge_may_not_wait_for_travels_whole_until_it_is_confirmed() {
+fn a_source_that_merge_may_not_wait_for_travels_whole() {
     // Another combiner handles partition 1.
     let mut combiner = Combiner::new(TextJob::new(10, 0).plan(), CombinerConfig::new(1, 2));
     combiner.assign_source(0, 1, 0, 0);
@@ -439,10 +439,6 @@ fn a_source_that_merge_may_not_wait_for_travels_whole_until_it_is_confirmed() {
         describe(&combiner.flush(FIRST_FLUSH_MS))[1..],
         [format!("late 0 at {WATERMARK_MIN}")]
     );
-    combiner.confirm_active(0, 25).unwrap();
-    add(&mut combiner, 0, &["29,a,1", "30,a,1", "19,a,1"]);
-    let described = describe(&combiner.flush(FIRST_FLUSH_MS));
-    assert_eq!(described[1..], ["late 3 at 29", "20/a", "30/a"]);
 }
 
 #[test]
@@ -452,13 +448,6 @@ fn batches_for_unassigned_partitions_are_refused() {
         combiner.add_batch(4, &batch(0, &["1,a,1"]), 0),
         Err(CombineError::NotAssigned(4))
     ));
-    add(&mut combiner, 0, &["1,a,1"]);
-    assert_eq!(
-        combiner.revoke_source(0, FIRST_FLUSH_MS).len(),
-        1,
-        "what is pending goes out first"
-    );
-    assert_eq!(combiner.next_offset(0), None);
 }
 
 #[test]
@@ -498,7 +487,7 @@ fn a_partition_that_is_assigned_later_is_waited_for() {
     let mut combiner = Combiner::new(TextJob::new(10, 0).plan(), CombinerConfig::new(1, 1));
     combiner.assign_source(0, 1, 0, 0);
     add(&mut combiner, 0, &["100,a,1"]);
-    combiner.set_source_partition_count(2);
+    combiner.config.source_partition_count = 2;
     combiner.assign_source(1, 1, 0, 0);
     add(&mut combiner, 1, &["50,b,1", "40,b,1"]);
     assert_eq!(

@@ -200,13 +200,9 @@ impl Merger {
     }
 
     /// The number of items that were made for each receiver.
-    pub fn exchange_sent(&self) -> Vec<(i32, u64)> {
+    #[cfg(test)]
+    pub(crate) fn exchange_sent(&self) -> Vec<(i32, u64)> {
         Vec::from_iter(self.exchange.iter().flat_map(|it| it.outbox.counts()))
-    }
-
-    /// The number of items that were taken from each sender.
-    pub fn exchange_applied(&self) -> Vec<(i32, u64)> {
-        Vec::from_iter(self.exchange.iter().flat_map(|it| it.inbox.counts()))
     }
 
     /// The size of the items that wait for slower senders.
