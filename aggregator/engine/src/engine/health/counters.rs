@@ -80,7 +80,7 @@ pub fn of_mixed_series(failures: &Failures) -> Option<Warning> {
     (failures.mixed_series() > 0).then(|| {
         let results = count_text(failures.mixed_series(), "result");
         Warning::new(
-            WarningKind::BadValues,
+            WarningKind::DoubtfulResets,
             format!("increase, rate or histogram_increase saw doubtful resets in {results}"),
             "if a group has several counters, the figure is wrong: name the series, as in \
              increase(x, host) and histogram_increase(h, host), or \

@@ -66,7 +66,7 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
         let values = count_text(failures.count(), "value");
         let summary = format!("{values} in the results could not be computed, and became NULL");
         Warning::new(
-            WarningKind::BadValues,
+            WarningKind::FailedResults,
             summary,
             format!("for example {example}; {remedy}").trim_end_matches("; "),
         )
@@ -108,7 +108,11 @@ pub fn of_inaccuracies(failures: &Failures) -> Vec<Warning> {
         .filter_map(|(kind, noun, summary, advice)| {
             let count = Some(failures.inaccuracies(kind)).filter(|it| *it > 0)?;
             let summary = format!("{} {summary}", count_text(count, noun));
-            Some(Warning::new(WarningKind::BadValues, summary, advice))
+            Some(Warning::new(
+                WarningKind::InaccurateResults,
+                summary,
+                advice,
+            ))
         });
     warnings.collect()
 }
@@ -140,7 +144,7 @@ pub(super) fn of_odd_values(observed: &Observed) -> impl Iterator<Item = Warning
 pub fn of_change_faults(faults: ChangeFaults) -> Vec<Warning> {
     let warning = |count, noun, summary, advice| {
         let summary = format!("{} {summary}", count_text(count, noun));
-        (count > 0).then(|| Warning::new(WarningKind::BadValues, summary, advice))
+        (count > 0).then(|| Warning::new(WarningKind::UnknownRows, summary, advice))
     };
     let unmatched = warning(
         faults.unmatched,

@@ -87,7 +87,7 @@ fn merged(name: &str, example: &str) -> Warning {
     let summary = format!("the key `{name}` is read as a number");
     let advice =
         format!("{example}: if they differ, read the column as text, or use streamgauge import");
-    Warning::new(WarningKind::BadValues, summary, &advice)
+    Warning::new(WarningKind::MisreadValues, summary, &advice)
 }
 
 fn padded_columns(plan: &Plan, observed: &Observed) -> Vec<String> {

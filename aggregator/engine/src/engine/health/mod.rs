@@ -66,7 +66,8 @@ pub struct Warning {
     pub text: String,
 }
 
-/// The kinds of warnings, the most serious first.
+/// The kinds of warnings, the most serious first. In JSON, all kinds of unusable or doubtful values
+/// have the documented name `bad_values`, which is read as [`WarningKind::BadValues`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WarningKind {
@@ -84,12 +85,28 @@ pub enum WarningKind {
     NothingJoined,
     /// Some table lookups found no row.
     LookupsMissed,
+    /// Numbers were read as times of another unit, or as keys that lose a digit.
+    #[serde(rename(serialize = "bad_values"))]
+    MisreadValues,
+    /// Source values became NULL, or are ambiguous.
     BadValues,
+    /// Values in the results could not be computed.
+    #[serde(rename(serialize = "bad_values"))]
+    FailedResults,
+    /// Counters fall too often or too little for restarts.
+    #[serde(rename(serialize = "bad_values"))]
+    DoubtfulResets,
+    /// Results were written, but may differ from their query.
+    #[serde(rename(serialize = "bad_values"))]
+    InaccurateResults,
+    /// Change events refer to rows that the job has not read.
+    #[serde(rename(serialize = "bad_values"))]
+    UnknownRows,
     /// Rules failed on results that are no longer recent.
     EarlierRuleErrors,
     /// Follows from the declarations alone.
     Declaration,
-    /// A kind of a newer broker.
+    /// Any other warning, or a kind of a newer broker.
     #[default]
     #[serde(other)]
     Other,

@@ -49,7 +49,7 @@ pub(super) fn in_node(
         });
     }
     let summary = format!("`{place}` read epoch {units} as milliseconds");
-    Some(Warning::new(WarningKind::BadValues, summary, &advice))
+    Some(Warning::new(WarningKind::MisreadValues, summary, &advice))
 }
 
 /// The warning for the date of a number such as 20260101, or of a spreadsheet's 46085.
@@ -72,7 +72,7 @@ pub(super) fn in_date(place: &str, node: &Node, sample: Sampler<'_>) -> Option<W
     };
     let summary = format!("`{place}` read numbers as milliseconds since 1970");
     Some(Warning::new(
-        WarningKind::BadValues,
+        WarningKind::MisreadValues,
         summary,
         &format!("{number} became 1970-01-01: {remedy}"),
     ))

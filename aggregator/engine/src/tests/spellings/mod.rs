@@ -505,7 +505,7 @@ fn gist(warning: &Warning) -> String {
     let summary = match warning.kind {
         WarningKind::AllLeftOutByHaving | WarningKind::NothingJoined => "",
         WarningKind::AllLeftOutByWhere if warning.summary.contains(" row") => "in merge",
-        WarningKind::BadValues if warning.summary.contains("in the results") => "in merge",
+        WarningKind::FailedResults => "in merge",
         // The rest names the setting, as the spelling has it.
         WarningKind::BadValues => warning.summary.split(" by ").next().unwrap(),
         WarningKind::NumbersAsTexts => warning.summary.rsplit('`').next().unwrap(),

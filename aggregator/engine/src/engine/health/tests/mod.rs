@@ -421,6 +421,22 @@ fn the_kinds_have_the_same_names_in_json_and_metrics() {
 }
 
 #[test]
+fn all_kinds_of_doubtful_values_are_bad_values_in_json() {
+    for kind in [
+        WarningKind::MisreadValues,
+        WarningKind::BadValues,
+        WarningKind::FailedResults,
+        WarningKind::DoubtfulResets,
+        WarningKind::InaccurateResults,
+        WarningKind::UnknownRows,
+    ] {
+        assert_eq!(serde_json::json!(kind), "bad_values");
+    }
+    let read: WarningKind = serde_json::from_str("\"bad_values\"").unwrap();
+    assert_eq!(read, WarningKind::BadValues);
+}
+
+#[test]
 fn a_few_texts_are_enough_to_warn_of_their_order() {
     let mut dashes = vec![r#"{"b":"30.0"}"#, r#"{"b":"9.5"}"#];
     dashes.extend([r#"{"b":"-"}"#; 20]);
