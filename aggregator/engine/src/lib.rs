@@ -25,14 +25,14 @@ mod types;
 #[cfg(test)]
 mod tests;
 
-pub use compiled::{alert, flow, job, layout, plan, template, tree};
+pub use compiled::{alert, flow, layout, plan, template, tree};
 pub use engine::{combine, health, loss_meter, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use query::expression;
 pub use tools::{adhoc, explain, export, remedy, source_query, trial};
 pub use types::{blindness, codec, decimal, diagnostic, levels, message, regexp, share, value};
 pub use validation::{binding, catalogue, change, changelog, check, cycle, in_place, parallelism};
-pub use windowing::{accumulator, incomplete, partial, watermark, window};
+pub use windowing::{accumulator, emission, incomplete, partial, watermark, window};
 
 /// The YAML that declares a derived topic, and its parser.
 pub mod declaration {

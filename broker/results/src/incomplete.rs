@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::incomplete::{Incomplete, Loss, Overlap, Sizes};
+use streamgauge_engine::incomplete::{Incomplete, Loss, Overlap};
 
 use super::Results;
 

@@ -3,8 +3,8 @@
 use serde::Serialize;
 use streamgauge_engine::accumulator::AggregateFunction;
 use streamgauge_engine::check::{CompileFailure, SourceTopic, compile_over};
+use streamgauge_engine::emission::Emission;
 use streamgauge_engine::expression::{StaticType, result_type};
-use streamgauge_engine::job::Emission;
 use streamgauge_engine::plan::ResultReader;
 use streamgauge_engine::plan::{Fold, Plan, Recipe, ResultSource};
 use streamgauge_engine::window::WindowAssigner;

@@ -4,7 +4,6 @@ pub mod alert;
 pub(crate) mod exemplars;
 pub(crate) mod failures;
 pub mod flow;
-pub mod job;
 pub mod layout;
 pub mod observed;
 pub mod plan;

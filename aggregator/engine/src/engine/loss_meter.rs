@@ -111,15 +111,6 @@ impl LossMeter {
     }
 }
 
-/// The unreadable rows of a batch, without tombstones, and those that have passed the filter.
-pub fn unreadable_rows(tallies: &Tallies) -> Option<(u64, u64)> {
-    let panes = tallies.panes.as_ref().filter(|it| !it.has_overflowed)?;
-    let mut total = PaneCount::default();
-    panes.by_pane.values().for_each(|it| total.add(it));
-    let count = total.unreadable.map_or(0, |it| it.count);
-    Some((count, count.saturating_sub(total.unparsed)))
-}
-
 /// A window has the size of its worst pane and input.
 fn windows_of(plan: &Plan, panes: &[(PaneKey, PaneCount)]) -> Incomplete {
     let mut windows = Incomplete::default();

@@ -85,7 +85,7 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
         );
         said.push(format!(
             "{:?} {:?}",
-            crate::engine::health::rows_in(combiner.counters()),
+            combiner.counters().records_in,
             combiner.counters().bad
         ));
         for batch in combiner.flush(0) {

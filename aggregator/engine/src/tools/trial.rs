@@ -9,7 +9,7 @@ use streamgauge_protocol::batch::BatchHeader;
 use super::remedy::Evidence;
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::{EventTime, Plan};
-use crate::engine::combine::tally::first_time_in;
+use crate::engine::combine::tally::Tallies;
 use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
 use crate::engine::health::{self, Fates, Warning};
 use crate::engine::merge::{MergeError, MergeObserved, Merger, MergerConfig, Outputs};
@@ -184,7 +184,7 @@ fn flush_into(
     };
     let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
     let offset = merger.next_offset();
-    merger.note_first_time(combiner.flushed_tallies(0).and_then(first_time_in));
+    merger.note_first_time(combiner.flushed_tallies(0).and_then(Tallies::first_time_ms));
     take(merger.apply(offset, offset + 1, &values)?);
     while !merger.is_done() {
         take(merger.go_on()?);
@@ -259,7 +259,7 @@ impl Outcome {
         let tombstones = reasons.remove(DecodeError::NoValue.kind());
         let tombstones = tombstones.map_or(0, |records| records.count);
         Fates {
-            records: health::rows_in(&self.counters).saturating_sub(tombstones),
+            records: self.counters.records_in.saturating_sub(tombstones),
             unreadable: reasons.values().map(|records| records.count).sum(),
             late: self.outputs.late.len() as u64,
         }

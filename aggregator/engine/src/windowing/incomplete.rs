@@ -101,56 +101,6 @@ impl Overlap {
     }
 }
 
-/// The methods of [`Incomplete`] that concern sizes. They are not part of the public API.
-pub trait Sizes {
-    fn overlay(&mut self, other: &Incomplete, overlap: Overlap);
-
-    fn drop_minor(&mut self);
-
-    /// The times so far before and after the losses, as indirect ones of the same sizes.
-    #[must_use]
-    fn around(&self, before_ms: i64, after_ms: i64) -> Incomplete;
-
-    /// True if charts would shade a time of these ranges, and not that of the `later` ones.
-    fn overstates(&self, later: &Incomplete) -> bool;
-}
-
-impl Sizes for Incomplete {
-    fn overlay(&mut self, other: &Incomplete, overlap: Overlap) {
-        other.0.iter().for_each(|it| self.insert(*it, overlap));
-    }
-
-    fn drop_minor(&mut self) {
-        self.0.retain(|it| !it.is_minor());
-    }
-
-    fn around(&self, before_ms: i64, after_ms: i64) -> Incomplete {
-        let (mut around, cause) = (Incomplete::default(), Loss::Indirect);
-        for it in self.0.iter().filter(|it| it.cause != Loss::Reset) {
-            let before = (it.from.saturating_sub(before_ms), it.from);
-            for (from, to) in [before, (it.to, it.to.saturating_add(after_ms))] {
-                around.insert(
-                    LostRange {
-                        cause,
-                        from,
-                        to,
-                        ..*it
-                    },
-                    Overlap::Worst,
-                );
-            }
-        }
-        around
-    }
-
-    fn overstates(&self, later: &Incomplete) -> bool {
-        self.0.iter().filter(|it| !it.is_minor()).any(|major| {
-            let mut minor = later.0.iter().filter(|it| it.is_minor());
-            minor.any(|it| it.cause == major.cause && it.from < major.to && major.from < it.to)
-        })
-    }
-}
-
 /// Ranges in the order of their causes and times. Those of one cause do not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incomplete(Vec<LostRange>);
@@ -176,6 +126,43 @@ impl Incomplete {
             },
             Overlap::Worst,
         );
+    }
+
+    pub fn overlay(&mut self, other: &Incomplete, overlap: Overlap) {
+        other.0.iter().for_each(|it| self.insert(*it, overlap));
+    }
+
+    pub fn drop_minor(&mut self) {
+        self.0.retain(|it| !it.is_minor());
+    }
+
+    /// The times so far before and after the losses, as indirect ones of the same sizes.
+    #[must_use]
+    pub fn around(&self, before_ms: i64, after_ms: i64) -> Incomplete {
+        let (mut around, cause) = (Incomplete::default(), Loss::Indirect);
+        for it in self.0.iter().filter(|it| it.cause != Loss::Reset) {
+            let before = (it.from.saturating_sub(before_ms), it.from);
+            for (from, to) in [before, (it.to, it.to.saturating_add(after_ms))] {
+                around.insert(
+                    LostRange {
+                        cause,
+                        from,
+                        to,
+                        ..*it
+                    },
+                    Overlap::Worst,
+                );
+            }
+        }
+        around
+    }
+
+    /// True if charts would shade a time of these ranges, and not that of the `later` ones.
+    pub fn overstates(&self, later: &Incomplete) -> bool {
+        self.0.iter().filter(|it| !it.is_minor()).any(|major| {
+            let mut minor = later.0.iter().filter(|it| it.is_minor());
+            minor.any(|it| it.cause == major.cause && it.from < major.to && major.from < it.to)
+        })
     }
 
     pub(crate) fn insert(&mut self, mut new: LostRange, overlap: Overlap) {

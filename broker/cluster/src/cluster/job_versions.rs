@@ -13,7 +13,6 @@ use streamgauge_engine::check::{
 };
 use streamgauge_engine::declaration::{Clock, Declaration, legacy, planner};
 use streamgauge_engine::in_place;
-use streamgauge_engine::job::Job;
 use streamgauge_engine::parallelism::with_layout_of;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Position, Revisions, Version, Versions};

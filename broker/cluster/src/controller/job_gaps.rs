@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::combine::tally::Missed;
-use streamgauge_engine::incomplete::{Incomplete, Overlap, Sizes};
+use streamgauge_engine::incomplete::{Incomplete, Overlap};
 use streamgauge_engine::version::VERSIONS_MAX;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;

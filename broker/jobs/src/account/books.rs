@@ -8,7 +8,7 @@ use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInp
 use streamgauge_engine::combine::tally::{Cause, Disorder, Missed};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::{Warning, WarningKind};
-use streamgauge_engine::incomplete::{Incomplete, Overlap, Sizes};
+use streamgauge_engine::incomplete::{Incomplete, Overlap};
 use uuid::Uuid;
 
 use super::ledger::{Entry, Ledger, distance};

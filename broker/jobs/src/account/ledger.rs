@@ -6,11 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::combine::broadcast::TableSummary;
-use streamgauge_engine::combine::tally::{Tallies, Tally, reasons_in, skipped_in};
+use streamgauge_engine::combine::tally::{Tallies, Tally};
 use streamgauge_engine::combine::{BadRecord, SourceCover};
 use streamgauge_engine::incomplete::{Incomplete, Loss};
-use streamgauge_engine::job::Job;
-use streamgauge_engine::loss_meter::unreadable_rows;
 use streamgauge_engine::merge::{Dropped, Outputs};
 use streamgauge_engine::partial::SourceRecord;
 use streamgauge_engine::plan::Plan;
@@ -208,8 +206,8 @@ impl Bookkeeper {
         else {
             return;
         };
-        self.losses.filtered.skipped += skipped_in(tallies);
-        for (reason, bad) in reasons_in(tallies) {
+        self.losses.filtered.skipped += tallies.skipped;
+        for (reason, bad) in &tallies.reasons {
             let latest = (&bad.latest).into();
             count_reason(&mut self.losses.reasons, reason, bad.count, latest);
         }
@@ -253,7 +251,7 @@ impl Bookkeeper {
         let troubled = |kind| troubles.values().filter(|it| **it == kind).count() as u64;
         let sum = |count: fn(&Tally) -> u64| tallies.by_source.values().map(count).sum();
         let records: u64 = sum(|it| it.unreadable);
-        let (rows, invalid) = unreadable_rows(tallies).unwrap_or((records, 0));
+        let (rows, invalid) = tallies.unreadable_rows().unwrap_or((records, 0));
         let tables = tallies.by_source.iter().filter(|it| plan.is_table(*it.0));
         let rows = rows + tables.map(|it| it.1.unreadable).sum::<u64>();
         let counts = RecentCounts {

@@ -1,6 +1,5 @@
 //! Raises the floor of a job with `allowed_lateness: auto`.
 
-use streamgauge_engine::job::Job;
 use streamgauge_engine::version::{Begin, Position, Version};
 
 use super::Running;

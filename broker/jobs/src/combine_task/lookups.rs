@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use streamgauge_engine::combine::CombineError;
 use streamgauge_engine::combine::broadcast::{TableLoader, TableSummary, Tables};
-use streamgauge_engine::job::Job as _;
 use streamgauge_engine::version::Gate;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;

@@ -26,8 +26,8 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesOrdered, StreamExt};
 use streamgauge_engine::combine::due::Due;
 use streamgauge_engine::combine::{CombineError, Combiner, CombinerConfig};
+use streamgauge_engine::emission::Emission;
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::job::{Emission, Job as _};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Gate, Scope};
 use streamgauge_process::{clock, logging};
@@ -109,7 +109,7 @@ enum End {
 
 struct Running<'a> {
     task: &'a mut CombineTask,
-    combiner: Combiner<Plan>,
+    combiner: Combiner,
     activity: Arc<Activity>,
     /// See `JobCluster::result_bytes_max`. It is looked up again when `settings` changes.
     result_bytes_max: Option<usize>,

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Duty, Gate};
 use tokio::sync::Notify;
 
@@ -41,12 +40,7 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
-    pub fn new(
-        task: &CombineTask,
-        combiner: &Combiner<Plan>,
-        has_mirrors: bool,
-        now_ms: i64,
-    ) -> Pacing {
+    pub fn new(task: &CombineTask, combiner: &Combiner, has_mirrors: bool, now_ms: i64) -> Pacing {
         let spec = &task.spec;
         let is_steady =
             spec.duty == Duty::Run && spec.gate == Gate::Open && spec.version.end.is_none();

@@ -7,10 +7,7 @@
 use std::collections::BTreeMap;
 
 use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::combine::producers::AwaitsProducers;
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::job::Job as _;
-use streamgauge_engine::plan::Plan;
 use streamgauge_process::clock;
 
 use super::{CombineTask, Running};
@@ -72,7 +69,7 @@ impl Producers {
     pub(super) fn resume(
         &mut self,
         task: &CombineTask,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         newest: &[(i32, i64)],
     ) {
         for &(source, newest_ms) in newest.iter().filter(|_| task.plan.rules.is_none()) {

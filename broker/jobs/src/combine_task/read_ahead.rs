@@ -11,7 +11,6 @@ use futures_util::future::{self, BoxFuture, FutureExt};
 use streamgauge_engine::combine::ahead::{DigestAhead, DigesterAhead};
 use streamgauge_engine::combine::{CombineError, Combiner};
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -205,7 +204,7 @@ pub fn bytes_of((chunk, decoded): &(Chunk, Option<JobColumns>)) -> usize {
 /// Adds a chunk that was read from `offset` to a digester's combiner. Returns false if that has
 /// stopped before the end.
 fn add_chunk(
-    combiner: &mut Combiner<Plan>,
+    combiner: &mut Combiner,
     source: i32,
     offset: i64,
     (chunk, decoded): &(Chunk, Option<JobColumns>),

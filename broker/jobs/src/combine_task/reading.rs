@@ -7,8 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use streamgauge_engine::combine::{Added, CombineError, Combiner};
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::job::Job as _;
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::Duty;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
@@ -263,7 +261,7 @@ impl Running<'_> {
         batch: &Bytes,
         now_ms: i64,
     ) -> Result<bool, JobError> {
-        let add = |combiner: &mut Combiner<Plan>| combiner.add_batch(partition, batch, now_ms);
+        let add = |combiner: &mut Combiner| combiner.add_batch(partition, batch, now_ms);
         match self.add(partition, add) {
             Err(error) if error.is_too_large() => {}
             added => return added.map_err(combine_error),
@@ -295,8 +293,7 @@ impl Running<'_> {
                     }
                     Err(error) => return Err(unreadable(&error)),
                 };
-                let add =
-                    |combiner: &mut Combiner<Plan>| combiner.add_piece(partition, &piece, now_ms);
+                let add = |combiner: &mut Combiner| combiner.add_piece(partition, &piece, now_ms);
                 if !self.add(partition, add).map_err(combine_error)? {
                     return Ok(false);
                 }
@@ -314,7 +311,7 @@ impl Running<'_> {
     fn add(
         &mut self,
         partition: i32,
-        add: impl FnOnce(&mut Combiner<Plan>) -> Result<Added, CombineError>,
+        add: impl FnOnce(&mut Combiner) -> Result<Added, CombineError>,
     ) -> Result<bool, CombineError> {
         let offset = self.combiner.next_offset(partition).unwrap_or(0);
         let added = self

@@ -3,15 +3,12 @@
 use streamgauge_engine::changelog::lag_of_appended_revisions;
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::combine::revisions::mark_revisions;
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::job::Job as _;
-use streamgauge_engine::plan::Plan;
 
 use super::CombineTask;
 
 /// `newest` has the latest event times of each merge task, by source partition.
-pub(super) fn mark(task: &CombineTask, combiner: &mut Combiner<Plan>, newest: &[(i32, i64)]) {
+pub(super) fn mark(task: &CombineTask, combiner: &mut Combiner, newest: &[(i32, i64)]) {
     let find = |topic: &str| {
         let derived = task.job.cluster.derived_topic(topic);
         SourceTopic::of(derived.as_ref().map(|it| &*it.declaration))
@@ -21,7 +18,7 @@ pub(super) fn mark(task: &CombineTask, combiner: &mut Combiner<Plan>, newest: &[
     for &partition in task.sources.keys().filter(|it| !task.plan.is_table(**it)) {
         if let Some(Some(lag_ms)) = lags.get(split_source(partition).0) {
             let own = newest.iter().filter(|(source, _)| *source == partition);
-            mark_revisions(combiner, partition, *lag_ms, own.map(|it| it.1).max());
+            combiner.mark_revisions(partition, *lag_ms, own.map(|it| it.1).max());
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use streamgauge_engine::combine::CombineError;
 use streamgauge_engine::combine::due::Due;
-use streamgauge_engine::job::Job as _;
 use streamgauge_engine::watermark::least_active;
 
 use super::{Running, combine_error};
@@ -54,8 +53,7 @@ impl Running<'_> {
         let plan = &self.task.plan;
         let sources = self.task.sources.keys();
         let newest_ms = sources.map(|it| self.combiner.newest_ms(*it)).max()?;
-        let time_ms =
-            newest_ms.checked_sub(plan.max_out_of_orderness_ms().saturating_add(1_000))?;
+        let time_ms = newest_ms.checked_sub(plan.max_out_of_orderness_ms.saturating_add(1_000))?;
         (plan.sends_events() && plan.keeps_closed_windows()).then(|| time_ms - time_ms % 1_000)
     }
 

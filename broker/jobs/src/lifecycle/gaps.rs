@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_engine::health::reset_repeats_rows;
-use streamgauge_engine::incomplete::{Incomplete, Loss, Sizes};
-use streamgauge_engine::job::Job;
+use streamgauge_engine::incomplete::{Incomplete, Loss};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Duty, Position};
 use streamgauge_process::logging;

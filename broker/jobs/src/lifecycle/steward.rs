@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use streamgauge_engine::catalogue;
 use streamgauge_engine::flow::{source_id, split_source};
-use streamgauge_engine::job::Job;
 use streamgauge_engine::version::{
     Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut, flow_reach_ms,
 };
@@ -125,7 +124,7 @@ impl Steward {
             }
             Duty::Close => {
                 let plan = &self.job.plan;
-                let closed_at = last_result_ms.saturating_add(plan.allowed_lateness_ms());
+                let closed_at = last_result_ms.saturating_add(plan.allowed_lateness_ms);
                 // A join takes records that are behind the watermark by a part of its interval.
                 let delay_ms = plan.result_delay_ms().saturating_add(flow_reach_ms(plan));
                 let is_closed = |watermark: i64| {

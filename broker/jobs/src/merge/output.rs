@@ -35,7 +35,6 @@ use streamgauge_engine::decode::Row;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::merge::{ExchangeBatch, LateRecord, Merger, Outputs};
 use streamgauge_engine::partial::SourceRecord;
-use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
 use streamgauge_protocol::compression::Compression;
 use tokio::time::Instant;
@@ -102,7 +101,7 @@ pub fn output_logs(
 }
 
 /// The number of a merger's outputs so far, by place.
-pub fn output_counts(merger: &Merger<Plan>) -> Vec<u64> {
+pub fn output_counts(merger: &Merger) -> Vec<u64> {
     let mut counts = merger.sequences().to_vec();
     counts.splice(
         1..1,

@@ -11,10 +11,8 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use streamgauge_engine::combine::digest::{Digest, DigestStart};
 use streamgauge_engine::combine::{CombineError, Combiner};
+use streamgauge_engine::emission::Emission;
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::job::Emission;
-use streamgauge_engine::job::Job as _;
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::window::WindowAssigner;
 use streamgauge_process::logging;
 use tokio::task::JoinSet;
@@ -119,7 +117,7 @@ impl Delegation {
     /// Asks the brokers that have enough records and no request.
     pub fn ask(
         &mut self,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         sources: &BTreeMap<i32, Arc<dyn JobLog>>,
         times: &SourceTimes,
         now_ms: i64,
@@ -255,7 +253,7 @@ impl Delegation {
     pub fn add(
         &mut self,
         broker: i32,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         now_ms: i64,
     ) -> Result<(), CombineError> {
         if let Some(worker) = self.workers.get_mut(&broker)
@@ -279,7 +277,7 @@ impl Delegation {
 fn hold(
     job: &JobContext,
     spec: &JobSpec,
-    combiner: &Combiner<Plan>,
+    combiner: &Combiner,
     partitions: &[i32],
     now_ms: i64,
 ) -> Option<Hold> {

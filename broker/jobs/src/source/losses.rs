@@ -204,7 +204,7 @@ impl Losses {
     /// Notes when the job is current in its compacted changelogs, and has merge store that.
     pub fn follow(
         &mut self,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         sources: &BTreeMap<i32, Arc<dyn JobLog>>,
         now_ms: i64,
     ) {

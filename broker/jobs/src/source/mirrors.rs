@@ -13,7 +13,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use streamgauge_engine::combine::Combiner;
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::job::Job;
 use streamgauge_engine::plan::Plan;
 use streamgauge_replica::shard::mirror::{Reached, SourceEnd};
 use tokio::time::{Instant, sleep_until};
@@ -140,7 +139,7 @@ impl Mirrors {
     }
 
     /// Call this before looking for unread records. Returns why the job waits, if a mirror lags.
-    pub fn update(&mut self, combiner: &mut Combiner<Plan>, now_ms: i64) -> Option<String> {
+    pub fn update(&mut self, combiner: &mut Combiner, now_ms: i64) -> Option<String> {
         let mut lagging = None;
         for (source, mirrored) in &mut self.partitions {
             let Some(link) = &mirrored.link else {
@@ -211,7 +210,7 @@ impl Mirrors {
         })
     }
 
-    fn admit_records(&mut self, combiner: &mut Combiner<Plan>) {
+    fn admit_records(&mut self, combiner: &mut Combiner) {
         let tables = self
             .partitions
             .values()
@@ -245,7 +244,7 @@ impl Mirrors {
     }
 
     /// False while the next record of a partition waits for a mirrored table.
-    pub fn may_read(&self, combiner: &Combiner<Plan>, source: i32) -> bool {
+    pub fn may_read(&self, combiner: &Combiner, source: i32) -> bool {
         let stream = self.streams.get(&source);
         stream.is_none_or(|it| combiner.next_offset(source) < Some(it.readable_to))
     }

@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use streamgauge_engine::combine::{CombineError, Combiner};
 use streamgauge_engine::flow::{source_id, split_source};
-use streamgauge_engine::plan::{Finality, Plan};
+use streamgauge_engine::plan::Finality;
 use streamgauge_engine::watermark::UNORDERED;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use streamgauge_replica::shard::event::TimeBound;
@@ -223,7 +223,7 @@ impl SourceTimes {
     /// `time: processing` all times lie after it, even if the clock has been set back.
     pub fn begin(
         &mut self,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         partition: i32,
         reached_ms: Option<i64>,
     ) -> Result<(), CombineError> {
@@ -251,7 +251,7 @@ impl SourceTimes {
     /// Call this before reading, with the partitions that have unread records.
     pub fn note_unread(
         &mut self,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         unread: &[i32],
         now_ms: i64,
     ) -> Result<(), CombineError> {
@@ -264,7 +264,7 @@ impl SourceTimes {
     /// Prepares for reading records. With `time: processing` they get this time.
     pub fn begin_read(
         &self,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         partition: i32,
         now_ms: i64,
     ) -> Result<(), CombineError> {
@@ -279,7 +279,7 @@ impl SourceTimes {
     /// before.
     pub fn advance(
         &mut self,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         sources: &BTreeMap<i32, Arc<dyn JobLog>>,
         targets: &[i64],
         now_ms: i64,
@@ -401,7 +401,7 @@ impl SourceTimes {
 
     /// Fetches the lost groups of the job that writes a partition. Its results move the watermark
     /// past the empty windows of those groups, so call this between reading and flushing.
-    pub async fn fetch_lost_groups(&mut self, combiner: &mut Combiner<Plan>) {
+    pub async fn fetch_lost_groups(&mut self, combiner: &mut Combiner) {
         let firsts = self
             .partitions
             .iter()
@@ -429,7 +429,7 @@ impl SourceTimes {
     pub fn take(
         &mut self,
         (at, answer): Answer,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         now_ms: i64,
     ) -> Result<(), CombineError> {
         let Some(partition) = self.partitions.get_mut(&at) else {
@@ -465,7 +465,7 @@ impl SourceTimes {
     /// partitions get the results of the same window one after the other.
     fn end_quiet(
         &mut self,
-        combiner: &mut Combiner<Plan>,
+        combiner: &mut Combiner,
         source: i32,
         now_ms: i64,
     ) -> Result<(), CombineError> {
@@ -487,7 +487,7 @@ fn inherit(
     known: &mut BTreeMap<usize, Bytes>,
     source: i32,
     groups: &Bytes,
-    combiner: &mut Combiner<Plan>,
+    combiner: &mut Combiner,
 ) {
     let (input, _) = split_source(source);
     if known.insert(input, groups.clone()).unwrap_or_default() != groups {
@@ -558,7 +558,7 @@ mod tests {
             times.take(answer, &mut combiner, 0).unwrap();
         }
         let now_ms = 3_600_000;
-        let are_idle = |combiner: &mut Combiner<Plan>, times: &SourceTimes| {
+        let are_idle = |combiner: &mut Combiner, times: &SourceTimes| {
             for partition in (0..2).filter(|partition| times.may_be_idle(*partition)) {
                 combiner.caught_up(partition, now_ms).unwrap();
             }

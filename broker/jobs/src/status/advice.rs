@@ -167,7 +167,9 @@ pub(super) fn on_fallback(plan: &Plan, input: usize, cause: Fallback) -> String 
         Fallback::Incomplete => format!(
             "Give the topic cleanup.policy=compact, and write the rows that it lacks; then, {reset}"
         ),
-        _ => format!("To try again, pause and resume the job: streamgauge job pause {job}"),
+        Fallback::Unreadable => {
+            format!("To try again, pause and resume the job: streamgauge job pause {job}")
+        }
     };
     format!(
         "The lookup in '{table}' is shuffled, so the whole stream passes through the internal \

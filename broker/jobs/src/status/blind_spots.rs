@@ -8,7 +8,6 @@ use streamgauge_engine::alert::Coverage;
 use streamgauge_engine::blindness::{Cause, NAMED_GROUPS_MAX, Streak};
 use streamgauge_engine::combine::{BlindGroup, CombinerCounters};
 use streamgauge_engine::health::{Sight, Warning, WarningKind, count_text};
-use streamgauge_engine::job::Job;
 use streamgauge_engine::plan::Plan;
 
 use super::{Blindness, JobStatus};

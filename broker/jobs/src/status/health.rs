@@ -128,7 +128,7 @@ impl Health {
         now_ms: i64,
     ) -> bool {
         let (at_ms, examined) = self.examined.unwrap_or((now_ms, 0));
-        let rows = health::rows_in(counters);
+        let rows = counters.records_in;
         let is_healthy = self.healthy_examinations >= HEALTHY_EXAMINATIONS
             && self.vanished.sights().all(|(_, it)| it == Sight::Sees);
         let is_time = now_ms - at_ms
@@ -173,7 +173,7 @@ impl Health {
         now_ms: i64,
     ) {
         let now = Taken {
-            rows: health::rows_in(counters),
+            rows: counters.records_in,
             late_candidates: counters.late_candidates,
             late: status.merges.values().map(|merge| merge.late).sum(),
             rule_errors: status.counts().rule_errors,

@@ -34,9 +34,7 @@ use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::reset_repeats_rows;
 use streamgauge_engine::health::{
     Conditions, Counts, SampledFields, Sight, Warning, WarningKind, failing_rules, of_records,
-    rows_in,
 };
-use streamgauge_engine::job::Job;
 use streamgauge_engine::merge::{LateRecord, MergeObserved};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::remedy::{Evidence, is_missing_time};
@@ -683,7 +681,7 @@ impl StatusCell {
         }
         self.change(|Kept { status, health, .. }| {
             if let Some(warnings) = examined {
-                health.note_examination(warnings, rows_in(counters), conditions, now_ms);
+                health.note_examination(warnings, counters.records_in, conditions, now_ms);
             }
             if let Some(sampled) = sampled {
                 health.vanished.note(sampled, now_ms);

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::health::Conditions;
-use streamgauge_engine::job::Job;
 use streamgauge_engine::merge::{ChangeFaults, Failures, Merger};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::flow_reach_ms;
@@ -150,7 +149,7 @@ pub struct MergeProgress {
 }
 
 impl MergeProgress {
-    pub(crate) fn new(merger: &Merger<Plan>, (committed, unanswered): (i64, usize)) -> Self {
+    pub(crate) fn new(merger: &Merger, (committed, unanswered): (i64, usize)) -> Self {
         let after_reported = merger.reported_to().saturating_add(1);
         MergeProgress {
             due_ms: merger.next_due().map(|due_ms| due_ms.max(after_reported)),
@@ -419,7 +418,7 @@ fn expected_delay_ms(plan: &Plan) -> i64 {
         step_ms.unwrap_or_else(|| plan.window.reach_ms()),
         flow_reach_ms(plan),
         plan.max_out_of_orderness_ms,
-        Job::idle_timeout_ms(plan).unwrap_or(0),
+        plan.idle_timeout_ms().unwrap_or(0),
         plan.allowed_lateness_ms,
     ];
     delays_ms.into_iter().fold(0, i64::saturating_add)

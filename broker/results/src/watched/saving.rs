@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::job::Job;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::reader::PartitionReader;
 use streamgauge_process::logging;

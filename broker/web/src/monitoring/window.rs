@@ -9,8 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use streamgauge_engine::job::{Job, Reading, Split};
-use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_engine::plan::{EventTime, Plan, Reading, Scratch, Split};
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::overview;
 use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
@@ -307,11 +306,11 @@ impl Searched {
     ) -> Result<Option<(i64, i32)>, ReadError> {
         let wanted = Arc::clone(&self.wanted);
         let plan = &wanted.derived.plan;
-        let mut kept: <Plan as Job>::Scratch<'_> = Default::default();
+        let mut kept = Scratch::default();
         let mut group = Vec::new();
         for batch in records::pieces(batches, offsets) {
             let batch = batch?;
-            let mut scratch = Plan::next_scratch(kept);
+            let mut scratch = kept.reuse();
             for record in records::within(&batch, offsets) {
                 let (split, keys) = plan.split_with_keys(self.partition, &record);
                 let missing = match split {
@@ -334,7 +333,7 @@ impl Searched {
                     return Ok(Some((record.offset, id)));
                 }
             }
-            kept = Plan::next_scratch(scratch);
+            kept = scratch.reuse();
         }
         Ok(None)
     }
@@ -344,7 +343,7 @@ impl Searched {
         &mut self,
         plan: &Plan,
         row: &RecordRef<'a>,
-        scratch: &mut <Plan as Job>::Scratch<'a>,
+        scratch: &mut Scratch<'a>,
         group: &mut Vec<u8>,
     ) -> Option<i32> {
         group.clear();

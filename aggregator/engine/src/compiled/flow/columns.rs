@@ -230,7 +230,8 @@ impl<'c> Events<'c> {
         (!self.follows_clock).then_some(&self.times[..])
     }
 
-    /// Like `Plan::read`. `None` if the record must be read by itself; `out` may then have anything.
+    /// Like `Plan::read`. `None` if the record must be read by itself; `out` may then have
+    /// anything.
     #[inline]
     pub fn read<'r>(
         &mut self,

@@ -151,9 +151,9 @@ impl Plan {
             .is_some_and(Rows::may_split)
     }
 
-    /// The rows of a record that has a list or several lines. [`Plan::read`] then takes each of them
-    /// in place of the record's value, all with the same fresh scratch.
-    /// The keys are those of the first rows, if these have their own.
+    /// The rows of a record that has a list or several lines. [`Plan::read`] then takes each of
+    /// them in place of the record's value, all with the same fresh scratch. The keys are those of
+    /// the first rows, if these have their own.
     pub fn split_with_keys<'a>(
         &self,
         source_partition: i32,
@@ -286,6 +286,7 @@ impl Plan {
     }
 
     /// [`Plan::write_result_key`] for a single result.
+    #[cfg(test)]
     pub(crate) fn result_key(&self, group_key: String, window: Window) -> Vec<u8> {
         self.write_result_key(&group_key, window, &mut ResultText::default())
             .to_vec()

@@ -8,7 +8,7 @@ use crate::formats::decode::path_text;
 use crate::query::expression::{Arithmetic, Expression, Node};
 use crate::query::logical::{Firing, JoinBound, WINDOW_COLUMNS};
 use crate::windowing::accumulator::counter::horizon_ms;
-use crate::windowing::incomplete::{Incomplete, LostRange, Sizes};
+use crate::windowing::incomplete::{Incomplete, LostRange};
 
 /// The functions with which a query says that a value may be NULL.
 const CONDITIONAL_CALLS: [&str; 3] = ["IF(", "TRY_", "HISTOGRAM_"];

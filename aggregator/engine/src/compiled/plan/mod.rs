@@ -63,6 +63,7 @@ pub(crate) use series::{FindJob, SeriesView};
 pub use stored_key::{RECOMPUTED_HEADER, StoredKey};
 pub(crate) use write::ResultText;
 
+pub use crate::formats::decode::reading::{Reading, Split};
 pub use crate::query::event_time::EventTime;
 pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
 pub use job::Scratch;

@@ -106,8 +106,9 @@ impl Tree {
         self.lookups_from(edge).next().is_some()
     }
 
-    /// See [`crate::compiled::plan::Plan::lookup_depth`]. A stream counts only if a join by processing
-    /// time looks its rows up, and they do not wait for the watermark on their way there.
+    /// See [`crate::compiled::plan::Plan::lookup_depth`]. A stream counts only if a join by
+    /// processing time looks its rows up, and they do not wait for the watermark on their way
+    /// there.
     pub(crate) fn lookup_depth(&self, source: i32) -> usize {
         let mut inputs = self.scans.iter().zip(&self.inputs);
         let Some((scan, input)) = inputs.nth(split_source(source).0) else {

@@ -13,6 +13,7 @@ use crate::windowing::partial::SourceRecord;
 /// never in the results twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CombinerCounters {
+    /// Each element of an unnested list counts as one.
     pub records_in: u64,
     pub filtered: u64,
     pub late_candidates: u64,

@@ -130,9 +130,9 @@ struct Share {
 }
 
 /// Makes a digest.
-pub struct Digester<J = Plan> {
+pub struct Digester {
     /// Has one source at a time, so that it judges by that source's watermark.
-    combiner: Combiner<J>,
+    combiner: Combiner,
     sources: BTreeMap<i32, Source>,
     watermark: i64,
     runs: Vec<Run>,

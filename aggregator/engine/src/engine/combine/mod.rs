@@ -78,9 +78,9 @@ mod lanes;
 mod lost_groups;
 mod open_panes;
 pub mod pending;
-pub mod producers;
+mod producers;
 mod rest;
-pub mod revisions;
+mod revisions;
 pub mod survey;
 pub mod tally;
 
@@ -210,8 +210,8 @@ impl CombineError {
 
 /// The state machine that the top of this file describes.
 #[derive(Debug)]
-pub struct Combiner<J = Plan> {
-    job: Arc<J>,
+pub struct Combiner {
+    job: Arc<Plan>,
     /// Between batches: what the job keeps of the last one.
     scratch: Scratch<'static>,
     config: CombinerConfig,

@@ -7,22 +7,10 @@
 use super::Combiner;
 use crate::windowing::watermark::UNORDERED;
 
-/// See the top of this file.
-pub trait AwaitsProducers {
+impl Combiner {
     /// Stops the records of a partition from moving its watermark, or lets them move it again. The
     /// partition must have no [disorder](Combiner::set_disorder) of its own.
-    fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64);
-
-    /// Holds a partition's watermark if an earlier combiner has left it behind the records up to
-    /// this time, other than for their history. Returns true if so.
-    fn resume_hold(&mut self, source_partition: i32, newest_ms: i64) -> bool;
-
-    /// Tells rules whether producers are awaited. This needs `metadata.version` 34.
-    fn await_producers(&mut self, are_awaited: bool);
-}
-
-impl AwaitsProducers for Combiner {
-    fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64) {
+    pub fn hold_watermark(&mut self, source_partition: i32, is_held: bool, now_ms: i64) {
         let Some(source) = self.sources.get_mut(&source_partition) else {
             return;
         };
@@ -40,7 +28,9 @@ impl AwaitsProducers for Combiner {
         }
     }
 
-    fn resume_hold(&mut self, source_partition: i32, newest_ms: i64) -> bool {
+    /// Holds a partition's watermark if an earlier combiner has left it behind the records up to
+    /// this time, other than for their history. Returns true if so.
+    pub fn resume_hold(&mut self, source_partition: i32, newest_ms: i64) -> bool {
         let bound_ms = self.job.max_out_of_orderness_ms;
         let source = self.sources.get_mut(&source_partition).filter(|it| {
             let mut state = it.state;
@@ -54,7 +44,8 @@ impl AwaitsProducers for Combiner {
         })
     }
 
-    fn await_producers(&mut self, are_awaited: bool) {
+    /// Tells rules whether producers are awaited. This needs `metadata.version` 34.
+    pub fn await_producers(&mut self, are_awaited: bool) {
         self.awaits_producers = are_awaited;
     }
 }

@@ -44,24 +44,19 @@ impl SeenResults {
     }
 }
 
-/// Has the revisions in an assigned partition marked. `newest_ms` is the latest event time that was
-/// read from it before a restart.
-pub fn mark_revisions(
-    combiner: &mut Combiner,
-    partition: i32,
-    lag_ms: i64,
-    newest_ms: Option<i64>,
-) {
-    if let Some(source) = combiner.sources.get_mut(&partition) {
-        source.results = Some(SeenResults {
-            latest: BTreeSet::new(),
-            unknown_to_ms: newest_ms.map_or(WATERMARK_MIN, |it| it.saturating_add(lag_ms)),
-            lag_ms,
-        });
-    }
-}
-
 impl Combiner {
+    /// Has the revisions in an assigned partition marked. `newest_ms` is the latest event time that
+    /// was read from it before a restart.
+    pub fn mark_revisions(&mut self, partition: i32, lag_ms: i64, newest_ms: Option<i64>) {
+        if let Some(source) = self.sources.get_mut(&partition) {
+            source.results = Some(SeenResults {
+                latest: BTreeSet::new(),
+                unknown_to_ms: newest_ms.map_or(WATERMARK_MIN, |it| it.saturating_add(lag_ms)),
+                lag_ms,
+            });
+        }
+    }
+
     /// Takes the records that were folded up to an offset. Call this before the source moves there.
     pub(super) fn note_results(&mut self, partition: i32, records: &BatchRecords, to_offset: i64) {
         if let Some(source) = self.sources.get_mut(&partition)

@@ -26,7 +26,7 @@ use super::counters::{BadRecord, BadRecords, ByReason};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 pub use crate::windowing::disorder::{Disorder, RecordAhead};
 use crate::windowing::incomplete::Incomplete;
-use crate::windowing::pane_counts::PaneCounts;
+use crate::windowing::pane_counts::{PaneCount, PaneCounts};
 
 /// The tallies of one batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,26 +40,28 @@ pub struct Tallies {
     /// `None` from an earlier release. Only the first internal partition gets the losses.
     pub(crate) panes: Option<PaneCounts>,
     /// The unreadable records. Only the first internal partition gets them.
-    pub(crate) reasons: ByReason,
+    pub reasons: ByReason,
     /// The filtered records that are headers, blank or without a time. It gets those too.
-    pub(crate) skipped: u64,
+    pub skipped: u64,
 }
 
-/// A function, since [`Tallies`] is released.
-pub fn reasons_in(tallies: &Tallies) -> &ByReason {
-    &tallies.reasons
-}
+impl Tallies {
+    /// The start of the first pane with a readable record, filtered or not.
+    pub fn first_time_ms(&self) -> Option<i64> {
+        let mut panes = self.panes.iter().flat_map(|it| &it.by_pane);
+        let first = panes
+            .find(|(_, it)| it.filtered > 0 || it.records > it.unreadable.map_or(0, |it| it.count));
+        first.map(|((start, _), _)| *start)
+    }
 
-/// The start of the first pane with a readable record, filtered or not.
-pub fn first_time_in(tallies: &Tallies) -> Option<i64> {
-    let mut panes = tallies.panes.iter().flat_map(|it| &it.by_pane);
-    let first = panes
-        .find(|(_, it)| it.filtered > 0 || it.records > it.unreadable.map_or(0, |it| it.count));
-    first.map(|((start, _), _)| *start)
-}
-
-pub fn skipped_in(tallies: &Tallies) -> u64 {
-    tallies.skipped
+    /// The unreadable rows, without tombstones, and those that have passed the filter.
+    pub fn unreadable_rows(&self) -> Option<(u64, u64)> {
+        let panes = self.panes.as_ref().filter(|it| !it.has_overflowed)?;
+        let mut total = PaneCount::default();
+        panes.by_pane.values().for_each(|it| total.add(it));
+        let count = total.unreadable.map_or(0, |it| it.count);
+        Some((count, count.saturating_sub(total.unparsed)))
+    }
 }
 
 /// Counts of the records in some offsets of a source partition.

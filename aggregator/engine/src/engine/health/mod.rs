@@ -373,11 +373,6 @@ pub(crate) fn sole_field_of(plan: &Plan, part: &str) -> Option<String> {
     names.pop().filter(|_| names.is_empty())
 }
 
-/// How many records combine has read, where each element of an unnested list is one.
-pub fn rows_in(counters: &CombinerCounters) -> u64 {
-    counters.records_in
-}
-
 /// The [`Warning::summary`] for a rule that cannot be evaluated.
 pub fn rule_error_summary(alert: &str) -> String {
     format!("rule {alert} cannot be evaluated")

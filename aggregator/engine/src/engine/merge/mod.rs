@@ -283,8 +283,8 @@ pub struct MergerCounters {
 
 /// The state machine that the top of this file describes.
 #[derive(Debug)]
-pub struct Merger<J = Plan> {
-    pub(crate) job: Arc<J>,
+pub struct Merger {
+    pub(crate) job: Arc<Plan>,
     pub(crate) config: MergerConfig,
     budget: Budget,
     /// See [`Merger::set_result_bytes_max`].

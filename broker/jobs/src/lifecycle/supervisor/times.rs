@@ -2,7 +2,7 @@
 
 use streamgauge_cluster::cluster::append_times::{of_mirror, without_append_times};
 use streamgauge_engine::check::CHAIN_JOBS_MAX;
-use streamgauge_engine::job::Emission;
+use streamgauge_engine::emission::Emission;
 use streamgauge_engine::plan::{EventTime, Plan};
 use streamgauge_engine::watermark::UNORDERED;
 

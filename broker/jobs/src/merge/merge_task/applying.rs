@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_engine::combine::BadRecord;
-use streamgauge_engine::combine::tally::{Tallies, first_time_in};
-use streamgauge_engine::job::Job;
+use streamgauge_engine::combine::tally::Tallies;
 use streamgauge_engine::merge::{MergeError, Merger, Outputs};
-use streamgauge_engine::plan::Plan;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 
@@ -190,7 +188,7 @@ impl Running {
     /// Has the merger do a portion of a batch. The task is at work until the batch's last portion.
     fn work(
         &mut self,
-        portion: impl FnOnce(&mut Merger<Plan>) -> Result<Outputs, MergeError>,
+        portion: impl FnOnce(&mut Merger) -> Result<Outputs, MergeError>,
     ) -> Result<Outputs, MergeError> {
         if !self.is_interrupted {
             self.activity
@@ -216,7 +214,8 @@ impl Running {
         let late_at_ms = self.merger.floor().unwrap_or(by_lateness);
         let first_ms = &mut self.bookkeeper.losses.first_ms;
         self.merger.note_first_time(*first_ms);
-        *first_ms = (self.merger).note_first_time(tallies.as_ref().and_then(first_time_in));
+        *first_ms =
+            (self.merger).note_first_time(tallies.as_ref().and_then(Tallies::first_time_ms));
         let outputs = match self.work(|merger| merger.apply_batch(batch)) {
             Ok(outputs) => outputs,
             Err(MergeError::StateFull { .. }) => return Ok(false),

@@ -4,7 +4,6 @@ use super::Running;
 use super::cleaning::LOG_PER_STATE;
 use crate::state::disk::measure_logs;
 use crate::status::limits::{BrokerLimits, DiskUse, LimitStatus, StateStorage, full_state};
-use streamgauge_engine::job::Job;
 
 /// The bound on the closed windows of a job with `allowed_lateness: auto`, in each stage.
 const CLOSED_BYTES_MAX: usize = 1 << 30;

@@ -81,7 +81,7 @@ pub struct MergeTask {
 
 struct Running {
     task: MergeTask,
-    merger: Merger<Plan>,
+    merger: Merger,
     outputs: OutputWriter,
     checkpoints: Checkpoints,
     runs: runs::Runs,

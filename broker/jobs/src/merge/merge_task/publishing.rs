@@ -1,6 +1,5 @@
 //! Reports how far the task has come: to combine, to downstream jobs and in the status.
 
-use streamgauge_engine::job::Job;
 use streamgauge_engine::merge::Lookahead;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 

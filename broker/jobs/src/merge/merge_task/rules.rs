@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_engine::combine::partitioner::partition_for_key;
-use streamgauge_engine::job::Job;
 use streamgauge_engine::plan::Plan;
 
 use super::{MergeTask, Running};

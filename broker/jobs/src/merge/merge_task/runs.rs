@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_engine::merge::Merger;
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::runs::{Compaction, CompactionScope, RunChunk, RunId};
 use streamgauge_process::blocking;
 use uuid::Uuid;
@@ -144,7 +143,7 @@ impl Running {
     }
 
     /// Runs work of the merger where it may wait for the disk, if there are runs.
-    pub(super) fn may_read_runs<T>(&mut self, work: impl FnOnce(&mut Merger<Plan>) -> T) -> T {
+    pub(super) fn may_read_runs<T>(&mut self, work: impl FnOnce(&mut Merger) -> T) -> T {
         match self.runs.live.is_empty() {
             true => work(&mut self.merger),
             false => blocking::in_place(|| work(&mut self.merger)),

@@ -130,7 +130,7 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
 async fn fold(
     host: &Host,
     plan: &Plan,
-    digester: &mut Digester<Plan>,
+    digester: &mut Digester,
     (source, offset): (i32, i64),
     (chunk, decoded): (Chunk, Option<JobColumns>),
     now_ms: i64,
