@@ -15,8 +15,10 @@ use crate::types::value::Value;
 
 pub(super) fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     let (mut warnings, padded) = (Vec::new(), padded_columns(plan, observed));
-    let is_untyped = matches!(plan.source.format, Format::Csv(_) | Format::Lines(_))
-        && plan.source.format != crate::formats::format::OTLP;
+    let is_untyped = matches!(
+        plan.source.format,
+        Format::Csv(_) | Format::Regex(_) | Format::Lines(_)
+    ) && plan.source.format != crate::formats::format::OTLP;
     for site in sites(plan) {
         let keys = site.keys.iter().flat_map(|(_, sides)| sides);
         for key in keys {

@@ -276,7 +276,7 @@ pub fn of_results(plan: &Plan, results: impl IntoIterator<Item = impl AsRef<str>
     };
     for rule in rules.iter() {
         for expression in rule.expressions() {
-            let found = in_expression(plan, &rule.alert, expression, &sample);
+            let found = in_expression(&rule.alert, expression, &sample);
             add_new(&mut warnings, found);
         }
     }
@@ -295,10 +295,10 @@ fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
             add_new(&mut warnings, texts::ordered(name, &operands, &of_rows));
         }
         for (name, it) in &site.expressions {
-            add_new(&mut warnings, in_expression(plan, name, it, &of_rows));
+            add_new(&mut warnings, in_expression(name, it, &of_rows));
         }
         for (name, it) in &site.derived {
-            add_new(&mut warnings, in_expression(plan, name, it, &of_derived));
+            add_new(&mut warnings, in_expression(name, it, &of_derived));
         }
     }
     add_new(&mut warnings, keys::misread(plan, observed));
@@ -306,12 +306,12 @@ fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     warnings
 }
 
-fn in_expression(plan: &Plan, name: &str, whole: &Expression, sample: Sampler<'_>) -> Vec<Warning> {
+fn in_expression(name: &str, whole: &Expression, sample: Sampler<'_>) -> Vec<Warning> {
     let mut warnings = Vec::new();
     whole.node.visit(&mut |node| {
         warnings.extend(texts::in_node(name, node, sample));
         warnings.extend(units::in_date(name, node, sample));
-        warnings.extend(units::in_node(plan, name, node, sample));
+        warnings.extend(units::in_node(name, node, sample));
     });
     warnings
 }

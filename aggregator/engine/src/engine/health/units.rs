@@ -1,21 +1,14 @@
 //! Finds epoch times that are taken for milliseconds although they have another unit: those of
-//! declared columns, and any under the legacy planner.
+//! declared columns.
 
 use super::sites::Sampler;
 use super::texts::name_of;
 use super::{Warning, WarningKind};
-use crate::compiled::plan::Plan;
 use crate::query::expression::{Node, Parameter, Returns};
-use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{Epoch, Unit};
 
 /// The warning for a call whose time is such a number in the samples.
-pub(super) fn in_node(
-    plan: &Plan,
-    place: &str,
-    node: &Node,
-    sample: Sampler<'_>,
-) -> Option<Warning> {
+pub(super) fn in_node(place: &str, node: &Node, sample: Sampler<'_>) -> Option<Warning> {
     let Node::Call(call) = node else {
         return None;
     };
@@ -38,16 +31,7 @@ pub(super) fn in_node(
             format!("{name} / 1000000, 3"),
         ),
     };
-    let mut advice = format!("they {outcome}: write to_timestamp_ltz({converted})");
-    if plan.has_legacy_planner() && time.declared_type() == DeclaredType::Unknown {
-        let topic = &plan.topic;
-        advice.push_str(". From metadata.version 32 on, a new job infers the unit: ");
-        advice.push_str(&match plan.rules {
-            Some(_) => format!("delete topic '{topic}' and apply it again"),
-            None if super::reset_repeats_rows(plan) => "apply it under a new name".to_owned(),
-            None => format!("streamgauge job reset {topic} --from earliest"),
-        });
-    }
+    let advice = format!("they {outcome}: write to_timestamp_ltz({converted})");
     let summary = format!("`{place}` read epoch {units} as milliseconds");
     Some(Warning::new(WarningKind::MisreadValues, summary, &advice))
 }
