@@ -81,7 +81,7 @@ fn scenario(level: i16) -> Scenario {
     Scenario {
         name: format!("{level}-features"),
         settings: &SETTINGS,
-        outputs: |broker| all_records(broker, &TOPICS),
+        outputs,
         first: |broker| {
             for topic in ["events", "payments", "readings"] {
                 say(broker, &format!("topic create {topic}"), "");
@@ -94,12 +94,12 @@ fn scenario(level: i16) -> Scenario {
             let customers = "ann={\"country\":\"NL\"}\nbob={\"country\":\"JP\"}\n";
             say(broker, "produce customers --key-separator =", customers);
             say(broker, "apply -f -", &format!("{JOBS}---\n{CHANGED}"));
-            produce(broker, &[0, 1, 2]);
+            produce(broker, &[0, 1, 2], |_| ());
             store_the_rest(broker);
         },
         second: |broker| {
             say(broker, "job pause paused", "");
-            produce(broker, &[3, 4, 5, 6]);
+            produce(broker, &[3, 4, 5, 6], |_| ());
             // The next version takes over after what the first has read, which must be certain.
             let has_read = || say(broker, "consume changed --from-beginning -n 1", "");
             assert!(has_read().contains("window_start"));
@@ -110,17 +110,30 @@ fn scenario(level: i16) -> Scenario {
             );
             say(broker, "produce events", "not JSON\n");
         },
-        rest: |broker| {
-            say(broker, "job resume paused", "");
-            // From level 33 on, the late minute revises this result, or else would be part of it.
-            values(broker, "paused", 1);
-            produce(broker, &[7, 1, 8, 11, 2_000]);
+        rest: match level {
+            ..34 => |broker| rest(broker, |_| ()),
+            // The late event and the late payment each revise this join, unless they share a batch.
+            _ => |broker| rest(broker, |broker| drop(values(broker, "paired", 2))),
         },
     }
 }
 
+fn rest(broker: &Broker, after_events: fn(&Broker)) {
+    say(broker, "job resume paused", "");
+    // From level 33 on, the late minute revises this result, or else would be part of it.
+    values(broker, "paused", 1);
+    produce(broker, &[7, 1, 8, 11, 2_000], after_events);
+}
+
+fn outputs(broker: &Broker) -> String {
+    let records = all_records(broker, &TOPICS);
+    // This alert is about the last hour of the clock, and the earlier releases lack it.
+    let lines = records.split_inclusive('\n');
+    String::from_iter(lines.filter(|line| !line.contains("ResultsIncomplete")))
+}
+
 /// Records for each of these minutes of 2026.
-fn produce(broker: &Broker, minutes: &[u32]) {
+fn produce(broker: &Broker, minutes: &[u32], after_events: fn(&Broker)) {
     let [mut events, mut payments, mut readings] = [const { String::new() }; 3];
     for minute in minutes {
         let (day, hour) = (1 + minute / 1_440, minute % 1_440 / 60);
@@ -138,10 +151,7 @@ fn produce(broker: &Broker, minutes: &[u32]) {
         readings += &format!("{},{minute}\n", at(50));
     }
     say(broker, "produce events", &events);
-    // From level 34 on, a late minute revises this join once for each batch that has a part of it.
-    let lag = || get_json(broker.http_address(), "/api/jobs/paired")["lag"].take();
-    let has_read = poll(TIME_MAX, || (lag() == 0).then_some(()));
-    assert!(has_read.is_some(), "the lag of paired is {}", lag());
+    after_events(broker);
     say(broker, "produce payments", &payments);
     say(broker, "produce readings", &readings);
 }
