@@ -2,8 +2,6 @@
 //!
 //! A folder imports only those below it in this list. The public paths do not name the folders.
 
-mod legacy;
-
 mod tools;
 
 mod engine;

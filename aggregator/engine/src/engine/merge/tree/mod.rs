@@ -21,6 +21,7 @@ mod fill;
 mod first_seen;
 mod join;
 mod latest;
+mod legacy;
 mod lookup;
 mod matches;
 mod nearest;
@@ -39,8 +40,6 @@ mod sort;
 mod spool;
 mod stale;
 mod stateless;
-#[path = "../../../legacy/temporal.rs"]
-mod temporal;
 mod totals;
 mod upsert_order;
 mod windows;
@@ -345,9 +344,7 @@ impl TreeOperator {
                             .and_then(|it| lookup::Share::of(it, at, partition));
                         Box::new(lookup::LookupStage::new(node, join, lookup, share))
                     }
-                    None if join.bound.is_temporal() => {
-                        Box::new(temporal::TemporalStage::new(join))
-                    }
+                    None if join.bound.is_temporal() => Box::new(legacy::TemporalStage::new(join)),
                     None if !join.nearest.is_empty() => Box::new(nearest::NearestStage::new(join)),
                     None => Box::new(join::JoinStage::new(node, join, job.has_floor())),
                 },

@@ -13,15 +13,15 @@ mod operator;
 
 use std::sync::Arc;
 
-use super::fold::Fold;
-use super::operator::{Operator, Reporter};
-use super::queue::Queue;
-use super::search::{Matches, Search, Setting};
-use super::store::{AnyStore, Store};
-use super::table::Table;
-use super::tuples::Waiting;
 use crate::compiled::flow::tuple::Tuple;
 use crate::compiled::flow::{Columns, Flow, Sink, split_source};
+use crate::engine::merge::fold::Fold;
+use crate::engine::merge::operator::{Operator, Reporter};
+use crate::engine::merge::queue::Queue;
+use crate::engine::merge::search::{Matches, Search, Setting};
+use crate::engine::merge::store::{AnyStore, Store};
+use crate::engine::merge::table::Table;
+use crate::engine::merge::tuples::Waiting;
 use crate::query::declaration::Within;
 use crate::windowing::accumulator::Position;
 use crate::windowing::watermark::WATERMARK_MIN;
@@ -31,7 +31,7 @@ use join::{Partners, Side};
 
 /// See the top of this file.
 #[derive(Debug)]
-pub(super) struct Timeline {
+pub(in crate::engine::merge) struct Timeline {
     flow: Arc<Flow>,
     setting: Setting,
     /// The entry first, then one stage for each join, which so has the number of its input.

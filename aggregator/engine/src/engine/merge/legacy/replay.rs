@@ -6,23 +6,23 @@
 //! - While all source partitions were idle, the watermark stayed where it was.
 //! - A late candidate did not advance the watermark. Windows closed only at the end of a batch.
 
-use super::budget::Amount;
-use super::operator::StateSize;
-use super::steps::Step;
-use super::{DeadLetterRecord, LateRecord, MergeError, Merger, Outputs};
+use crate::engine::merge::budget::Amount;
+use crate::engine::merge::operator::StateSize;
+use crate::engine::merge::steps::Step;
+use crate::engine::merge::{DeadLetterRecord, LateRecord, MergeError, Merger, Outputs};
 use crate::types::codec::CodecError;
 use crate::windowing::partial::{LateCandidate, Partial, PartialHeader, decode_header, legacy};
 use crate::windowing::watermark::least_active;
 
 /// True if these are the records of such a batch.
-pub(super) fn is_batch(values: &[&[u8]]) -> bool {
+pub(in crate::engine::merge) fn is_batch(values: &[&[u8]]) -> bool {
     values.first().is_some_and(|first| legacy::is_header(first))
 }
 
 impl Merger {
     /// [`Merger::apply`] for such a batch. It is applied whatever the size of the state: the first
     /// release had a limit, and no such batches are written any more.
-    pub(super) fn apply_legacy(
+    pub(in crate::engine::merge) fn apply_legacy(
         &mut self,
         base_offset: i64,
         end_offset: i64,
@@ -129,8 +129,8 @@ fn decode_batch<'a>(values: &[&'a [u8]]) -> Result<(PartialHeader, Vec<Partial<'
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::engine::merge::MergerConfig;
+    use crate::engine::merge::*;
     use crate::tests::text_job::{FUNCTIONS, TextJob, group_bytes};
     use crate::types::codec::{put_bytes, put_signed, put_unsigned, put_written};
     use crate::windowing::accumulator::{Accumulator, encode_all};

@@ -1,0 +1,10 @@
+//! Code that only the state of earlier releases reaches. Add no feature here.
+//!
+//! It stays as long as a job may have such state: no cut can replace it, and the sources may have
+//! lost the records behind it.
+
+mod replay;
+mod timeline;
+
+pub(super) use replay::is_batch;
+pub(super) use timeline::Timeline;
