@@ -456,13 +456,12 @@ pub(crate) fn derived_progress(answer: Bytes) -> Result<(DerivedTime, Bytes), Lo
     let mut number = || body.try_get_i64().map_err(|_| unreadable());
     let (end_offset, time_ms) = (number()?, number()?);
     let is_quiet = body.try_get_u8().map_err(|_| unreadable())? != 0;
-    // Earlier versions end here.
-    let mut later = || body.try_get_i64().unwrap_or(time_ms);
+    let mut later = || body.try_get_i64().map_err(|_| unreadable());
     let time = DerivedTime {
         end_offset,
         time_ms,
-        watermark_ms: later(),
-        reported_ms: later(),
+        watermark_ms: later()?,
+        reported_ms: later()?,
         is_quiet,
     };
     Ok((time, body))
@@ -477,8 +476,7 @@ pub(crate) fn source_ends(answer: Bytes, asked_at: Instant) -> Option<(SourceEnd
     let mut body = body(answer, -1).ok()?;
     let offset = body.try_get_i64().ok()?;
     let at = asked_at.checked_sub(Duration::from_millis(body.try_get_u64().ok()?))?;
-    // Earlier versions end here.
-    let stable_offset = body.try_get_i64().unwrap_or(offset);
+    let stable_offset = body.try_get_i64().ok()?;
     Some((SourceEnd { offset, at }, stable_offset))
 }
 
@@ -545,13 +543,13 @@ mod tests {
     }
 
     #[test]
-    fn a_source_end_without_a_stable_offset_has_no_open_transaction() {
+    fn a_source_end_comes_with_its_stable_offset() {
         let mut answer = BytesMut::new();
         answer.put_u8(DONE);
         answer.put_i64(9);
         answer.put_u64(0);
         let stable = |answer: &BytesMut| source_ends(answer.clone().freeze(), Instant::now());
-        assert_eq!(stable(&answer).unwrap().1, 9);
+        assert!(stable(&answer).is_none());
         answer.put_i64(4);
         assert_eq!(stable(&answer).unwrap().1, 4);
     }

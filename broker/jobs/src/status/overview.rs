@@ -131,7 +131,7 @@ async fn gather<R: Report>(
     let mut reported = reports::<R>(node, here, topic);
     let mut answered = BTreeSet::from([node.id()]);
     for (broker, answer) in answers {
-        // A broker of an earlier version refuses the question, and so does one that is starting.
+        // A broker that is starting refuses the request.
         let jobs = answer
             .ok()
             .and_then(|answer| serde_json::from_slice::<Vec<R>>(&answer).ok());

@@ -88,8 +88,7 @@ impl InProcess {
             .ask(other, &request, REQUEST_TIME_MAX)
             .await;
         let answer = ClusterAnswer::decode(answer.map_err(io::Error::other)?);
-        let unserved =
-            || io::Error::other("it does not serve this request; is it an older version?");
+        let unserved = || io::Error::other("it does not serve this request now");
         Ok(answer.ok_or_else(unserved)?.payload)
     }
 }

@@ -62,8 +62,7 @@ struct ReadPartition {
 struct Consumers {
     #[serde(flatten)]
     groups: Listed<GroupEntry>,
-    /// The brokers whose groups are missing. Earlier releases ignore `topic` and list all groups;
-    /// their responses lack this field, and so are rejected.
+    /// The brokers whose groups are missing.
     silent: Vec<i32>,
 }
 

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::message::not_found_or;
 use streamgauge_links::status::{LinkStatus, gather};
@@ -116,13 +115,8 @@ pub(super) async fn promote_all(broker: &Broker, question: &Question) -> Result<
         ))
     })?;
     if !broker.node.controller.is_active() {
-        return match ask_controller(broker, question).await {
-            None => Err(Problem::unavailable(NO_CONTROLLER)),
-            Some(answer) if answer.status == StatusCode::NOT_FOUND => Err(Problem::bad_request(
-                "the controller runs an earlier release; finish the upgrade first",
-            )),
-            Some(answer) => Ok(answer),
-        };
+        let answer = ask_controller(broker, question).await;
+        return answer.ok_or_else(|| Problem::unavailable(NO_CONTROLLER));
     }
     let report = streamgauge_links::promote_all(&broker.node, &broker.links, &request).await;
     let report = report.map_err(Problem::bad_request)?;
