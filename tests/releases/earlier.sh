@@ -24,7 +24,7 @@ export STREAMGAUGE_OLD_BIN
 
 case $action in
 upgrade)
-  cargo test --workspace --test cluster -- --ignored --nocapture an_upgrade_under_load
+  cargo test --workspace --test cluster -- --ignored --nocapture upgrade::
   ;;
 keep)
   level=$(grep "^[^ ]* $commit" tests/releases/commits | cut -d ' ' -f 1)

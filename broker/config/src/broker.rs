@@ -121,6 +121,7 @@ pub struct BrokerConfig {
     /// Unless it was changed at run time. -1 follows the machine's memory.
     pub aggregation_memory_bytes_max: i64,
     pub all_aggregations_paused: bool,
+    pub auto_upgrade_delay_ms: i64,
     pub catch_up_rate_min: i64,
     pub lost_broker_grace_ms: i64,
     pub shutdown_timeout_ms: i64,
@@ -384,6 +385,7 @@ impl BrokerConfig {
             aggregation_state_bytes_max: read.number("streamgauge.aggregation.state.max.bytes"),
             aggregation_memory_bytes_max: read.number("streamgauge.aggregation.memory.max.bytes"),
             all_aggregations_paused: read.bool("streamgauge.aggregation.paused"),
+            auto_upgrade_delay_ms: read.number("streamgauge.auto.upgrade.delay.ms"),
             catch_up_rate_min: read.number("streamgauge.catch.up.min.rate"),
             lost_broker_grace_ms: read.number("streamgauge.lost.broker.grace.ms"),
             shutdown_timeout_ms: read.number("streamgauge.shutdown.timeout.ms"),

@@ -50,6 +50,9 @@ pub const ALL_AGGREGATIONS_PAUSED: &str = "streamgauge.aggregation.paused";
 
 pub const CONNECTION_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
+/// See `cluster::auto_upgrade` in the crate of the cluster.
+pub const AUTO_UPGRADE_DELAY: &str = "streamgauge.auto.upgrade.delay.ms";
+
 /// Bytes a second; see `shard::backlogs`.
 pub const CATCH_UP_RATE_MIN: &str = "streamgauge.catch.up.min.rate";
 
@@ -465,6 +468,10 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
     setting("streamgauge.audit.enable", Boolean, "false", Any,
         "Whether this broker writes authentications, denied requests and administrative changes \
          to the topic __audit."),
+    setting(AUTO_UPGRADE_DELAY, Long, "86400000", AtLeast(-1),
+        "How long all brokers must have run a new release before the cluster raises \
+         metadata.version, which rules out a rollback. -1 on any broker holds the level. Can be \
+         changed at run time."),
     setting(CATCH_UP_RATE_MIN, Long, "10485760", AtLeast(0),
         "The minimum rate, in bytes per second, at which this broker tries to send catch-up \
          traffic to each other broker, even if that slows down producers. Can be changed at run \
@@ -719,6 +726,7 @@ pub fn is_dynamic(name: &str) -> bool {
             AGGREGATION_DISK_BYTES_MAX,
             AGGREGATION_MEMORY_BYTES_MAX,
             AGGREGATION_STATE_BYTES_MAX,
+            AUTO_UPGRADE_DELAY,
             CATCH_UP_RATE_MIN,
             CONNECTION_OVERRIDES,
             "errors.deadletterqueue.auto.create.topics.enable",

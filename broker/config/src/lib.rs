@@ -39,9 +39,9 @@ mod tests;
 pub use broker::{BrokerConfig, Listener, LogFormat, local_hostname};
 pub use broker_table::{
     AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_STATE_BYTES_MAX, ALIASES,
-    ALL_AGGREGATIONS_PAUSED, BROKER_DEFINITIONS, CATCH_UP_RATE_MIN, CONNECTION_OVERRIDES,
-    DISK_FREE_BYTES_MIN, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, broker_definition,
-    has_effect, is_dynamic, is_dynamic_only, is_of_listeners,
+    ALL_AGGREGATIONS_PAUSED, AUTO_UPGRADE_DELAY, BROKER_DEFINITIONS, CATCH_UP_RATE_MIN,
+    CONNECTION_OVERRIDES, DISK_FREE_BYTES_MIN, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE,
+    broker_definition, has_effect, is_dynamic, is_dynamic_only, is_of_listeners,
 };
 pub use broker_table::{CORDONED_BROKERS, REASSIGNMENT_OWNER, REASSIGNMENT_STATE};
 pub use definition::{ConfigType, ConfigValue, Definition, InvalidValue, Validator};

@@ -4,10 +4,12 @@
 //! A broker alone is a cluster of one. It takes the same paths, but has no other broker to send to.
 
 pub mod append_times;
+pub mod auto_upgrade;
 mod callers;
 pub mod create_topics;
 pub mod damage;
 pub mod dead_letters;
+pub mod earlier_peers;
 mod evacuation;
 pub mod generations;
 mod job_detach;
@@ -37,6 +39,7 @@ pub mod vanished;
 pub mod witnesses;
 pub mod wrong_clock;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -143,6 +146,9 @@ pub struct Cluster {
     /// The reason for which the other brokers refuse this one for good.
     disowned: watch::Sender<Option<String>>,
     generations: OnceLock<Arc<Generations>>,
+    pub earlier_peers: earlier_peers::EarlierPeers,
+    /// Whether this broker's countdown to the next level is over.
+    is_upgrade_due: AtomicBool,
 }
 
 impl Cluster {
@@ -162,6 +168,8 @@ impl Cluster {
             dead_letter_failures: DeadLetterFailures::default(),
             disowned: watch::Sender::new(None),
             generations: OnceLock::new(),
+            earlier_peers: Default::default(),
+            is_upgrade_due: AtomicBool::new(false),
         }
     }
 

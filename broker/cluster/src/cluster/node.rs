@@ -21,6 +21,7 @@ use streamgauge_security::audit::Audit;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::auto_upgrade::Readiness;
 use super::create_topics;
 use super::leaders::Leadership;
 use super::producer_ids::ProducerIds;
@@ -31,7 +32,6 @@ use crate::controller::command::{self, Command, CommandAnswer};
 use crate::controller::cordon;
 use crate::controller::decide::{Placement, Refusal};
 use crate::controller::image::{BrokerAddress, BrokerInfo, Image, Topic};
-use crate::controller::levels::Levels;
 use crate::controller::mirrors::{self, MirrorUpdate};
 
 /// How long a broker waits for its own image to show a change that the controller has made for it.
@@ -377,7 +377,7 @@ impl Node {
 
     /// The levels that a running broker says it knows. Its registration may be that of a newer
     /// program, which has been replaced by the old one since.
-    pub async fn levels_of(&self, broker: i32) -> Option<Levels> {
+    pub async fn readiness_of(&self, broker: i32) -> Option<Readiness> {
         let time_max = Duration::from_millis(self.config.request_timeout_ms.unsigned_abs());
         let asked = self.cluster.ask(broker, &ClusterRequest::Levels, time_max);
         let answer = ClusterAnswer::decode(asked.await.ok()?)?;

@@ -164,6 +164,12 @@ pub fn tell_cluster(image: &Image) -> Option<Vec<u8>> {
     serde_json::to_vec(&discovery).ok()
 }
 
+/// The addresses in an answer to [`Command::TellCluster`].
+pub fn told_peers(answer: &[u8]) -> BTreeMap<i32, String> {
+    let told = serde_json::from_slice(answer).map(|Discovery::Cluster { peers, .. }| peers);
+    told.unwrap_or_default()
+}
+
 /// Returns the cluster's id, and connects to the brokers that are not founders. The controller may
 /// be one of them, and this broker must answer it to get the metadata.
 async fn discover(cluster: &Cluster, config: &BrokerConfig, known: &[i32]) -> Option<String> {

@@ -53,8 +53,7 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// A broker of an earlier release accepts only guests that it does not know, and cannot read
-    /// their request.
+    /// An unreadable answer says nothing about this broker.
     pub fn decode(bytes: &[u8]) -> Self {
         serde_json::from_slice(bytes).unwrap_or(Self::Unknown)
     }

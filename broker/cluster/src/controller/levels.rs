@@ -1,9 +1,9 @@
 //! The level of the cluster's formats: Kafka's feature `metadata.version` (KIP-584, KIP-778).
 //!
-//! While a cluster is upgraded, brokers of two versions work together. So a broker may write what
-//! earlier versions cannot read only once the cluster's level allows it: see
-//! [`super::features`]. An operator raises the level when all brokers know it. It never falls, because the logs hold the
-//! new formats from then on.
+//! While a cluster is upgraded, brokers of two releases work together. So a broker may write what
+//! the last release cannot read only once the cluster's level allows it: see [`super::features`].
+//! The level rises when all brokers know it: by an operator's request, or after a
+//! [countdown](super::countdown). It never falls, because the logs then hold the new formats.
 //!
 //! Levels are numbered like Kafka's metadata versions, so that Kafka's tools have names for them:
 //!
@@ -38,6 +38,7 @@ pub const KNOWN: Levels = Levels {
 /// The highest level of the last release, and the lowest at which this program works. It shares a
 /// cluster with no broker below it, so a controller raises a lower level at once.
 pub const LAST_RELEASE: i16 = 34;
+pub const LAST_RELEASE_NAME: &str = "0.1.6";
 
 /// The level of clusters that have never set one.
 pub const FIRST: i16 = 29;
@@ -77,7 +78,7 @@ pub enum Direction {
 
 /// Decides about a new level, by the rules of Kafka's `FeatureControlManager`. `own_id` is this
 /// broker, and `running` has what other brokers have just said. The registrations alone could be
-/// outdated: a controller of the old version does not note that a broker has gone back to it.
+/// outdated: a broker that has just gone back to the last release has yet to register.
 pub fn change_level(
     image: &Image,
     own_id: i32,
@@ -132,14 +133,9 @@ pub fn check(image: &Image, info: &BrokerInfo) -> Result<(), Refusal> {
     if known.contains(level) {
         return Ok(());
     }
-    // Brokers from before there were levels go on trying, except after this error.
-    let code = match info.levels {
-        Some(_) => ErrorCode::UnsupportedVersion,
-        None => ErrorCode::DuplicateBrokerRegistration,
-    };
     let Levels { min, max } = known;
     Err(Refusal::new(
-        code,
+        ErrorCode::UnsupportedVersion,
         format!(
             "the cluster has {METADATA_VERSION} {level}, and broker {} knows versions {min} to \
              {max}; start it with the version of Streamgauge that the other brokers have",
@@ -229,7 +225,7 @@ mod tests {
         image.apply(MetadataRecord::Level { level: KNOWN.max });
         assert_eq!(check(&image, &broker(2, Some(KNOWN))), Ok(()));
         let code = |levels| check(&image, &broker(2, levels)).unwrap_err().code;
-        assert_eq!(code(None), ErrorCode::DuplicateBrokerRegistration);
+        assert_eq!(code(None), ErrorCode::UnsupportedVersion);
         let later = Levels { min: 77, max: 78 };
         assert_eq!(code(Some(later)), ErrorCode::UnsupportedVersion);
     }

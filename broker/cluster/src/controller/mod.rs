@@ -13,6 +13,7 @@ mod applier;
 pub mod assignment;
 pub mod command;
 pub mod cordon;
+pub mod countdown;
 pub mod decide;
 pub mod features;
 pub mod gaps;

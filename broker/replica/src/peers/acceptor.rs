@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
-use super::handshake::{Hello, Received, Refusal, Verdict, judge};
+use super::handshake::{Hello, Protocol, Received, Refusal, Verdict, judge};
 use super::{Limits, Shared, guest, stopped};
 
 /// Accepts and serves other brokers until told to stop; then waits for those under way.
@@ -121,13 +121,15 @@ pub(super) async fn hear_hello(
     let certificate = stream.certificate().cloned();
     let (mut reader, mut writer) = halves(stream, limits);
     let hello = Hello::decode(reader.next_handshake().await?)?;
-    if let Received::Known(Hello { sender, .. }) = &hello
+    if let Received::Known(Hello {
+        sender, protocol, ..
+    }) = &hello
         && tls.is_some()
         && !certificate.is_some_and(|shown| PeerTls::is_of_broker(&shown, sender.node_id))
     {
         let reason = format!("the certificate is not that of broker {}", sender.node_id);
         writer
-            .write_pieces([Verdict::Refused(reason.clone()).encode()].into())
+            .write_pieces([Verdict::Refused(reason.clone()).encode(*protocol)].into())
             .await?;
         return Err(ConnectionError::Refused(reason));
     }
@@ -144,20 +146,20 @@ async fn open(
     let judged = judge(&hello, &shared.identity(), |broker| {
         shared.inbox.directory_of(broker)
     });
-    let sender = match (hello, judged) {
-        (Received::Known(hello), Ok(())) => hello.sender,
-        (_, judged) => {
-            let reason = judged
-                .as_ref()
-                .err()
-                .map_or_else(String::new, ToString::to_string);
-            let verdict = match judged {
-                Err(Refusal::OtherDirectory(_)) => Verdict::Disowned(reason.clone()),
-                _ => Verdict::Refused(reason.clone()),
-            };
-            writer.write_pieces([verdict.encode()].into()).await?;
-            return Err(ConnectionError::Refused(reason));
+    let verdict = match (&hello, judged) {
+        (Received::Known(hello), Ok(())) if hello.protocol == Protocol::Earlier => {
+            shared.inbox.judge_earlier(hello.sender.node_id)
         }
+        (_, Ok(())) => Verdict::Accepted,
+        (_, Err(refusal @ Refusal::OtherDirectory(_))) => Verdict::Disowned(refusal.to_string()),
+        (_, Err(refusal)) => Verdict::Refused(refusal.to_string()),
+    };
+    let protocol = hello.protocol();
+    let (Received::Known(Hello { sender, .. }), Verdict::Accepted) = (hello, &verdict) else {
+        writer
+            .write_pieces([verdict.encode(protocol)].into())
+            .await?;
+        return Err(ConnectionError::Refused(format!("{verdict:?}")));
     };
     // The peer hears that it may begin only when its older connection delivers no more. So what it
     // sends on two connections never mixes.
@@ -167,7 +169,7 @@ async fn open(
         false => Some(registry.replace(peer).await),
     };
     writer
-        .write_pieces([Verdict::Accepted.encode()].into())
+        .write_pieces([verdict.encode(protocol)].into())
         .await?;
     Ok(Opened {
         peer,

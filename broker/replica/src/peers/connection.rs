@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::Limits;
 use super::frame::{Frame, FrameError, LENGTH_BYTES, checked_length};
-use super::handshake::{HANDSHAKE_BYTES_MAX, HandshakeError};
+use super::handshake::{HANDSHAKE_BYTES_MAX, HandshakeError, Protocol, remedy};
 
 /// Room kept for reading while no large frame is under way.
 const READ_BYTES: usize = 16 * 1024;
@@ -42,6 +42,11 @@ pub enum ConnectionError {
     Handshake(#[from] HandshakeError),
     #[error("the other side refused: {0}")]
     Refused(String),
+    #[error("it speaks version {0} of the protocol{remedy}", remedy = remedy(*.0))]
+    Version(u8),
+    /// This broker does not work with the other side's release.
+    #[error("{0}")]
+    Release(String),
     #[error("{0} do not travel in this direction")]
     Direction(&'static str),
     #[error("more requests are under way than answers fit")]
@@ -52,6 +57,17 @@ pub enum ConnectionError {
     Displaced,
     #[error("this broker stops")]
     Stopped,
+}
+
+impl ConnectionError {
+    /// Whether the other side has answered a hello in [`Protocol::Earlier`].
+    pub fn wants_earlier_protocol(&self) -> bool {
+        matches!(self, Self::Version(version) if *version == Protocol::Earlier as u8)
+    }
+
+    pub fn is_of_first_release(&self) -> bool {
+        matches!(self, Self::Version(version) if *version < Protocol::Earlier as u8)
+    }
 }
 
 /// The two halves of a connection.

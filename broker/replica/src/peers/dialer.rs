@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::backoff::Backoff;
 use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::Frame;
-use super::handshake::{Hello, Verdict};
+use super::handshake::{Hello, Protocol, Received, Verdict};
 use super::link::Link;
 use super::{Limits, Shared, stopped};
 
@@ -140,12 +140,24 @@ async fn open(
     shared: &Shared,
     address: &str,
 ) -> Result<(FrameReader, FrameWriter), ConnectionError> {
-    let hello = Hello {
+    let mut hello = Hello {
         sender: shared.identity(),
         target: peer,
+        protocol: Protocol::Current,
     };
-    let (reader, writer, verdict) =
-        greet(&hello, address, shared.tls.as_ref(), &shared.limits).await?;
+    let (tls, limits) = (shared.tls.as_ref(), &shared.limits);
+    let (reader, writer, verdict) = match greet(&hello, address, tls, limits).await {
+        Err(error) if error.wants_earlier_protocol() => {
+            if let Verdict::Refused(reason) | Verdict::Disowned(reason) =
+                shared.inbox.judge_earlier(peer)
+            {
+                return Err(ConnectionError::Release(reason));
+            }
+            hello.protocol = Protocol::Earlier;
+            greet(&hello, address, tls, limits).await?
+        }
+        greeted => greeted?,
+    };
     match verdict {
         Verdict::Accepted => Ok((reader, writer)),
         Verdict::Refused(reason) => Err(ConnectionError::Refused(reason)),
@@ -172,8 +184,10 @@ pub(super) async fn greet(
     };
     let (mut reader, mut writer) = halves(stream, limits);
     writer.write_pieces([hello.encode()].into()).await?;
-    let verdict = Verdict::decode(reader.next_handshake().await?)?;
-    Ok((reader, writer, verdict))
+    match Verdict::decode(reader.next_handshake().await?, hello.protocol)? {
+        Received::Known(verdict) => Ok((reader, writer, verdict)),
+        Received::OtherVersion(version) => Err(ConnectionError::Version(version)),
+    }
 }
 
 async fn read_answers(

@@ -1,4 +1,5 @@
-//! The connections of a broker whose data directory is empty, before it takes part in a cluster.
+//! The connections of a broker that does not take part in a cluster yet, such as one whose data
+//! directory is empty.
 //!
 //! Such a guest says hello with [`DIRECTORY_ID`]. It may send one request on a connection, and no
 //! Raft messages. It accepts no connections, so the other brokers count it as down.
@@ -15,7 +16,7 @@ use super::acceptor::hear_hello;
 use super::connection::{ConnectionError, FrameReader, FrameWriter};
 use super::dialer::greet;
 use super::frame::{Answer, Frame};
-use super::handshake::{Hello, Identity, Received, Verdict};
+use super::handshake::{Hello, Identity, Protocol, Received, Verdict};
 use super::{Inbox, Limits};
 
 /// The directory id of all guests, which no directory has.
@@ -24,7 +25,7 @@ pub const DIRECTORY_ID: Uuid = Uuid::max();
 /// Pause after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// A broker without data.
+/// A broker that has not opened its data.
 pub struct Guest<'a> {
     identity: Identity,
     tls: Option<&'a PeerTls>,
@@ -37,7 +38,7 @@ pub enum Response {
     Answered(Bytes),
     /// The other broker is a guest too, or its settings contradict this one's.
     Refused(String),
-    /// A broker of an earlier release knows the guest's node id.
+    /// A release from before there were guests knows the guest's node id.
     Disowned(String),
 }
 
@@ -61,11 +62,13 @@ impl<'a> Guest<'a> {
         &self,
         peer: i32,
         address: &str,
+        protocol: Protocol,
         payload: Bytes,
     ) -> Result<Response, ConnectionError> {
         let hello = Hello {
             sender: self.identity.clone(),
             target: peer,
+            protocol,
         };
         let time_max = self.limits.connect_time_max;
         let greeted = timeout(time_max, greet(&hello, address, self.tls, &self.limits)).await;
@@ -106,7 +109,9 @@ impl<'a> Guest<'a> {
     async fn refuse(&self, stream: TcpStream) -> Result<Received<Hello>, ConnectionError> {
         let (_reader, mut writer, hello) = hear_hello(stream, self.tls, &self.limits).await?;
         let verdict = Verdict::Refused("its data directory is still empty".to_owned());
-        writer.write_pieces([verdict.encode()].into()).await?;
+        writer
+            .write_pieces([verdict.encode(hello.protocol())].into())
+            .await?;
         Ok(hello)
     }
 }

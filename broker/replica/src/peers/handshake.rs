@@ -10,6 +10,10 @@
 //! counts what follows it, the CRC-32 covers what follows it, and texts go to the end. The fields
 //! before the checksum stay the same in all versions, so that brokers of two versions can at least
 //! tell each other that they differ.
+//!
+//! Versions 2 and 3 have the same fields. The number tells this release from earlier ones, with
+//! which a broker works only under conditions; see [`super::Inbox::judge_earlier`]. A broker dials
+//! with version 3, and again with version 2 if the answer has that version.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
@@ -19,9 +23,15 @@ use super::guest;
 
 /// "SGPR".
 const MAGIC: u32 = 0x5347_5052;
-/// A program with a later version must go on saying this one until `metadata.version` tells that all
-/// brokers know the later one; see `controller/levels`.
-const VERSION: u8 = 2;
+const VERSION: u8 = Protocol::Current as u8;
+
+/// The versions that this broker speaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// That of the last release, and of all before it but the first.
+    Earlier = 2,
+    Current = 3,
+}
 
 /// What to do about a broker of version 1, which only the first release speaks.
 const FULL_RESTART: &str = "a rolling upgrade from that release is not possible: stop all brokers, \
@@ -62,6 +72,7 @@ pub struct Hello {
     pub sender: Identity,
     /// The broker that the sender believes to have dialled.
     pub target: i32,
+    pub protocol: Protocol,
 }
 
 /// A first message: of our version, or of one whose content we cannot know.
@@ -76,7 +87,8 @@ pub enum Received<T> {
 pub enum Verdict {
     Accepted,
     Refused(String),
-    /// The sender is refused whenever it comes: its id belongs to another directory.
+    /// The sender is refused whenever it comes: its id belongs to another directory, or its
+    /// release is too old.
     Disowned(String),
 }
 
@@ -157,13 +169,13 @@ impl Hello {
         body.put_i32(self.target);
         body.put_slice(self.sender.directory_id.as_bytes());
         put_text(&mut body, self.sender.cluster_id.as_deref().unwrap_or(""));
-        seal(&body)
+        seal(self.protocol, &body)
     }
 
     /// Reads a message without its length.
     pub fn decode(bytes: Bytes) -> Result<Received<Hello>, HandshakeError> {
-        let mut body = match open(bytes)? {
-            Received::Known(body) => body,
+        let (protocol, mut body) = match open(bytes)? {
+            Received::Known(opened) => opened,
             Received::OtherVersion(version) => return Ok(Received::OtherVersion(version)),
         };
         let short = |_| HandshakeError::Short;
@@ -178,13 +190,24 @@ impl Hello {
                 cluster_id: (!cluster_id.is_empty()).then_some(cluster_id),
             },
             target,
+            protocol,
         }))
+    }
+}
+
+impl Received<Hello> {
+    /// The protocol in which to answer.
+    pub fn protocol(&self) -> Protocol {
+        match self {
+            Received::Known(hello) => hello.protocol,
+            Received::OtherVersion(_) => Protocol::Current,
+        }
     }
 }
 
 impl Verdict {
     /// The whole message, with its length.
-    pub fn encode(&self) -> Bytes {
+    pub fn encode(&self, protocol: Protocol) -> Bytes {
         let mut body = BytesMut::new();
         match self {
             Verdict::Accepted => body.put_u8(1),
@@ -197,62 +220,58 @@ impl Verdict {
                 put_text(&mut body, reason);
             }
         }
-        seal(&body)
+        seal(protocol, &body)
     }
 
-    /// Reads a message without its length. A broker of another version has refused.
-    pub fn decode(bytes: Bytes) -> Result<Verdict, HandshakeError> {
+    /// Reads the answer to a hello in that protocol, without its length.
+    pub fn decode(bytes: Bytes, spoken: Protocol) -> Result<Received<Verdict>, HandshakeError> {
         let mut body = match open(bytes)? {
-            Received::Known(body) => body,
-            Received::OtherVersion(version) => {
-                let refused = format!(
-                    "it speaks version {version} of the protocol{}",
-                    remedy(version)
-                );
-                return Ok(Verdict::Refused(refused));
-            }
+            Received::Known((protocol, body)) if protocol == spoken => body,
+            Received::Known((protocol, _)) => return Ok(Received::OtherVersion(protocol as u8)),
+            Received::OtherVersion(version) => return Ok(Received::OtherVersion(version)),
         };
         let verdict = body.try_get_u8().map_err(|_| HandshakeError::Short)?;
         // The reason goes to the log, where it must not look like other lines.
         let reason = text(&body)?.escape_debug().to_string();
-        Ok(match verdict {
+        Ok(Received::Known(match verdict {
             1 => Verdict::Accepted,
             2 => Verdict::Disowned(reason),
             _ => Verdict::Refused(reason),
-        })
+        }))
     }
 }
 
 /// The end of a message about a broker of another version.
-fn remedy(version: u8) -> String {
-    match version < VERSION {
+pub(super) fn remedy(version: u8) -> String {
+    match version < Protocol::Earlier as u8 {
         true => format!("; {FULL_RESTART}"),
         false => String::new(),
     }
 }
 
-fn seal(body: &[u8]) -> Bytes {
+fn seal(protocol: Protocol, body: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(13 + body.len());
     // Texts are cut, so this is far below the limit.
     out.put_u32((9 + body.len()) as u32);
     out.put_u32(MAGIC);
-    out.put_u8(VERSION);
+    out.put_u8(protocol as u8);
     out.put_u32(crc32fast::hash(body));
     out.put_slice(body);
     out.freeze()
 }
 
-fn open(mut bytes: Bytes) -> Result<Received<Bytes>, HandshakeError> {
+fn open(mut bytes: Bytes) -> Result<Received<(Protocol, Bytes)>, HandshakeError> {
     if bytes.try_get_u32().map_err(|_| HandshakeError::Magic)? != MAGIC {
         return Err(HandshakeError::Magic);
     }
     let version = bytes.try_get_u8().map_err(|_| HandshakeError::Short)?;
-    if version != VERSION {
+    let mut known = [Protocol::Earlier, Protocol::Current].into_iter();
+    let Some(protocol) = known.find(|it| *it as u8 == version) else {
         return Ok(Received::OtherVersion(version));
-    }
+    };
     let crc = bytes.try_get_u32().map_err(|_| HandshakeError::Short)?;
     match crc32fast::hash(&bytes) == crc {
-        true => Ok(Received::Known(bytes)),
+        true => Ok(Received::Known((protocol, bytes))),
         false => Err(HandshakeError::Checksum),
     }
 }
@@ -273,9 +292,9 @@ mod tests {
     #[test]
     fn a_broker_of_the_first_release_is_met_with_the_way_to_upgrade() {
         let answer = [&MAGIC.to_be_bytes()[..], &[1]].concat();
-        let Ok(Verdict::Refused(reason)) = Verdict::decode(answer.into()) else {
-            panic!("another version refuses");
-        };
+        let read = Verdict::decode(answer.into(), Protocol::Current);
+        assert_eq!(read, Ok(Received::OtherVersion(1)));
+        let reason = super::super::connection::ConnectionError::Version(1).to_string();
         assert!(reason.contains("stop all brokers"), "{reason}");
         assert!(Refusal::Version(1).to_string().contains("stop all brokers"));
         assert!(!Refusal::Version(VERSION + 1).to_string().contains("stop"));
@@ -293,6 +312,7 @@ mod tests {
         Hello {
             sender: identity(sender, cluster_id),
             target,
+            protocol: Protocol::Current,
         }
     }
 
@@ -308,7 +328,10 @@ mod tests {
             Verdict::Refused("no".to_owned()),
             Verdict::Disowned("not you".to_owned()),
         ] {
-            assert_eq!(Verdict::decode(verdict.encode().slice(4..)), Ok(verdict));
+            let bytes = verdict.encode(Protocol::Earlier).slice(4..);
+            let read = |spoken| Verdict::decode(bytes.clone(), spoken);
+            assert_eq!(read(Protocol::Current), Ok(Received::OtherVersion(2)));
+            assert_eq!(read(Protocol::Earlier), Ok(Received::Known(verdict)));
         }
     }
 
@@ -327,9 +350,9 @@ mod tests {
 
     #[test]
     fn long_texts_are_cut_to_fit() {
-        let verdict = Verdict::Refused("ü".repeat(10_000)).encode();
+        let verdict = Verdict::Refused("ü".repeat(10_000)).encode(Protocol::Current);
         assert!(verdict.len() <= HANDSHAKE_BYTES_MAX);
-        assert!(Verdict::decode(verdict.slice(4..)).is_ok());
+        assert!(Verdict::decode(verdict.slice(4..), Protocol::Current).is_ok());
     }
 
     #[test]

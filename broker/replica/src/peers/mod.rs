@@ -36,7 +36,7 @@ use uuid::Uuid;
 
 use crate::replication::hibernation::Mark;
 use crate::shard::view::PartitionKey;
-use handshake::Identity;
+use handshake::{Identity, Verdict};
 use link::Link;
 
 mod acceptor;
@@ -144,7 +144,10 @@ pub trait Inbox: Send + Sync + 'static {
     /// The data directory with which the cluster knows a broker; `None` for an unknown broker.
     fn directory_of(&self, broker: i32) -> Option<Uuid>;
 
-    /// The peer refuses this broker, because the cluster knows its id with another data directory.
+    /// Decides about a connection from or to a peer that runs an earlier release.
+    fn judge_earlier(&self, peer: i32) -> Verdict;
+
+    /// The peer refuses this broker for good, because of its data directory or its release.
     fn disowned(&self, by: i32, reason: &str);
 
     /// There is a connection to the peer: what is sent to it from now on leaves.

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::frame::Frame;
-use super::handshake::{Hello, Received, Verdict};
+use super::handshake::{Hello, Protocol, Received, Verdict};
 use super::*;
 use raft::eraftpb::Message;
 
@@ -60,6 +60,9 @@ enum Event {
     Pulse(i32, Mark),
 }
 
+/// The id of a broker whose earlier release is refused.
+const TOO_OLD: i32 = 9;
+
 struct TestInbox {
     events: mpsc::UnboundedSender<Event>,
 }
@@ -98,6 +101,13 @@ impl Inbox for TestInbox {
 
     fn directory_of(&self, _broker: i32) -> Option<Uuid> {
         None
+    }
+
+    fn judge_earlier(&self, peer: i32) -> Verdict {
+        match peer {
+            TOO_OLD => Verdict::Refused("too old".to_owned()),
+            _ => Verdict::Accepted,
+        }
     }
 
     fn disowned(&self, by: i32, reason: &str) {
@@ -211,6 +221,16 @@ impl Raw {
     }
 
     async fn greet(address: &str, sender: i32, target: i32, cluster_id: &str) -> (Raw, Verdict) {
+        Raw::greet_in(Protocol::Current, address, sender, target, cluster_id).await
+    }
+
+    async fn greet_in(
+        protocol: Protocol,
+        address: &str,
+        sender: i32,
+        target: i32,
+        cluster_id: &str,
+    ) -> (Raw, Verdict) {
         let mut raw = Raw::connect(address).await;
         let hello = Hello {
             sender: Identity {
@@ -219,9 +239,12 @@ impl Raw {
                 cluster_id: Some(cluster_id.to_owned()),
             },
             target,
+            protocol,
         };
         raw.write(&hello.encode()).await;
-        let verdict = Verdict::decode(raw.read_sized().await).unwrap();
+        let Ok(Received::Known(verdict)) = Verdict::decode(raw.read_sized().await, protocol) else {
+            panic!("the answer is not in the protocol of the hello");
+        };
         (raw, verdict)
     }
 
@@ -518,6 +541,39 @@ async fn strangers_are_refused_and_told_why() {
 }
 
 #[tokio::test]
+async fn a_peer_of_an_earlier_release_is_heard_only_if_it_is_admitted() {
+    let mut two = Broker::start(2).await;
+    let address = two.address();
+    let (raw, verdict) = Raw::greet_in(Protocol::Earlier, &address, TOO_OLD, 2, "ours").await;
+    assert_eq!(verdict, Verdict::Refused("too old".to_owned()));
+    raw.expect_close().await;
+    let (_, verdict) = Raw::greet(&address, TOO_OLD, 2, "ours").await;
+    assert_eq!(verdict, Verdict::Accepted, "it has been upgraded");
+    let (mut raw, verdict) = Raw::greet_in(Protocol::Earlier, &address, 7, 2, "ours").await;
+    assert_eq!(verdict, Verdict::Accepted);
+    raw.send(&Frame::Raft(vec![heartbeat(3, 1)])).await;
+    assert_eq!(two.receive(1).await, [(7, heartbeat(3, 1))]);
+}
+
+#[tokio::test]
+async fn a_peer_of_an_earlier_release_is_dialled_in_its_protocol_only_if_it_is_admitted() {
+    let one = Broker::start(1).await;
+    for (peer, second) in [(7, Protocol::Earlier), (TOO_OLD, Protocol::Current)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        one.peers
+            .set_peer(peer, listener.local_addr().unwrap().to_string());
+        for expected in [Protocol::Current, second] {
+            let (stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+            let mut raw = Raw { stream };
+            let hello = Hello::decode(raw.read_sized().await).unwrap();
+            assert_eq!(hello.protocol(), expected);
+            raw.write(&Verdict::Refused(String::new()).encode(Protocol::Earlier))
+                .await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_broker_without_a_cluster_is_let_in_until_it_names_another() {
     let start = |cluster_id| Start {
         cluster_id,
@@ -567,7 +623,8 @@ async fn a_peer_that_falls_silent_is_dialled_anew() {
         };
         let hello = Hello::decode(raw.read_sized().await).unwrap();
         assert!(matches!(hello, Received::Known(hello) if hello.target == 2));
-        raw.write(&Verdict::Accepted.encode()).await;
+        raw.write(&Verdict::Accepted.encode(Protocol::Current))
+            .await;
         one.until(Event::Connected(2)).await;
         let ping = Frame::decode(raw.read_sized().await).unwrap();
         assert_eq!(ping, Frame::Ping);
@@ -594,7 +651,8 @@ async fn a_peer_that_lives_but_does_not_read_is_dialled_anew() {
     let (stream, _) = listener.accept().await.unwrap();
     let mut raw = Raw { stream };
     raw.read_sized().await;
-    raw.write(&Verdict::Accepted.encode()).await;
+    raw.write(&Verdict::Accepted.encode(Protocol::Current))
+        .await;
     one.until(Event::Connected(2)).await;
     // These messages are more than the sockets' buffers hold.
     let messages = (0..16).map(|index| append(index, 8 << 20)).collect();

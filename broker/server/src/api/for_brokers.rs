@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use streamgauge_cluster::cluster::auto_upgrade::Readiness;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, UnreadableRequest, quorum};
 use streamgauge_cluster::controller::command::{Command, CommandAnswer};
 use streamgauge_cluster::controller::decide::Refusal;
-use streamgauge_cluster::controller::levels;
 use streamgauge_jobs::{overview, partition_request};
 use streamgauge_node::services::{Broker, lag, markers, verify};
 use streamgauge_process::logging;
@@ -43,7 +43,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         Ok(ClusterRequest::Links) => streamgauge_links::status::serve(node, &broker.links),
         Ok(ClusterRequest::Levels) => done(
             node,
-            &serde_json::to_vec(&levels::KNOWN).unwrap_or_default(),
+            &serde_json::to_vec(&Readiness::of(node)).unwrap_or_default(),
         ),
         Ok(ClusterRequest::Kafka(caller, frame))
             if node.controller.is_active() || !is_for_controller(&frame) =>

@@ -11,7 +11,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::levels::{
-    Direction, Levels, METADATA_VERSION, change_level, invalid,
+    Direction, KNOWN, LAST_RELEASE, Levels, METADATA_VERSION, change_level, invalid,
 };
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
@@ -77,9 +77,13 @@ async fn levels_of_running(node: &Node) -> BTreeMap<i32, Levels> {
         .into_iter()
         .filter(|id| *id != node.id() && node.cluster.is_alive(*id));
     let asked = others.map(|id| async move {
-        let levels = node.levels_of(id).await;
-        // A broker from before there were levels does not know the question.
-        (id, levels.unwrap_or(Levels::FIRST))
+        let readiness = node.readiness_of(id).await;
+        // A broker that does not answer may be starting with the last release.
+        let last_release = Levels {
+            max: LAST_RELEASE,
+            ..KNOWN
+        };
+        (id, readiness.map_or(last_release, |it| it.levels))
     });
     join_all(asked).await.into_iter().collect()
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use streamgauge_alerting::Notifier;
 use streamgauge_alerting::receivers::Receivers;
+use streamgauge_cluster::cluster::auto_upgrade::AutoUpgrade;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{self, Cluster, Transport};
 use streamgauge_cluster::controller::decide::Refusal;
@@ -335,6 +336,7 @@ pub async fn start(
         .groups
         .connect_share_groups(config.share(), share_store);
     let _ = inbox.broker.set(Arc::downgrade(&broker));
+    let upgrade = AutoUpgrade::open(&node, &disk);
     tokio::select! {
         biased;
         registered = node.register(&info) => registered.map_err(ServeError::Refused)?,
@@ -402,6 +404,7 @@ pub async fn start(
             Arc::clone(&broker).add_internal_replicas(),
         ),
     ]);
+    tasks.extend(upgrade.map(|it| failures.spawn("the upgrade countdown", it.run())));
     Ok(Core {
         broker,
         cluster_id,

@@ -8,6 +8,7 @@ use streamgauge_cluster::cluster::{Cluster, ClusterAnswer, rejoin, save_points, 
 use streamgauge_cluster::controller::{Controller, Placed};
 use streamgauge_node::services::Broker;
 use streamgauge_process::logging;
+use streamgauge_replica::peers::handshake::Verdict;
 use streamgauge_replica::peers::{GroupMessage, Inbox};
 use streamgauge_replica::replication::hibernation::Mark;
 use streamgauge_replica::replication::is_witness;
@@ -116,6 +117,11 @@ impl Inbox for ClusterInbox {
 
     fn directory_of(&self, broker: i32) -> Option<Uuid> {
         self.controller.read(|image| image.directory_of(broker))
+    }
+
+    fn judge_earlier(&self, peer: i32) -> Verdict {
+        self.controller
+            .read(|image| self.cluster.earlier_peers.judge(image, peer))
     }
 
     fn disowned(&self, by: i32, reason: &str) {

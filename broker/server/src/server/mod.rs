@@ -15,5 +15,6 @@ pub mod pace;
 mod rejoin;
 mod space;
 pub mod start;
+mod upgrade_check;
 
 pub use start::{RunningBroker, ServeError, serve, start};

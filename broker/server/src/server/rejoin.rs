@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use streamgauge_cluster::cluster::rejoin::{self, Answer};
 use streamgauge_cluster::controller::METADATA_TOPIC;
@@ -18,7 +19,9 @@ use streamgauge_config::BrokerConfig;
 use streamgauge_config::remote::RESTORE;
 use streamgauge_process::{ids, logging};
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::peers::connection::ConnectionError;
 use streamgauge_replica::peers::guest::{self, Guest, Response};
+use streamgauge_replica::peers::handshake::Protocol;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
@@ -29,6 +32,7 @@ use tokio::net::TcpListener;
 
 use super::ServeError;
 use super::core::meta_properties;
+use super::upgrade_check;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -143,15 +147,20 @@ async fn ask_peers(
     loop {
         let asking: Vec<_> = peers
             .iter()
-            .map(|(peer, address)| guest.ask(*peer, address, request.clone()))
+            .map(|(peer, address)| ask(guest, *peer, address, &request))
             .collect();
+        let responses = join_all(asking).await;
+        let is_too_old = |it: &Result<_, _>| matches!(it, Err(ConnectionError::Release(_)));
+        if responses.iter().any(is_too_old) {
+            // The peer has come up since the first check.
+            upgrade_check::check(guest, &peers).await?;
+        }
         let mut has_answer = false;
-        for ((&peer, address), response) in peers.iter().zip(join_all(asking).await) {
+        for ((&peer, address), response) in peers.iter().zip(responses) {
             let mut is_news =
                 |why: &str| logged.insert(peer, why.to_owned()).as_deref() != Some(why);
             let answer = match response {
                 Ok(Response::Answered(answer)) => Answer::decode(&answer),
-                Ok(Response::Disowned(reason)) => Answer::Refused(reason),
                 Ok(_) => Answer::Unknown,
                 Err(error) => {
                     let why = error.to_string();
@@ -181,6 +190,26 @@ async fn ask_peers(
             return Ok(None);
         }
         tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Sends the request in the peer's protocol, unless the peer is too old for this broker.
+async fn ask(
+    guest: &Guest<'_>,
+    peer: i32,
+    address: &str,
+    request: &Bytes,
+) -> Result<Response, ConnectionError> {
+    let send = |protocol| guest.ask(peer, address, protocol, request.clone());
+    match send(Protocol::Current).await {
+        Err(ConnectionError::Version(_)) => {
+            let standing = upgrade_check::standing_of(guest, peer, address).await;
+            match standing.obstacle(peer) {
+                Some(obstacle) => Err(ConnectionError::Release(obstacle)),
+                None => send(Protocol::Earlier).await,
+            }
+        }
+        response => response,
     }
 }
 

@@ -23,6 +23,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_node::services::lag_history::LagHistory;
 use streamgauge_process::fatal::{Failure, Failures};
 use streamgauge_process::logging;
+use streamgauge_replica::peers::guest::Guest;
 use streamgauge_replica::peers::{Inbox, Limits, Peers, PeersConfig};
 use streamgauge_replica::replication::group::MESSAGE_BYTES_MAX;
 use streamgauge_replica::shard::core::ShardSettings;
@@ -44,6 +45,7 @@ use uuid::Uuid;
 use super::accept::{self, Listening};
 use super::core::{self, Core, Ground, Identity, check_identity, jobs_config, shard_directory};
 use super::inbox::ShardOutbound;
+use super::upgrade_check::{self, Confirmation};
 use super::{addresses, declared, rejoin, space};
 
 /// Why a broker did not start.
@@ -77,6 +79,9 @@ pub enum ServeError {
     NoListener,
     #[error("the cluster refuses this broker: {0}")]
     Refused(Refusal),
+    /// The running brokers rule out a rolling upgrade.
+    #[error("{0}")]
+    Upgrade(String),
     #[error("starting threads: {0}")]
     Threads(io::Error),
     /// An essential part has failed while the broker started or served.
@@ -196,11 +201,32 @@ async fn start_guarded(
     }
     let directory = data_directory(&config)?;
     let disk: Arc<dyn Disk> = Arc::new(ReclaimingDisk::start().map_err(ServeError::Threads)?);
+    let properties = MetaProperties::read(&*disk, &directory)?;
+    // Refused before anything is opened.
+    check_identity(&config, properties.as_ref())?;
+    let peer_tls = config.security.peer_certs_dir.as_ref();
+    let peer_tls = peer_tls
+        .map(|directory| PeerTls::new(directory, config.node_id))
+        .transpose();
+    let peer_tls = peer_tls.map_err(|reason| ServeError::Security {
+        part: "streamgauge.peer.certs.dir".to_owned(),
+        reason,
+    })?;
+    let saved_addresses = addresses::read(&directory);
+    let mut peer_addresses = saved_addresses.clone();
+    peer_addresses.extend(config.join_peers());
+    peer_addresses.extend(config.controller_quorum_voters.clone());
+    peer_addresses.remove(&config.node_id);
+    let is_new = properties.is_none();
+    let cluster_id = properties
+        .map(|it| it.cluster_id)
+        .or(config.cluster_id.clone());
+    let guest = Guest::new(config.node_id, cluster_id, peer_tls.as_ref());
+    upgrade_check::check(&guest, &peer_addresses).await?;
+
     disk.create_dir_all(&directory)
         .map_err(|error| ServeError::Storage(StorageError::from(error)))?;
     let lock = DirectoryLock::acquire(&directory)?;
-    // Refused before anything is opened.
-    check_identity(&config, MetaProperties::read(&*disk, &directory)?.as_ref())?;
     raise_file_limit();
     super::machine::limit_working_memory(&config);
 
@@ -211,15 +237,6 @@ async fn start_guarded(
         .first()
         .and_then(|(_, socket)| socket.local_addr().ok())
         .ok_or(ServeError::NoListener)?;
-
-    let peer_tls = config.security.peer_certs_dir.as_ref();
-    let peer_tls = peer_tls
-        .map(|directory| PeerTls::new(directory, config.node_id))
-        .transpose();
-    let peer_tls = peer_tls.map_err(|reason| ServeError::Security {
-        part: "streamgauge.peer.certs.dir".to_owned(),
-        reason,
-    })?;
 
     let http_gate = gate(&config.security.http)?;
     let gates = listeners.iter().map(|(gate, _)| &**gate);
@@ -281,14 +298,10 @@ async fn start_guarded(
         directory: directory.clone(),
         disk,
         shards: shards.iter().map(|(handle, _)| handle.clone()).collect(),
-        cluster,
+        cluster: Arc::clone(&cluster),
         receivers,
         failures: failures.clone(),
     };
-    let saved_addresses = addresses::read(&directory);
-    let mut peer_addresses = saved_addresses.clone();
-    peer_addresses.extend(config.join_peers());
-    peer_addresses.extend(config.controller_quorum_voters.clone());
     let mut peers = None;
     let connect = |identity: &Identity, inbox: Arc<dyn Inbox>| {
         let Some(listener) = peer_socket else {
@@ -300,9 +313,9 @@ async fn start_guarded(
                 directory_id: identity.directory_id,
                 cluster_id: identity.cluster_id.clone(),
                 listener,
-                peers: peer_addresses,
+                peers: peer_addresses.clone(),
                 limits: Limits::default(),
-                tls: peer_tls,
+                tls: peer_tls.clone(),
                 failures: failures.clone(),
             },
             inbox,
@@ -311,12 +324,21 @@ async fn start_guarded(
         peers = Some(started.clone());
         Ok(Some(Arc::new(started) as Arc<dyn Transport>))
     };
+    let mut confirmation = Confirmation::new(&guest, &peer_addresses, &cluster.earlier_peers);
+    if is_new {
+        // Without metadata, the first connections to the last release would be refused.
+        confirmation.ask().await;
+    }
     let Core {
         broker,
         cluster_id,
         stop,
         mut tasks,
-    } = core::start(ground, None, connect).await?;
+    } = tokio::select! {
+        biased;
+        core = core::start(ground, None, connect) => core?,
+        never = confirmation.keep_asking() => match never {},
+    };
     broker.node.controller.set_own_cores(shards.len());
     let checked = streamgauge_tiering::restore::check_is_drill(&broker.node).await;
     checked.map_err(|reason| ServeError::Security {

@@ -16,6 +16,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use super::authority::{AUTHORITY_FILE, broker_file, broker_name};
 use super::{Acceptor, Renewing, Stream, client_config, connect};
 
+#[derive(Clone)]
 pub struct PeerTls {
     pub acceptor: Acceptor,
     dialing: Renewing<ClientConfig>,
