@@ -1,7 +1,6 @@
-//! Small files that are replaced whole: Kafka's checkpoint files and `meta.properties`.
+//! Small files that are replaced whole, such as `meta.properties`.
 //!
 //! ```text
-//! checkpoint:  <version>\n<count of lines>\n<line>\n…
 //! meta.properties:  cluster.id=…\ndirectory.id=…\nnode.id=…\nversion=1\n   (Java properties)
 //! ```
 
@@ -84,53 +83,6 @@ pub fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, Checkp
     Ok(Some(bytes))
 }
 
-/// Replaces a checkpoint file. No line may hold a line break.
-pub fn write_checkpoint(
-    disk: &dyn Disk,
-    path: &Path,
-    version: u32,
-    lines: &[String],
-) -> Result<(), CheckpointError> {
-    let mut text = format!("{version}\n{}\n", lines.len());
-    for line in lines {
-        assert!(
-            !line.contains('\n'),
-            "checkpoint line {line:?} breaks its line"
-        );
-        text.push_str(line);
-        text.push('\n');
-    }
-    replace_file(disk, path, text.as_bytes())
-}
-
-/// The lines of a checkpoint file of the given version, or `None` if there is none.
-pub fn read_checkpoint(
-    disk: &dyn Disk,
-    path: &Path,
-    version: u32,
-) -> Result<Option<Vec<String>>, CheckpointError> {
-    let Some(text) = read_text(disk, path)? else {
-        return Ok(None);
-    };
-    let mut lines = text.lines();
-    let found = lines.next().unwrap_or_default();
-    if found.trim().parse() != Ok(version) {
-        return Err(malformed(
-            path,
-            format!("version {found:?}, expected {version}"),
-        ));
-    }
-    let count = lines.next().unwrap_or_default();
-    let lines: Vec<String> = lines.map(str::to_owned).collect();
-    if count.trim().parse() != Ok(lines.len()) {
-        return Err(malformed(
-            path,
-            format!("it says {count:?} lines and holds {}", lines.len()),
-        ));
-    }
-    Ok(Some(lines))
-}
-
 impl MetaProperties {
     /// Writes `meta.properties` into a data directory.
     pub fn write(&self, disk: &dyn Disk, directory: &Path) -> Result<(), CheckpointError> {
@@ -208,28 +160,6 @@ mod tests {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("/d")).unwrap();
         disk
-    }
-
-    #[test]
-    fn a_checkpoint_comes_back_and_a_missing_one_is_none() {
-        let disk = disk();
-        let path = Path::new("/d/c");
-        assert_eq!(read_checkpoint(&disk, path, 0).unwrap(), None);
-        for lines in [vec!["0 0".to_owned(), "3 17".to_owned()], Vec::new()] {
-            write_checkpoint(&disk, path, 0, &lines).unwrap();
-            assert_eq!(read_checkpoint(&disk, path, 0).unwrap(), Some(lines));
-        }
-        assert!(read_checkpoint(&disk, path, 1).is_err());
-    }
-
-    #[test]
-    fn a_malformed_checkpoint_is_refused() {
-        let disk = disk();
-        let path = Path::new("/d/c");
-        for text in ["", "0", "0\nx\n", "0\n2\na\n", "0\n1\na\nb\n", "x\n0\n"] {
-            replace_file(&disk, path, text.as_bytes()).unwrap();
-            assert!(read_checkpoint(&disk, path, 0).is_err(), "{text:?}");
-        }
     }
 
     #[test]

@@ -137,11 +137,6 @@ impl Message {
         self.common(Change::all_labels)
     }
 
-    /// The view of the message's only alert, or else the list of alerts. Empty without a web UI.
-    pub fn link(&self) -> String {
-        self.link_to(&self.alerts, 0)
-    }
-
     /// Like [`Message::link`] for some of the alerts. A time range reaches up to `now_ms`.
     pub(crate) fn link_to(&self, alerts: &[Reported], now_ms: i64) -> String {
         match (self.external_url.as_str(), alerts) {

@@ -10,7 +10,7 @@ use streamgauge_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use streamgauge_protocol::messages::{
-    ApiVersionsRequest, ConsumerGroupDescribeRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    ConsumerGroupDescribeRequest, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, DescribeConfigsRequest, DescribeGroupsRequest, GroupId,
     IncrementalAlterConfigsRequest, ListGroupsRequest, OffsetFetchRequest,
 };
@@ -190,18 +190,6 @@ impl Client {
         }
         self.forget(topic);
         Ok(())
-    }
-
-    /// The level that the cluster has finalized for a feature, if any.
-    pub async fn feature_level(&mut self, feature: &str) -> Result<Option<i16>, ClientError> {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(text("streamgauge"))
-            .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-        // The first version with features.
-        let response = self.call_any(&request, 3).await?;
-        let mut features = response.finalized_features.into_iter();
-        let found = features.find(|it| it.name.as_str() == feature);
-        Ok(found.map(|it| it.max_version_level))
     }
 
     /// Every setting of a topic, in the broker's order.

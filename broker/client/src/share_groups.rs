@@ -1,6 +1,6 @@
 //! Describes share groups (KIP-932), and sets their start offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -78,13 +78,6 @@ impl Client {
             protocol: described.assignor_name.to_string(),
             members: members.collect(),
         }))
-    }
-
-    /// The topics for which a share group has state, with or without members.
-    pub async fn share_group_topics(&mut self, group: &str) -> Result<Vec<String>, ClientError> {
-        let partitions = self.share_offsets(group).await?.into_keys();
-        let topics = BTreeSet::from_iter(partitions.map(|id| id.topic));
-        Ok(Vec::from_iter(topics))
     }
 
     /// The partitions for which a share group has state, with or without members.

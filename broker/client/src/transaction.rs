@@ -118,31 +118,9 @@ impl TransactionalProducer {
     }
 
     /// Writes records to partitions of a topic, and commits offsets for partitions of that topic.
-    pub async fn commit(
-        &mut self,
-        topic: &str,
-        records: &BTreeMap<i32, Vec<ConsumedRecord>>,
-        offsets: &[(i32, i64)],
-    ) -> Result<(), ClientError> {
-        sleep(self.throttle_time()).await;
-        if !records.is_empty() {
-            self.add_partitions(topic, records.keys().copied().collect())
-                .await?;
-        }
-        for (index, records) in records {
-            let (partition, mut rest) = (TopicPartition::new(topic, *index), records.as_slice());
-            while !rest.is_empty() {
-                let count = self.write_batch(&partition, rest).await?;
-                rest = rest.get(count..).unwrap_or_default();
-            }
-        }
-        self.end(topic, offsets, "").await
-    }
-
-    /// Like [`TransactionalProducer::commit`], but ends the transaction early if a quota imposes a
-    /// pause or its time runs short. Removes the records that it has committed. A partition with
-    /// records left gets the offset of the first, instead of the one in `offsets`. Returns the
-    /// committed offsets.
+    /// Ends the transaction early if a quota imposes a pause or its time runs short. Removes the
+    /// records that it has committed. A partition with records left gets the offset of the first,
+    /// instead of the one in `offsets`. Returns the committed offsets.
     pub async fn commit_some(
         &mut self,
         topic: &str,

@@ -2,12 +2,12 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::builder::{assemble, write_crc};
+use super::builder::write_crc;
 use super::header::{
     ATTRIBUTE_TRANSACTIONAL, MAGIC_V2, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_TIMESTAMP,
 };
-use super::retain::{emptied, put_record};
-use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, BatchRecords, NO_SEQUENCE};
+use super::retain::emptied;
+use super::{BATCH_HEADER_BYTES, BatchError, BatchHeader, NO_SEQUENCE};
 
 /// The batch without its producer and transaction, whose ids mean nothing in this cluster. The
 /// records are not decompressed. The caller must have verified the checksum.
@@ -27,27 +27,6 @@ pub fn without_producer(batch: Bytes) -> Result<Bytes, BatchError> {
     changed[..BATCH_HEADER_BYTES].copy_from_slice(&header.to_bytes());
     write_crc(&mut changed);
     Ok(changed.freeze())
-}
-
-/// The batch without its first `skipped` offsets.
-pub fn suffix(batch: &BatchRecords, skipped: i32) -> Result<Bytes, BatchError> {
-    let mut header = *batch.header();
-    header.base_offset = header.base_offset.saturating_add(skipped.into());
-    header.last_offset_delta = header.last_offset_delta.saturating_sub(skipped);
-    (header.records_count, header.max_timestamp) = (0, NO_TIMESTAMP);
-    let mut records = BytesMut::new();
-    for record in batch.iter() {
-        let record = record?;
-        if record.offset >= header.base_offset {
-            put_record(&mut records, &header, &record);
-            header.records_count += 1;
-            header.max_timestamp = header.max_timestamp.max(record.timestamp);
-        }
-    }
-    match header.records_count {
-        0 => emptied(&header),
-        _ => assemble(header, header.compression()?, None, &records),
-    }
 }
 
 /// A batch without records that takes `count` offsets. Consumers skip it as they skip a batch that

@@ -67,7 +67,7 @@ pub fn without_transaction(batch: &[u8]) -> Result<Bytes, BatchError> {
     Ok(changed.freeze())
 }
 
-pub(super) fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
+fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) {
     put_record_start(out, header, record);
     put_nullable(out, record.key);
     put_nullable(out, record.value);

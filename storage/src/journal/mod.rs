@@ -96,8 +96,6 @@ pub(crate) fn key_file(log_directory: &Path, key: u64) -> PathBuf {
 /// A shard's handle of the journal. It decides, and the tickets that it hands out do the work.
 pub struct Journal {
     shared: Arc<Shared>,
-    /// The tickets of [`Self::write`] that are under way.
-    writing: usize,
 }
 
 pub(crate) struct Shared {
@@ -184,7 +182,7 @@ impl Journal {
             files: Mutex::new(files),
             durable: Mutex::new(Some(0)),
         });
-        Ok(Self { shared, writing: 0 })
+        Ok(Self { shared })
     }
 
     /// A handle for another shard.
@@ -192,7 +190,6 @@ impl Journal {
     pub fn share(&self) -> Journal {
         Journal {
             shared: Arc::clone(&self.shared),
-            writing: 0,
         }
     }
 
@@ -205,11 +202,6 @@ impl Journal {
         files.segments.clear();
     }
 
-    /// Whether one of this handle's tickets of [`Self::write`] is under way.
-    pub fn is_writing(&self) -> bool {
-        self.writing > 0
-    }
-
     /// The blocks that are queued may take a file beyond its bound.
     pub fn has_room(&self) -> bool {
         let files = lock(&self.shared.files);
@@ -219,10 +211,8 @@ impl Journal {
     }
 
     /// Joins tickets that [fit](SyncTicket::fits_journal) into one. All earlier tickets of their
-    /// logs must have been run. Call [`Self::written`] after running the new one, which also makes
-    /// all earlier blocks durable.
+    /// logs must have been run. Running the new one also makes all earlier blocks durable.
     pub fn write(&mut self, tickets: Vec<SyncTicket>, now_ms: i64) -> SyncTicket {
-        self.writing += 1;
         let mut block = block::Builder::new();
         let segments = Vec::from_iter(tickets.iter().map(|ticket| {
             let (name, tail, file) = ticket.for_journal().expect("the ticket fits");
@@ -239,10 +229,6 @@ impl Journal {
         files.last_queued += 1;
         let step = Step::Write(Arc::clone(&self.shared), files.last_queued);
         self.ticket(Vec::new(), step)
-    }
-
-    pub fn written(&mut self) {
-        self.writing = self.writing.saturating_sub(1);
     }
 
     /// Makes the next checkpoint due, so that the space of deleted logs is freed.

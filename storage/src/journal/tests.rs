@@ -64,10 +64,9 @@ impl Rig {
 
     /// Returns how many logs went through the journal.
     fn sync(&mut self) -> usize {
-        let tickets = Vec::from_iter((0..2).filter_map(|log| Some((log, self.queue(log)?))));
-        for (log, ticket) in &tickets {
+        let tickets = Vec::from_iter((0..2).filter_map(|log| self.queue(log)));
+        for ticket in &tickets {
             ticket.run().unwrap();
-            self.journals[*log].written();
         }
         tickets.len()
     }
@@ -84,10 +83,9 @@ impl Rig {
         None
     }
 
-    fn finish(&mut self, log: usize, ticket: &mut Option<SyncTicket>) {
+    fn finish(&self, ticket: &mut Option<SyncTicket>) {
         if let Some(ticket) = ticket.take() {
             ticket.run().unwrap();
-            self.journals[log].written();
         }
     }
 
@@ -289,7 +287,7 @@ proptest! {
                 3..7 => {
                     let fail_writes = number % 10 == 0;
                     rig.disk.set_faults(Faults { fail_writes, ..Faults::default() });
-                    rig.finish(log, &mut queued[log]);
+                    rig.finish(&mut queued[log]);
                     rig.disk.set_faults(Faults::default());
                 }
                 7..10 if queued[log].is_none() => queued[log] = rig.queue(log),
@@ -297,7 +295,7 @@ proptest! {
                 _ => rig.append(log, number),
             }
         }
-        (0..2).for_each(|log| rig.finish(log, &mut queued[log]));
+        (0..2).for_each(|log| rig.finish(&mut queued[log]));
         rig.sync();
         let mut chances = chances.into_iter().cycle();
         rig.assert_nothing_is_lost(|| chances.next().unwrap());

@@ -39,18 +39,8 @@ pub struct RestoredMetadata {
 }
 
 /// `lost` is the image from the store, and `cluster` that of the new cluster. `tiered` has the
-/// topics that begin with remote records.
+/// topics that begin with remote records, and `jobs` those whose state is restored.
 pub fn decide(
-    lost: &Image,
-    cluster: Image,
-    placement: &Placement,
-    tiered: &BTreeSet<Uuid>,
-) -> Result<RestoredMetadata, String> {
-    decide_with_jobs(lost, cluster, placement, tiered, &[])
-}
-
-/// Like [`decide`], with the jobs whose state is restored.
-pub fn decide_with_jobs(
     lost: &Image,
     cluster: Image,
     placement: &Placement,
@@ -298,7 +288,7 @@ mod tests {
 
     fn restore(lost: &Image, tiered: &[u128]) -> (Image, Vec<(String, String)>) {
         let tiered = tiered.iter().copied().map(Uuid::from_u128).collect();
-        let restored = decide(lost, empty(), &placement(), &tiered).unwrap();
+        let restored = decide(lost, empty(), &placement(), &tiered, &[]).unwrap();
         let mut image = empty();
         for record in restored.records {
             image.apply(MetadataRecord::decode(&record.encode()).unwrap());

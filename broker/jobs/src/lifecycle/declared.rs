@@ -251,14 +251,6 @@ pub fn configs_of(declaration: &Declaration) -> BTreeMap<String, String> {
     configs
 }
 
-/// The configs that a topic does not have as declared. `in_force` gives the value of each.
-pub fn changes_to(
-    declaration: &Declaration,
-    in_force: &BTreeMap<String, String>,
-) -> BTreeMap<String, String> {
-    differing(configs_of(declaration), in_force)
-}
-
 /// The `wanted` configs that are not in force, however their values are written.
 pub fn differing(mut wanted: ConfigMap, in_force: &ConfigMap) -> ConfigMap {
     wanted.retain(|name, new| {
@@ -397,9 +389,9 @@ mod tests {
         let declaration = Declaration::parse_all(TEXT, "f").unwrap().remove(0);
         let mut in_force = configs_of(&declaration);
         in_force.insert("segment.ms".to_owned(), "9".to_owned());
-        assert!(changes_to(&declaration, &in_force).is_empty());
+        assert!(differing(configs_of(&declaration), &in_force).is_empty());
         in_force.insert("retention.ms".to_owned(), "6".to_owned());
-        let changes = changes_to(&declaration, &in_force);
+        let changes = differing(configs_of(&declaration), &in_force);
         assert_eq!(
             changes,
             [("retention.ms".to_owned(), "5".to_owned())].into()

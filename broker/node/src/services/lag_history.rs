@@ -85,10 +85,6 @@ impl GroupEntry {
 }
 
 impl GroupLine {
-    pub fn new(group: &GroupLag, now_ms: i64) -> GroupLine {
-        GroupEntry::new(&group.clone().into(), now_ms).line
-    }
-
     /// Sorts the group that is furthest behind first.
     pub fn order(&self) -> (std::cmp::Reverse<Option<i64>>, &str) {
         (std::cmp::Reverse(self.behind_ms), &self.name)

@@ -41,32 +41,8 @@ pub trait Outbound: Send + Sync {
     fn pulse(&self, to: i32, mark: Mark);
 }
 
-/// Starts a shard's thread.
-pub fn start(
-    settings: ShardSettings,
-    disk: Arc<dyn Disk>,
-    pools: &Pools,
-    outbound: Arc<dyn Outbound>,
-    failures: &Failures,
-) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
-    start_guarded(settings, disk, None, pools, outbound, failures)
-}
-
-/// Like [`start`], for a shard that keeps its disk above a floor; see [`Shard::guard_space`].
-pub fn start_guarded(
-    settings: ShardSettings,
-    disk: Arc<dyn Disk>,
-    space: Option<Arc<Space>>,
-    pools: &Pools,
-    outbound: Arc<dyn Outbound>,
-    failures: &Failures,
-) -> Result<(ShardHandle, JoinHandle<()>), StorageError> {
-    let number = settings.number;
-    let shard = Shard::open(settings, disk, clock::now_ms())?;
-    spawn(number, shard, space, pools, outbound, failures)
-}
-
-/// Like [`start_guarded`], for all shards of a broker, in the order of their numbers.
+/// Starts the threads of all shards of a broker, in the order of their numbers. With `space`, they
+/// keep their disk above a floor; see [`Shard::guard_space`].
 pub fn start_all(
     settings: impl IntoIterator<Item = ShardSettings>,
     disk: &Arc<dyn Disk>,

@@ -114,18 +114,6 @@ impl Lookup {
 impl Results {
     /// The labels of all series that one of the selectors takes and that have a value in this time.
     /// Topics that cannot be read are left out, and the reasons returned.
-    pub async fn series(
-        &self,
-        selectors: &[Selector],
-        from_ms: i64,
-        to_ms: i64,
-        now_ms: i64,
-    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
-        let permit = self.query_permit().await;
-        (self.series_with(&permit, selectors, from_ms, to_ms, now_ms)).await
-    }
-
-    /// Like [`Results::series`], for a caller that has a permit.
     pub async fn series_with(
         &self,
         permit: &QueryPermit,

@@ -78,7 +78,7 @@ impl Plan {
             .collect();
         let jobs = rewound.point.as_ref().map_or(&[][..], |it| &it.jobs);
         let RestoredMetadata { records, warnings } =
-            restored_metadata::decide_with_jobs(&image, cluster, placement, &tiered, jobs)?;
+            restored_metadata::decide(&image, cluster, placement, &tiered, jobs)?;
         let retention = SavedRetention::new(&image, heartbeats, settings);
         let restored = restored_topics(&image, &partitions, &rewound, heartbeats, &retention);
         let mut plan = Self {

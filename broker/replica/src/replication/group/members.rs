@@ -204,18 +204,6 @@ impl RaftGroup {
         let voters = membership::voters(&self.membership().conf);
         voters.iter().filter(|id| !is_witness(**id)).count()
     }
-
-    /// Whether the group can go on without this replica, as far as is known here.
-    pub fn is_dispensable(&self) -> bool {
-        if !self.is_leader() {
-            // Beside a witness, this replica may be the only one that can be elected.
-            return self.voters_count() > self.majority()
-                && (self.leader().is_some() || !self.has_witness());
-        }
-        let mut members = self.raw.raft.prs().iter();
-        self.in_sync_count() > self.majority()
-            && members.all(|(id, _)| !is_witness(*id) || self.keeps_up(*id))
-    }
 }
 
 fn positions(raft: &raft::Raft<LogStorage>, progress: &raft::Progress) -> Positions {

@@ -96,7 +96,6 @@ impl Shard {
             self.save_now(view.key(), opening.saved)?;
         }
         let has_peers = partition.has_peers();
-        self.has_peers |= has_peers;
         self.put_in(id, Box::new(partition));
         self.awake.insert(id);
         Ok(OpenedPartition {

@@ -114,7 +114,6 @@ pub struct Shard {
     /// The number of effects that are handed out and have not ended.
     running: usize,
     phase: Phase,
-    has_peers: bool,
     /// Removed replicas whose files remain. The broker looks at them again when it starts.
     left_behind: HashSet<PartitionKey>,
     /// A sync has failed: nothing that is written from here on can be relied on.
@@ -218,7 +217,6 @@ impl Shard {
             effects: Vec::new(),
             running: 0,
             phase: Phase::Open,
-            has_peers: false,
             left_behind: HashSet::new(),
             has_failed: false,
             has_damage: Arc::default(),
@@ -500,7 +498,6 @@ impl Shard {
         partition.end_turn_on_disk(&mut turn.messages);
         let key = partition.view.key();
         let has_deleted_segments = partition.take_deleted_segments(now_ms);
-        self.has_peers |= partition.has_peers();
         if has_deleted_segments {
             // A job's log can turn over many times between two retention checks.
             self.chores.to_maintain.insert(id);

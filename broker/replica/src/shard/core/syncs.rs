@@ -165,26 +165,6 @@ impl Shard {
         }
     }
 
-    /// Whether the shard has nothing better to do than to wait for this effect: a client waits for
-    /// it, no other sync of a log is under way, and no other broker waits for heartbeats. The
-    /// broker does not use this, since writes with `acks=1` would wait for the sync too.
-    pub fn only_waits_for(&self, effect: &Effect) -> bool {
-        let logs = match effect {
-            Effect::Sync {
-                of: SyncOf::Log(_), ..
-            } => 1,
-            Effect::Sync {
-                of: SyncOf::Journal,
-                ..
-            } => self.syncs.in_journal.back().map_or(0, Vec::len),
-            _ => return false,
-        };
-        let under_way = &self.syncs.under_way;
-        !self.has_peers
-            && under_way.len() == logs
-            && under_way.values().any(|owed| owed.ready.is_some())
-    }
-
     pub(super) fn synced(&mut self, of: SyncOf, result: Result<(), StorageError>, now_ms: i64) {
         if let Err(error) = result
             && !self.has_failed
@@ -196,7 +176,6 @@ impl Shard {
             _ if self.has_failed => {}
             SyncOf::Log(id) => self.settle(id, now_ms),
             SyncOf::Journal => {
-                self.journal.iter_mut().for_each(Journal::written);
                 for id in self.syncs.in_journal.pop_front().unwrap_or_default() {
                     self.settle(id, now_ms);
                 }

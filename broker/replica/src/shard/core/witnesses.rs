@@ -105,7 +105,6 @@ impl Shard {
             all.state_number = self.syncs.count_state();
         }
         *witness = next;
-        self.has_peers = true;
         all.held_back
             .extend(answer.map(|it| (all.state_number, group, it)));
     }
