@@ -26,6 +26,7 @@ mod tests;
 pub use compiled::{alert, flow, layout, plan, template, tree};
 pub use engine::{combine, health, loss_meter, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
+pub use parser::migrate;
 pub use query::expression;
 pub use tools::{adhoc, explain, export, remedy, source_query, trial};
 pub use types::{blindness, codec, decimal, diagnostic, levels, message, regexp, share, value};

@@ -99,8 +99,8 @@ impl Writer {
         self.monitor.observe(&jobs, now_ms);
         let chains = (topics.iter()).flat_map(|(topic, _)| blind::chain(&topic.name, &jobs));
         let declarations = chains.filter_map(|job| {
-            let config = self.node.topics.by_name(&job.topic)?.config();
-            Some((job.topic.clone(), config.aggregation.as_deref()?.to_owned()))
+            let stored = (self.node.controller).read(|it| it.topic(&job.topic)?.configs.job());
+            Some((job.topic.clone(), stored?))
         });
         let plans = Plans::of(declarations);
         self.monitor.misfits = plans.misfits();

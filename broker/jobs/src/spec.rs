@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::declaration::Limits;
-use streamgauge_engine::declaration::planner::if_any_as_stored;
+use streamgauge_engine::declaration::StoredJob;
+use streamgauge_engine::migrate::upstream_jobs;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Duty, Gate, Version};
 use streamgauge_replica::topics::aggregation_topic;
@@ -40,13 +41,13 @@ pub struct JobSpec {
     /// Higher limits of the newest version count, because only that one can be changed.
     pub limits: Limits,
     /// The declaration of the source topic, if that has results on which alert rules are judged.
-    #[serde(default, with = "if_any_as_stored")]
-    pub source_declaration: Option<String>,
+    pub source_declaration: Option<StoredJob>,
     /// See [`crate::state::internal::StartMark::allowed_lateness_ms`].
     pub allowed_lateness_ms: Option<i64>,
     /// See [`crate::state::internal::StartMark::upstream_declarations`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub upstream_declarations: BTreeMap<String, String>,
+    #[serde(with = "upstream_jobs")]
+    pub upstream_declarations: BTreeMap<String, StoredJob>,
     pub first_producer_id: i64,
 }
 

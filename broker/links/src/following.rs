@@ -81,7 +81,7 @@ impl Following {
                 .iter()
                 .map(|it| format!("topic '{}': {it}", topic.name));
             self.warnings.insert(topic.topic_id, named.collect());
-            if plan.configs == topic.configs && plan.managed == mirror.managed_configs {
+            if plan.configs == *topic.configs && plan.managed == mirror.managed_configs {
                 continue;
             }
             let update = MirrorUpdate::new(topic, plan.configs, plan.managed);

@@ -80,7 +80,7 @@ impl Dependents {
     ) -> Vec<String> {
         let old = self.jobs.first().and_then(|(_, old)| old.as_ref());
         let find = |topic: &str| match applied.iter().find(|job| job.topic == topic) {
-            Some(job) => SourceTopic::Derived(job.text.clone()),
+            Some(job) => SourceTopic::Derived(job.stored()),
             None => self.sources.find(topic),
         };
         let removed = old.and_then(|old| columns(old, &|topic| self.sources.find(topic)));

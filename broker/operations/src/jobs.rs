@@ -8,6 +8,7 @@ use streamgauge_config::{
     AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED,
 };
 use streamgauge_engine::check::{compile, parse, parts_for_new_version, reset_clears};
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::declaration::{Clock, Declaration};
 use streamgauge_engine::health::reset_repeats_rows;
 use streamgauge_engine::in_place;
@@ -105,7 +106,8 @@ pub async fn plan(
         });
         return Ok(planned);
     };
-    let parts = parts_for_new_version(topic, old, &job.text, before.partitions);
+    let (stored, new) = (StoredJob::new(old), job.stored());
+    let parts = parts_for_new_version(topic, &stored, &new, before.partitions);
     let may_hand_over = !parts.is_empty() && from.is_none();
     if may_hand_over && may_restart(client, before, old, job).await == Some(true) {
         // Nothing downstream can count a result twice, and a new job takes partial windows too.
@@ -121,7 +123,7 @@ pub async fn plan(
         }
         change.configs.remove(AGGREGATION_RESET);
     }
-    let in_place = in_place::describe(topic, old, &job.text, before.partitions);
+    let in_place = in_place::describe(topic, &stored, &job.text, before.partitions);
     let in_place = in_place.filter(|_| may_hand_over);
     if let Some(from) = from {
         planned
@@ -129,14 +131,19 @@ pub async fn plan(
             .extend(reset_warning(client, job, from).await);
     }
     planned.hands_over = may_hand_over && in_place.is_none();
-    planned.consequence = in_place.or_else(|| Some(consequence(old, job, &parts, from)));
+    planned.consequence = in_place.or_else(|| Some(consequence(&stored, job, &parts, from)));
     Ok(planned)
 }
 
 /// Says what will happen to a running job.
-fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Position>) -> String {
+fn consequence(
+    old: &StoredJob,
+    new: &Declaration,
+    parts: &[String],
+    from: Option<&Position>,
+) -> String {
     if let Some(from) = from {
-        let clears_topic = reset_clears(&new.topic, [old].into_iter(), &new.text);
+        let clears_topic = reset_clears(&new.topic, [old].into_iter(), &new.stored());
         return reset_text(from, clears_topic);
     }
     if parts.is_empty() {
@@ -162,7 +169,7 @@ fn consequence(old: &str, new: &Declaration, parts: &[String], from: Option<&Pos
         }
     };
     let reads_clock = is_by_clock(new) || parse(old).is_ok_and(|old| is_by_clock(&old));
-    let when = match [old, &new.text].map(|text| compile(&new.topic, text)) {
+    let when = match [old, &new.stored()].map(|job| compile(&new.topic, job)) {
         [Ok(old), Ok(new)] if is_cut_by_time(&old, &new) => match new.writes_records() {
             true => "once it has read all that its first result needs",
             false if reads_clock => {
@@ -199,8 +206,8 @@ pub async fn reset_warning(
     let stored = StoredTopic::find(client, &job.topic).await.ok()??;
     let clears_topic = reset_clears(
         &job.topic,
-        stored.job().map(String::as_str).into_iter(),
-        &job.text,
+        stored.job().map(|it| StoredJob::new(it)).iter(),
+        &job.stored(),
     );
     (!clears_topic && retained_offsets(client, &job.topic).await.ok()? > 0).then(|| {
         "warning: the job appends its rows, so the topic gets them a second time, and their period \

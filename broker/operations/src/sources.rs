@@ -8,6 +8,7 @@ use streamgauge_engine::binding::{bind, bound, rebind, unmatched_pattern};
 use streamgauge_engine::check::{
     CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
 };
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::declaration::{Clock, Declaration};
 use streamgauge_engine::health::{Warning, unknown_columns};
 use streamgauge_engine::message::{Message, Severity};
@@ -77,8 +78,8 @@ impl Sources {
                     }
                     let declared = declarations.iter().find(|job| job.topic == *topic);
                     let source = Source::look_up(client, topic, declared).await;
-                    if let (SourceTopic::Derived(text), None) = (&source.made_by, declared) {
-                        jobs.extend(parse(text));
+                    if let (SourceTopic::Derived(writer), None) = (&source.made_by, declared) {
+                        jobs.extend(parse(writer));
                     }
                     sources.topics.insert(topic.clone(), source);
                 }
@@ -106,7 +107,7 @@ impl Sources {
     fn with_declared(mut self, declarations: &[Declaration]) -> Sources {
         let topics = declarations.iter().map(|job| {
             let source = Source {
-                made_by: SourceTopic::Derived(job.text.clone()),
+                made_by: SourceTopic::Derived(job.stored()),
                 exists: false,
                 is_compacted: false,
             };
@@ -120,10 +121,10 @@ impl Sources {
     fn with_bindings(mut self) -> Sources {
         for _ in 0..CHAIN_JOBS_MAX {
             let changed = self.topics.iter().filter_map(|(topic, source)| {
-                let SourceTopic::Derived(text) = &source.made_by else {
+                let SourceTopic::Derived(job) = &source.made_by else {
                     return None;
                 };
-                let bound = self.bound_text(text).ok().filter(|bound| bound != text)?;
+                let bound = self.bound_job(job).ok().filter(|bound| bound != job)?;
                 Some((topic.clone(), SourceTopic::Derived(bound)))
             });
             let changed = Vec::from_iter(changed);
@@ -139,11 +140,11 @@ impl Sources {
         self
     }
 
-    fn bound_text(&self, text: &str) -> Result<String, String> {
+    fn bound_job(&self, job: &StoredJob) -> Result<StoredJob, String> {
         let find = |topic: &str| self.find(topic);
         match &self.listed {
-            Some(topics) => bind(text, topics.iter().map(String::as_str), &find),
-            None => rebind(text, &find),
+            Some(topics) => bind(job, topics.iter().map(String::as_str), &find),
+            None => rebind(job, &find),
         }
     }
 
@@ -171,7 +172,7 @@ impl Sources {
     /// The plan for a trial of an aggregation or a flow.
     pub fn plan(&self, job: &Declaration) -> Result<Plan, OperationError> {
         let mut job = self.bound(job)?;
-        if let Some(reason) = unmatched_pattern(&job.text) {
+        if let Some(reason) = unmatched_pattern(&job.stored()) {
             return Err(OperationError::Refused(format!("{}: {reason}", job.topic)));
         }
         // A job would have read each record at about the time of its timestamp.
@@ -225,7 +226,7 @@ impl Source {
         let policy = policy.map(String::as_str).or(config(CLEANUP_POLICY));
         Source {
             made_by: match declared {
-                Some(job) => SourceTopic::Derived(job.text.clone()),
+                Some(job) => SourceTopic::Derived(job.stored()),
                 None if exists => SourceTopic::of(config(AGGREGATION)),
                 None => SourceTopic::Missing,
             },

@@ -6,13 +6,15 @@ use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_retention::default_retention;
 use streamgauge_cluster::controller::job_steps::default_cleanup_policy;
+use streamgauge_cluster::controller::topic_configs::TopicConfigs;
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{
-    AGGREGATION, AGGREGATION_ADOPTED, BrokerLayers, CleanupPolicy, ConfigMap, RETENTION_CLOCK,
-    StaticSettings, is_job_setting,
+    AGGREGATION_ADOPTED, BrokerLayers, CleanupPolicy, ConfigMap, RETENTION_CLOCK, StaticSettings,
+    is_job_setting,
 };
 use streamgauge_engine::binding::with_retention;
 use streamgauge_engine::check::SourceTopic;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_protocol::error::ErrorCode;
 
 #[derive(Debug, Default)]
@@ -61,9 +63,9 @@ impl StoredTopic {
 
     /// The overrides, without those that come from a job or a reassignment.
     pub fn user_configs(&self) -> ConfigMap {
-        let mut implied = ConfigMap::new();
+        let mut implied = TopicConfigs::default();
         if let Some(job) = self.job().filter(|_| !self.is_adopted()) {
-            implied.insert(AGGREGATION.to_owned(), with_retention(job.clone()));
+            implied.set_job(with_retention(StoredJob::new(job)));
             default_cleanup_policy(None, &mut implied);
             let settings = StaticSettings::default();
             default_retention(&mut implied, &BrokerLayers::of_static(&settings), &|_| {

@@ -64,5 +64,5 @@ impl Compiled {
 
 pub(super) fn look_up(cluster: &dyn JobCluster, name: &str) -> SourceTopic {
     let derived = cluster.derived_topic(name);
-    SourceTopic::of(derived.as_ref().map(|it| &*it.versions.front().declaration))
+    SourceTopic::of(derived.as_ref().map(|it| &it.versions.front().declaration))
 }

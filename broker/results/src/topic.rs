@@ -273,7 +273,7 @@ pub(super) mod tests {
             partitions: 1,
             replication_factor: 1,
             versions: Versions::first(declaration.clone(), 1).into(),
-            declaration,
+            declaration: declaration.into(),
             producer_id: None,
         })
         .unwrap()

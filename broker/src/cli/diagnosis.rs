@@ -8,6 +8,7 @@ use streamgauge_client::Client;
 use streamgauge_engine::catalogue;
 use streamgauge_engine::check::{SourceTopic, compile_over};
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::health::{self, Warning, WarningKind};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::remedy::is_missing_time;
@@ -56,7 +57,7 @@ impl Trials {
         sources: &Sources,
         job: &Declaration,
     ) -> Result<Vec<Warning>, CommandError> {
-        let Ok(plan) = compile_over(&job.topic, &job.text, |topic| sources.find(topic)) else {
+        let Ok(plan) = compile_over(&job.topic, job.stored(), |topic| sources.find(topic)) else {
             return Ok(Vec::new());
         };
         if let Some(results) = self.results.get(&job.from.topic) {
@@ -153,9 +154,10 @@ pub(super) async fn before_apply(
     job: &Declaration,
 ) -> Result<(), CommandError> {
     let has_bounds =
-        |text: &str| catalogue::plan(text).is_some_and(|it| health::aggregates_window_bounds(&it));
-    if !has_bounds(&job.text)
-        || (declaration_of(client, &job.topic).await).is_ok_and(|old| has_bounds(&old))
+        |job| catalogue::plan(job).is_some_and(|it| health::aggregates_window_bounds(&it));
+    if !has_bounds(job.stored())
+        || (declaration_of(client, &job.topic).await)
+            .is_ok_and(|old| has_bounds(StoredJob::new(&old)))
     {
         return Ok(());
     }

@@ -85,7 +85,7 @@ pub(super) fn flink(args: FlinkArgs) -> Result<(), CommandError> {
     let sources = Sources::declared_in(&declarations);
     for declaration in &declarations {
         // Flink reports each window once, so only the rows of tables replace each other there.
-        let bound = Some(sources.bound(declaration)?).filter(|job| has_tables(&job.text));
+        let bound = Some(sources.bound(declaration)?).filter(|job| has_tables(&job.stored()));
         match to_flink(bound.as_ref().unwrap_or(declaration), &options) {
             Ok(export) => scripts.push(export.to_string()),
             Err(reason) => report::error(format!("{}: {reason}", declaration.topic)),

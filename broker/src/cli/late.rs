@@ -132,7 +132,7 @@ pub(super) async fn tell_of_dropping(
     }
     let sources = Sources::look_up(client, all).await;
     let note = |job: &Declaration| {
-        let text = sources.bound(job).ok()?.text;
+        let text = sources.bound(job).ok()?.stored();
         let text = with_defaults(text, &|it| sources.find(it));
         on_dropping(&sources.plan_as_declared(&parse(&text).ok()?).ok()?)
     };

@@ -8,6 +8,7 @@ use serde_json::Value;
 use streamgauge_client::Client;
 use streamgauge_config::{AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, CleanupPolicy};
 use streamgauge_engine::check::reset_clears;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::version::Position;
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_operations::dependents::Dependents;
@@ -133,7 +134,7 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
         .await?;
     print_notes(&args.job.topic, warning.as_slice());
     let dry = if args.dry_run { " (dry run)" } else { "" };
-    let clears_topic = reset_clears(&args.job.topic, std::iter::empty(), &text);
+    let clears_topic = reset_clears(&args.job.topic, std::iter::empty(), &StoredJob::new(&text));
     print(&format!(
         "{}: {}{dry}\n",
         args.job.topic,

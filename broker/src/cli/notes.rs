@@ -62,8 +62,8 @@ pub(super) async fn tell_of_source(
         Err(_) if declaration.is_topic_pattern(source) => {
             let topics = client.list_topics().await?;
             let names = topics.iter().map(|topic| topic.name.as_str());
-            let bound = bind(&declaration.text, names, &|_| SourceTopic::Plain);
-            if let Some(reason) = bound.ok().and_then(|text| unmatched_pattern(&text)) {
+            let bound = bind(&declaration.stored(), names, &|_| SourceTopic::Plain);
+            if let Some(reason) = bound.ok().and_then(|job| unmatched_pattern(&job)) {
                 eprintln!("{topic}: waits, because {reason}");
             }
             return Ok(());

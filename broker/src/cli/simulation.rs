@@ -44,7 +44,7 @@ impl Simulation {
                     "job {topic} reads its own results"
                 )));
             }
-            let text = self.sources.bound(job)?.text;
+            let text = self.sources.bound(job)?.stored();
             let job = parse(&with_defaults(text, &|it| self.sources.find(it)));
             let mut job = job.map_err(|it| CommandError::Refused(it.to_string()))?;
             // The timestamp of a record is the time at which the job reads it.
@@ -117,7 +117,9 @@ impl Simulation {
 
     /// Evaluates rules on the results of a job that has run.
     pub fn alerts(&self, rules: &Declaration, from_ms: i64) -> Result<Report, CommandError> {
-        let plan = compile_over(&rules.topic, &rules.text, |topic| self.sources.find(topic));
+        let plan = compile_over(&rules.topic, rules.stored(), |topic| {
+            self.sources.find(topic)
+        });
         let plan = plan.map_err(|failure| CommandError::Refused(failure.to_string()))?;
         let results = self
             .topics

@@ -53,7 +53,9 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
         let name = format!("dashboard {}", dashboard.name);
         let job = |topic: &str| documents.declarations.iter().find(|job| job.topic == topic);
         let source = |topic: &str| {
-            job(topic).map_or(SourceTopic::Missing, |job| SourceTopic::of(Some(&job.text)))
+            job(topic).map_or(SourceTopic::Missing, |job| {
+                SourceTopic::Derived(job.stored())
+            })
         };
         let review = Review::of(dashboard, &name, |topic| {
             ChartedTopic::declared(job(topic)?, source, None)

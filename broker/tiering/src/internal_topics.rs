@@ -175,7 +175,7 @@ mod tests {
             topic_id,
             partitions: vec![vec![1]; 2],
             witnesses: Vec::new(),
-            configs: BTreeMap::new(),
+            configs: Default::default(),
         });
         Restored {
             image,

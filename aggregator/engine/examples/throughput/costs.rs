@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use streamgauge_engine::check;
 use streamgauge_engine::combine::{Combiner, CombinerConfig};
-use streamgauge_engine::declaration::planner;
+use streamgauge_engine::declaration::StateFormat;
 use streamgauge_engine::decode::columns::ColumnDecoder;
 use streamgauge_engine::flow::{source_id, split_source};
 use streamgauge_engine::merge::{Merger, MergerConfig};
@@ -117,7 +117,10 @@ pub fn measure(wanted: &[String]) {
             "topic: t\ntime: {{ field: ts, unit: ms, max_out_of_orderness: 1s }}\nsql: |\n  {}\n",
             sql.replace("<MINUTE>", "INTERVAL '1' MINUTE")
         );
-        for (planner, text) in [("new", text.clone()), ("legacy", planner::marked(&text))] {
+        for (planner, text) in [
+            ("new", text.as_str().into()),
+            ("legacy", StateFormat::LEGACY.apply_to(&text)),
+        ] {
             if std::env::var("PLANNER").is_ok_and(|only| only != planner) {
                 continue;
             }

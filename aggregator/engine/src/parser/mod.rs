@@ -1,5 +1,6 @@
 //! Reads declarations from YAML and SQL. `validation/documents.rs` then compiles them.
 
+pub mod migrate;
 mod read;
 mod regex_format;
 mod sql;

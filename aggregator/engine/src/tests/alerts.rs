@@ -91,7 +91,10 @@ fn batch(base_offset: i64, records: &[&str]) -> Bytes {
 fn the_alerts_of_a_removed_rule_are_resolved_in_portions() {
     let plan = |rules: &str| {
         let text = format!("topic: alerts\nfrom: {{ topic: results }}\nrules: [{rules}]");
-        compile_over("alerts", &text, |_| SourceTopic::Derived(SOURCE.to_owned())).unwrap()
+        compile_over("alerts", &text, |_| {
+            SourceTopic::Derived(SOURCE.to_owned().into())
+        })
+        .unwrap()
     };
     let summary = "x".repeat(4_000);
     let rule = format!("{{ alert: A, expr: orders > 0, annotations: {{ summary: {summary} }} }}");

@@ -11,7 +11,7 @@ use super::trees::{Sent, run};
 use crate::compiled::plan::{Plan, read_timestamp};
 use crate::engine::combine::CombinerCounters;
 use crate::engine::health::of_records;
-use crate::query::declaration::{Declaration, planner};
+use crate::tests::stored;
 
 const START_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -143,7 +143,7 @@ fn speeds(mut series: Vec<Run>) -> impl Iterator<Item = f64> {
 }
 
 pub(super) fn plan_of(text: &str) -> Plan {
-    Plan::compile(&Declaration::parse_all(text, "t.yaml").unwrap()[0]).unwrap()
+    Plan::compile(&stored::parse_all(text, "t.yaml").unwrap()[0]).unwrap()
 }
 
 proptest! {
@@ -253,7 +253,7 @@ fn last_readings_count_as_state_until_their_series_or_group_has_ended() {
 #[test]
 fn the_legacy_planner_keeps_its_results_and_warns() {
     let text = job("window: { tumbling: 1s }", "increase(n)");
-    let mut rig = Rig::of(plan_of(&planner::marked(&text)));
+    let mut rig = Rig::of(plan_of(&stored::marked(&text)));
     for (time_ms, value) in [(0, 1), (1_000, 8), (1_500, 10)] {
         send(&mut rig, time_ms, 0, value);
     }

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::flows::Rig;
-use crate::query::declaration::planner;
+use crate::query::declaration::{StateFormat, StoredJob};
 use crate::validation::binding::with_retention;
 use crate::validation::check::compile;
-use crate::validation::in_place::{changed_text, describe};
+use crate::validation::in_place::{changed_job, describe};
 
 const NOW_MS: i64 = 1_000_000;
 const FROM: &str = "from: { topic: s }\ntime: { max_out_of_orderness: 0s }\n";
@@ -22,15 +22,15 @@ const TABLE: &str = "CREATE TABLE src (k INT, v INT, ts TIMESTAMP_LTZ(3) METADAT
 /// A job and its stored text.
 struct Running {
     rig: Rig,
-    text: String,
+    text: StoredJob,
 }
 
 impl Running {
     fn new(fields: &str, is_legacy: bool) -> Running {
         let text = format!("topic: t\n{fields}");
         let text = match is_legacy {
-            true => planner::marked(&text),
-            false => with_retention(text),
+            true => StateFormat::LEGACY.apply_to(text),
+            false => with_retention(text.into()),
         };
         let mut rig = Rig::of(compile("t", &text).unwrap());
         rig.now_ms = NOW_MS;
@@ -38,8 +38,8 @@ impl Running {
     }
 
     fn change(&mut self, fields: &str) {
-        let changed = changed_text("t", &self.text, &format!("topic: t\n{fields}"), 1);
-        self.text = changed.unwrap_or_else(|| panic!("{}\nis refused:\n{fields}", self.text));
+        let changed = changed_job("t", &self.text, &format!("topic: t\n{fields}"), 1);
+        self.text = changed.unwrap_or_else(|| panic!("{:?}\nis refused:\n{fields}", self.text));
         self.rig.change_in_place(compile("t", &self.text).unwrap());
     }
 
@@ -185,7 +185,7 @@ proptest! {
                     }
                     row
                 });
-                prop_assert_eq!(job.rows(), sorted(rows), "{}", job.text);
+                prop_assert_eq!(job.rows(), sorted(rows), "{:?}", job.text);
             }
         }
     }
@@ -212,7 +212,7 @@ proptest! {
             time_ms += step_ms;
             jobs.iter_mut().for_each(|job| job.add(time_ms, k, v));
             let [changed, other] = jobs.each_ref().map(|it| (it.rows(), it.rig.merger.state_size().groups));
-            prop_assert_eq!(changed, other, "{}", jobs[0].text);
+            prop_assert_eq!(changed, other, "{:?}", jobs[0].text);
         }
     }
 
@@ -310,7 +310,7 @@ fn only_changes_that_the_state_suffices_for_are_made_in_place() {
     let note = |old: &str, from: &str, to: &str| {
         let [old, new] = [old, &old.replace(from, to)].map(|it| format!("topic: t\n{it}"));
         assert!(old != new && compile("t", &new).is_ok(), "{new}");
-        describe("t", &old, &new, 1)
+        describe("t", &old.as_str().into(), &new, 1)
     };
     let plain = total(0, &[0], None);
     let of_changes = plain.replace("topic: s", "topic: s, changelog: upsert");

@@ -17,7 +17,8 @@ use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::engine::runs::{CompactionScope, MemoryRuns, RunId, RunSource};
 use crate::engine::snapshot::tests::snapshot;
-use crate::query::declaration::planner::marked;
+use crate::tests::stored;
+use crate::tests::stored::marked;
 use crate::validation::check::{SourceTopic, compile, parse, plan_over};
 
 const KEYS: usize = 1_000;
@@ -52,7 +53,7 @@ impl RunSource for Runs {
 
 impl Log {
     fn new(fields: &str) -> Log {
-        let plan = compile("t", &format!("topic: t\n{fields}"));
+        let plan = compile("t", stored::job(&format!("topic: t\n{fields}")));
         Log::of(plan.unwrap_or_else(|error| panic!("{error}")))
     }
 

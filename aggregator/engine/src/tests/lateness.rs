@@ -3,7 +3,8 @@
 use super::cases::adhoc::{Topics, answer};
 use crate::compiled::plan::Plan;
 use crate::engine::health::{on_dropping, on_late_records};
-use crate::validation::binding::{rebind, with_default_lateness, with_defaults};
+use crate::query::declaration::StoredJob;
+use crate::validation::binding::{rebind, with_defaults, with_defaults_of};
 use crate::validation::check::{SourceTopic, compile};
 use crate::windowing::disorder::Disorder;
 
@@ -24,12 +25,12 @@ fn find(name: &str) -> SourceTopic {
 }
 
 /// The text as a broker binds it.
-fn bound(query: &str) -> String {
+fn bound(query: &str) -> StoredJob {
     let head = match query.contains("sql:") {
         true => "",
         false => "from: { topic: s }\ntime: { field: t }\n",
     };
-    rebind(&format!("topic: t\n{head}{query}\n"), &find).unwrap()
+    rebind(&format!("topic: t\n{head}{query}\n").into(), &find).unwrap()
 }
 
 fn new_job(query: &str) -> Plan {
@@ -76,7 +77,7 @@ fn a_new_job_revises_its_results_or_waits_for_records_to_sort() {
 #[test]
 fn only_windows_inherit_auto() {
     for query in [JOIN, DISTINCT, PATTERN, TOTAL, MOVING] {
-        assert_eq!(with_default_lateness(bound(query)), bound(query));
+        assert_eq!(with_defaults_of(false, bound(query)), bound(query));
     }
 }
 

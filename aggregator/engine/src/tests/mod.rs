@@ -28,6 +28,7 @@ mod series;
 mod signatures;
 mod spellings;
 mod stages;
+pub(crate) mod stored;
 pub mod text_job;
 mod times;
 mod trees;

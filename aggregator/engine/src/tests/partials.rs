@@ -14,7 +14,7 @@ use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig};
-use crate::query::declaration::planner;
+use crate::tests::stored;
 use crate::validation::check::compile;
 
 const NOW_MS: i64 = 1_760_000_000_000;
@@ -129,7 +129,7 @@ struct Totals {
 
 impl Totals {
     fn new(text: &str) -> Totals {
-        let plan = Arc::new(compile("t", text).unwrap());
+        let plan = Arc::new(compile("t", stored::job(text)).unwrap());
         let merger = |at| Merger::new(Arc::clone(&plan), at, 1, MergerConfig::default());
         let mut totals = Totals {
             combiner: Combiner::new(Arc::clone(&plan), CombinerConfig::new(2, 1)),
@@ -211,7 +211,7 @@ fn a_table_is_written_when_its_backlog_ends() {
 fn live_records_and_other_tables_are_not_held_back() {
     assert_eq!(Totals::new(TOTALS).read(9, 9_999, 0), 9);
     let forgetting = format!("{TOTALS}forget_after: 1h");
-    for text in [planner::marked(TOTALS), forgetting] {
+    for text in [stored::marked(TOTALS), forgetting] {
         assert_eq!(Totals::new(&text).read(9, 20_000, 0), 9, "{text}");
     }
 }

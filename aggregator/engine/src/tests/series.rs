@@ -11,6 +11,7 @@ use super::flows::Rig;
 use super::trees::Sent;
 use crate::compiled::alert::{PastResult, backtest};
 use crate::compiled::plan::{Plan, ResultReader};
+use crate::query::declaration::StoredJob;
 use crate::types::timestamp::read_timestamp;
 use crate::validation::binding::rebind;
 use crate::validation::check::{SourceTopic, compile_over, parse, plan_over, series_plan};
@@ -160,12 +161,12 @@ fn expanded(text: &str) -> String {
 
 /// The declarations of some jobs, as a broker would store them.
 #[derive(Default)]
-struct Jobs(BTreeMap<String, String>);
+struct Jobs(BTreeMap<String, StoredJob>);
 
 impl Jobs {
     fn with(mut self, topic: &str, fields: &str) -> Jobs {
         let text = format!("topic: {topic}\n{}\n", expanded(fields));
-        let bound = rebind(&text, &|name| self.find(name));
+        let bound = rebind(&text.as_str().into(), &|name| self.find(name));
         self.0.insert(topic.to_owned(), bound.expect(&text));
         self
     }
@@ -179,7 +180,7 @@ impl Jobs {
     }
 
     fn find(&self, topic: &str) -> SourceTopic {
-        SourceTopic::of(self.0.get(topic).map(String::as_str))
+        SourceTopic::of(self.0.get(topic))
     }
 
     fn plan(&self, topic: &str) -> Plan {

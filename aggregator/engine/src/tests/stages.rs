@@ -14,7 +14,7 @@ use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::ResultRecord;
 use crate::types::timestamp::timestamp_text;
 use crate::validation::check::compile;
-use crate::validation::in_place::{changed_text, obstacle};
+use crate::validation::in_place::{changed_job, obstacle};
 use crate::validation::parallelism::lay_out;
 use crate::windowing::watermark::END_OF_TIME;
 
@@ -356,9 +356,9 @@ fn partials_between_stages_survive_a_change_of_their_aggregates() {
             from,
             groups,
         );
-        let old = lay_out(&old, 2, |_| Some(3));
+        let old = lay_out(&old.as_str().into(), 2, |_| Some(3));
         let columns = format!("SUM(a.id) AS s, COUNT({added}) AS c, COUNT(*) AS n");
-        let new = changed_text("t", &old, &declared(&columns, from, groups), 2).unwrap();
+        let new = changed_job("t", &old, &declared(&columns, from, groups), 2).unwrap();
         let mut expected = None;
         for seed in 0..8 {
             let mut job = Job::new(
@@ -384,11 +384,15 @@ fn partials_between_stages_survive_a_change_of_their_aggregates() {
                 let [c, n] = ["c", "n"].map(|it| row[it].as_i64().unwrap());
                 assert!(0 < c && c < n && row.get("lo").is_none(), "{row}");
             }
-            assert_eq!(*expected.get_or_insert(rows.clone()), rows, "{seed}: {new}");
+            assert_eq!(
+                *expected.get_or_insert(rows.clone()),
+                rows,
+                "{seed}: {new:?}"
+            );
         }
     }
     let old = declared("COUNT(*) AS n, MAX(a.id) AS hi", JOINED, "GROUP BY a.shop");
-    let bound = lay_out(&old, 2, |_| Some(3));
+    let bound = lay_out(&old.as_str().into(), 2, |_| Some(3));
     let ordered = old.replace("AS hi", "AS hi, APPROX_TOP_K(a.id, 2) AS x");
     let reason = obstacle("t", &bound, &ordered, 2).unwrap_or_default();
     assert!(reason.contains("the rows between its stages"), "{reason}");
@@ -404,13 +408,18 @@ fn a_layout_that_the_query_no_longer_has_is_refused_with_a_remedy() {
         "the job was started with stages of [3, 3] partitions, but its query now needs [3]; \
          reset the job"
     );
-    let old = lay_out(&format!("topic: t\nsql: {sql}\n"), 2, |_| Some(3));
+    let old = lay_out(&format!("topic: t\nsql: {sql}\n").into(), 2, |_| Some(3));
     let new = format!("topic: t\nsql: {sql}\nforget_after: 1h\n");
     assert_eq!(obstacle("t", &old, &new, 2), None);
     // No change in place alters a layout, so this one is as if another planner had chosen it.
-    let other = old.replace("[3,3]", "[3,3,2]");
+    let mut other = old.clone();
+    other.bindings.layout.as_mut().unwrap().stages.push(2);
     let reason = obstacle("t", &other, &new, 2);
-    assert_eq!(reason, Some("the new query needs other stages"), "{other}");
+    assert_eq!(
+        reason,
+        Some("the new query needs other stages"),
+        "{other:?}"
+    );
 }
 
 #[test]
@@ -790,7 +799,7 @@ fn a_topic_that_a_pattern_discovers_leaves_the_layout_as_it_is() {
         let [first, later] = ["", r#","discovered":[["a.*","a2"]]"#].map(|discovered| {
             let bindings = format!(r#"{{"patterns":{{"a.*":["a1"]}}{discovered}}}"#);
             let text = format!("topic: t\n{query}\n# streamgauge: bindings {bindings}\n");
-            let plan = compile("t", &text).unwrap();
+            let plan = compile("t", super::stored::job(&text)).unwrap();
             (plan.inputs().len(), plan.layout_for(4, false, 2).unwrap())
         });
         assert_eq!((first.0, later.0), (1, 2));

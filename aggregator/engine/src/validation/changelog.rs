@@ -42,7 +42,11 @@ impl Changelog {
                 return None;
             }
             // Without reports by the clock, nothing revises these results.
-            if plan.is_legacy() && plan.emission == Emission::OnClose {
+            if !plan.reports_by_clock()
+                && plan.emission == Emission::OnClose
+                && plan.allowed_lateness_ms == 0
+                && !plan.has_floor()
+            {
                 return None;
             }
             if !plan.writes_records() || plan.writes_upserts() {

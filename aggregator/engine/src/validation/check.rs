@@ -17,7 +17,8 @@ use crate::compiled::alert::rule_title;
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::compile_rules_over;
 pub use crate::compiled::plan::alerts::{check_rules_among, compile_rules};
-use crate::query::declaration::{Declaration, bindings, legacy, planner};
+use crate::parser::migrate::as_written;
+use crate::query::declaration::{Declaration, StoredJob};
 use crate::types::diagnostic::Diagnostic;
 
 /// The most jobs of a chain that are looked at. Earlier releases accepted cycles of jobs.
@@ -32,16 +33,12 @@ pub const CHAIN_JOBS_MAX: u32 = crate::query::declaration::CHAIN_JOBS_MAX;
 /// declaration and the field.
 pub fn check_aggregation(
     topic: &str,
-    old: Option<&str>,
+    old: Option<&StoredJob>,
     new: Option<&str>,
     partitions: i32,
     find: impl Fn(&str) -> SourceTopic,
 ) -> Result<(), String> {
-    let declared = |text: Option<&str>| {
-        text.filter(|text| !text.trim().is_empty())
-            .map(str::to_owned)
-    };
-    let (old, new) = (declared(old), declared(new));
+    let new = new.filter(|text| !text.trim().is_empty());
     let Some(new) = new else {
         return match old {
             None => Ok(()),
@@ -52,14 +49,12 @@ pub fn check_aggregation(
             )),
         };
     };
-    if old.as_deref().map(as_written) == Some(as_written(&new)) {
+    let new = StoredJob::new(as_written(new));
+    if old.is_some_and(|old| old.text == new.text) {
         return Ok(());
     }
-    // The controller chooses the planner, whatever the text says.
-    let new = planner::unmarked(&new);
-    let has_rules = |text: &str| catalogue::declaration(text).map(|job| !job.rules.is_empty());
+    let has_rules = |job: &StoredJob| catalogue::declaration(job).map(|it| !it.rules.is_empty());
     if old
-        .as_deref()
         .and_then(has_rules)
         .zip(has_rules(&new))
         .is_some_and(|(old, new)| old != new)
@@ -90,7 +85,7 @@ pub fn check_aggregation(
     };
     check_partitions(new.partitions)?;
     // A declaration that cannot be compiled has never run, so any other may take its place.
-    let Some(old) = old.and_then(|old| compile_over(topic, &old, &find).ok()) else {
+    let Some(old) = old.and_then(|old| compile_over(topic, old, &find).ok()) else {
         return Ok(());
     };
     match check_change(&old, &new) {
@@ -101,7 +96,12 @@ pub fn check_aggregation(
 
 /// The parts in which two declarations of a topic differ so that a new version must take over.
 /// `partitions` is the number that the topic has.
-pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32) -> Vec<String> {
+pub fn parts_for_new_version(
+    topic: &str,
+    old: &StoredJob,
+    new: &StoredJob,
+    partitions: i32,
+) -> Vec<String> {
     let mut parts = match (compile(topic, old), compile(topic, new)) {
         (Ok(old), Ok(new)) => match check_change(&old, &new) {
             Change::NeedsFreshState(parts) => parts,
@@ -122,13 +122,8 @@ pub fn parts_for_new_version(topic: &str, old: &str, new: &str, partitions: i32)
     parts
 }
 
-/// A stored declaration without the comments that the cluster has added.
-pub fn as_written(text: &str) -> &str {
-    legacy::unmarked(bindings::unbound(text))
-}
-
 /// Fails unless a new version can take over from `old` without reading earlier records.
-pub fn check_handover(topic: &str, old: &str, new: &str) -> Result<(), String> {
+pub fn check_handover(topic: &str, old: &StoredJob, new: &StoredJob) -> Result<(), String> {
     let (old, new) = (compile(topic, old), compile(topic, new));
     let cause = if old.is_ok_and(|old| old.maintains_table()) {
         "the rows of this table depend on all earlier records"
@@ -145,23 +140,13 @@ pub fn check_handover(topic: &str, old: &str, new: &str) -> Result<(), String> {
 }
 
 /// True if a reset to the declaration `new` must first delete the rows in the topic.
-pub fn reset_clears<'t>(topic: &str, earlier: impl Iterator<Item = &'t str>, new: &'t str) -> bool {
+pub fn reset_clears<'t>(
+    topic: &str,
+    earlier: impl Iterator<Item = &'t StoredJob>,
+    new: &'t StoredJob,
+) -> bool {
     let mut all = earlier.chain([new]);
-    all.any(|text| compile(topic, text).is_ok_and(|plan| plan.maintains_table()))
-}
-
-/// The text to store when `new` replaces the declaration `old`. A job keeps its [`legacy`]
-/// semantics as long as it keeps its state. No other job gets them.
-pub fn text_to_store(topic: &str, old: Option<&str>, new: &str, partitions: i32) -> String {
-    let new = bindings::unbound(new);
-    let marked = legacy::marked(new);
-    let keeps_state = |old: &str| {
-        old == marked || parts_for_new_version(topic, old, &marked, partitions).is_empty()
-    };
-    match old.is_some_and(|old| legacy::is_marked(old) && keeps_state(old)) {
-        true => marked,
-        false => legacy::unmarked(new).to_owned(),
-    }
+    all.any(|job| compile(topic, job).is_ok_and(|plan| plan.maintains_table()))
 }
 
 /// Checks whether a topic may get more partitions. A derived topic may not, because its groups
@@ -177,18 +162,18 @@ pub fn check_partition_growth(topic: &str, aggregation: Option<&str>) -> Result<
 
 /// Compiles the declaration of a topic. The error has one line for each mistake. Alert rules need
 /// [`compile_over`].
-pub fn compile(topic: &str, text: &str) -> Result<Plan, String> {
-    compile_over(topic, text, |_| SourceTopic::Missing).map_err(|failure| failure.to_string())
+pub fn compile(topic: &str, job: impl Into<StoredJob>) -> Result<Plan, String> {
+    compile_over(topic, job, |_| SourceTopic::Missing).map_err(|failure| failure.to_string())
 }
 
 /// Compiles the declaration of a topic. `find` looks up the source topic of alert rules, and then
 /// the sources of the jobs that lead to it.
 pub fn compile_over(
     topic: &str,
-    text: &str,
+    job: impl Into<StoredJob>,
     find: impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
-    let definition = Definition::of(text);
+    let definition = Definition::of(job);
     let job = definition.declaration()?;
     if job.topic != topic {
         return Err(CompileFailure::Mistakes(format!(
@@ -206,14 +191,14 @@ pub fn compile_over(
 /// that no longer fit its results are left out, as long as one rule remains.
 pub fn compile_skipping_rules(
     topic: &str,
-    text: &str,
+    job: &StoredJob,
     find: impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
-    let failure = match compile_over(topic, text, &find) {
+    let failure = match compile_over(topic, job, &find) {
         Err(failure @ CompileFailure::Mistakes(_)) => failure,
         compiled => return compiled,
     };
-    let mut declaration = parse(text)?;
+    let mut declaration = parse(job)?;
     if declaration.rules.is_empty() || declaration.topic != topic {
         return Err(failure);
     }
@@ -267,8 +252,8 @@ fn rules_over_source(
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
     let source = &declaration.from.topic;
-    let text = match find(source) {
-        SourceTopic::Derived(text) => text,
+    let writer = match find(source) {
+        SourceTopic::Derived(job) => Definition::of(job),
         SourceTopic::Plain => {
             return Err(CompileFailure::NoSource(format!(
                 "no job writes topic '{source}', and rules are evaluated only on a job's results; \
@@ -287,7 +272,6 @@ fn rules_over_source(
             "the declaration of source topic '{source}' has errors: {failure}"
         ))
     };
-    let writer = Definition::of(&text);
     let made_by = writer.declaration().map_err(of_source)?;
     let exists = |topic: &str| find(topic) != SourceTopic::Missing;
     if let Some(missing) = writer.plan().and_then(|it| it.unknown_results(exists)) {
@@ -323,7 +307,7 @@ pub fn series_plan(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> Re
 fn with_stored_layout(plan: &Plan, job: &Declaration) -> Plan {
     let laid_out = plan
         .writes_records()
-        .then(|| plan.clone().laid_out(&job.text).ok());
+        .then(|| plan.clone().laid_out(&job.stored()).ok());
     laid_out.flatten().unwrap_or_else(|| plan.clone())
 }
 
@@ -363,13 +347,13 @@ fn source_disorder_ms(
 }
 
 /// The topic that a declaration reads; `None` if the declaration has mistakes.
-pub fn source_topic(text: &str) -> Option<String> {
-    Some(catalogue::declaration(text)?.from.topic.clone())
+pub fn source_topic(job: &StoredJob) -> Option<String> {
+    Some(catalogue::declaration(job)?.from.topic.clone())
 }
 
 /// Reads the config `aggregation`.
-pub fn parse(text: &str) -> Result<Declaration, CompileFailure> {
-    Ok(Declaration::clone(Definition::of(text).declaration()?))
+pub fn parse(job: impl Into<StoredJob>) -> Result<Declaration, CompileFailure> {
+    Ok(Declaration::clone(Definition::of(job).declaration()?))
 }
 
 #[cfg(test)]
@@ -379,11 +363,17 @@ mod tests {
     const TEXT: &str = "topic: t\npartitions: 2\nfrom: { topic: s }\ntime: record\ngroup_by: [a]\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\n";
 
     fn check(topic: &str, old: Option<&str>, new: Option<&str>, count: i32) -> Result<(), String> {
-        check_aggregation(topic, old, new, count, |source| match source {
-            "t" => SourceTopic::of(Some(TEXT)),
-            "s" => SourceTopic::Plain,
-            _ => SourceTopic::Missing,
-        })
+        check_aggregation(
+            topic,
+            old.map(StoredJob::new).as_ref(),
+            new,
+            count,
+            |source| match source {
+                "t" => SourceTopic::of(Some(TEXT)),
+                "s" => SourceTopic::Plain,
+                _ => SourceTopic::Missing,
+            },
+        )
     }
 
     #[test]
@@ -422,24 +412,19 @@ mod tests {
     }
 
     #[test]
-    fn a_job_keeps_its_legacy_semantics_as_long_as_its_state() {
-        let weekly = TEXT.replace("1m", "1w");
-        let old = legacy::marked(&weekly);
-        let is_kept = |new: &str| legacy::is_marked(&text_to_store("t", Some(&old), new, 2));
-        assert!(is_kept(&weekly) && is_kept(&old));
-        for field in ["description: d", "key: group", "late: { topic: l }"] {
-            assert!(is_kept(&format!("{weekly}{field}")), "{field}");
-        }
-        assert!(!is_kept(&format!("{weekly}key: window")));
-        assert!(!is_kept(&weekly.replace("[a]", "[b]")));
-        assert!(!is_kept(&weekly.replace("1w", "1w, time_zone: Asia/Tokyo")));
-        assert_eq!(text_to_store("t", None, &old, 2), weekly);
-        assert_eq!(text_to_store("t", Some(&weekly), &old, 2), weekly);
-
-        let counted = TEXT.replace("n:", "revision:");
-        let old = legacy::marked(&counted);
-        assert!(compile("t", &old).is_ok() && compile("t", &counted).is_err());
-        assert_eq!(check("t", Some(&old), Some(&counted), 2), Ok(()));
+    fn a_job_of_the_first_release_keeps_its_windows_its_keys_and_its_columns() {
+        let counted = TEXT.replace("n:", "revision:").replace("1m", "1w");
+        let old = crate::migrate::of_first_release(&counted);
+        let plan = compile("t", &old).unwrap();
+        assert!(plan.keeps_latest_only() && !plan.reports_by_clock());
+        let in_hours = compile("t", &TEXT.replace("1m", "168h")).unwrap();
+        assert_eq!(plan.window, in_hours.window);
+        assert!(compile("t", &counted).is_err());
+        let find = |_: &str| SourceTopic::Plain;
+        assert_eq!(
+            check_aggregation("t", Some(&old), Some(&old.text), 2, find),
+            Ok(())
+        );
     }
 
     #[test]

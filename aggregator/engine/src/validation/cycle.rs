@@ -2,18 +2,11 @@
 //! enters such a cycle is processed for ever.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 
-use super::catalogue;
 use crate::query::declaration::Declaration;
 
-/// Fails if an output of `job` leads back to one of its sources. `others` has the topic and the
-/// declaration of each job that exists; an earlier declaration of `job` is ignored.
-pub fn check_cycles(job: &Declaration, others: &[(&str, &str)]) -> Result<(), String> {
-    check_cycles_among(job, declared(others).iter().map(Arc::as_ref))
-}
-
-/// [`check_cycles`] for declarations that the caller has parsed.
+/// Fails if an output of `job` leads back to one of its sources. `others` are the jobs that exist;
+/// an earlier declaration of `job` is ignored.
 pub fn check_cycles_among<'j>(
     job: &Declaration,
     others: impl Iterator<Item = &'j Declaration> + Clone,
@@ -30,13 +23,12 @@ pub fn check_cycles_among<'j>(
 }
 
 /// The topics that the outputs of `job` lead to, and which it therefore must not read.
-pub fn fed_by(job: &Declaration, others: &[(&str, &str)]) -> BTreeSet<String> {
-    let paths = paths_from(job, declared(others).iter().map(Arc::as_ref)).into_iter();
+pub fn fed_by<'j>(
+    job: &Declaration,
+    others: impl Iterator<Item = &'j Declaration> + Clone,
+) -> BTreeSet<String> {
+    let paths = paths_from(job, others).into_iter();
     paths.map(|(topic, _)| topic).collect()
-}
-
-fn declared(jobs: &[(&str, &str)]) -> Vec<Arc<Declaration>> {
-    Vec::from_iter(jobs.iter().filter_map(|it| catalogue::declaration(it.1)))
 }
 
 /// Each topic that an output of `job` leads to, with its path. The shortest come first.

@@ -6,7 +6,7 @@ use crate::compiled::alert::check_alone;
 use crate::compiled::plan::Plan;
 use crate::compiled::plan::alerts::check_rules_among;
 use crate::parser::{AdHocJob, Draft, File, SCRIPT_MARGIN, declarations_of_script, name_statement};
-use crate::query::declaration::{Dashboard, Declaration, PlainTopic, Redeclare};
+use crate::query::declaration::{Dashboard, Declaration, PlainTopic, Redeclare, StoredJob};
 use crate::types::diagnostic::Diagnostic;
 
 /// Stands for the file name in the mistakes of a declaration:
@@ -39,7 +39,14 @@ pub struct Documents {
 impl Documents {
     /// Like [`Declaration::parse_all`], for files that may have dashboards too.
     pub fn parse(text: &str, file_name: &str) -> Result<Documents, Vec<Diagnostic>> {
-        validated(File::read(text, file_name, None)?, text)
+        Documents::parse_stored(&StoredJob::new(text), file_name)
+    }
+
+    pub(crate) fn parse_stored(
+        job: &StoredJob,
+        file_name: &str,
+    ) -> Result<Documents, Vec<Diagnostic>> {
+        validated(File::read(job, file_name, None)?, &job.text)
     }
 
     /// Like [`Documents::parse`], for files that may have plain topics too.
@@ -49,7 +56,10 @@ impl Documents {
     ) -> Result<(Documents, Vec<PlainTopic>), Vec<Diagnostic>> {
         let mut topics = Vec::new();
         Ok((
-            validated(File::read(text, file_name, Some(&mut topics))?, text)?,
+            validated(
+                File::read(&StoredJob::new(text), file_name, Some(&mut topics))?,
+                text,
+            )?,
             topics,
         ))
     }
@@ -90,7 +100,7 @@ impl Declaration {
 }
 
 impl Redeclare for AdHocJob {
-    fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>> {
+    fn declare(self: Arc<Self>, job: &StoredJob) -> Result<Declaration, Vec<Diagnostic>> {
         let place = |mut error: Diagnostic| {
             match error.line {
                 0 => (error.line, error.column) = (1, 1),
@@ -98,7 +108,7 @@ impl Redeclare for AdHocJob {
             }
             error
         };
-        let declared = validated(self.read(text), &self.written().text);
+        let declared = validated(self.read(job), &self.written().text);
         let mut declared =
             declared.map_err(|errors| Vec::from_iter(errors.into_iter().map(place)))?;
         let job = declared.declarations.pop().ok_or_else(Vec::new)?;
@@ -111,11 +121,11 @@ impl Redeclare for AdHocJob {
 
 /// The jobs in a stored text, each with the plan that its validation has compiled. Rules have none.
 pub(super) fn parse_with_plans(
-    text: &str,
+    job: &StoredJob,
 ) -> Result<Vec<(Declaration, Option<Plan>)>, Vec<Diagnostic>> {
     let mut plans = Vec::new();
-    let file = File::read(text, FILE_NAME, None)?;
-    let jobs = validated_by(file, text, |plan| plans.push(plan))?.declarations;
+    let file = File::read(job, FILE_NAME, None)?;
+    let jobs = validated_by(file, &job.text, |plan| plans.push(plan))?.declarations;
     Ok(jobs.into_iter().zip(plans).collect())
 }
 

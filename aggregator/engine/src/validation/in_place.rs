@@ -9,39 +9,38 @@ use super::catalogue::{self, Definition};
 use super::check::{check_handover, compile};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind, Node, Tree};
+use crate::query::declaration::StoredJob;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::legacy;
 use crate::query::declaration::window::duration_text;
 
-/// The text to store if the version with the text `old` can go on under `new`. The topic has so
-/// many partitions.
-pub fn changed_text(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
+/// The job to store if the version `old` can go on under the text `new`. The topic has so many
+/// partitions.
+pub fn changed_job(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<StoredJob> {
     change(topic, old, new, partitions)?.ok()
 }
 
 /// Why the state cannot be kept, if only TTLs or the columns of a running total differ.
-pub fn obstacle(topic: &str, old: &str, new: &str, partitions: i32) -> Option<&'static str> {
+pub fn obstacle(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<&'static str> {
     change(topic, old, new, partitions)?.err()
 }
 
 /// `None` for any other kind of change.
 fn change(
     topic: &str,
-    old: &str,
+    old: &StoredJob,
     new: &str,
     partitions: i32,
-) -> Option<Result<String, &'static str>> {
+) -> Option<Result<StoredJob, &'static str>> {
     let bindings = Bindings {
         changed: true,
-        ..catalogue::bindings(old)
+        ..old.bindings.clone()
     };
-    let text = with_retention(bindings.apply_to(new));
-    let (was, is) = (Definition::of(old), Definition::of(&text));
+    let job = with_retention(old.with_text(new).with_bindings(bindings));
+    let (was, is) = (Definition::of(old), Definition::of(&job));
     let (old_job, new_job) = (was.job()?, is.job()?);
     let (before, after) = (was.own_plan()?, is.own_plan()?);
     let (old_tree, new_tree) = (before.tree.as_ref()?, after.tree.as_ref()?);
-    let is_possible = !legacy::is_marked(old)
-        && check_handover(topic, old, &text).is_err()
+    let is_possible = check_handover(topic, old, &job).is_err()
         && new_job.partitions <= Some(partitions)
         && old_job.topic_patterns() == new_job.topic_patterns()
         && before.fixed_text(old_job, &after)? == after.fixed_text(new_job, &before)?;
@@ -51,11 +50,11 @@ fn change(
     if let Err(reason) = new_tree.continue_from(old_tree) {
         return Some(Err(reason));
     }
-    let Ok(after) = after.laid_out(&text) else {
+    let Ok(after) = after.laid_out(&job) else {
         return Some(Err("the new query needs other stages"));
     };
     Some(match keeps_exchanges(&before.laid_out(old).ok()?, &after) {
-        true => Ok(text),
+        true => Ok(job),
         false => Err("the rows between its stages would have other fields"),
     })
 }
@@ -76,37 +75,23 @@ fn keeps_exchanges(old: &Plan, new: &Plan) -> bool {
         || old.exchanges_only_totals() && new.exchanges_only_totals()
 }
 
-/// The text `new`, which was bound anew, for the version that goes on from `old`.
-pub fn continuing(old: &str, new: &str) -> String {
-    let (old, own) = (catalogue::bindings(old), catalogue::bindings(new));
-    if (own.changed, own.retention) == (old.changed, old.retention) {
-        return new.to_owned();
-    }
-    let bindings = Bindings {
-        changed: old.changed,
-        retention: old.retention,
-        ..own
-    };
-    bindings.apply_to(new)
+/// The job `new`, which was bound anew, for the version that goes on from `old`.
+pub fn continuing(old: &StoredJob, mut new: StoredJob) -> StoredJob {
+    new.bindings.changed = old.bindings.changed;
+    new.bindings.retention = old.bindings.retention;
+    new
 }
 
-/// True for the text of a version that has been changed in place.
-pub fn is_changed(text: &str) -> bool {
-    catalogue::bindings(text).changed
+/// True for a version that has been changed in place.
+pub fn is_changed(job: &StoredJob) -> bool {
+    job.bindings.changed
 }
 
-/// The plan of an earlier declaration of the version whose text is now `current`. It reads the
-/// topics that patterns have discovered since.
-pub fn earlier_plan(topic: &str, earlier: &str, current: &str) -> Result<Plan, String> {
-    let own = catalogue::bindings(earlier);
-    let bindings = Bindings {
-        changed: own.changed,
-        retention: own.retention,
-        planner: own.planner,
-        ..catalogue::bindings(current)
-    };
-    let text = bindings.apply_to(earlier);
-    compile(topic, &text)?.laid_out(&text)
+/// The plan of an earlier declaration of the version that is now `current`. It reads the topics
+/// that patterns have discovered since.
+pub fn earlier_plan(topic: &str, earlier: &StoredJob, current: &StoredJob) -> Result<Plan, String> {
+    let job = continuing(earlier, earlier.with_bindings(current.bindings.clone()));
+    compile(topic, &job)?.laid_out(&job)
 }
 
 /// True if keys expire under `new` that `old` would keep.
@@ -133,9 +118,9 @@ fn ttl_changes<'t>(
 }
 
 /// Says what a change in place does to the state and the results; `None` for any other change.
-pub fn describe(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
-    let text = changed_text(topic, old, new, partitions)?;
-    let (before, after) = (catalogue::plan(old)?, catalogue::plan(&text)?);
+pub fn describe(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<String> {
+    let job = changed_job(topic, old, new, partitions)?;
+    let (before, after) = (catalogue::plan(old)?, catalogue::plan(&job)?);
     let (old, new) = (before.tree.as_deref()?, after.tree.as_deref()?);
     let mut notes = vec!["the job continues with its state".to_owned()];
     if let Some((before, after)) = old.running_total().zip(new.running_total()) {

@@ -6,41 +6,46 @@ use super::catalogue::{self, Definition};
 use crate::compiled::layout::Layout;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
-use crate::query::declaration::bindings::{Bindings, BoundLayout};
+use crate::query::declaration::StoredJob;
+use crate::query::declaration::bindings::BoundLayout;
 
 /// The greatest parallelism of a job that declares none.
 const DEFAULT_MAX: i32 = 16;
 
-/// The text with the layout for a version that begins now, and writes to `targets` derived
+/// The job with the layout for a version that begins now, and writes to `targets` derived
 /// partitions. `partitions_of` looks up a source topic.
-pub fn lay_out(text: &str, targets: i32, partitions_of: impl Fn(&str) -> Option<i32>) -> String {
-    lay_out_over(text, None, targets, partitions_of)
+pub fn lay_out(
+    job: &StoredJob,
+    targets: i32,
+    partitions_of: impl Fn(&str) -> Option<i32>,
+) -> StoredJob {
+    lay_out_over(job, None, targets, partitions_of)
 }
 
 /// [`lay_out`] for a version that takes the records of its source as these upserts.
 pub fn lay_out_over(
-    text: &str,
+    job: &StoredJob,
     upserts: Option<Upserts>,
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
-) -> String {
+) -> StoredJob {
     // So every broker arrives at the layout that the controller has chosen.
-    let cores = catalogue::bindings(text).layout.and_then(|it| it.cores);
-    lay_out_on(cores, text, upserts, targets, partitions_of)
+    let cores = job.bindings.layout.as_ref().and_then(|it| it.cores);
+    lay_out_on(cores, job, upserts, targets, partitions_of)
 }
 
 /// [`lay_out_over`] in a cluster with so many cores. More tasks would only cost more appends.
 pub fn lay_out_on(
     cores: Option<i32>,
-    text: &str,
+    job: &StoredJob,
     upserts: Option<Upserts>,
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
-) -> String {
+) -> StoredJob {
     // With at least two tasks, it does not depend on the cores whether a job has a layout.
     let tasks_max = cores.map_or(DEFAULT_MAX, |it| it.max(2));
     let partitions_of = |source: &str| Some(partitions_of(source)?.min(tasks_max));
-    let layout = choose(text, upserts, targets, partitions_of).map(|layout| BoundLayout {
+    let layout = choose(job, upserts, targets, partitions_of).map(|layout| BoundLayout {
         parallelism: layout.parallelism,
         is_declared: layout.is_declared,
         targets: layout.targets,
@@ -48,30 +53,30 @@ pub fn lay_out_on(
         is_rollup: layout.is_rollup,
         cores: cores.filter(|_| !layout.is_declared),
     });
-    with(layout, text)
+    with(layout, job)
 }
 
 /// [`lay_out`] for a version that nobody has asked for. A script's parallelism had no effect in
-/// earlier releases, so the text stays as it is if that would change the order of the results.
+/// earlier releases, so the job stays as it is if that would change the order of the results.
 pub fn lay_out_in_order(
-    text: &str,
+    job: &StoredJob,
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
-) -> String {
-    let laid_out = lay_out(text, targets, partitions_of);
+) -> StoredJob {
+    let laid_out = lay_out(job, targets, partitions_of);
     match shares_partitions(&laid_out) {
-        true => text.to_owned(),
+        true => job.clone(),
         false => laid_out,
     }
 }
 
 fn choose(
-    text: &str,
+    job: &StoredJob,
     upserts: Option<Upserts>,
     targets: i32,
     partitions_of: impl Fn(&str) -> Option<i32>,
 ) -> Option<Layout> {
-    let definition = Definition::of(text);
+    let definition = Definition::of(job);
     let plan = Plan::clone(definition.plan()?).with_upserts(upserts);
     if let Some(declared) = definition.job()?.parallelism {
         return plan.layout_for(declared, true, targets);
@@ -88,34 +93,32 @@ fn choose(
 }
 
 /// `new` with the layout of `old`, or without one if that has none.
-pub fn with_layout_of(old: &str, new: &str) -> String {
-    with(catalogue::bindings(old).layout, new)
+pub fn with_layout_of(old: &StoredJob, new: &StoredJob) -> StoredJob {
+    with(old.bindings.layout.clone(), new)
 }
 
 /// False if the plan of `new` cannot run in the stages that `old` has.
-pub(super) fn fits_layout_of(old: &str, new: &str) -> bool {
+pub(super) fn fits_layout_of(old: &StoredJob, new: &StoredJob) -> bool {
     let fits = |layout| Some(Definition::of(new).own_plan()?.with_layout(&layout).is_ok());
     layout_of(old).and_then(fits).unwrap_or(true)
 }
 
-/// [`Plan::shares_derived_partitions`] of the version with this text.
-pub(crate) fn shares_partitions(text: &str) -> bool {
-    let laid_out = |layout| Definition::of(text).own_plan()?.with_layout(&layout).ok();
-    let plan = layout_of(text).and_then(laid_out);
+/// [`Plan::shares_derived_partitions`] of this version.
+pub(crate) fn shares_partitions(job: &StoredJob) -> bool {
+    let laid_out = |layout| Definition::of(job).own_plan()?.with_layout(&layout).ok();
+    let plan = layout_of(job).and_then(laid_out);
     plan.is_some_and(|plan| plan.shares_derived_partitions())
 }
 
-fn with(layout: Option<BoundLayout>, text: &str) -> String {
-    let bindings = catalogue::bindings(text);
-    match bindings.layout == layout {
-        true => text.to_owned(),
-        false => Bindings { layout, ..bindings }.apply_to(text),
-    }
+fn with(layout: Option<BoundLayout>, job: &StoredJob) -> StoredJob {
+    let mut job = job.clone();
+    job.bindings.layout = layout;
+    job
 }
 
-/// The layout among the bindings of a text.
-pub fn layout_of(text: &str) -> Option<Layout> {
-    let bound = catalogue::bindings(text).layout?;
+/// The layout among the bindings of a job.
+pub fn layout_of(job: &StoredJob) -> Option<Layout> {
+    let bound = job.bindings.layout.clone()?;
     Some(Layout {
         parallelism: bound.parallelism,
         is_declared: bound.is_declared,
@@ -126,20 +129,25 @@ pub fn layout_of(text: &str) -> Option<Layout> {
 }
 
 impl Plan {
-    /// The plan by which a version runs. `text` is the stored declaration from which this one was
+    /// The plan by which a version runs. `job` is the stored job from which this one was
     /// compiled. A layout counts only if it was chosen for the way in which the plan reads upserts.
-    pub fn laid_out(self, text: &str) -> Result<Plan, String> {
-        match layout_of(text).filter(|it| it.is_rollup == self.is_rollup()) {
+    pub fn laid_out(self, job: &StoredJob) -> Result<Plan, String> {
+        match layout_of(job).filter(|it| it.is_rollup == self.is_rollup()) {
             Some(layout) => self.with_layout(&layout),
             None => Ok(self),
         }
     }
 
-    /// The parallelism that `text` declares, if a new version would have other stages by it than
+    /// The parallelism that `job` declares, if a new version would have other stages by it than
     /// this plan, which is [laid out](Plan::laid_out) and has that many internal partitions.
-    pub fn pending_parallelism(&self, text: &str, targets: i32, partitions: i32) -> Option<i32> {
-        let declared = catalogue::declaration(text)?.parallelism?;
-        let wanted = self.next_layout(text, targets, None)?.stages;
+    pub fn pending_parallelism(
+        &self,
+        job: &StoredJob,
+        targets: i32,
+        partitions: i32,
+    ) -> Option<i32> {
+        let declared = catalogue::declaration(job)?.parallelism?;
+        let wanted = self.next_layout(job, targets, None)?.stages;
         let is_met = match self.layout() {
             Some(layout) => layout.stages == wanted,
             None => wanted == [partitions],
@@ -151,7 +159,7 @@ impl Plan {
     /// that would have. `sources` is the greatest number of partitions among its sources.
     pub fn unused_parallelism(
         &self,
-        text: &str,
+        job: &StoredJob,
         targets: i32,
         sources: Option<i32>,
         partitions: i32,
@@ -159,30 +167,30 @@ impl Plan {
         if self.layout().is_some() {
             return None;
         }
-        let wanted = self.next_layout(text, targets, sources)?;
+        let wanted = self.next_layout(job, targets, sources)?;
         let has_more = wanted.stages.iter().any(|tasks| *tasks > partitions);
         has_more.then_some(wanted.parallelism)
     }
 
-    fn next_layout(&self, text: &str, targets: i32, sources: Option<i32>) -> Option<Layout> {
+    fn next_layout(&self, job: &StoredJob, targets: i32, sources: Option<i32>) -> Option<Layout> {
         let upserts = self.latest.as_ref().map(|latest| latest.upserts);
-        choose(text, upserts, targets, |_| sources)
+        choose(job, upserts, targets, |_| sources)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::query::declaration::planner;
-    use crate::validation::check::parse;
-    use crate::validation::check::{as_written, compile};
+    use crate::query::declaration::StateFormat;
+    use crate::validation::check::{compile, parse};
 
     const TOTALS: &str = "topic: t\nfrom: { topic: s }\ntime: record\ngroup_by: [k]\n\
                           aggregate: { n: count(*) }\n";
 
-    fn partitions(text: &str, targets: i32, sources: Option<i32>) -> Option<i32> {
-        let bound = lay_out(text, targets, |_| sources);
-        assert_eq!(as_written(&bound), as_written(text));
+    fn partitions(job: impl Into<StoredJob>, targets: i32, sources: Option<i32>) -> Option<i32> {
+        let job = job.into();
+        let bound = lay_out(&job, targets, |_| sources);
+        assert_eq!(bound.text, job.text);
         let plan = compile("t", &bound).unwrap().laid_out(&bound).unwrap();
         assert_eq!(plan.layout(), layout_of(&bound).as_ref());
         plan.layout().map(Layout::partitions)
@@ -202,13 +210,16 @@ mod tests {
         }
         let windows = format!("{TOTALS}window: {{ tumbling: 1m }}\n");
         assert_eq!(partitions(&windows, 1, Some(6)), None);
-        assert_eq!(partitions(&planner::marked(TOTALS), 1, Some(6)), None);
+        assert_eq!(
+            partitions(&StateFormat::LEGACY.apply_to(TOTALS), 1, Some(6)),
+            None
+        );
     }
 
     #[test]
     fn the_default_is_bounded_by_the_cores_on_which_all_brokers_agree() {
         for (cores, targets, expected) in [(1, 1, 2), (4, 1, 4), (4, 6, 6), (64, 1, 16)] {
-            let bound = lay_out_on(Some(cores), TOTALS, None, targets, |_| Some(200));
+            let bound = lay_out_on(Some(cores), &TOTALS.into(), None, targets, |_| Some(200));
             assert_eq!(layout_of(&bound).unwrap().parallelism, expected);
             assert_eq!(lay_out(&bound, targets, |_| Some(200)), bound);
         }
@@ -239,7 +250,7 @@ mod tests {
     fn a_topic_remembers_that_an_earlier_version_had_several_writers() {
         use crate::engine::version::{Begin, Version, Versions};
         for sources in [1, 6] {
-            let mut versions = Versions::first(lay_out(TOTALS, 1, |_| Some(sources)), 1);
+            let mut versions = Versions::first(lay_out(&TOTALS.into(), 1, |_| Some(sources)), 1);
             let next = Version::new(TOTALS.to_owned(), 1, None, Begin::Pending);
             versions.add(next, None).unwrap();
             assert_eq!(versions.had_several_writers(), sources > 1);
@@ -252,7 +263,7 @@ mod tests {
             key: crate::compiled::upserts::UpsertKey::KeyAndTimestamp,
             lag_ms: Some(0),
         });
-        let stages = |bound: &str, upserts| {
+        let stages = |bound: &StoredJob, upserts| {
             let plan = compile("t", bound).unwrap().with_upserts(upserts);
             let plan = plan.laid_out(bound).unwrap();
             plan.layout().map(|layout| layout.stages.clone())
@@ -267,25 +278,31 @@ mod tests {
             (&windows.replace("tumbling", "session"), 1, vec![6, 1]),
             (&declared.replace("tumbling", "session"), 1, vec![2]),
         ] {
-            let bound = lay_out_over(text, upserts, targets, |_| Some(6));
+            let bound = lay_out_over(&text.into(), upserts, targets, |_| Some(6));
             assert_eq!(stages(&bound, upserts), Some(expected), "{text}");
             assert_eq!(stages(&bound, None), None);
-            assert!(fits_layout_of(&bound, text));
+            assert!(fits_layout_of(&bound, &text.into()));
         }
-        assert_eq!(stages(&lay_out(&declared, 1, |_| None), upserts), None);
+        assert_eq!(
+            stages(&lay_out(&declared.as_str().into(), 1, |_| None), upserts),
+            None
+        );
     }
 
     #[test]
     fn a_version_without_a_layout_knows_the_parallelism_of_the_next() {
-        let unused = |text: &str, sources, partitions| {
+        let unused = |text: &StoredJob, sources, partitions| {
             let plan = compile("t", text).unwrap().laid_out(text).unwrap();
             plan.unused_parallelism(text, 1, Some(sources), partitions)
         };
-        assert_eq!(unused(TOTALS, 6, 1), Some(6));
-        assert_eq!(unused(TOTALS, 1, 1), None);
-        assert_eq!(unused(&format!("{TOTALS}parallelism: 1\n"), 6, 1), None);
-        assert_eq!(unused(&lay_out(TOTALS, 1, |_| Some(2)), 6, 2), None);
-        assert_eq!(unused(&planner::marked(TOTALS), 6, 1), None);
+        assert_eq!(unused(&TOTALS.into(), 6, 1), Some(6));
+        assert_eq!(unused(&TOTALS.into(), 1, 1), None);
+        assert_eq!(
+            unused(&format!("{TOTALS}parallelism: 1\n").into(), 6, 1),
+            None
+        );
+        assert_eq!(unused(&lay_out(&TOTALS.into(), 1, |_| Some(2)), 6, 2), None);
+        assert_eq!(unused(&StateFormat::LEGACY.apply_to(TOTALS), 6, 1), None);
     }
 
     #[test]
@@ -295,8 +312,8 @@ mod tests {
                     GROUP BY a.k, TUMBLE(a._timestamp, INTERVAL '1' MINUTE)";
         let stages = |settings: &str| {
             let text = format!("topic: t\nsql: {settings}{join}");
-            assert!(layout_of(&lay_out(&text, 1, |_| Some(6))).is_some());
-            layout_of(&lay_out_in_order(&text, 1, |_| Some(6))).map(|it| it.stages)
+            assert!(layout_of(&lay_out(&text.as_str().into(), 1, |_| Some(6))).is_some());
+            layout_of(&lay_out_in_order(&text.as_str().into(), 1, |_| Some(6))).map(|it| it.stages)
         };
         assert_eq!(stages(""), Some(vec![6, 1]));
         assert_eq!(stages("SET 'parallelism.default' = '4'; "), None);
@@ -304,9 +321,9 @@ mod tests {
 
     #[test]
     fn a_changed_parallelism_waits_for_the_next_version() {
-        let old = lay_out(TOTALS, 1, |_| Some(6));
+        let old = lay_out(&TOTALS.into(), 1, |_| Some(6));
         let pending = |count: i32| {
-            let new = with_layout_of(&old, &format!("{TOTALS}parallelism: {count}\n"));
+            let new = with_layout_of(&old, &format!("{TOTALS}parallelism: {count}\n").into());
             let plan = compile("t", &new).unwrap().laid_out(&new).unwrap();
             plan.pending_parallelism(&new, 1, 6)
         };

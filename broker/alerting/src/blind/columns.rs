@@ -10,6 +10,7 @@ use std::sync::Arc;
 use streamgauge_engine::alert::Rules;
 use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::decode::PathStep;
 use streamgauge_engine::health::Sight;
 use streamgauge_engine::plan::Plan;
@@ -24,8 +25,8 @@ pub(crate) struct Plans(BTreeMap<String, Arc<Plan>>);
 
 impl Plans {
     /// Takes topics with their declarations.
-    pub fn of(jobs: impl IntoIterator<Item = (String, String)>) -> Plans {
-        let planned = |(topic, text): (String, String)| Some((topic, catalogue::plan(&text)?));
+    pub fn of(jobs: impl IntoIterator<Item = (String, StoredJob)>) -> Plans {
+        let planned = |(topic, job): (String, StoredJob)| Some((topic, catalogue::plan(&job)?));
         Plans(jobs.into_iter().filter_map(planned).collect())
     }
 

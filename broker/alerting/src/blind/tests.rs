@@ -163,7 +163,7 @@ fn a_vanished_field_makes_only_the_rules_blind_that_depend_on_it() {
             format!("topic: {topic}\nfrom: {{ topic: {source} }}\nwindow: {{ tumbling: 1m }}\n");
         (
             topic.to_owned(),
-            format!("{text}time: record\naggregate: {{ {columns} }}"),
+            format!("{text}time: record\naggregate: {{ {columns} }}").into(),
         )
     };
     let rules = parse(&RULES.replace("n < 1", "c < 1")).unwrap();
@@ -533,7 +533,8 @@ fn of_two_rules_with_one_name_only_the_one_that_does_not_fit_is_blind() {
                 - { alert: Many, expr: gone > 9, labels: { severity: page } }\n";
     let hours = "topic: hours\nfrom: { topic: minutes }\ntime: record\n\
                  window: { tumbling: 1h }\naggregate: { n: count(*) }\n";
-    let plan = compile_skipping_rules("alerts", text, |_| SourceTopic::of(Some(hours))).unwrap();
+    let plan =
+        compile_skipping_rules("alerts", &text.into(), |_| SourceTopic::of(Some(hours))).unwrap();
     let (mut world, rules) = (World::default(), parse(text).unwrap());
     let mut jobs = world.jobs(0, Behaviour::Works);
     let progress = jobs.get_mut("alerts").unwrap().progress.as_mut().unwrap();

@@ -3,6 +3,7 @@
 
 use streamgauge_config::{BrokerConfig, BrokerLayers, TimestampType, TopicConfig};
 use streamgauge_engine::catalogue;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::plan::EventTime;
 
 use crate::controller::image::Image;
@@ -42,7 +43,8 @@ pub fn check_source_times(
     topic: &str,
     declaration: &str,
 ) -> Result<(), String> {
-    let Some(plan) = catalogue::plan(declaration).filter(|it| it.topic == topic) else {
+    let Some(plan) = catalogue::plan(StoredJob::new(declaration)).filter(|it| it.topic == topic)
+    else {
         return Ok(());
     };
     for (source, time) in plan.inputs() {

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use streamgauge_config::AGGREGATION;
-use streamgauge_engine::check::as_written;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::audit::Event;
 use streamgauge_security::policy::Change;
@@ -143,10 +142,8 @@ fn new_owner(image: &Image, record: &MetadataRecord, caller: &Caller) -> Option<
     else {
         return None;
     };
-    let before = image
-        .topic_by_id(*topic_id)
-        .and_then(|topic| topic.configs.get(AGGREGATION));
-    let is_changed = Some(configs.get(AGGREGATION)?) != before;
+    let before = image.topic_by_id(*topic_id).and_then(|it| it.configs.job());
+    let is_changed = Some(configs.job()?) != before;
     is_changed.then(|| MetadataRecord::Owner {
         topic_id: *topic_id,
         owner: caller.clone(),
@@ -159,15 +156,17 @@ fn shown(image: &Image, record: &MetadataRecord) -> Vec<Value> {
         return changes.iter().map(Change::shown).collect();
     }
     let mut shown = json!(record);
-    let hide_marks = |text: Option<&mut Value>| {
-        if let Some(Value::String(text)) = text {
-            *text = as_written(text).to_owned();
+    let show_text = |value: Option<&mut Value>| {
+        if let Some(value) = value
+            && let Ok(job) = serde_json::from_value::<StoredJob>(value.clone())
+        {
+            *value = json!(*job.text);
         }
     };
-    hide_marks(shown.pointer_mut("/configs/aggregation"));
+    show_text(shown.pointer_mut("/configs/aggregation"));
     let versions = shown.pointer_mut("/versions/list");
     for version in versions.and_then(Value::as_array_mut).into_iter().flatten() {
-        hide_marks(version.get_mut("declaration"));
+        show_text(version.get_mut("declaration"));
     }
     let topic_id = shown["topic_id"]
         .as_str()

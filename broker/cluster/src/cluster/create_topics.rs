@@ -10,6 +10,7 @@ use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
 use streamgauge_engine::catalogue;
 use streamgauge_engine::check::check_aggregation;
 use streamgauge_engine::cycle::check_cycles_among;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::version::Offsets;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::topic_id_for;
@@ -25,7 +26,6 @@ use super::tiered_topics::check_tiering;
 use crate::controller::decide::{NewTopic, Placement, Refusal, create_topic};
 use crate::controller::image::{Image, Topic};
 pub use crate::controller::job_steps::declaration_of;
-use crate::controller::legacy_jobs::with_mark;
 use crate::controller::namesakes::check_directories;
 use crate::controller::record::MetadataRecord;
 
@@ -116,10 +116,9 @@ pub(super) fn decide(
             })
             .and_then(|record| {
                 check_directories(&after, &new.name, node.ignores_case)?;
-                let topic =
-                    Topic::created_by(with_mark(image, record.clone())).ok_or_else(|| {
-                        Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was not made")
-                    })?;
+                let topic = Topic::created_by(record.clone()).ok_or_else(|| {
+                    Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was not made")
+                })?;
                 check_declaration(&after, config, &topic)?;
                 let all = with_versions(image, placement, record.clone(), &mut next_producer_id);
                 let all = all.map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))?;
@@ -148,14 +147,14 @@ fn check_configs(layers: &BrokerLayers<'_>, new: &NewTopic) -> Result<(), Refusa
 /// that the same request has changed before.
 pub fn check_job_cycles(
     image: &Image,
-    changed: &BTreeMap<String, String>,
-    declaration: &str,
+    changed: &BTreeMap<String, StoredJob>,
+    declaration: &StoredJob,
 ) -> Result<(), String> {
     let Some(job) = catalogue::declaration(declaration) else {
         return Ok(());
     };
     let kept = (image.jobs().map(|it| it.1)).filter(|it| !changed.contains_key(&it.topic));
-    let changed = Vec::from_iter(changed.values().filter_map(|it| catalogue::declaration(it)));
+    let changed = Vec::from_iter(changed.values().filter_map(catalogue::declaration));
     check_cycles_among(&job, kept.chain(&changed).map(Arc::as_ref))
 }
 
@@ -168,7 +167,7 @@ fn check_declaration(image: &Image, config: &BrokerConfig, topic: &Topic) -> Res
         .and_then(|()| check_tiering(image, config, &topic.name, None, &topic.configs))
         .and_then(|()| match declared {
             Some(text) => check_source_times(image, config, &topic.name, text)
-                .and_then(|()| check_job_cycles(image, &BTreeMap::new(), text)),
+                .and_then(|()| check_job_cycles(image, &BTreeMap::new(), &StoredJob::new(text))),
             None => Ok(()),
         })
         .map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))

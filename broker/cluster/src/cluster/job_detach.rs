@@ -1,17 +1,18 @@
 //! Decides the records that delete a job and keep its topic.
 
 use streamgauge_config::topic::job_in;
-use streamgauge_config::{ConfigMap, RETENTION_CLOCK, is_job_setting};
+use streamgauge_config::{RETENTION_CLOCK, is_job_setting};
 use streamgauge_replica::topics::job_of;
 
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
+use crate::controller::topic_configs::TopicConfigs;
 
 /// The topic keeps its cleanup policy and its retention, so that no record expires sooner.
 pub(super) fn detach(
     image: &Image,
     name: &str,
-    mut configs: ConfigMap,
+    mut configs: TopicConfigs,
 ) -> Result<Vec<MetadataRecord>, String> {
     let topic = image.topic(name).filter(|it| job_in(&it.configs).is_some());
     let topic_id = topic

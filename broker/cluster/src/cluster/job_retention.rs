@@ -22,7 +22,7 @@ pub fn default_retention(
     if configs.contains_key(RETENTION_MS) || !of_broker.is_empty() {
         return;
     }
-    let job = configs.get(AGGREGATION).map(|text| Definition::of(text));
+    let job = configs.get(AGGREGATION).map(Definition::of);
     if job.is_some_and(|job| writes_history(&job, find)) {
         configs.insert(RETENTION_MS.to_owned(), HISTORY_MS.to_string());
     }

@@ -6,6 +6,7 @@
 use streamgauge_config::topic::job_in;
 use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::Start;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::version::{Begin, Offsets, Position, Versions};
 
 use crate::controller::image::Image;
@@ -16,7 +17,7 @@ use crate::controller::record::MetadataRecord;
 pub const UNKNOWN_END: i64 = i64::MAX;
 
 /// The source topics that a version with this declaration reads from their ends.
-pub fn latest_sources(declaration: &str, reset: Option<&Position>) -> Vec<String> {
+pub fn latest_sources(declaration: &StoredJob, reset: Option<&Position>) -> Vec<String> {
     let Some(declared) = catalogue::declaration(declaration) else {
         return Vec::new();
     };
@@ -52,7 +53,7 @@ pub fn with_latest(
         }
         _ => return records,
     };
-    let Some(declaration) = job_in(configs).cloned() else {
+    let Some(declaration) = configs.job() else {
         return records;
     };
     let latest = |reset: Option<&Position>| {

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use streamgauge_config::topic::{is_true, job_in};
-use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
+use streamgauge_config::{AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
 use streamgauge_engine::binding::{self, bind, with_bindings_of, with_retention};
 use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::check::{
-    check_handover, parts_for_new_version, reset_clears, text_to_store,
-};
-use streamgauge_engine::declaration::{Clock, Declaration, legacy, planner};
+use streamgauge_engine::check::{check_handover, parts_for_new_version, reset_clears};
+use streamgauge_engine::declaration::{Clock, Declaration, StoredJob};
 use streamgauge_engine::in_place;
+use streamgauge_engine::migrate::as_written;
 use streamgauge_engine::parallelism::with_layout_of;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Position, Revisions, Version, Versions};
@@ -32,7 +31,8 @@ pub const FORCE: &str = "force ";
 
 /// The number of partitions that a declaration adds to its topic, if any.
 pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
-    let declared = usize::try_from(catalogue::declaration(declaration)?.partitions?).ok()?;
+    let declared =
+        usize::try_from(catalogue::declaration(StoredJob::new(declaration))?.partitions?).ok()?;
     declared
         .checked_sub(topic.partitions.len())
         .filter(|added| *added > 0)
@@ -83,25 +83,18 @@ pub fn with_versions(
             configs.entry(name.clone()).or_insert_with(|| value.clone());
         }
     }
-    let Some(new) = configs
-        .get_mut(AGGREGATION)
-        .filter(|text| !text.trim().is_empty())
-    else {
+    let Some(new) = job_in(configs) else {
         return match reset {
             Some(_) => Err(format!("no job writes topic '{name}'")),
             None => Ok(vec![record]),
         };
     };
     let topic = image.topic_by_id(topic_id);
-    let old = topic
-        .and_then(|topic| topic.configs.get(AGGREGATION))
-        .filter(|text| !text.trim().is_empty());
-    let text = text_for(image, name, new, partitions, reset.is_some())?;
-    new.clone_from(&text);
-    let stored_configs = topic.map(|topic| &topic.configs);
-    default_cleanup_policy(stored_configs, configs);
-    let new = &text;
-    let old = old.unwrap_or(new);
+    let old = topic.and_then(|topic| topic.configs.job());
+    let new = &job_for(image, name, new, partitions, reset.is_some())?;
+    configs.set_job(new.clone());
+    default_cleanup_policy(topic.map(|topic| &topic.configs), configs);
+    let old = old.as_ref().unwrap_or(new);
     let stored = image.versions_of(topic_id);
     let mut versions = stored.map_or_else(
         || Versions::first(old.clone(), partitions),
@@ -147,13 +140,13 @@ pub fn with_versions(
     let has_run = stored.is_some() || topic.is_some_and(|it| it.aggregation_producer_id.is_some());
     if reset.is_none() && has_run {
         check_handover(name, old, new).map_err(|refusal| {
-            match in_place::obstacle(name, old, new, partitions) {
+            match in_place::obstacle(name, old, &new.text, partitions) {
                 Some(why) => format!("the state cannot be kept, because {why}; {refusal}"),
                 None => refusal,
             }
         })?;
     }
-    let earlier = versions.all().iter().map(|old| old.declaration.as_str());
+    let earlier = versions.all().iter().map(|old| &old.declaration);
     let clears_topic = reset.is_some() && has_run && reset_clears(name, earlier, new);
     if clears_topic && !is_forced && is_true(configs, AGGREGATION_ADOPTED) {
         return Err(format!(
@@ -162,7 +155,7 @@ pub fn with_versions(
         ));
     }
     // Another planner changes no keys.
-    let changed = parts_for_new_version(name, &planner::like(old, new), new, partitions);
+    let changed = parts_for_new_version(name, &new.state_format.apply_to(old), new, partitions);
     let changes_keys = changed
         .iter()
         .any(|part| matches!(&**part, "group_by" | "window" | "key"));
@@ -187,7 +180,7 @@ pub fn with_versions(
             // The tombstone of a key without a window deletes only its last window for a rollup.
             let is_by_group = [old, new]
                 .iter()
-                .any(|it| catalogue::plan(it).is_some_and(|it| it.keeps_latest_only()));
+                .any(|it| catalogue::plan(*it).is_some_and(|it| it.keeps_latest_only()));
             let has_other_keys = !clears_topic
                 && (replacing.is_none() || interrupts || is_by_group)
                 && (changes_keys || versions.has_changed_keys);
@@ -241,47 +234,37 @@ pub fn with_versions(
     Ok(first.chain(growth).chain([record]).collect())
 }
 
-/// The declaration that a topic gets if `new` is applied now. A job keeps its bindings, its
-/// layout and its planner as long as it keeps its state.
-pub fn text_for(
+/// The job that a topic gets if the text `new` is applied now. A job keeps its bindings, its
+/// layout and its state format as long as it keeps its state.
+pub fn job_for(
     image: &Image,
     name: &str,
     new: &str,
     partitions: i32,
     is_reset: bool,
-) -> Result<String, String> {
-    let old = image
-        .topic(name)
-        .and_then(|topic| topic.configs.get(AGGREGATION));
-    let old = old
-        .map(String::as_str)
-        .filter(|text| !text.trim().is_empty());
-    let text = text_to_store(name, old, new, partitions);
-    let text = planner::Semantics::CURRENT.apply_to(&text);
-    if legacy::is_marked(&text) {
-        return Ok(text);
-    }
-    let kept = old.filter(|_| !is_reset);
-    if let Some(kept) = kept.and_then(|old| with_bindings_of(name, old, &text, partitions)) {
+) -> Result<StoredJob, String> {
+    let old = image.topic(name).and_then(|topic| topic.configs.job());
+    let job = StoredJob::new(as_written(new));
+    let kept = old.as_ref().filter(|_| !is_reset);
+    if let Some(kept) = kept.and_then(|old| with_bindings_of(name, old, &job.text, partitions)) {
         return Ok(kept);
     }
     let changed = kept.filter(|_| may_change_in_place(image, name));
-    let changed = changed.and_then(|old| in_place::changed_text(name, old, &text, partitions));
+    let changed = changed.and_then(|old| in_place::changed_job(name, old, &job.text, partitions));
     if let Some(changed) = changed {
         return Ok(changed);
     }
     let topics = Vec::from_iter(image.topics().map(|topic| topic.name.as_str()));
-    let bound = bind(&text, topics.into_iter(), &|source| {
+    let bound = bind(&job, topics.into_iter(), &|source| {
         declaration_of(image, source)
     })?;
-    if bound != text {
+    if bound != job {
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
     // A job from before the defaults keeps its meaning until a reset. A rollup follows its source.
-    let with_defaults =
-        |text| binding::with_defaults(text, &|source| declaration_of(image, source));
+    let with_defaults = |job| binding::with_defaults(job, &|source| declaration_of(image, source));
     let gets_defaults = kept
-        .is_none_or(|old| !planner::is_legacy(old) && with_defaults(old.to_owned()) == old)
+        .is_none_or(|old| !old.state_format.is_legacy() && with_defaults(old.clone()) == *old)
         && revisions_of(image, name, &bound).is_none();
     let bound = if gets_defaults {
         with_defaults(bound)
@@ -292,7 +275,7 @@ pub fn text_for(
     if let Some(old) = kept
         && parts_for_new_version(name, old, &bound, partitions).is_empty()
     {
-        return Ok(in_place::continuing(old, &with_layout_of(old, &bound)));
+        return Ok(in_place::continuing(old, with_layout_of(old, &bound)));
     }
     let declared = catalogue::declaration(&bound).and_then(|job| job.partitions);
     let targets = declared.unwrap_or(partitions);
@@ -310,12 +293,12 @@ fn may_change_in_place(image: &Image, name: &str) -> bool {
     image.topic(name).is_some_and(is_settled)
 }
 
-/// [`text_for`] with the partitions that the topic has. The controller refuses a text that cannot
+/// [`job_for`] with the partitions that the topic has. The controller refuses a text that cannot
 /// be bound, so such a one is returned as it is.
-pub fn text_as_bound(image: &Image, name: &str, new: &str, is_reset: bool) -> String {
+pub fn job_as_bound(image: &Image, name: &str, new: &str, is_reset: bool) -> StoredJob {
     let partitions = image.topic(name).map_or(1, |topic| topic.partitions.len());
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
-    text_for(image, name, new, partitions, is_reset).unwrap_or_else(|_| new.to_owned())
+    job_for(image, name, new, partitions, is_reset).unwrap_or_else(|_| StoredJob::new(new))
 }
 
 /// True if compaction may have removed records of any window of the plan.
@@ -365,7 +348,11 @@ fn check_position(
 }
 
 /// How a new version of a job takes the revisions of its source; `None` if it appends.
-pub(super) fn revisions_of(image: &Image, topic: &str, declaration: &str) -> Option<Revisions> {
+pub(super) fn revisions_of(
+    image: &Image,
+    topic: &str,
+    declaration: &StoredJob,
+) -> Option<Revisions> {
     let plan = catalogue::plan(declaration).filter(|it| it.topic == topic)?;
     let changelog = Changelog::of(&plan.source.topic, &|source| declaration_of(image, source))?;
     let origin = image.topic(changelog.chain.first()?)?;
@@ -393,9 +380,9 @@ pub(super) fn check_readers(
                 continue;
             }
             // By a clock, a recomputed result falls into another window than the one before it.
-            let takes_revisions = revisions_of(image, &job.topic, &job.text).is_some()
+            let takes_revisions = revisions_of(image, &job.topic, &job.stored()).is_some()
                 && (job.select.is_some() || job.time.clock.is_none())
-                || catalogue::plan(&job.text)
+                || catalogue::plan(job.stored())
                     .is_some_and(|plan| plan.maintains_table() && plan.reads_as_table(&source));
             if has_other_keys || !takes_revisions {
                 let why = match has_other_keys {

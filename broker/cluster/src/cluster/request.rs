@@ -105,7 +105,7 @@ impl HandOver {
 #[derive(Debug, Clone)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "a box would change a released type"
+    reason = "requests are few, and none is kept"
 )]
 pub enum ClusterRequest {
     Command(Command),

@@ -13,6 +13,7 @@ use streamgauge_config::{
     ConfigMap,
 };
 use streamgauge_engine::catalogue;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::declaration::{Clock, Declaration, Start};
 use streamgauge_engine::in_place;
 use streamgauge_engine::plan::Plan;
@@ -42,8 +43,8 @@ pub fn guard(
     restored: &RestoredTopics,
     configs: &mut ConfigMap,
 ) -> Option<String> {
-    let text = job_in(&topic.configs)?;
-    let (job, plan) = (catalogue::declaration(text)?, catalogue::plan(text));
+    let stored = &topic.configs.job()?;
+    let (job, plan) = (catalogue::declaration(stored)?, catalogue::plan(stored));
     let review = Review {
         lost,
         topic,
@@ -53,7 +54,7 @@ pub fn guard(
     let repeated = review.repeated_output(plan.as_deref());
     let is_harmful = repeated.is_some() || restored.contains_key(&topic.name);
     let harm = repeated.or_else(|| {
-        let cause = review.other_input(text, plan.as_ref()?)?;
+        let cause = review.other_input(stored, plan.as_ref()?)?;
         Some(format!("compute other results than before, since {cause}"))
     })?;
     let warning = format!("resuming would {harm}");
@@ -159,7 +160,7 @@ impl Review<'_> {
     }
 
     /// Why a recomputation has other input than the lost job had.
-    fn other_input(&self, text: &str, plan: &Plan) -> Option<String> {
+    fn other_input(&self, stored: &StoredJob, plan: &Plan) -> Option<String> {
         if self.begins_at_end() {
             return plan
                 .maintains_table()
@@ -173,11 +174,11 @@ impl Review<'_> {
             .and_then(|it| it.all().last())
             .map_or(&Begin::Declared, |it| &it.begin);
         let has_changed =
-            in_place::is_changed(text) || versions.is_some_and(|it| it.has_changed_keys);
+            in_place::is_changed(stored) || versions.is_some_and(|it| it.has_changed_keys);
         if has_changed || matches!(begin, Begin::Pending | Begin::Cut(_)) {
             return Some("its query was changed after it began".to_owned());
         }
-        let takes_revisions = revisions_of(self.lost, &self.topic.name, text).is_some();
+        let takes_revisions = revisions_of(self.lost, &self.topic.name, stored).is_some();
         let saved_ms = self
             .restored
             .get(&self.topic.name)

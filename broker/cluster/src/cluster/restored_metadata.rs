@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use streamgauge_config::{
-    AGGREGATION, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, ConfigMap, is_dynamic_only,
-};
+use streamgauge_config::{AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, is_dynamic_only};
 use streamgauge_engine::catalogue;
 use streamgauge_engine::check::reset_clears;
 use streamgauge_engine::declaration::Clock;
@@ -15,13 +13,14 @@ use streamgauge_engine::version::{Begin, Position, Version, Versions};
 use streamgauge_replica::topics::job_of;
 use uuid::Uuid;
 
-use super::job_versions::{revisions_of, text_for};
+use super::job_versions::{job_for, revisions_of};
 use super::saved_jobs::SavedJob;
 use super::tiered_topics::{TIERING_KEPT, keep_tiering};
 use crate::controller::decide::{NewTopic, Placement, create_topic};
 use crate::controller::image::{Image, Piece, Topic};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of};
 use crate::controller::record::MetadataRecord;
+use crate::controller::topic_configs::TopicConfigs;
 
 /// The lost cluster may have given out producer ids after its last image.
 const SKIPPED_PRODUCER_IDS: i64 = 1 << 32;
@@ -121,11 +120,14 @@ impl Topics<'_> {
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
             assignments: Vec::new(),
-            configs: topic.configs,
+            configs: Default::default(),
             internal: true,
         };
         let record = create_topic(&self.cluster, self.placement, &new, topic_id);
-        let record = record.map_err(|refusal| refusal.message)?;
+        let mut record = record.map_err(|refusal| refusal.message)?;
+        if let MetadataRecord::Topic { configs, .. } = &mut record {
+            *configs = topic.configs;
+        }
         self.cluster.apply(record.clone());
         let versions = versions.map(|versions| MetadataRecord::JobVersions { topic_id, versions });
         self.decided
@@ -195,34 +197,31 @@ fn record_of(piece: Piece, cluster: &Image) -> Option<MetadataRecord> {
 fn pause_job(
     lost: &Image,
     topic: &Topic,
-    configs: &mut ConfigMap,
+    configs: &mut TopicConfigs,
     next_producer_id: &mut i64,
 ) -> Option<Versions> {
-    let (name, stored) = (&topic.name, topic.configs.get(AGGREGATION)?);
-    if stored.trim().is_empty() {
-        return None;
-    }
+    let (name, stored) = (&topic.name, topic.configs.job()?);
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     // A job that cannot be bound anew says why once it is resumed.
-    let text = text_for(lost, name, stored, partitions, true).unwrap_or_else(|_| stored.clone());
+    let job = job_for(lost, name, &stored.text, partitions, true).unwrap_or(stored);
     let reason = "it was restored without its state; see docs/operations/restore.md".to_owned();
-    configs.insert(AGGREGATION.to_owned(), text.clone());
+    configs.set_job(job.clone());
     configs.insert(AGGREGATION_PAUSED.to_owned(), "true".to_owned());
     configs.insert(AGGREGATION_PAUSED_REASON.to_owned(), reason);
     default_cleanup_policy(Some(&topic.configs), configs);
-    let declared = catalogue::declaration(&text).filter(|job| job.rules.is_empty())?;
+    let declared = catalogue::declaration(&job).filter(|job| job.rules.is_empty())?;
     let from = match declared.time.clock {
         Some(Clock::Processing) => Position::Latest,
         _ => Position::Earliest,
     };
-    let mut revisions = revisions_of(lost, name, &text);
+    let mut revisions = revisions_of(lost, name, &job);
     if let Some(revisions) = &mut revisions {
         revisions.origin_version = RECOMPUTING_VERSION;
     }
     let mut version = |begin| {
-        let mut version = Version::new(text.clone(), partitions, Some(*next_producer_id), begin);
+        let mut version = Version::new(&job, partitions, Some(*next_producer_id), begin);
         version.revisions = revisions;
-        *next_producer_id = next_producer_id.saturating_add(producer_ids_of(&text, partitions));
+        *next_producer_id = next_producer_id.saturating_add(producer_ids_of(&job, partitions));
         version
     };
     // The reset stands behind a version that only ends. So it counts as under way, and the
@@ -233,7 +232,7 @@ fn pause_job(
     versions.add(reset, None).ok()?;
     let before = lost.versions_of(topic.topic_id);
     let earlier = before.into_iter().flat_map(|versions| versions.all());
-    let clears_topic = reset_clears(name, earlier.map(|old| old.declaration.as_str()), &text);
+    let clears_topic = reset_clears(name, earlier.map(|old| &old.declaration), &job);
     versions.newest_mut()?.clears_topic = clears_topic;
     versions.has_changed_keys = !clears_topic && before.is_some_and(|it| it.has_changed_keys);
     Some(versions)
@@ -241,7 +240,9 @@ fn pause_job(
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_config::{AGGREGATION_RESET, CORDONED_BROKERS, ConfigImage};
+    use streamgauge_config::{
+        AGGREGATION, AGGREGATION_RESET, CORDONED_BROKERS, ConfigImage, ConfigMap,
+    };
     use streamgauge_engine::version::Duty;
 
     use super::*;
@@ -280,7 +281,7 @@ mod tests {
                 topic_id: Uuid::from_u128(id),
                 partitions: vec![vec![1, 2, 3]],
                 witnesses: Vec::new(),
-                configs: configs.clone(),
+                configs: configs.clone().into(),
             });
         }
         image
@@ -313,7 +314,7 @@ mod tests {
         let topic = image.topic_by_id(Uuid::from_u128(10)).unwrap();
         assert_eq!(image.topics().count(), 1);
         assert_eq!(topic.partitions, [[7, 8]]);
-        assert_eq!(topic.configs, map(&[kept]));
+        assert_eq!(*topic.configs, map(&[kept]));
         assert!(warnings[0].1.contains("is 2 instead of 3"), "{warnings:?}");
         let defaults = map(&[("log.retention.ms", "9")]);
         assert_eq!(image.broker_overrides(None), Some(&defaults));

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED};
 use streamgauge_engine::catalogue;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::version::Versions;
 use streamgauge_replica::topics::job_of;
 
@@ -60,7 +61,7 @@ impl SavedJob {
             let topics = job.internal_topics.iter().chain([&job.topic]);
             Vec::from_iter(topics.map(|it| (it.topic_id, it.aggregation_producer_id)))
         };
-        job_in(&self.topic.configs) == job_in(&other.topic.configs)
+        self.topic.configs.job() == other.topic.configs.job()
             && self.versions == other.versions
             && ids(self) == ids(other)
     }
@@ -72,25 +73,22 @@ impl SavedJob {
     }
 
     /// The declaration of the version with this internal topic.
-    pub fn declaration_of(&self, internal: &Topic) -> Option<&str> {
+    pub fn declaration_of(&self, internal: &Topic) -> Option<StoredJob> {
         match &self.versions {
-            Some(versions) => Some(&versions.get(job_of(&internal.name)?.1)?.declaration),
-            None => job_in(&self.topic.configs).map(String::as_str),
+            Some(versions) => Some(versions.get(job_of(&internal.name)?.1)?.declaration.clone()),
+            None => self.topic.configs.job(),
         }
     }
 
     /// Parses the declarations.
     pub fn topics(&self) -> JobTopics {
         let versions = self.versions.iter().flat_map(Versions::all);
-        let texts = versions.map(|it| &it.declaration);
-        let mut texts = Vec::from_iter(texts.chain(job_in(&self.topic.configs)));
-        texts.dedup();
+        let jobs = versions.map(|it| it.declaration.clone());
+        let mut jobs = Vec::from_iter(jobs.chain(self.topic.configs.job()));
+        jobs.dedup();
         let mut topics = JobTopics::default();
         topics.outputs.push(self.topic.name.clone());
-        for job in texts
-            .into_iter()
-            .filter_map(|it| catalogue::declaration(it))
-        {
+        for job in jobs.into_iter().filter_map(catalogue::declaration) {
             topics
                 .sources
                 .extend(job.sources().map(|it| it.topic.clone()));
@@ -110,7 +108,10 @@ impl SavedJob {
         };
         let mut topic = self.topic.clone();
         topic.configs.retain(|name, _| is_of_state(name));
-        let others = latest.configs.clone().into_iter();
+        let others = latest
+            .configs
+            .iter()
+            .map(|(name, value)| (name.clone(), value.clone()));
         topic
             .configs
             .extend(others.filter(|(name, _)| !is_of_state(name)));
@@ -121,7 +122,7 @@ impl SavedJob {
     pub(super) fn was_changed(&self, image: &Image, latest: &Topic) -> bool {
         let newest =
             |it: Option<&Versions>| it.and_then(|it| it.all().last()).map_or(1, |it| it.number);
-        job_in(&self.topic.configs) != job_in(&latest.configs)
+        self.topic.configs.job() != latest.configs.job()
             || newest(self.versions.as_ref())
                 != newest(image.versions_of(latest.topic_id).map(|it| &**it))
     }

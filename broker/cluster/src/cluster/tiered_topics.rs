@@ -74,7 +74,7 @@ pub(super) fn check_mirrors(
                 let Some(topic) = image.topic_by_id(*topic_id) else {
                     continue;
                 };
-                (&topic.name, Some(&topic.configs), configs)
+                (&topic.name, Some(&*topic.configs), configs)
             }
             _ => continue,
         };
@@ -114,9 +114,14 @@ fn check_change(
         check_start(config, topic)?;
     }
     // The policy that the topic would have without tiering, including what its job implies.
-    let mut untiered = new.clone();
+    let stored = image
+        .topic(topic)
+        .map(|it| it.configs.clone())
+        .unwrap_or_default();
+    let mut untiered = stored.replaced_by(new.clone());
     untiered.remove(ENABLE);
-    default_cleanup_policy(old, &mut untiered);
+    let before = old.map(|old| stored.replaced_by(old.clone()));
+    default_cleanup_policy(before.as_ref(), &mut untiered);
     match resolve(&untiered).cleanup_policy.compact {
         true => Err(format!(
             "A compacted topic cannot have {ENABLE}=true. That includes the topic of a job that \

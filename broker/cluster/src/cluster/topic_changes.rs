@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, ConfigMap, TopicConfig};
 use streamgauge_engine::check::check_aggregation;
+use streamgauge_engine::declaration::StoredJob;
 
 use super::append_times::check_source_times;
 use super::create_topics::{self, check_job_cycles, declaration_of};
@@ -57,7 +58,7 @@ impl TopicChange {
         TopicConfig::resolve(&configs, &layers).map_err(|error| error.to_string())?;
         check_config_change(image, config, &self.topic, &topic.configs, &configs)?;
         if let Some(text) = self.configs.get(AGGREGATION) {
-            check_job_cycles(image, &BTreeMap::new(), text)?;
+            check_job_cycles(image, &BTreeMap::new(), &StoredJob::new(text))?;
         }
         let record = MetadataRecord::TopicConfigs { topic_id, configs };
         with_versions(image, &placement, record, &mut image.next_producer_id())
@@ -83,7 +84,7 @@ pub fn check_config_change(
     }
     check_aggregation(
         topic,
-        old.as_deref(),
+        image.topic(topic).and_then(|it| it.configs.job()).as_ref(),
         new.as_deref(),
         partitions,
         |source| declaration_of(image, source),

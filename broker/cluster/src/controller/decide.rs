@@ -172,7 +172,7 @@ pub fn create_topic(
         topic_id,
         witnesses: witnesses::choose_all(image, &placement.fenced, &partitions),
         partitions,
-        configs: new.configs.clone(),
+        configs: new.configs.clone().into(),
     })
 }
 

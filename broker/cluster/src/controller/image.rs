@@ -10,6 +10,7 @@ use streamgauge_config::topic::job_in;
 use streamgauge_config::{ConfigImage, ConfigMap};
 use streamgauge_engine::catalogue::Definition;
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::version::Versions;
 use streamgauge_process::ids::base64;
 use streamgauge_security::policy::Change;
@@ -17,15 +18,17 @@ use streamgauge_security::{Caller, Policy};
 use uuid::Uuid;
 
 use super::assignment::Moved;
+use super::features::Feature;
+use super::first_release_jobs;
 use super::gaps::Gap;
 use super::job_gaps::JobGaps;
 use super::job_producers;
-use super::legacy_jobs;
 use super::levels::{self, Levels};
 use super::mirrors::Mirror;
 use super::record::MetadataRecord;
 use super::rejoin::Rejoins;
 use super::store_claim::StoreClaim;
+use super::topic_configs::TopicConfigs;
 
 /// A topic as the metadata log declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +42,7 @@ pub struct Topic {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founding_witnesses: Vec<Option<i32>>,
     /// The configs set on this topic; what is absent follows the broker's default.
-    #[serde(with = "legacy_jobs::stored_configs")]
-    pub configs: BTreeMap<String, String>,
+    pub configs: TopicConfigs,
     /// The producer id of the merge stage, if the topic is derived.
     pub aggregation_producer_id: Option<i64>,
     /// The partitions that move or have moved, by index.
@@ -168,6 +170,8 @@ pub struct Image {
     /// Keeps this broker's jobs in the catalogue: by derived topic, the definition in its configs,
     /// and then those of its versions.
     definitions: BTreeMap<Uuid, Arc<[Arc<Definition>]>>,
+    /// The jobs that [`first_release_jobs`] has rewritten, as they were written, until they begin.
+    pub(super) first_release_jobs: BTreeMap<Uuid, StoredJob>,
     /// By derived topic.
     job_gaps: BTreeMap<Uuid, Arc<JobGaps>>,
     /// By topic and partition. A partition without gaps has no entry.
@@ -280,10 +284,16 @@ mod pairs {
 impl Image {
     /// Applies one committed record. A record about a topic that is no longer there changes
     /// nothing.
-    pub fn apply(&mut self, record: MetadataRecord) {
-        match legacy_jobs::with_mark(self, record) {
+    pub fn apply(&mut self, mut record: MetadataRecord) {
+        first_release_jobs::rewrite(self, &mut record);
+        match record {
             MetadataRecord::Cluster { cluster_id } => self.cluster_id = cluster_id,
-            MetadataRecord::Level { level } => self.level = Some(level),
+            MetadataRecord::Level { level } => {
+                self.level = Some(level);
+                for topic_id in Vec::from_iter(self.definitions.keys().copied()) {
+                    self.define(topic_id);
+                }
+            }
             MetadataRecord::StoreClaim { claim } => self.store_claim = claim,
             // It describes the image as it is; see `snapshot`.
             MetadataRecord::Snapshot { .. } => {}
@@ -439,10 +449,10 @@ impl Image {
                 topic_id,
                 producer_id,
             } => {
-                if let Some(configs) = legacy_jobs::unmarked_at_start(self, topic_id)
+                if let Some(job) = first_release_jobs::as_begun(self, topic_id)
                     && let Some(topic) = self.topic_mut(topic_id)
                 {
-                    topic.configs = configs;
+                    topic.configs.set_job(job);
                     self.define(topic_id);
                 }
                 if let Some(topic) = self.topic_mut(topic_id) {
@@ -458,6 +468,7 @@ impl Image {
 
     fn forget_job(&mut self, topic_id: Uuid) {
         self.owners.remove(&topic_id);
+        self.first_release_jobs.remove(&topic_id);
         self.job_versions.remove(&topic_id);
         self.job_gaps.remove(&topic_id);
         self.definitions.remove(&topic_id);
@@ -465,13 +476,20 @@ impl Image {
 
     /// Call this after a change of the topic's configs or versions.
     fn define(&mut self, topic_id: Uuid) {
-        if let Some(text) = self
-            .topic_by_id(topic_id)
-            .and_then(|it| job_in(&it.configs))
-        {
+        let job_of = |image: &Image| image.topic_by_id(topic_id)?.configs.job();
+        // Snapshots and the logs of jobs get their copies from here.
+        if self.supports(Feature::JobRecords) && job_of(self).is_some() {
+            if let Some(topic) = self.topic_mut(topic_id) {
+                topic.configs.store_as_record();
+            }
+            if let Some(versions) = self.job_versions.get_mut(&topic_id) {
+                Arc::make_mut(versions).store_as_records();
+            }
+        }
+        if let Some(job) = job_of(self) {
             let versions = self.versions_of(topic_id).map_or(&[][..], |it| it.all());
-            let texts = std::iter::once(text).chain(versions.iter().map(|it| &it.declaration));
-            let all = texts.map(|text| Definition::of(text)).collect();
+            let jobs = std::iter::once(&job).chain(versions.iter().map(|it| &it.declaration));
+            let all = jobs.map(Definition::of).collect();
             self.definitions.insert(topic_id, all);
         }
     }
@@ -486,6 +504,7 @@ impl Image {
             topics,
             names: _,
             definitions: _,
+            first_release_jobs: _,
             own_cores: _,
             brokers,
             former,
@@ -810,7 +829,7 @@ impl Image {
 
 impl ConfigImage for Image {
     fn topic_overrides(&self, topic: &str) -> Option<&ConfigMap> {
-        self.topics.get(topic).map(|topic| &topic.configs)
+        self.topics.get(topic).map(|topic| &*topic.configs)
     }
 
     fn knows_broker(&self, broker: i32) -> bool {
@@ -842,7 +861,7 @@ mod tests {
             topic_id: Uuid::from_u128(id),
             partitions: vec![vec![1]],
             witnesses: Vec::new(),
-            configs: BTreeMap::new(),
+            configs: Default::default(),
         }
     }
 
@@ -867,7 +886,7 @@ mod tests {
         });
         image.apply(MetadataRecord::TopicConfigs {
             topic_id: Uuid::from_u128(1),
-            configs: BTreeMap::new(),
+            configs: Default::default(),
         });
         assert_eq!(image.topics().count(), 0);
     }

@@ -1,8 +1,10 @@
 //! The cleanup policy and the retention that a job's query implies for its topic.
 
 use streamgauge_config::topic::is_true;
-use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED, ConfigMap, RETENTION_CLOCK};
+use streamgauge_config::{AGGREGATION_ADOPTED, ConfigMap, RETENTION_CLOCK};
 use streamgauge_engine::catalogue;
+
+use super::topic_configs::TopicConfigs;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACT_AND_DELETE: &str = "compact,delete";
@@ -15,10 +17,8 @@ const SEGMENT_MS_MAX: i64 = 7 * 24 * 3_600_000;
 
 /// Gives a topic the configs that its query implies, unless it has others. Those that it has got in
 /// this way, by its configs `before`, go with the query.
-pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMap) {
-    let job = configs
-        .get(AGGREGATION)
-        .and_then(|text| catalogue::declaration(text));
+pub fn default_cleanup_policy(before: Option<&TopicConfigs>, configs: &mut TopicConfigs) {
+    let job = configs.job().and_then(catalogue::declaration);
     let is_declared = |name: &str| job.as_ref().is_some_and(|it| it.configs.contains_key(name));
     if let Some(before) = before.filter(|_| !is_true(configs, AGGREGATION_ADOPTED)) {
         for (name, value) in implied(before) {
@@ -35,16 +35,14 @@ pub fn default_cleanup_policy(before: Option<&ConfigMap>, configs: &mut ConfigMa
 
 /// A topic of upserts is compacted. Retention would delete the rows of a table that have not
 /// changed for a while. It may delete those of past windows, and those that a TTL has ended.
-fn implied(configs: &ConfigMap) -> Vec<(&'static str, String)> {
+fn implied(configs: &TopicConfigs) -> Vec<(&'static str, String)> {
     // Compaction and a shorter retention would delete the records of other producers.
     if is_true(configs, AGGREGATION_ADOPTED) {
         return Vec::new();
     }
-    let job = configs
-        .get(AGGREGATION)
-        .and_then(|text| catalogue::declaration(text));
+    let job = configs.job().and_then(catalogue::declaration);
     let job = job.filter(|job| !job.configs.contains_key(CLEANUP_POLICY));
-    let plan = job.as_ref().and_then(|job| catalogue::plan(&job.text));
+    let plan = job.as_ref().and_then(|job| catalogue::plan(job.stored()));
     let Some((job, plan)) = job.zip(plan.filter(|it| it.writes_upserts())) else {
         return Vec::new();
     };
@@ -81,6 +79,8 @@ mod tests {
     use streamgauge_engine::binding::with_retention;
     use streamgauge_engine::check::parse;
 
+    use streamgauge_config::AGGREGATION;
+
     use super::*;
 
     const LATEST: &str = "select: [id, v]\ntop: { n: 1, by: _timestamp, per: [id] }\n";
@@ -88,16 +88,16 @@ mod tests {
         "join: [{ topic: o, on: s.id = o.id, within: unbounded, type: left }]\nselect: [s.id]\n";
 
     /// The configs after the declaration has been applied to a topic that had `before`.
-    fn applied(before: &ConfigMap, fields: &str) -> ConfigMap {
+    fn applied(before: &TopicConfigs, fields: &str) -> TopicConfigs {
         let text = format!("topic: t\nfrom: {{ topic: s }}\n{fields}");
         let mut configs = before.clone();
         configs.extend(parse(&text).unwrap().configs);
-        configs.insert(AGGREGATION.to_owned(), with_retention(text));
+        configs.set_job(with_retention(text.into()));
         default_cleanup_policy(Some(before), &mut configs);
         configs
     }
 
-    fn shown(configs: &ConfigMap) -> String {
+    fn shown(configs: &TopicConfigs) -> String {
         let own = configs.iter().filter(|(name, _)| *name != AGGREGATION);
         Vec::from_iter(own.map(|(_, value)| value.as_str())).join(" ")
     }
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn retention_follows_the_ttl_where_no_tombstone_deletes_a_row() {
         for query in [LATEST, JOIN] {
-            let mut configs = ConfigMap::new();
+            let mut configs = TopicConfigs::default();
             for (ttl, expected) in [
                 ("", "compact"),
                 ("forget_after: 2m", "compact,delete -1 newest 300000 75000"),
@@ -123,17 +123,20 @@ mod tests {
             "group_by: [id]\naggregate: { n: count(*) }\n",
             &LATEST.replace("n: 1", "n: 2"),
         ] {
-            let configs = applied(&ConfigMap::new(), &format!("{query}forget_after: 2m"));
+            let configs = applied(
+                &TopicConfigs::default(),
+                &format!("{query}forget_after: 2m"),
+            );
             assert_eq!(shown(&configs), "compact", "{query}");
         }
     }
 
     #[test]
     fn what_a_user_has_set_stays() {
-        let with_ttl = |before: &ConfigMap, rest: &str| {
+        let with_ttl = |before: &TopicConfigs, rest: &str| {
             applied(before, &format!("{LATEST}forget_after: {rest}"))
         };
-        let implied = with_ttl(&ConfigMap::new(), "2m");
+        let implied = with_ttl(&TopicConfigs::default(), "2m");
         for (name, value, expected) in [
             (CLEANUP_POLICY, "compact", "compact"),
             (CLEANUP_POLICY, "delete", "delete"),
@@ -158,7 +161,8 @@ mod tests {
     #[test]
     fn the_topic_of_an_earlier_release_keeps_its_rows() {
         let text = format!("topic: t\nfrom: {{ topic: s }}\n{LATEST}forget_after: 2m");
-        let mut configs = ConfigMap::from([(AGGREGATION.to_owned(), text)]);
+        let mut configs = TopicConfigs::default();
+        configs.set_job(text.into());
         default_cleanup_policy(None, &mut configs);
         assert_eq!(shown(&configs), "compact");
     }

@@ -28,8 +28,8 @@ pub struct JobGaps {
     first_version: u32,
     /// In the order of topic ids and partitions.
     sources: Vec<SourceGap>,
-    /// The [producer ids](super::job_producers) of past versions. Snapshots keep them here, because
-    /// the released type `Piece` cannot get a variant. Gap records do not change them.
+    /// The [producer ids](super::job_producers) of past versions. Stored snapshots have them
+    /// here. Gap records do not change them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) producer_ids: Vec<Range<i64>>,
     /// By version. The first entry also has those of earlier versions.

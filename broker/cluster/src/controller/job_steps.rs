@@ -1,13 +1,13 @@
 //! Decides about the steps that the versions of a job report.
 
+use streamgauge_config::AGGREGATION_ADOPTED;
 use streamgauge_config::topic::is_true;
-use streamgauge_config::{AGGREGATION, AGGREGATION_ADOPTED};
 use streamgauge_engine::binding;
 use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::changelog::Upserts;
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::cycle::fed_by;
-use streamgauge_engine::declaration::planner::Semantics;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::parallelism::{lay_out_in_order, lay_out_on, layout_of, with_layout_of};
 use streamgauge_engine::version::{Begin, Migration, Position, Revisions, Step, Version, Versions};
 use streamgauge_replica::topics::aggregation_topic;
@@ -25,20 +25,20 @@ pub fn producer_ids(internal_partitions: i32) -> i64 {
     i64::from(internal_partitions) * OUTPUT_KINDS as i64
 }
 
-/// [`producer_ids`] for a version with this text, which writes to so many derived partitions.
-pub(crate) fn producer_ids_of(text: &str, partitions: i32) -> i64 {
-    let of_stages = layout_of(text).map_or(0, |layout| layout.partitions());
+/// [`producer_ids`] for a version of this job, which writes to so many derived partitions.
+pub(crate) fn producer_ids_of(job: &StoredJob, partitions: i32) -> i64 {
+    let of_stages = layout_of(job).map_or(0, |layout| layout.partitions());
     producer_ids(partitions.max(of_stages))
 }
 
-/// The text with the layout for a version that begins now, and takes these upserts.
+/// The job with the layout for a version that begins now, and takes these upserts.
 pub(crate) fn with_new_layout(
     image: &Image,
-    text: &str,
+    job: &StoredJob,
     upserts: Option<Upserts>,
     partitions: i32,
-) -> String {
-    lay_out_on(image.cores(), text, upserts, partitions, |it| {
+) -> StoredJob {
+    lay_out_on(image.cores(), job, upserts, partitions, |it| {
         partitions_of(image, it)
     })
 }
@@ -73,7 +73,7 @@ pub(super) fn take_step(
 }
 
 fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataRecord>, String> {
-    let (topic, old) = job_of(image, topic_id)?;
+    let (topic, ref old) = job_of(image, topic_id)?;
     let stored = image.versions_of(topic_id);
     let is_only = stored
         .as_ref()
@@ -113,17 +113,19 @@ fn rebind(image: &Image, topic_id: Uuid, number: u32) -> Result<Vec<MetadataReco
 }
 
 /// The records that move a job to the current planner, if this version is its only one.
-fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<MetadataRecord>> {
+fn migrate(
+    image: &Image,
+    topic: &Topic,
+    old: &StoredJob,
+    number: u32,
+) -> Option<Vec<MetadataRecord>> {
     let (topic_id, producer_id) = (topic.topic_id, image.next_producer_id());
     let mut versions = versions_of(image, topic, old);
     let version = versions.get(number)?;
     let partitions = version.partitions;
     let find = |source: &str| declaration_of(image, source);
     let migration = Migration::of(&topic.name, version, &find)?;
-    let new = Semantics::CURRENT.apply_to(&versions.migrate(migration, producer_id)?);
-    if new == old {
-        return None;
-    }
+    let new = versions.migrate(migration, producer_id)?;
     if migration == Migration::InPlace {
         return Some(amend(image, topic, new));
     }
@@ -132,7 +134,7 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
     versions.amend(new.clone());
     let next_producer_id = producer_id.saturating_add(producer_ids_of(&new, partitions));
     let mut configs = topic.configs.clone();
-    configs.insert(AGGREGATION.to_owned(), new);
+    configs.set_job(new);
     Some(vec![
         MetadataRecord::ProducerIds { next_producer_id },
         MetadataRecord::JobVersions { topic_id, versions },
@@ -141,10 +143,10 @@ fn migrate(image: &Image, topic: &Topic, old: &str, number: u32) -> Option<Vec<M
 }
 
 /// The versions of a job, also if it has only ever had this declaration.
-fn versions_of(image: &Image, topic: &Topic, declaration: &str) -> Versions {
+fn versions_of(image: &Image, topic: &Topic, declaration: &StoredJob) -> Versions {
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     image.versions_of(topic.topic_id).map_or_else(
-        || Versions::first(declaration.to_owned(), partitions),
+        || Versions::first(declaration, partitions),
         |stored| Versions::clone(stored),
     )
 }
@@ -156,29 +158,23 @@ fn discover(
     number: u32,
     mut topics: Vec<String>,
 ) -> Result<Vec<MetadataRecord>, String> {
-    let (topic, old) = job_of(image, topic_id)?;
+    let (topic, ref old) = job_of(image, topic_id)?;
     let versions = image.versions_of(topic_id);
     if versions.is_some_and(|it| it.all().last().map(|newest| newest.number) != Some(number)) {
         return Ok(Vec::new());
     }
     let definition = Definition::of(old);
     let job = definition.declaration().map_err(|it| it.to_string())?;
-    let jobs = image.topics().filter_map(|topic| {
-        Some((
-            topic.name.as_str(),
-            topic.configs.get(AGGREGATION)?.as_str(),
-        ))
-    });
-    let fed = fed_by(job, &Vec::from_iter(jobs));
+    let fed = fed_by(job, image.jobs().map(|it| &**it.1));
     topics.retain(|topic| image.topic(topic).is_some() && !fed.contains(topic));
     let new = binding::discover(job, &topics, &|source| declaration_of(image, source))?;
     Ok(amend(image, topic, new))
 }
 
 /// The records that give the newest version of a job other bindings.
-fn amend(image: &Image, topic: &Topic, declaration: String) -> Vec<MetadataRecord> {
+fn amend(image: &Image, topic: &Topic, declaration: StoredJob) -> Vec<MetadataRecord> {
     let (topic_id, mut configs) = (topic.topic_id, topic.configs.clone());
-    if configs.get(AGGREGATION) == Some(&declaration) {
+    if configs.job().as_ref() == Some(&declaration) {
         return Vec::new();
     }
     let amended = image.versions_of(topic_id).map(|stored| {
@@ -186,23 +182,23 @@ fn amend(image: &Image, topic: &Topic, declaration: String) -> Vec<MetadataRecor
         versions.amend(declaration.clone());
         MetadataRecord::JobVersions { topic_id, versions }
     });
-    configs.insert(AGGREGATION.to_owned(), declaration);
+    configs.set_job(declaration);
     default_cleanup_policy(Some(&topic.configs), &mut configs);
     let record = MetadataRecord::TopicConfigs { topic_id, configs };
     amended.into_iter().chain([record]).collect()
 }
 
 /// A derived topic and its declaration.
-fn job_of(image: &Image, topic_id: Uuid) -> Result<(&Topic, &String), String> {
+fn job_of(image: &Image, topic_id: Uuid) -> Result<(&Topic, StoredJob), String> {
     let topic = image.topic_by_id(topic_id).ok_or("the topic was deleted")?;
-    let declaration = topic.configs.get(AGGREGATION);
+    let declaration = topic.configs.job();
     Ok((topic, declaration.ok_or("no job writes the topic")?))
 }
 
 /// A topic as the jobs that read it see it.
 pub fn declaration_of(image: &Image, name: &str) -> SourceTopic {
     image.topic(name).map_or(SourceTopic::Missing, |source| {
-        SourceTopic::of(source.configs.get(AGGREGATION).map(String::as_str))
+        SourceTopic::of(source.configs.job())
     })
 }
 
@@ -213,7 +209,7 @@ fn replan(
     revisions: Revisions,
     from: Option<Position>,
 ) -> Result<Vec<MetadataRecord>, String> {
-    let (topic, declaration) = job_of(image, topic_id)?;
+    let (topic, ref declaration) = job_of(image, topic_id)?;
     let mut versions = versions_of(image, topic, declaration);
     let newest = versions.all().last();
     let Some(old) = newest
@@ -235,11 +231,11 @@ fn replan(
     let producer_id = image.next_producer_id();
     let plan = catalogue::plan(&old.declaration);
     let upserts = Some(revisions.upserts);
-    let text = with_new_layout(image, &old.declaration, upserts, old.partitions);
-    let count = producer_ids_of(&text, old.partitions);
+    let job = with_new_layout(image, &old.declaration, upserts, old.partitions);
+    let count = producer_ids_of(&job, old.partitions);
     let mut configs = topic.configs.clone();
-    configs.insert(AGGREGATION.to_owned(), with_layout_of(&text, declaration));
-    let mut new = Version::new(text, old.partitions, Some(producer_id), begin);
+    configs.set_job(with_layout_of(&job, declaration));
+    let mut new = Version::new(job, old.partitions, Some(producer_id), begin);
     new.revisions = Some(revisions);
     new.latest = old.latest.filter(|_| !has_begun);
     let may_delete = !is_true(&configs, AGGREGATION_ADOPTED);

@@ -71,7 +71,7 @@ pub enum MirrorState {
 #[serde(rename_all = "kebab-case")]
 #[expect(
     clippy::large_enum_variant,
-    reason = "a box would change a released type"
+    reason = "changes are few, and none is kept"
 )]
 pub enum MirrorChange {
     Create(NewTopic, Mirror),
@@ -105,7 +105,7 @@ impl MirrorUpdate {
     pub fn new(topic: &Topic, configs: ConfigMap, managed: Option<ManagedConfigs>) -> Self {
         MirrorUpdate {
             topic_id: topic.topic_id,
-            expected: topic.configs.clone(),
+            expected: ConfigMap::clone(&topic.configs),
             configs,
             managed,
             promotion: None,
@@ -133,14 +133,14 @@ impl MirrorUpdate {
         let mirror = image.mirror(topic_id).filter(|it| !it.is_promoted());
         let found = image.topic_by_id(topic_id).zip(mirror);
         let (topic, mirror) = found.ok_or_else(|| invalid(NO_MIRROR))?;
-        if topic.configs != self.expected {
+        if *topic.configs != self.expected {
             return Err(invalid("the mirror's configs have just been changed"));
         }
         let mut mirror = Mirror {
             managed_configs: self.managed,
             ..Mirror::clone(mirror)
         };
-        let configs = self.configs;
+        let configs = self.configs.into();
         let mut records = vec![MetadataRecord::TopicConfigs { topic_id, configs }];
         if let Some(promotion) = self.promotion {
             if !promotion.is_forced && mirror.state != MirrorState::Active {
@@ -248,7 +248,8 @@ pub fn decide(
             create_partitions(image, topic, placement, partitions, None)?
         }
         (MirrorChange::Configure(changed), Some((topic, _))) => {
-            let configs = topic.configs.clone().into_iter().chain(changed).collect();
+            let mut configs = topic.configs.clone();
+            configs.extend(changed);
             MetadataRecord::TopicConfigs { topic_id, configs }
         }
         (MirrorChange::State(state), Some((_, mirror))) => {

@@ -14,12 +14,13 @@ use streamgauge_security::Caller;
 use streamgauge_security::policy::Change;
 use uuid::Uuid;
 
+use super::features::Feature;
 use super::gaps::Gap;
-use super::image::{BrokerInfo, Piece};
+use super::image::{BrokerInfo, Image, Piece};
 use super::job_gaps::JobGaps;
-use super::legacy_jobs::stored_configs;
 use super::mirrors::Mirror;
 use super::store_claim::StoreClaim;
+use super::topic_configs::TopicConfigs;
 
 /// One change of the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,8 +60,8 @@ pub enum MetadataRecord {
         /// The witness of each of these partitions; empty if none has one.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         witnesses: Vec<Option<i32>>,
-        #[serde(default, with = "stored_configs")]
-        configs: BTreeMap<String, String>,
+        #[serde(default)]
+        configs: TopicConfigs,
     },
     /// Partitions added to a topic, after those that it has.
     PartitionsAdded {
@@ -100,8 +101,7 @@ pub enum MetadataRecord {
     TopicConfigs {
         #[serde(with = "base64")]
         topic_id: Uuid,
-        #[serde(with = "stored_configs")]
-        configs: BTreeMap<String, String>,
+        configs: TopicConfigs,
     },
     /// All dynamic configs of a broker, or of all brokers if `broker_id` is absent.
     BrokerConfigs {
@@ -167,6 +167,19 @@ pub enum MetadataRecord {
 }
 
 impl MetadataRecord {
+    /// The record with its jobs in the newest form that all brokers can read.
+    pub(super) fn for_level_of(mut self, image: &Image) -> MetadataRecord {
+        match &mut self {
+            _ if !image.supports(Feature::JobRecords) => {}
+            Self::Topic { configs, .. } | Self::TopicConfigs { configs, .. } => {
+                configs.store_as_record();
+            }
+            Self::JobVersions { versions, .. } => versions.store_as_records(),
+            _ => {}
+        }
+        self
+    }
+
     /// The bytes of the record's value.
     pub fn encode(&self) -> Vec<u8> {
         // A tree of strings and integers with string keys cannot fail to serialise.
@@ -191,7 +204,7 @@ mod tests {
             topic_id: Uuid::from_u128(7),
             partitions: vec![vec![1], vec![1]],
             witnesses: vec![None, Some(3)],
-            configs: BTreeMap::from([("retention.ms".into(), "1000".into())]),
+            configs: BTreeMap::from([("retention.ms".into(), "1000".into())]).into(),
         };
         assert_eq!(MetadataRecord::decode(&record.encode()).unwrap(), record);
     }

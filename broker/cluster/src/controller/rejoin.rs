@@ -288,7 +288,7 @@ mod tests {
             topic_id: TOPIC,
             partitions: vec![vec![1, 2, 3], vec![1, 2], vec![3], vec![1]],
             witnesses: vec![None, Some(3)],
-            configs: BTreeMap::new(),
+            configs: Default::default(),
         });
         reassign(&mut image, 2, &[1]);
         settle(&mut image, 2);

@@ -117,7 +117,7 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
                     topic_id,
                     witnesses: partitions.iter().map(|it| witness(it)).collect(),
                     partitions,
-                    configs,
+                    configs: configs.into(),
                 }
             }
         ),
@@ -160,8 +160,10 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
             owner: Caller::clone(&Caller::broker()),
         }),
         vec(test_util::change(), 1..9).prop_map(|changes| Record::Policy { changes }),
-        (topic_id(), configs())
-            .prop_map(|(topic_id, configs)| Record::TopicConfigs { topic_id, configs }),
+        (topic_id(), configs()).prop_map(|(topic_id, configs)| Record::TopicConfigs {
+            topic_id,
+            configs: configs.into()
+        }),
         (proptest::option::of(1..3i32), configs())
             .prop_map(|(broker_id, configs)| Record::BrokerConfigs { broker_id, configs }),
         (0..9_000i64).prop_map(|next_producer_id| Record::ProducerIds { next_producer_id }),

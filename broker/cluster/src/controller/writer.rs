@@ -323,7 +323,8 @@ impl Writer {
         };
         let mut batch = BatchBuilder::new();
         let now_ms = clock::now_ms();
-        for record in &records {
+        for record in records {
+            let record = self.image.read(|image| record.for_level_of(image));
             batch.push(now_ms, None, Some(&record.encode()), &[]);
         }
         let batch = batch.build().map_err(|error| failed(error.to_string()))?;

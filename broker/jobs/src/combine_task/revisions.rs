@@ -11,7 +11,7 @@ use super::CombineTask;
 pub(super) fn mark(task: &CombineTask, combiner: &mut Combiner, newest: &[(i32, i64)]) {
     let find = |topic: &str| {
         let derived = task.job.cluster.derived_topic(topic);
-        SourceTopic::of(derived.as_ref().map(|it| &*it.declaration))
+        SourceTopic::of(derived.as_ref().map(|it| &it.declaration))
     };
     let topics = task.plan.source_topics().into_iter();
     let lags = Vec::from_iter(topics.map(|it| lag_of_appended_revisions(&task.plan, it, &find)));

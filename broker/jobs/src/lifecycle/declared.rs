@@ -9,6 +9,7 @@ use streamgauge_config::{AGGREGATION, ConfigMap, TOPIC_DEFINITIONS, topic_defini
 use streamgauge_engine::catalogue;
 use streamgauge_engine::check::check_rules_among;
 use streamgauge_engine::cycle::check_cycles_among;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::declaration::{Dashboard, Declaration, Documents, PlainTopic};
 use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
 use streamgauge_engine::message::{Message, Severity};
@@ -255,7 +256,12 @@ pub fn configs_of(declaration: &Declaration) -> BTreeMap<String, String> {
 pub fn differing(mut wanted: ConfigMap, in_force: &ConfigMap) -> ConfigMap {
     wanted.retain(|name, new| {
         let value = |text: &str| match name.as_str() {
-            AGGREGATION => Some(catalogue::declaration(text)?.text.trim_end().to_owned()),
+            AGGREGATION => Some(
+                catalogue::declaration(StoredJob::new(text))?
+                    .text
+                    .trim_end()
+                    .to_owned(),
+            ),
             _ => Some(
                 topic_definition(name)?
                     .definition

@@ -222,7 +222,7 @@ async fn start(
         ),
         next_result_ms: spec.version.end.as_ref().map(|cut| cut.first_result_ms),
         is_last: spec.duty == Duty::End,
-        declaration: Some(spec.version.declaration.clone()).filter(|it| is_changed(it)),
+        declaration: Some(spec.version.declaration.clone()).filter(is_changed),
     };
     if fence.epoch > 0 {
         let batch = fence.to_batch((config.clock)())?;

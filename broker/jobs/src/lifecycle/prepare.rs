@@ -9,10 +9,10 @@ use streamgauge_engine::binding::{appended_table, rebind};
 use streamgauge_engine::catalogue;
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::check::{
-    CompileFailure, SourceTopic, as_written, compile_over, compile_skipping_rules,
-    parts_for_new_version,
+    CompileFailure, SourceTopic, compile_over, compile_skipping_rules, parts_for_new_version,
 };
 use streamgauge_engine::declaration::Limits;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Migration, Version};
 use streamgauge_replica::topics::METRICS_TOPIC;
@@ -36,9 +36,9 @@ pub enum NotYet {
 /// A compiled declaration.
 pub struct Compiled {
     pub plan: Result<Arc<Plan>, CompileFailure>,
-    pub declaration: String,
+    pub declaration: StoredJob,
     /// See [`JobSpec::source_declaration`].
-    pub source_declaration: Option<String>,
+    pub source_declaration: Option<StoredJob>,
     /// The upserts in the job's source, if it has any.
     pub changelog: Option<Changelog>,
     /// Set if the job would get other bindings now; an error says why it cannot get any.
@@ -57,7 +57,7 @@ pub struct Compiled {
 
 impl Compiled {
     pub fn new(cluster: &dyn JobCluster, topic: &str, version: &Version) -> Compiled {
-        let mut compiled = Compiled::of_text(cluster, topic, &version.declaration);
+        let mut compiled = Compiled::of_job(cluster, topic, &version.declaration);
         let Some(plan) = compiled
             .plan
             .as_mut()
@@ -79,9 +79,7 @@ impl Compiled {
         }
         let text = &version.declaration;
         let mut sources = plan.source_topics().into_iter();
-        if sources.any(|source| matches!(find(source), SourceTopic::Derived(_)))
-            && !plan.is_legacy()
-        {
+        if sources.any(|source| matches!(find(source), SourceTopic::Derived(_))) {
             compiled.appended_table = appended_table(plan, text, &find);
             compiled.rebinding = match rebind(text, &find) {
                 Ok(bound) => (bound != *text).then_some(Ok(())),
@@ -99,7 +97,7 @@ impl Compiled {
 
     /// Rules go by the version that writes the results now. If they name columns that only the next
     /// version has, they go by that one. If they fit neither, those that still fit go on.
-    fn of_text(cluster: &dyn JobCluster, topic: &str, declaration: &str) -> Compiled {
+    fn of_job(cluster: &dyn JobCluster, topic: &str, declaration: &StoredJob) -> Compiled {
         let compile = |which: usize| {
             let judged = RefCell::new(Vec::new());
             let plan = compile_over(topic, declaration, |source| {
@@ -110,7 +108,7 @@ impl Compiled {
             let judged = judged.into_inner();
             Compiled {
                 plan: plan.map(Arc::new),
-                declaration: declaration.to_owned(),
+                declaration: declaration.clone(),
                 source_declaration: judged.first().and_then(|(_, found)| match &found[which] {
                     SourceTopic::Derived(declaration) => Some(declaration.clone()),
                     _ => None,
@@ -187,7 +185,7 @@ pub async fn prepare(
     version: &Version,
     plan: &Plan,
     times: Vec<TimeSpec>,
-    source_declaration: Option<String>,
+    source_declaration: Option<StoredJob>,
 ) -> Result<JobSpec, NotYet> {
     cluster
         .check_owner(topic.topic_id, plan)
@@ -277,7 +275,7 @@ pub async fn prepare(
 
 /// The limits of each internal partition of a version.
 fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
-    let is_outdated = as_written(&version.declaration) != as_written(&topic.declaration);
+    let is_outdated = version.declaration.text != topic.declaration.text;
     let limits = match is_outdated.then(|| catalogue::declaration(&topic.declaration)) {
         Some(Some(newest)) => plan.limits.max(newest.limits),
         _ => plan.limits,

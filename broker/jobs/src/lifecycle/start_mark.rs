@@ -284,8 +284,8 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
     }
     let begin_anew = begin_anew(spec, plan);
     if mark.is_legacy() {
-        // The mark has no declaration, but a job stays legacy only while its state fits.
-        return match plan.is_legacy() {
+        // The mark has no declaration, but every job of that release has this key.
+        return match plan.keeps_latest_only() {
             true => Ok(()),
             false => Err(JobError::Permanent(format!(
                 "the state is of the first release, but the declaration was stored by a later \
@@ -293,7 +293,7 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
             ))),
         };
     }
-    let earlier = mark.plan(&spec.name, spec.source_declaration.as_deref());
+    let earlier = mark.plan(&spec.name, spec.source_declaration.as_ref());
     let earlier = earlier.map_err(|mistakes| {
         JobError::Permanent(format!(
             "the state was made under a declaration that this version does not understand; {begin_anew}: {mistakes}"

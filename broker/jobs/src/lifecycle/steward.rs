@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use streamgauge_engine::catalogue;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::flow::{source_id, split_source};
 use streamgauge_engine::version::{
     Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut, flow_reach_ms,
@@ -279,7 +280,7 @@ impl Steward {
         offsets
     }
 
-    fn cut(&self, next: &str, states: &[MergeState]) -> Cut {
+    fn cut(&self, next: &StoredJob, states: &[MergeState]) -> Cut {
         let old = &*self.job.plan;
         // Alert rules do not compile alone. Their cut does not depend on them.
         let new = catalogue::plan(next).unwrap_or_else(|| Arc::clone(&self.job.plan));

@@ -15,7 +15,7 @@ use streamgauge_cluster::controller::decide::NewTopic;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_config::{
-    AGGREGATION, AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED,
+    AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_STATE_BYTES_MAX, ALL_AGGREGATIONS_PAUSED, BrokerLayers,
     TopicConfig, dynamic_long,
 };
@@ -448,10 +448,7 @@ fn partitions(topic: &Topic) -> i32 {
 }
 
 fn derived(image: &Image, topic: &Topic) -> Option<DerivedTopic> {
-    let declaration = topic.configs.get(AGGREGATION)?;
-    if declaration.trim().is_empty() {
-        return None;
-    }
+    let declaration = topic.configs.job()?;
     let replicas = topic.replication_factor();
     Some(DerivedTopic {
         name: topic.name.clone(),

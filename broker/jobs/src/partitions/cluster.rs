@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::merge::MergerConfig;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Step, Version, Versions};
@@ -238,7 +239,7 @@ pub struct DerivedTopic {
     pub partitions: i32,
     pub replication_factor: i16,
     /// The config `aggregation`.
-    pub declaration: String,
+    pub declaration: StoredJob,
     /// The first of the topic's producer ids, if it has any.
     pub producer_id: Option<i64>,
     pub versions: Arc<Versions>,

@@ -256,7 +256,7 @@ impl Losses {
 fn is_changelog(cluster: &dyn JobCluster, plan: &Plan, topic: &str) -> bool {
     let find = |topic: &str| {
         let derived = cluster.derived_topic(topic);
-        SourceTopic::of(derived.as_ref().map(|derived| &*derived.declaration))
+        SourceTopic::of(derived.as_ref().map(|derived| &derived.declaration))
     };
     let reads_results = plan.latest.is_some() || plan.rules.is_some();
     plan.reads_as_changelog(topic)

@@ -43,10 +43,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::check::{CompileFailure, SourceTopic, compile_skipping_rules};
 use streamgauge_engine::combine::tally::Tallies;
-use streamgauge_engine::declaration::planner::{as_stored, if_any_as_stored};
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::levels::{Format, LevelError, Levels};
 use streamgauge_engine::merge::is_exchange_record;
+use streamgauge_engine::migrate::upstream_jobs;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::runs::{RunChunk, RunId};
 use streamgauge_engine::snapshot::SnapshotChunk;
@@ -85,15 +86,15 @@ pub struct StartMark {
     pub derived_topic_id: String,
     pub source_topic_id: String,
     /// The declaration to which the state belongs, word for word. Empty in a legacy mark.
-    #[serde(default, with = "as_stored")]
-    pub declaration: String,
+    #[serde(default)]
+    pub declaration: StoredJob,
     /// That of the source topic, if the job judges alert rules on its results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(with = "if_any_as_stored")]
-    pub source_declaration: Option<String>,
+    pub source_declaration: Option<StoredJob>,
     /// Those of the jobs before the source on which the key and the time of its rows depend.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub upstream_declarations: BTreeMap<String, String>,
+    #[serde(with = "upstream_jobs")]
+    pub upstream_declarations: BTreeMap<String, StoredJob>,
     /// For how long such a job takes revised results. That depends on all jobs that lead to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_lateness_ms: Option<i64>,
@@ -205,11 +206,11 @@ impl StartMark {
 
     /// Compiles the mark's declaration over the jobs as they were then. `source` stands in for a
     /// source declaration that the mark lacks.
-    pub fn plan(&self, topic: &str, source: Option<&str>) -> Result<Plan, CompileFailure> {
-        let source = self.source_declaration.as_deref().or(source);
+    pub fn plan(&self, topic: &str, source: Option<&StoredJob>) -> Result<Plan, CompileFailure> {
+        let source = self.source_declaration.as_ref().or(source);
         compile_skipping_rules(topic, &self.declaration, |name| {
             let upstream = self.upstream_declarations.get(name);
-            SourceTopic::of(upstream.map(String::as_str).or(source))
+            SourceTopic::of(upstream.or(source))
         })
     }
 }
@@ -226,8 +227,7 @@ pub struct Fence {
     /// Set once the version has been [changed in place](streamgauge_engine::in_place): the
     /// declaration of the batches from here on. Until then, it is that of the start mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(with = "if_any_as_stored")]
-    pub declaration: Option<String>,
+    pub declaration: Option<StoredJob>,
 }
 
 impl Fence {

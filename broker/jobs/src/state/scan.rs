@@ -323,7 +323,7 @@ mod tests {
             stored_to: None,
             derived_topic_id: "d".to_owned(),
             source_topic_id: "s".to_owned(),
-            declaration: declaration.to_owned(),
+            declaration: declaration.into(),
             source_declaration: None,
             upstream_declarations: Default::default(),
             allowed_lateness_ms: None,
@@ -533,14 +533,14 @@ mod tests {
             chunk(7, 0, true),
         ])
         .await;
-        assert_eq!(found.start_mark().unwrap().declaration, "first");
+        assert_eq!(found.start_mark().unwrap().declaration, "first".into());
     }
 
     #[tokio::test]
     async fn of_two_that_begin_a_job_the_first_has_begun_it() {
         let marks = ["first", "second"].map(|text| mark(text).to_batch(0).unwrap());
         let found = found_in(marks.into()).await;
-        assert_eq!(found.start_mark().unwrap().declaration, "first");
+        assert_eq!(found.start_mark().unwrap().declaration, "first".into());
     }
 
     #[tokio::test]

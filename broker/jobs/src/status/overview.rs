@@ -218,7 +218,7 @@ mod tests {
             replication_factor: 1,
             declaration: "topic: sums\nfrom: { topic: events }\ntime: record\n\
                           window: { tumbling: 1m }\naggregate: { n: count(*) }\n"
-                .to_owned(),
+                .into(),
             producer_id: None,
             versions: Arc::new(Versions::first(String::new(), 1)),
         };

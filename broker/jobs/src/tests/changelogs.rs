@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use streamgauge_engine::changelog::{UpsertKey, Upserts};
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::parallelism::{lay_out_over, layout_of};
 use streamgauge_engine::version::{Begin, Position};
 use streamgauge_protocol::batch::{BatchBuilder, Header};
@@ -76,14 +77,14 @@ impl Source {
         };
         cluster.delete("sums");
         cluster.create("orders", 1, None);
-        cluster.create("out", 1, Some(&source.declaration()));
+        cluster.create_job("out", 1, source.declaration());
         if job.is_rollup() {
             cluster.take_upserts("out", UPSERTS);
         }
         source
     }
 
-    fn declaration(&self) -> String {
+    fn declaration(&self) -> StoredJob {
         let table = "from: { topic: events, changelog: debezium }";
         let rollup = "from: { topic: events }\n\
                       time: { max_out_of_orderness: 3s, idle_timeout: 1h }\n\
@@ -121,7 +122,12 @@ impl Source {
             ),
         };
         let upserts = self.job.is_rollup().then_some(UPSERTS);
-        let text = lay_out_over(&format!("topic: out\n{fields}\n"), upserts, 1, |_| Some(3));
+        let text = lay_out_over(
+            &format!("topic: out\n{fields}\n").into(),
+            upserts,
+            1,
+            |_| Some(3),
+        );
         assert_eq!(layout_of(&text).map(|it| it.stages), Some(stages));
         text
     }
@@ -258,7 +264,7 @@ fn changelogs_in_tasks_are_exact_through_changes_of_leaders_and_resets() {
                 source.round(&cluster, round, random);
                 if !job.is_rollup() && random.below(12) == 0 {
                     let reset = Begin::Reset(Position::Earliest);
-                    cluster.add_version("out", &source.declaration(), 0, reset);
+                    cluster.add_version("out", source.declaration(), 0, reset);
                 }
                 lives.have_trouble(random).await;
             }

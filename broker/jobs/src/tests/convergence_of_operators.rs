@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use streamgauge_engine::binding::{rebind, with_defaults};
 use streamgauge_engine::check::{SourceTopic, compile};
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::incomplete::{Incomplete, Loss};
 use streamgauge_engine::version::{Begin, Position};
 use streamgauge_protocol::batch::BatchBuilder;
@@ -96,15 +97,15 @@ fn declaration(topic: &str, query: &str, lateness: &str) -> String {
 }
 
 /// The topics of the jobs, with their declarations. The last one is checked.
-type Jobs = Vec<(&'static str, String)>;
+type Jobs = Vec<(&'static str, StoredJob)>;
 
 /// `bound` is empty, or a field of `time` with its comma.
 fn over_results(query: &str, bound: &str) -> Jobs {
     let sums = declaration("sums", SUMS, AUTO);
     let find = |name: &str| SourceTopic::of((name == "sums").then_some(&*sums));
     let text = format!("topic: out\ntime: {{ {bound} idle_timeout: 400ms }}\n{query}\n");
-    let text = with_defaults(rebind(&text, &find).unwrap(), &find);
-    vec![("sums", sums), ("out", text)]
+    let text = with_defaults(rebind(&text.as_str().into(), &find).unwrap(), &find);
+    vec![("sums", sums.into()), ("out", text)]
 }
 
 fn world(seed: u64, partitions: usize, jobs: &Jobs) -> World {
@@ -115,8 +116,8 @@ fn world(seed: u64, partitions: usize, jobs: &Jobs) -> World {
     cluster.create("events", partitions, None);
     cluster.create("rates", 1, None);
     for (topic, text) in jobs {
-        compile(topic, text).unwrap_or_else(|error| panic!("{text}: {error}"));
-        cluster.create(topic, 1, Some(text));
+        compile(topic, text).unwrap_or_else(|error| panic!("{text:?}: {error}"));
+        cluster.create_job(topic, 1, text);
     }
     world
 }
@@ -264,7 +265,7 @@ fn with_auto_each_operator_converges_in_any_order_and_has_no_mark() {
         // The first seeds are one of each kind.
         let at = seed as usize * 15 % (REVISING.len() + OVER_RESULTS.len());
         let jobs = match at.checked_sub(REVISING.len()) {
-            None => vec![("out", declaration("out", REVISING[at], AUTO))],
+            None => vec![("out", declaration("out", REVISING[at], AUTO).into())],
             Some(at) => over_results(OVER_RESULTS[at], ""),
         };
         let mut world = world(seed, 1 + seed as usize % 2, &jobs);
@@ -296,7 +297,7 @@ fn without_auto_every_wrong_row_lies_inside_a_mark() {
         } else {
             ""
         };
-        let jobs = vec![("out", declaration("out", query, lateness))];
+        let jobs = vec![("out", declaration("out", query, lateness).into())];
         let mut world = world(seed, 1, &jobs);
         let mut events = events(&mut world.random);
         let expected = oracle(&jobs, &events);
@@ -355,7 +356,10 @@ fn a_revision_that_counts_as_another_row_is_marked() {
 }
 
 fn marks_after(query: &str, batches: &[&[Value]]) -> Vec<(Loss, i64, i64)> {
-    marks_of(&vec![("out", declaration("out", query, ""))], batches)
+    marks_of(
+        &vec![("out", declaration("out", query, "").into())],
+        batches,
+    )
 }
 
 /// Runs the jobs over batches that arrive one after the other.
@@ -384,7 +388,10 @@ fn event(at_ms: i64, k: u8) -> Value {
 fn a_copy_whose_key_is_forgotten_is_marked() {
     let query =
         "distinct: { by: [id], within: 1s }\nwindow: { tumbling: 10s }\naggregate: { n: count(*) }";
-    let jobs = vec![("out", declaration("out", query, "").replace("400ms", "1h"))];
+    let jobs = vec![(
+        "out",
+        declaration("out", query, "").replace("400ms", "1h").into(),
+    )];
     let is_marked = |again_ms| {
         let world = world(1, 1, &jobs);
         world.live(|_, _, _| async {
@@ -423,7 +430,7 @@ fn a_late_version_of_a_table_marks_the_lookups_that_it_would_have_changed() {
 
 #[test]
 fn a_reset_that_appends_its_rows_again_marks_them_and_keeps_the_earlier_marks() {
-    let jobs = vec![("out", declaration("out", RUNNING_SUM, ""))];
+    let jobs = vec![("out", declaration("out", RUNNING_SUM, "").into())];
     let world = world(1, 1, &jobs);
     let cluster = &world.cluster;
     let causes_at = |at_ms: i64| {

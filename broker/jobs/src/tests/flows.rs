@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use streamgauge_engine::combine::partitioner::partition_for_key;
-use streamgauge_engine::declaration::planner;
+use streamgauge_engine::declaration::StateFormat;
 use streamgauge_engine::version::Begin;
 use streamgauge_protocol::batch::BatchBuilder;
 
@@ -142,7 +142,7 @@ fn history(seed: u64, migrates: bool) {
     let job = || cluster.derived_topic(topic).unwrap();
     if migrates {
         cluster.hold_migrations(true);
-        cluster.alter(topic, &planner::marked(&job().declaration));
+        cluster.alter(topic, &StateFormat::LEGACY.apply_to(&job().declaration));
     }
     let sources = ["events", "others"];
     runtime().block_on(async {
@@ -169,7 +169,7 @@ fn history(seed: u64, migrates: bool) {
         let is_cut = |_: &Lives| {
             let newest = job().versions.all().last().cloned().unwrap();
             let stays = matches!(*topic, "last");
-            planner::is_legacy(&newest.declaration) == stays && newest.begin != Begin::Pending
+            newest.declaration.state_format.is_legacy() == stays && newest.begin != Begin::Pending
         };
         if migrates {
             lives.wait_until("the job has its planner", is_cut).await;
@@ -217,12 +217,19 @@ fn a_job_keeps_the_legacy_planner_while_it_is_paused_or_if_its_table_has_lost_ro
         send(&world.cluster, topic, 0, BASE_MS, 1);
     }
     for (topic, fields) in [&jobs()[1], &jobs()[3]] {
-        let text = planner::marked(&format!("topic: {topic}\n{FROM}\n{fields}"));
-        world.cluster.create(topic, 1, Some(&text));
+        let text = StateFormat::LEGACY.apply_to(&format!("topic: {topic}\n{FROM}\n{fields}"));
+        world.cluster.create_job(topic, 1, &text);
     }
     world.cluster.hold_migrations(true);
     world.live(|cluster, statuses| async move {
-        let is_legacy = |job| planner::is_legacy(&cluster.derived_topic(job).unwrap().declaration);
+        let is_legacy = |job| {
+            cluster
+                .derived_topic(job)
+                .unwrap()
+                .declaration
+                .state_format
+                .is_legacy()
+        };
         wait_until(|| results(&cluster, "filtered").len() == 1, &statuses).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         drop(cluster.partition("names", 0).delete_records(1));
@@ -426,7 +433,7 @@ fn a_lookup_by_processing_time_finds_every_row_for_a_backlog() {
         declare(&cluster, "found", 1, sql);
         if seed % 2 == 1 {
             let declaration = cluster.derived_topic("found").unwrap().declaration;
-            cluster.alter("found", &planner::marked(&declaration));
+            cluster.alter("found", &StateFormat::LEGACY.apply_to(&declaration));
         }
         runtime().block_on(async {
             let brokers = MemoryBrokers::new(Arc::clone(&cluster), 3, seed);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::binding::with_default_lateness;
+use streamgauge_engine::binding::with_defaults;
+use streamgauge_engine::check::SourceTopic;
 use tokio::time::sleep;
 
 use super::convergence::{AUTO, SUMS, send};
@@ -145,9 +146,11 @@ fn world_with_default_lateness() -> World {
     let world = world();
     let text = format!("topic: sums\nfrom: {{ topic: events }}\ntime: {{ field: t }}\n{SUMS}");
     world.cluster.delete("sums");
-    world
-        .cluster
-        .create("sums", 1, Some(&with_default_lateness(text)));
+    world.cluster.create_job(
+        "sums",
+        1,
+        with_defaults(text.into(), &|_| SourceTopic::Plain),
+    );
     world
 }
 

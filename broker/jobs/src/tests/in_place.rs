@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::declaration::planner;
+use streamgauge_engine::declaration::StateFormat;
 use streamgauge_engine::parallelism::{lay_out, layout_of};
 use streamgauge_protocol::batch::BatchBuilder;
 
@@ -88,11 +88,11 @@ fn a_total_stays_exact_through_changes_in_place_and_faults() {
         let partitions = 1 + seed as i32 / 3 % 3;
         let first = total(COLUMNS[0], TTLS[seed as usize % 2]);
         let first = match seed % 3 {
-            0 => first,
-            1 => planner::marked(&first),
-            _ => lay_out(&first, partitions, |_| Some(2)),
+            0 => first.as_str().into(),
+            1 => StateFormat::LEGACY.apply_to(&first),
+            _ => lay_out(&first.as_str().into(), partitions, |_| Some(2)),
         };
-        cluster.create("out", partitions as usize, Some(&first));
+        cluster.create_job("out", partitions as usize, &first);
         runtime().block_on(async {
             let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 9 % 3) as i32, seed);
             let mut lives = Lives::start_all(&brokers, &world);
@@ -162,9 +162,9 @@ fn a_total_in_a_later_stage_stays_exact_while_aggregates_come_and_go() {
         cluster.delete("sums");
         cluster.create("shops", 1, None);
         (0..5).for_each(|shop| append("shops", 0, -1, shop, json!({ "shop": shop })));
-        let first = lay_out(&staged(COLUMNS[0]), 2, |_| Some(3));
+        let first = lay_out(&staged(COLUMNS[0]).into(), 2, |_| Some(3));
         assert_eq!(layout_of(&first).unwrap().stages, [3, 3]);
-        cluster.create("out", 2, Some(&first));
+        cluster.create_job("out", 2, &first);
         runtime().block_on(async {
             let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 6 % 3) as i32, seed);
             let mut lives = Lives::start_all(&brokers, &world);

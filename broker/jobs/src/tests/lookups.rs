@@ -51,8 +51,8 @@ impl Shops {
         let cluster = Arc::clone(&world.cluster);
         cluster.delete("sums");
         cluster.create("shops", 2, None);
-        let text = lay_out(declaration, targets, |_| Some(parallelism));
-        cluster.create("sums", targets as usize, Some(&text));
+        let text = lay_out(&declaration.into(), targets, |_| Some(parallelism));
+        cluster.create_job("sums", targets as usize, &text);
         let mut shops = Shops {
             cluster,
             is_aggregated: declaration == DECLARATION,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::parallelism::{lay_out, layout_of};
 use tokio::time::sleep;
 
@@ -111,12 +112,12 @@ fn query(seed: u64) -> &'static Query {
 }
 
 /// A world in which the job of `out` has this declaration, and one derived partition.
-fn world_of(seed: u64, declaration: &str) -> World {
+fn world_of(seed: u64, declaration: impl Into<StoredJob>) -> World {
     let world = World::new(seed, 2, 1);
     world.cluster.delete("sums");
     world.cluster.create("prices", 2, None);
-    let text = lay_out(declaration, 1, |_| Some(PARALLELISM));
-    world.cluster.create("out", 1, Some(&text));
+    let text = lay_out(&declaration.into(), 1, |_| Some(PARALLELISM));
+    world.cluster.create_job("out", 1, &text);
     world
 }
 
@@ -128,7 +129,10 @@ fn close(cluster: &MemoryCluster) {
 #[test]
 fn the_queries_here_have_several_stages() {
     for query in STAGED.iter().chain(&WINDOWS).chain(&ORDERED) {
-        let layout = layout_of(&lay_out(&query.declaration(), 1, |_| Some(PARALLELISM))).unwrap();
+        let layout = layout_of(&lay_out(&query.declaration().into(), 1, |_| {
+            Some(PARALLELISM)
+        }))
+        .unwrap();
         assert!(layout.stages.len() > 1, "{layout:?}: {}", query.sql);
         assert_eq!(layout.sources(), PARALLELISM, "{}", query.sql);
     }
@@ -196,7 +200,9 @@ fn run_with_crashes(seed: u64, query: &Query) {
 fn several_writers_of_a_partition_write_each_result_and_side_output_once() {
     for seed in few_seeds().step_by(2) {
         let mut world = World::new(seed, 2, 2);
-        let text = lay_out(&format!("{DECLARATION}parallelism: 3\n"), 2, |_| None);
+        let text = lay_out(&format!("{DECLARATION}parallelism: 3\n").into(), 2, |_| {
+            None
+        });
         world.cluster.alter("sums", &text);
         let cluster = Arc::clone(&world.cluster);
         for _ in 0..10 {
@@ -273,7 +279,9 @@ fn a_later_stage_at_its_limit_shows_as_lag_and_goes_on_when_the_limit_is_raised(
     };
     let limited = |groups| {
         let limits = format!("limits: {{ groups_per_partition: {groups} }}\n");
-        lay_out(&(query.declaration() + &limits), 1, |_| Some(PARALLELISM))
+        lay_out(&(query.declaration() + &limits).into(), 1, |_| {
+            Some(PARALLELISM)
+        })
     };
     let world = world_of(0, &limited(100));
     let cluster = &world.cluster;
@@ -399,13 +407,13 @@ fn an_internal_topic_with_other_stages_is_not_taken_over_by_a_job_of_the_same_na
     let cluster = &world.cluster;
     send(cluster, "events", 0, BASE_MS, 1, Some(5));
     for text in [
-        QUERIES[0].declaration(),
-        lay_out(&QUERIES[0].declaration(), 1, |_| Some(2)),
+        QUERIES[0].declaration().into(),
+        lay_out(&QUERIES[0].declaration().into(), 1, |_| Some(2)),
     ] {
         world.live(|_, _, _| sleep(Duration::from_secs(1)));
         cluster.crash(|| 0);
         cluster.delete("out");
-        cluster.create("out", 1, Some(&text));
+        cluster.create_job("out", 1, &text);
         world.live(|_, _, _| sleep(Duration::from_secs(5)));
         cluster.crash(|| 0);
         assert_eq!(QUERIES[0].results(cluster), ["[1,5]"]);

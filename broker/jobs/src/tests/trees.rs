@@ -207,10 +207,12 @@ pub(super) fn history(
     cluster.create("prices", 2, None);
     let targets = 1 + seed as usize % 3;
     let declare = |query: &Query| match parallelism {
-        1 => query.declaration(),
-        _ => lay_out(&query.declaration(), targets as i32, |_| Some(parallelism)),
+        1 => query.declaration().into(),
+        _ => lay_out(&query.declaration().into(), targets as i32, |_| {
+            Some(parallelism)
+        }),
     };
-    cluster.create("out", targets, Some(&declare(query)));
+    cluster.create_job("out", targets, declare(query));
     runtime().block_on(async {
         let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 3 % 3) as i32, seed);
         let mut lives = Lives::start_all(&brokers, &world);
@@ -277,13 +279,13 @@ fn topics_that_a_pattern_discovers_count_once_through_faults() {
         'topic-pattern' = 'shop.*'); CREATE TABLE prices (k INT, v INT, PRIMARY KEY (k) NOT \
         ENFORCED) WITH ('connector' = 'upsert-kafka'); SELECT e.k AS a, SUM(e.v * p.v) AS b \
         FROM events AS e JOIN prices AS p ON e.k = p.k GROUP BY e.k";
-    let unmatched = bind(script, [].into_iter(), &|_| SourceTopic::Plain).unwrap();
+    let unmatched = bind(&script.into(), [].into_iter(), &|_| SourceTopic::Plain).unwrap();
     for seed in seeds() {
         let mut world = World::new(seed, 2, 1);
         let cluster = Arc::clone(&world.cluster);
         cluster.delete("sums");
         cluster.create("prices", 1, None);
-        cluster.create("out", 1, Some(&unmatched));
+        cluster.create_job("out", 1, &unmatched);
         (0..KEYS).for_each(|k| send(&cluster, "prices", 0, BASE_MS, k, Some(2)));
         runtime().block_on(async {
             let brokers = MemoryBrokers::new(Arc::clone(&cluster), 3, seed);

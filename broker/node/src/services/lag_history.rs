@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use super::Broker;
 use super::group_progress::{self, GroupProgress, GroupType, PartitionProgress};
-use super::lag::GroupLag;
 
 /// The time between two looks.
 const INTERVAL: Duration = Duration::from_secs(5);

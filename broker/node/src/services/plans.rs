@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use streamgauge_engine::catalogue::{self, Definition};
+use streamgauge_cluster::controller::job_steps::declaration_of;
+use streamgauge_engine::catalogue::{Definition, writer_of};
 use streamgauge_engine::check::{SourceTopic, compile_skipping_rules, series_plan};
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::plan::Plan;
@@ -40,7 +41,7 @@ impl Known {
         };
         let of_records = job.filter(|_| plan.is_some_and(|it| it.writes_records()));
         Known {
-            derived: compile_skipping_rules(topic, definition.text(), find)
+            derived: compile_skipping_rules(topic, &definition.stored, find)
                 .ok()
                 .map(described),
             series: of_records
@@ -65,18 +66,17 @@ impl Broker {
 
     /// The declaration of a derived topic as it was written, whether it can be compiled or not.
     pub fn declaration(&self, topic: &str) -> Option<Arc<Declaration>> {
-        let config = self.node.topics.by_name(topic)?.config();
-        catalogue::declaration(config.aggregation.as_deref()?)
+        writer_of(&self.source_topic(topic))?.job().cloned()
+    }
+
+    /// A topic as the jobs that read it see it.
+    pub fn source_topic(&self, topic: &str) -> SourceTopic {
+        (self.node.controller).read(|image| declaration_of(image, topic))
     }
 
     fn known(&self, topic: &str) -> Option<Arc<Known>> {
-        let topics = &self.node.topics;
-        let config = topics.by_name(topic)?.config();
-        let find = |source: &str| match topics.by_name(source) {
-            None => SourceTopic::Missing,
-            Some(source) => SourceTopic::of(source.config().aggregation.as_deref()),
-        };
-        let definition = Definition::of(config.aggregation.as_deref()?);
+        let find = |source: &str| self.source_topic(source);
+        let definition = writer_of(&find(topic))?;
         Some(definition.view(
             &find,
             |_| true,

@@ -49,8 +49,8 @@ impl ChartedTopic {
             topic_id: Uuid::nil(),
             partitions: 1,
             replication_factor: 1,
-            versions: Versions::first(job.text.clone(), 1).into(),
-            declaration: job.text.clone(),
+            versions: Versions::first(job.stored(), 1).into(),
+            declaration: job.stored(),
             producer_id: None,
         };
         let lacks_source = Cell::new(false);

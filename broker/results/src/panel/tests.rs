@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::{ChartReduce, ChartType, Declaration, Documents, planner};
+use streamgauge_engine::declaration::{
+    ChartReduce, ChartType, Declaration, Documents, StateFormat,
+};
 use streamgauge_engine::plan::{Fold, timestamp_text};
 use streamgauge_engine::version::Versions;
 use streamgauge_jobs::log::JobLog;
@@ -637,15 +639,17 @@ fn increases_are_added_over_time_only_if_no_step_lies_between_windows() {
         ("{ tumbling: 1m }", true, false),
         ("{ hopping: 1m, every: 5m }", false, false),
     ] {
-        let mut text = format!(
+        let text = format!(
             "topic: t\nfrom: {{ topic: s }}\ntime: record\nwindow: {window}\n\
              aggregate: {{ n: increase(x) }}\n"
         );
-        if is_legacy {
-            text = planner::marked(&text);
-        }
+        let format = if is_legacy {
+            StateFormat::LEGACY
+        } else {
+            StateFormat::CURRENT
+        };
         let mut derived = topic(&format!("window: {window}\n{COLUMNS}")).derived;
-        derived.versions = Versions::first(text, 1).into();
+        derived.versions = Versions::first(format.apply_to(text), 1).into();
         let topic = Arc::new(ResultTopic::new(derived).unwrap());
         let panel = Panel::new(Arc::clone(&topic), &PanelOptions::default()).unwrap();
         let along = panel.columns[0]

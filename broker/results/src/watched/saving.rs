@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use streamgauge_engine::migrate::cache_key;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::reader::PartitionReader;
 use streamgauge_process::logging;
@@ -79,7 +80,7 @@ impl Watched {
         let skips_groups = versions.has_recomputed && versions.has_changed_keys;
         let groups = Vec::from_iter(self.topic.group_columns());
         let columns = Vec::from_iter(self.topic.columns.iter().map(|it| &it.name));
-        let (partitions, text) = (self.logs.len(), &versions.front().declaration);
+        let (partitions, text) = (self.logs.len(), cache_key(&versions.front().declaration));
         format!("{partitions} {skips_groups} {groups:?} {columns:?} {text}")
     }
 

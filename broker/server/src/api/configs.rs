@@ -8,7 +8,7 @@ use std::sync::Arc;
 use streamgauge_cluster::cluster::create_topics::check_job_cycles;
 use streamgauge_cluster::cluster::job_start::{latest_sources, with_latest};
 use streamgauge_cluster::cluster::job_versions::{
-    FORCE, added_partitions, text_as_bound, with_versions,
+    FORCE, added_partitions, job_as_bound, with_versions,
 };
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::topic_changes::check_config_change;
@@ -16,6 +16,7 @@ use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigMap, advice};
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_process::logging;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_security::{Operation, Resource};
@@ -215,7 +216,7 @@ pub(super) fn sources_from_latest(
 ) -> Vec<String> {
     let reset = reset.and_then(|text| text.trim_start_matches(FORCE).parse().ok());
     let controller = &context.broker.node.controller;
-    let bound = |text| controller.read(|image| text_as_bound(image, topic, text, reset.is_some()));
+    let bound = |text| controller.read(|image| job_as_bound(image, topic, text, reset.is_some()));
     declaration.map_or_else(Vec::new, |text| {
         latest_sources(&bound(text), reset.as_ref())
     })
@@ -240,14 +241,15 @@ async fn write<R: Send + 'static>(
                 .get(AGGREGATION)
                 .filter(|text| old.get(AGGREGATION) != Some(text))
             {
-                check_job_cycles(image, &changed.borrow(), text)?;
-                changed.borrow_mut().insert(topic.to_owned(), text.clone());
+                let job = StoredJob::new(text);
+                check_job_cycles(image, &changed.borrow(), &job)?;
+                changed.borrow_mut().insert(topic.to_owned(), job);
             }
             let record = image
                 .topic(topic)
                 .map(|topic| MetadataRecord::TopicConfigs {
                     topic_id: topic.topic_id,
-                    configs: new.clone(),
+                    configs: topic.configs.replaced_by(new.clone()),
                 });
             record.map_or(Ok(()), |record| {
                 with_versions(image, &placement, record, &mut 0).map(drop)
@@ -300,7 +302,7 @@ fn records(image: &Image, changes: &[ConfigChange]) -> Vec<MetadataRecord> {
                 .map(|topic| {
                     vec![MetadataRecord::TopicConfigs {
                         topic_id: topic.topic_id,
-                        configs: change.overrides.clone(),
+                        configs: topic.configs.replaced_by(change.overrides.clone()),
                     }]
                 })
                 .unwrap_or_default(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use streamgauge_cluster::cluster::job_versions::text_as_bound;
+use streamgauge_cluster::cluster::job_versions::job_as_bound;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
@@ -136,10 +136,10 @@ impl Context {
         };
         // The controller refuses a declaration with mistakes.
         let is_reset = name == AGGREGATION_RESET;
-        let text = node
+        let job = node
             .controller
-            .read(|image| text_as_bound(image, topic, text, is_reset));
-        if let Some(declared) = catalogue::declaration(&text) {
+            .read(|image| job_as_bound(image, topic, text, is_reset));
+        if let Some(declared) = catalogue::declaration(&job) {
             let side_topics = declared.late.iter().chain(&declared.dead_letter);
             let written: Vec<&str> = [topic]
                 .into_iter()
@@ -147,7 +147,7 @@ impl Context {
                 .collect();
             let mut read: Vec<&str> = declared.sources().map(|source| &*source.topic).collect();
             // The job runtime checks the topics that such a pattern matches later.
-            if unmatched_pattern(&text).is_some() {
+            if unmatched_pattern(&job).is_some() {
                 read.retain(|source| !declared.is_topic_pattern(source));
             }
             let mut checked = node.check_job(&self.rights, &read, &written);

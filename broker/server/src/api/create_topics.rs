@@ -221,7 +221,7 @@ mod tests {
             name: "new".to_owned(),
             topic_id: Uuid::nil(),
             partitions: Vec::new(),
-            configs: BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]),
+            configs: BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]).into(),
             founding_witnesses: Vec::new(),
             aggregation_producer_id: None,
             moved: BTreeMap::new(),

@@ -10,11 +10,10 @@ use std::collections::HashSet;
 use streamgauge_config::client_metrics::CLIENT_METRICS_DEFINITIONS;
 use streamgauge_config::group::{self, GROUP_DEFINITIONS};
 use streamgauge_config::{
-    AGGREGATION, BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap,
-    ConfigSource, Definition, TOPIC_DEFINITIONS, TopicDefinition, has_effect, inherited_value,
-    is_dynamic, is_job_setting,
+    BROKER_DEFINITIONS, BrokerConfig, BrokerLayers, ConfigImage, ConfigMap, ConfigSource,
+    Definition, TOPIC_DEFINITIONS, TopicDefinition, has_effect, inherited_value, is_dynamic,
+    is_job_setting,
 };
-use streamgauge_engine::check::as_written;
 use streamgauge_process::log_levels;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
@@ -188,13 +187,7 @@ impl Describer<'_> {
             .layers
             .said(topic.synonyms.iter().map(|synonym| synonym.name));
         let mut synonyms = Vec::new();
-        let text = overrides
-            .get(definition.name)
-            .map(|text| match definition.name {
-                // Tools compare the value with the one that they have set.
-                AGGREGATION => as_written(text),
-                _ => text.as_str(),
-            });
+        let text = overrides.get(definition.name).map(String::as_str);
         if let Some(text) = text {
             synonyms.push(synonym(definition.name, Some(text), ConfigSource::Topic));
         }

@@ -121,7 +121,7 @@ impl Wanted {
                         declared
                             .declarations
                             .iter()
-                            .map(|it| Definition::of(&it.1.text)),
+                            .map(|it| Definition::of(it.1.stored())),
                     ),
                     documents: Documents {
                         declarations: declared.declarations.into_iter().map(|it| it.1).collect(),

@@ -155,7 +155,7 @@ fn rounds_of_states<'a>(
     let after = topics.outputs.iter().filter_map(|it| outputs.get(it)).max();
     let after = after.copied().unwrap_or(FIRST_ROUND);
     let rounds = job.internal_topics.iter().map(|topic| {
-        let layout = job.declaration_of(topic).and_then(layout_of);
+        let layout = job.declaration_of(topic).as_ref().and_then(layout_of);
         let stages_left = |index| {
             layout
                 .as_ref()

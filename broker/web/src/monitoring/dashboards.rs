@@ -140,7 +140,7 @@ fn check(
     is_visible: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, Vec<Diagnostic>> {
     let source = |topic: &str| match jobs.iter().find(|job| job.topic == topic) {
-        Some(job) => SourceTopic::of(Some(&job.text)),
+        Some(job) => SourceTopic::Derived(job.stored()),
         None => broker.results.source(topic),
     };
     let review = Review::of(dashboard, file, |topic| {

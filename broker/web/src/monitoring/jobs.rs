@@ -9,7 +9,7 @@ use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_cluster::controller::job_producers;
 use streamgauge_engine::binding::pattern_warnings;
-use streamgauge_engine::check::{SourceTopic, source_warnings};
+use streamgauge_engine::check::source_warnings;
 use streamgauge_engine::expression::Expression;
 use streamgauge_engine::health::Warning;
 use streamgauge_engine::message::{Message, not_found_or};
@@ -227,10 +227,7 @@ fn declaration_warnings(broker: &Broker, topic: &str) -> Vec<Warning> {
         return Vec::new();
     };
     let config = |name: &str| Some(broker.node.topics.by_name(name)?.config());
-    let find = |source: &str| match config(source) {
-        None => SourceTopic::Missing,
-        Some(config) => SourceTopic::of(config.aggregation.as_deref()),
-    };
+    let find = |source: &str| broker.source_topic(source);
     let is_compacted =
         |source: &str| config(source).is_some_and(|config| config.cleanup_policy.compact);
     let own = declaration.warnings.iter().map(ToString::to_string);

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, json};
 
-use crate::query::declaration::planner;
 use crate::tests::cases::{Evaluation, Session, evaluations};
+use crate::tests::stored;
 use crate::validation::check::{SourceTopic, compile_over};
 
 #[test]
@@ -123,9 +123,12 @@ fn in_rule(text: &str, record: &str, is_legacy: bool) -> Option<String> {
     let mut rules =
         "topic: t\nfrom: { topic: s }\nrules: [{ alert: A, expr: records > 0 }]".to_owned();
     if is_legacy {
-        rules = planner::marked(&rules);
+        rules = stored::marked(&rules);
     }
-    let plan = compile_over("t", &rules, |_| SourceTopic::of(Some(&source))).unwrap();
+    let plan = compile_over("t", &stored::job(&rules), |_| {
+        SourceTopic::of(Some(&source))
+    })
+    .unwrap();
     let columns = &plan.rules.as_ref().unwrap().columns;
     let is_about_fields = |reason: &str| {
         ["has no column", "have no members", "is not a result column"]

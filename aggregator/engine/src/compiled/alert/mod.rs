@@ -39,6 +39,7 @@ mod visibility;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::Plan;
+use crate::query::declaration::StoredJob;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
 use crate::query::expression::{Expression, over_any_results};
 use crate::types::compilation::Compilation;
@@ -171,7 +172,7 @@ impl Rules {
     }
 
     /// The declarations of the jobs before the source on which its key and time depend, by topic.
-    pub fn upstream_declarations(&self) -> BTreeMap<String, String> {
+    pub fn upstream_declarations(&self) -> BTreeMap<String, StoredJob> {
         let view = self.source.series.as_ref();
         view.map(|view| view.upstream.clone()).unwrap_or_default()
     }

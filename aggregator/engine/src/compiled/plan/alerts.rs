@@ -118,7 +118,6 @@ impl Plan {
             dead_letter_topic: None,
             limits: declaration.limits,
             state_text: state_text(declaration),
-            is_legacy: false,
             has_legacy_planner: declaration.has_legacy_planner(),
             rules: Some(Arc::new(rules)),
         })

@@ -12,7 +12,6 @@ use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
 use crate::query::declaration::ResultKey;
-use crate::query::declaration::legacy::NEVER_MS;
 use crate::types::bounds::check_row;
 use crate::types::value::Value;
 use crate::windowing::accumulator::row::{Place, RowState};
@@ -67,12 +66,14 @@ impl Plan {
     pub fn idle_timeout_ms(&self) -> Option<i64> {
         // The job that makes the results says how far they are complete.
         let is_told = self.event_time.follows_clock() || self.rules.is_some();
-        (!is_told && self.idle_timeout_ms != NEVER_MS).then_some(self.idle_timeout_ms)
+        (!is_told && self.reports_by_clock()).then_some(self.idle_timeout_ms)
     }
 
-    /// False if windows wait for the watermark even while all source partitions are quiet.
+    /// False if the idle timeout never ends, so that windows wait for the watermark even while all
+    /// source partitions are quiet.
     pub fn reports_by_clock(&self) -> bool {
-        !self.is_legacy
+        const THOUSAND_YEARS_MS: i64 = 365_000 * 86_400_000;
+        self.idle_timeout_ms < THOUSAND_YEARS_MS || self.event_time.follows_clock()
     }
 
     /// True if closed windows are kept down to a floor, which combine sets. The floor then takes

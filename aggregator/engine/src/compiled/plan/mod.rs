@@ -145,7 +145,6 @@ pub struct Plan {
     pub(crate) functions: Vec<AggregateFunction>,
     arguments: Arguments,
     state_text: String,
-    is_legacy: bool,
     has_legacy_planner: bool,
 }
 
@@ -244,14 +243,8 @@ impl Plan {
             rules: None,
             latest: None,
             state_text: String::new(),
-            is_legacy: declaration.is_legacy(),
             has_legacy_planner: declaration.has_legacy_planner(),
         })
-    }
-
-    /// See [`Declaration::is_legacy`].
-    pub fn is_legacy(&self) -> bool {
-        self.is_legacy
     }
 
     /// See [`Declaration::has_legacy_planner`].

@@ -9,6 +9,7 @@ use super::{Aggregate, Aggregation, EventTime, GroupColumn, Plan, ResultColumn, 
 use crate::compiled::tree::Kind;
 use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{PathStep, Projection, text_at};
+use crate::query::declaration::StoredJob;
 use crate::query::declaration::{CHAIN_JOBS_MAX, Declaration, ResultKey, Text};
 use crate::query::expression::{AggregateCall, Expression, Scalar, value_of};
 use crate::query::logical::formula::AggregatedRows;
@@ -33,7 +34,7 @@ pub(crate) struct SeriesView {
     /// True if an earlier job has `allowed_lateness: auto`.
     pub(super) has_auto_upstream: bool,
     /// The declarations of the earlier jobs from which the series were derived, by topic.
-    pub upstream: BTreeMap<String, String>,
+    pub upstream: BTreeMap<String, StoredJob>,
 }
 
 /// How a job's progress differs from that of its rows, if it waits until windows are final, as OVER
@@ -66,7 +67,7 @@ impl Finality {
 struct Chain<'f> {
     find: FindJob<'f>,
     jobs_left: Cell<u32>,
-    declarations: RefCell<BTreeMap<String, String>>,
+    declarations: RefCell<BTreeMap<String, StoredJob>>,
     /// Set if some job reports windows before they are over.
     early: Cell<Option<Emission>>,
     /// True if an earlier job waits until windows are final.
@@ -306,7 +307,7 @@ impl Chain<'_> {
         let found = (self.find)(topic).filter(|(job, _)| job.topic == topic)?;
         self.jobs_left.set(self.jobs_left.get().checked_sub(1)?);
         let (job, plan) = Some(found).filter(|(_, plan)| !plan.writes_table())?;
-        (self.declarations.borrow_mut()).insert(topic.to_owned(), job.text.clone());
+        (self.declarations.borrow_mut()).insert(topic.to_owned(), job.stored());
         if plan.emission != Emission::OnClose {
             self.early.set(Some(plan.emission));
         }

@@ -7,7 +7,8 @@
 use super::{Aggregate, Aggregation, GroupColumn, Latest, Plan, ResultColumn, ResultSource};
 use crate::compiled::tree::hash_bytes;
 use crate::compiled::upserts::Upserts;
-use crate::query::declaration::{ResultKey, planner};
+use crate::parser::migrate;
+use crate::query::declaration::{ResultKey, StoredJob};
 use crate::types::canonical::{Canonical, canonical, numbered, record};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
@@ -33,9 +34,9 @@ impl Plan {
 
     /// The hashes of the declarations that the plan is made of, and of the positions in its state.
     /// `None` for rules and for the legacy chain.
-    pub fn layout_hash(&self, declarations: &[&str]) -> Option<(u64, u64)> {
+    pub fn layout_hash(&self, declarations: &[&StoredJob]) -> Option<(u64, u64)> {
         let tree = self.tree.as_ref().filter(|_| self.rules.is_none())?;
-        let texts = String::from_iter(declarations.iter().map(|it| planner::stored(it)));
+        let texts = String::from_iter(declarations.iter().map(|it| migrate::commented(it)));
         let input = format!("{texts}{}", self.latest.is_some());
         Some((
             hash_bytes(input.as_bytes()),

@@ -7,8 +7,7 @@ use super::{Plan, formats, pacing_line};
 use crate::compiled::tree::{Scan, Tree};
 use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
-use crate::query::declaration::legacy::NEVER_MS;
-use crate::query::declaration::planner::Semantics;
+use crate::query::declaration::NEVER_MS;
 use crate::query::logical::{Firing, LogicalPlan, Operator, Relation};
 use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
@@ -30,7 +29,7 @@ impl Plan {
         }
         let time_field = declaration.time_source().field;
         let optimized = logical
-            .optimized(time_field.as_ref(), Semantics::of(&declaration.text))
+            .optimized(time_field.as_ref(), declaration.state_format)
             .and_then(|logical| {
                 // An inlined expression may be too deep, or have a type that its column had not.
                 let rewritten = Plan::of_tree(declaration, &logical);

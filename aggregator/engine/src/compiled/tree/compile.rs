@@ -13,7 +13,7 @@ use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{FlowColumn, Naming, Origin, TimeField};
 use crate::formats::decode::{Projection, Schemas, path_text};
 use crate::formats::source::BadValues;
-use crate::query::declaration::planner::Semantics;
+use crate::query::declaration::StateFormat;
 use crate::query::declaration::{Declaration, Text, Window};
 use crate::query::expression::{CompileError, Expression};
 use crate::query::logical::{ColumnRef, LogicalPlan, NamedScalar, Operator, Relation, Scalar};
@@ -27,7 +27,7 @@ pub(super) struct Compiler<'c> {
     pub declaration: &'c Declaration,
     pub schemas: &'c Schemas,
     pub mistakes: Vec<Diagnostic>,
-    pub semantics: Semantics,
+    pub state_format: StateFormat,
     pub compilation: Compilation,
     pub tree: Tree,
 }
@@ -124,7 +124,7 @@ impl<'c> Compiler<'c> {
             schemas,
             mistakes: Vec::new(),
             compilation: Compilation::default(),
-            semantics: Semantics::of(&declaration.text),
+            state_format: declaration.state_format,
             tree: Tree {
                 inputs: Vec::new(),
                 logical: None,
@@ -144,9 +144,9 @@ impl<'c> Compiler<'c> {
                 join_windows: declaration.join_window().and_then(Window::assigner),
                 selection_lines: Vec::new(),
                 unnested: Vec::new(),
-                losers: match Semantics::of(&declaration.text) {
-                    Semantics::LEGACY => Losers::Ranked,
-                    Semantics::LEVEL_32 => Losers::DroppedIfFinal,
+                losers: match declaration.state_format {
+                    StateFormat::LEGACY => Losers::Ranked,
+                    StateFormat::LEVEL_32 => Losers::DroppedIfFinal,
                     _ => Losers::SetAside,
                 },
             },

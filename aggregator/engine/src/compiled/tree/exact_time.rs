@@ -16,7 +16,7 @@ impl Compiler<'_> {
     /// The column that has the times of a relation's rows. `None` if that is not known, or if its
     /// type has no further digits.
     pub(super) fn time_column(&self, relation: &Relation) -> Option<Wanted> {
-        self.semantics.has_exact_times().then_some(())?;
+        self.state_format.has_exact_times().then_some(())?;
         let named = self
             .time_fields(relation, 0)
             .into_iter()

@@ -193,7 +193,7 @@ impl Compiler<'_> {
     pub(super) fn check_versions(&mut self, relation: &Relation, join: &logical::Join) {
         let table = &relation.inputs[1];
         if join.bound != JoinBound::AsOfEventTime
-            || !self.semantics.has_exact_times()
+            || !self.state_format.has_exact_times()
             || table.scans().any(|it| it.time.is_some())
         {
             return;

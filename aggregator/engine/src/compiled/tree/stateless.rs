@@ -6,7 +6,6 @@ use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
 use super::{Calc, Elements, Kind, Lateness, OVERLAP_MAX, Output, Unnest, Unnested, Windows};
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::formats::decode::{PathStep, path_text};
-use crate::query::declaration::planner::Semantics;
 use crate::query::declaration::{Text, Window};
 use crate::query::expression::OUTER_VALUE;
 use crate::query::logical::{self, ColumnRef, Project, Relation, Scalar, WINDOW_COLUMNS, names_in};
@@ -98,7 +97,7 @@ impl Compiler<'_> {
                 .map(|it| (it.clone(), Output::Omitted));
             // Decorrelation passes the outer values of a subquery through its projections.
             let hides_outer =
-                Semantics::of(&self.declaration.text).binds_names() && !project.rest.is_empty();
+                self.declaration.state_format.binds_names() && !project.rest.is_empty();
             let members = project
                 .columns
                 .iter()

@@ -23,7 +23,7 @@ impl Compiler<'_> {
             .inputs
             .iter()
             .enumerate()
-            .filter(|_| self.semantics.binds_names())
+            .filter(|_| self.state_format.binds_names())
         {
             for (name, _) in input
                 .schema

@@ -29,7 +29,7 @@ impl Merger {
         &self.job
     }
 
-    /// Goes on under a plan that [can continue](crate::in_place::changed_text) the state. No
+    /// Goes on under a plan that [can continue](crate::in_place::changed_job) the state. No
     /// snapshot may be under way, and [`Merger::go_on`] is next. This changes the outputs, so a
     /// replay must call it at the same place, with the same `now_ms`.
     pub fn change_plan(&mut self, plan: Arc<Plan>, now_ms: i64) {

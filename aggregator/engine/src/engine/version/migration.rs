@@ -1,4 +1,4 @@
-//! Moves a job from an earlier [planner] to the current one, where its state allows that.
+//! Moves a job from an earlier state format to the current one, where its state allows that.
 //!
 //! The sources may have lost the records behind the state, so nothing is computed again. Either
 //! both plans have the same state, or a new version takes over at a cut that no result spans.
@@ -11,8 +11,8 @@ use crate::compiled::plan::{EventTime, Plan};
 use crate::compiled::tree::Scan;
 use crate::formats::decode::path_text;
 use crate::formats::format::Format;
-use crate::query::declaration::planner::Semantics;
-use crate::query::declaration::{ResultKey, Start, legacy, planner};
+use crate::query::declaration::StateFormat;
+use crate::query::declaration::{ResultKey, Start, StoredJob};
 use crate::types::diagnostic::shortened;
 use crate::validation::binding::{appended_table, has_patterns};
 use crate::validation::check::{SourceTopic, compile_skipping_rules, parse};
@@ -27,7 +27,7 @@ const MISREAD: &str = "its query was misread, and its results may be wrong";
 /// How a version gets to the current planner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Migration {
-    /// The version goes on with its state, and only loses its mark.
+    /// The version goes on with its state, and only gets the current format.
     InPlace,
     /// A new version takes over at a cut. It reads the job's tables again, so the caller must check
     /// that these have lost no records.
@@ -38,54 +38,54 @@ pub enum Migration {
 
 impl Migration {
     /// Names the expressions of a declaration that its planner misreads, if that is the obstacle.
-    pub fn misread_expressions(self, declaration: &str) -> Vec<String> {
+    pub fn misread_expressions(self, declaration: &StoredJob) -> Vec<String> {
         let job = (self == Migration::Impossible(MISREAD)).then(|| parse(declaration).ok());
         let all = job.flatten().into_iter().flat_map(|job| job.misread);
         all.map(|it| format!("`{}` in line {}", shortened(&it.text), it.line))
             .collect()
     }
 
-    /// `None` if there is nothing to move: the version has the current planner, cannot run, or is
-    /// of the first release, whose semantics stay. `find` looks up its sources.
+    /// `None` if there is nothing to move: the version has the current planner, or cannot run.
+    /// `find` looks up its sources.
     pub fn of(
         topic: &str,
         version: &Version,
         find: &impl Fn(&str) -> SourceTopic,
     ) -> Option<Migration> {
         let text = &version.declaration;
-        let signature = |semantics: Semantics| {
+        let signature = |state_format: StateFormat| {
             Some(
-                compile_skipping_rules(topic, &semantics.apply_to(text), find)
+                compile_skipping_rules(topic, &state_format.apply_to(text), find)
                     .ok()?
                     .signature(),
             )
         };
-        if let own @ (Semantics::LEVEL_32 | Semantics::BOUND_NAMES) = Semantics::of(text) {
+        if let own @ (StateFormat::LEVEL_32 | StateFormat::BOUND_NAMES) = text.state_format {
             let own = Some(signature(own)?);
-            if own == signature(Semantics::CURRENT) {
+            if own == signature(StateFormat::CURRENT) {
                 return Some(Migration::InPlace);
             }
             // A job that only lacks exact times stays as it is, and warns if its records need them.
-            return (own != signature(Semantics::BOUND_NAMES))
+            return (own != signature(StateFormat::BOUND_NAMES))
                 .then_some(Migration::Impossible(MISREAD));
         }
-        if !planner::is_legacy(text) || legacy::is_marked(text) {
+        if !text.state_format.is_legacy() {
             return None;
         }
-        let compile = |text: &str| compile_skipping_rules(topic, text, find).ok();
+        let compile = |job: &StoredJob| compile_skipping_rules(topic, job, find).ok();
         let old = compile(text)?;
         // This reason comes first, since it is a warning about the results.
         if old.has_corrected_keys() {
             return Some(Migration::Impossible(CORRECTED_KEY));
         }
-        let unmarked = planner::unmarked(text);
+        let unmarked = StateFormat::CURRENT.apply_to(text);
         let new = compile(&unmarked);
         let has_its_sources =
             |new: &Plan| new.rules.is_some() || appended_table(new, &unmarked, find).is_none();
         let Some(new) = new.filter(has_its_sources) else {
             return Some(Migration::Impossible("the query is now read otherwise"));
         };
-        if signature(Semantics::LEVEL_32) != signature(Semantics::BOUND_NAMES) {
+        if signature(StateFormat::LEVEL_32) != signature(StateFormat::BOUND_NAMES) {
             return Some(Migration::Impossible(MISREAD));
         }
         if old.omitted_bounds != new.omitted_bounds {
@@ -173,11 +173,14 @@ fn obstacle(version: &Version, plan: &Plan) -> Option<&'static str> {
 impl Versions {
     /// Moves the only version, and returns the job's new declaration. A cutover takes a block of
     /// producer ids from `producer_id` on.
-    pub fn migrate(&mut self, migration: Migration, producer_id: i64) -> Option<String> {
+    pub fn migrate(&mut self, migration: Migration, producer_id: i64) -> Option<StoredJob> {
         let [only] = &self.list[..] else {
             return None;
         };
-        let (text, partitions) = (planner::unmarked(&only.declaration), only.partitions);
+        let (text, partitions) = (
+            StateFormat::CURRENT.apply_to(&only.declaration),
+            only.partitions,
+        );
         match migration {
             Migration::InPlace => self.amend(text.clone()),
             Migration::Cutover => {
@@ -193,6 +196,7 @@ impl Versions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::stored;
     use crate::validation::check::parts_for_new_version;
 
     const WINDOW: &str = "window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
@@ -207,16 +211,16 @@ mod tests {
         let source = declared(WINDOW).replace("topic: s", "topic: r");
         let source = source.replace("topic: t\n", "topic: results\n");
         let find = |topic: &str| SourceTopic::of((topic == "results").then_some(&source));
-        let version = Version::new(text.to_owned(), 1, None, Begin::Declared);
+        let version = Version::new(stored::job(text), 1, None, Begin::Declared);
         Migration::of("t", &version, &find)
     }
 
     #[test]
     fn a_job_of_level_32_moves_in_place_unless_it_was_misread() {
         let text = |key| {
-            planner::for_level(
+            stored::with_format(
                 &format!("topic: t\nsql: SELECT y AS x FROM r ORDER BY {key} LIMIT 1"),
-                32,
+                StateFormat::LEVEL_32,
             )
         };
         assert_eq!(migration(&text("r.y")), Some(Migration::InPlace));
@@ -224,12 +228,14 @@ mod tests {
             "SELECT 1 AS k, sum(x) AS n FROM r GROUP BY 1",
             "SELECT (x + 1) AS k, count(*) AS n FROM r GROUP BY (x + 1) ORDER BY n LIMIT 2",
         ] {
-            let text = planner::for_level(&format!("topic: t\nsql: {sql}"), 32);
+            let text = stored::with_format(&format!("topic: t\nsql: {sql}"), StateFormat::LEVEL_32);
             assert_eq!(migration(&text), Some(Migration::InPlace), "{sql}");
         }
-        for text in [text("r.x"), planner::marked(&text("r.x"))] {
+        for text in [text("r.x"), stored::marked(&text("r.x"))] {
             assert_eq!(
-                migration(&text).unwrap().misread_expressions(&text),
+                migration(&text)
+                    .unwrap()
+                    .misread_expressions(&stored::job(&text)),
                 ["`r.x` in line 2"]
             );
         }
@@ -286,21 +292,22 @@ mod tests {
             (declared("aggregate: { n: increase(x) }"), None),
             (declared("distinct: { by: [k] }\nselect: [k]"), None),
         ] {
-            let marked = planner::marked(&text);
+            let marked = stored::marked(&text);
             match (migration(&marked), expected) {
                 (Some(Migration::Impossible(_)), None) => {}
                 (found, Some(_)) => assert_eq!(found, expected, "{text}"),
                 (found, None) => panic!("{found:?} for {text}"),
             }
             // Nothing else may take the state of one planner for the other's.
-            let parts = parts_for_new_version("t", &marked, &text, 1);
+            let parts = parts_for_new_version("t", &stored::job(&marked), &stored::job(&text), 1);
             assert_eq!(parts.is_empty(), expected == in_place, "{text}");
             assert_eq!(migration(&text), None);
         }
         let of_connect = declared(WINDOW).replace("topic: s", "topic: s, format: connect_json");
-        let stays = migration(&planner::marked(&of_connect));
+        let stays = migration(&stored::marked(&of_connect));
         assert!(matches!(stays, Some(Migration::Impossible(_))), "{stays:?}");
-        assert_eq!(migration(&legacy::marked(&declared(WINDOW))), None);
+        let first = crate::migrate::of_first_release(&declared(WINDOW));
+        assert_eq!(migration(&stored::marked(&first.text)), in_place);
     }
 
     #[test]
@@ -324,7 +331,7 @@ mod tests {
             )),
             typed(&format!("MAX(t) AS x {BY_MINUTE}")),
         ] {
-            let moved = migration(&planner::marked(&text));
+            let moved = migration(&stored::marked(&text));
             assert_eq!(moved, Some(Migration::InPlace), "{text}");
         }
     }
@@ -340,7 +347,7 @@ mod tests {
 
     #[test]
     fn a_job_warns_if_a_value_in_its_keys_has_been_corrected() {
-        let of = |text: &str| migration(&planner::marked(text));
+        let of = |text: &str| migration(&stored::marked(text));
         let warns = Some(Migration::Impossible(CORRECTED_KEY));
         for key in [
             "CAST(d AS STRING)",
@@ -368,12 +375,12 @@ mod tests {
     #[test]
     fn a_key_that_the_planners_encode_differently_moves_at_a_cut() {
         let text = typed(&format!("COUNT(DISTINCT a) AS n {BY_MINUTE}"));
-        assert_eq!(migration(&planner::marked(&text)), Some(Migration::Cutover));
+        assert_eq!(migration(&stored::marked(&text)), Some(Migration::Cutover));
     }
 
     #[test]
     fn state_of_a_field_that_was_taken_for_its_table_is_not_kept() {
-        let of = |sql: &str| migration(&planner::marked(&format!("topic: t\nsql: {sql}")));
+        let of = |sql: &str| migration(&stored::marked(&format!("topic: t\nsql: {sql}")));
         assert_eq!(of("SELECT *, s.s.x AS h FROM s"), Some(Migration::Cutover));
         assert_eq!(of("SELECT s.s.x AS h FROM s"), Some(Migration::InPlace));
     }

@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::Upserts;
-use crate::query::declaration::planner::{self, as_stored};
+use crate::query::declaration::StoredJob;
 use crate::types::timestamp::timestamp_text;
 use crate::validation::parallelism::{shares_partitions, with_layout_of};
 
@@ -75,8 +75,7 @@ pub struct Versions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     pub number: u32,
-    #[serde(with = "as_stored")]
-    pub declaration: String,
+    pub declaration: StoredJob,
     /// The number of partitions of the derived topic to which the version writes.
     pub partitions: i32,
     /// The first of its producer ids. The first version has those of the topic.
@@ -157,7 +156,7 @@ pub enum Duty {
     /// Run behind the earlier versions, and report when they are reached.
     CatchUp,
     /// Stand still, and name the cut to this declaration.
-    NameCut(#[serde(with = "as_stored")] String),
+    NameCut(StoredJob),
     /// Run, and report when the next version's first result is due.
     Pass,
     /// Run, and report when all windows are closed.
@@ -217,14 +216,14 @@ pub enum Step {
 
 impl Version {
     pub fn new(
-        declaration: String,
+        declaration: impl Into<StoredJob>,
         partitions: i32,
         producer_id: Option<i64>,
         begin: Begin,
     ) -> Version {
         Version {
             number: 1,
-            declaration,
+            declaration: declaration.into(),
             partitions,
             producer_id,
             epoch: 0,
@@ -301,7 +300,7 @@ impl Version {
 
 impl Versions {
     /// The versions of a job that has never had another one.
-    pub fn first(declaration: String, partitions: i32) -> Versions {
+    pub fn first(declaration: impl Into<StoredJob>, partitions: i32) -> Versions {
         Versions::of(Version::new(declaration, partitions, None, Begin::Declared))
     }
 
@@ -347,15 +346,22 @@ impl Versions {
         front.unwrap_or(&self.list[0])
     }
 
+    /// Has the declarations serialized as records from now on.
+    pub fn store_as_records(&mut self) {
+        for version in &mut self.list {
+            version.declaration.is_record = true;
+        }
+    }
+
     /// Gives the newest version a declaration under which its state means the same.
-    pub fn amend(&mut self, declaration: String) {
+    pub fn amend(&mut self, declaration: StoredJob) {
         if let Some(newest) = self.list.last_mut() {
             newest.declaration = declaration;
         }
     }
 
     /// Gives the newest version a declaration for which it [converts](crate::in_place) its state.
-    pub fn change_in_place(&mut self, declaration: String) {
+    pub fn change_in_place(&mut self, declaration: StoredJob) {
         if let Some(newest) = self.list.last_mut() {
             newest.declaration = declaration;
             newest.epoch += 1;
@@ -411,10 +417,10 @@ impl Versions {
         let until = timestamp_text(version.times().end);
         let is_moved = |old: &Version| {
             old.number + 1 == number
-                && planner::is_legacy(&old.declaration)
+                && old.declaration.state_format.is_legacy()
                 && with_layout_of(
                     &version.declaration,
-                    &planner::like(&old.declaration, &version.declaration),
+                    &version.declaration.state_format.apply_to(&old.declaration),
                 ) == version.declaration
         };
         let cause = match self.list.iter().any(is_moved) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{File, Mapping, Query, Reader, documents, rules};
 use crate::formats::source::Source;
 use crate::parser::sql::AdHocStatement;
+use crate::query::declaration::StoredJob;
 use crate::query::declaration::wording::{Form, Wording};
 use crate::query::declaration::{Text, Within};
 
@@ -27,8 +28,9 @@ impl AdHocJob {
     }
 
     /// Only the bindings of `text` are read. Errors in the settings are at line 0.
-    pub fn read(&self, text: String) -> File {
+    pub fn read(&self, job: &StoredJob) -> File {
         let (mut reader, nowhere) = (Reader::new(self.file), Text::default());
+        reader.bindings = job.bindings.clone();
         let no_fields = Mapping {
             place: &nowhere,
             path: String::new(),
@@ -47,7 +49,7 @@ impl AdHocJob {
             topic: Some(self.topic.clone()),
             description: None,
             partitions: None,
-            text,
+            text: job.text.to_string(),
         };
         let wording = Wording {
             form: if self.statement.is_script {

@@ -3,10 +3,8 @@
 use std::ops::RangeInclusive;
 
 use super::{Kind, Meaning, Reader, dashboard, documents, plain_topic, prometheus, typing};
-use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::planner::{self, Semantics};
 use crate::query::declaration::{
-    DECLARATION_BYTES_MAX, Dashboard, Declaration, PlainTopic, Text, legacy,
+    DECLARATION_BYTES_MAX, Dashboard, Declaration, PlainTopic, StateFormat, StoredJob, Text,
 };
 use crate::types::diagnostic::Diagnostic;
 
@@ -27,19 +25,21 @@ pub(crate) struct Draft {
 impl File {
     /// Plain topics are accepted only with `topics`, which receives them.
     pub fn read(
-        written: &str,
+        job: &StoredJob,
         file: &str,
         mut topics: Option<&mut Vec<PlainTopic>>,
     ) -> Result<File, Vec<Diagnostic>> {
+        #[cfg(test)]
+        assert!(!job.text.contains("# streamgauge: bindings"), "GUARD");
         let mut reader = Reader::new(file);
-        let text = written.strip_prefix('\u{feff}').unwrap_or(written);
+        let text = job.text.strip_prefix('\u{feff}').unwrap_or(&job.text);
         if prometheus::resembles_rule_file(text)
             && (text.len() > DECLARATION_BYTES_MAX || documents(text).is_err())
         {
             reader.refuse_rule_file(&Text::at_top());
             return Err(reader.mistakes);
         }
-        if planner::unmarked(text).len() > DECLARATION_BYTES_MAX {
+        if text.len() > DECLARATION_BYTES_MAX {
             reader.mistake(
                 &Text::default(),
                 "",
@@ -123,14 +123,9 @@ impl File {
                 topics.extend(reader.plain_topic(&document.root));
                 continue;
             }
-            // After a last `---`, the comment with the bindings is outside of the document.
-            let own_text = match Bindings::of(text) {
-                bindings if bindings == Bindings::default() => own_text,
-                bindings => bindings.apply_to(&own_text),
-            };
-            reader.is_legacy = legacy::is_marked(&own_text);
-            reader.meaning = Meaning::new(Semantics::of(&own_text));
-            if reader.meaning.semantics > Semantics::CURRENT {
+            reader.bindings = job.bindings.clone();
+            reader.meaning = Meaning::new(job.state_format);
+            if reader.meaning.state_format > StateFormat::CURRENT {
                 let reason =
                     "is stored for the planner of a later release; help: upgrade this broker";
                 reader.mistake(&document.root.place, "", reason, None);

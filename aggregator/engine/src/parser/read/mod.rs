@@ -88,7 +88,7 @@ struct Reader<'f> {
     warnings: Vec<Diagnostic>,
     /// The lines of a statement, and advice for any error in them.
     advice_on_sql: Vec<(std::ops::RangeInclusive<usize>, String)>,
-    is_legacy: bool,
+    bindings: Bindings,
     meaning: Meaning,
     regex_budget: Compilation,
     additions: Additions,
@@ -295,7 +295,8 @@ impl Reader<'_> {
             notify: Vec::new(),
             blind_alert: true,
             configs,
-            bindings: Bindings::of(&text),
+            bindings: self.bindings.clone(),
+            state_format: self.meaning.state_format,
             text,
             file: self.file.to_string(),
             warnings: Vec::new(),
@@ -393,7 +394,8 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
             .chain(aggregate.iter().map(|column| ("aggregate", column)))
         {
             let path = format!("{field}.{}", column.name);
-            let is_free = self.is_legacy && column.name == "revision";
+            // The first release allowed this name.
+            let is_free = self.meaning.state_format.is_legacy() && column.name == "revision";
             if RESULT_COLUMNS.contains(&column.name.as_str()) && !is_free {
                 self.mistake(
                     &column.expression,

@@ -162,11 +162,7 @@ impl Reader<'_> {
             return (ResultKey::default(), columns.unwrap_or_default());
         }
         let keys = [("window", ResultKey::Window), ("group", ResultKey::Group)];
-        let default = match self.is_legacy {
-            true => ResultKey::Group,
-            false => ResultKey::Window,
-        };
-        let key = self.choice(mapping, "key", &keys).unwrap_or(default);
+        let key = self.choice(mapping, "key", &keys).unwrap_or_default();
         (key, Vec::new())
     }
 

@@ -7,7 +7,6 @@ use super::{FIELDS, Kind, Mapping, Node, Reader};
 
 use crate::formats::format::Format;
 use crate::formats::source::BadValues;
-use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::rule::{Anomaly, Direction, NoData, RULES_MAX, Rule};
 use crate::query::declaration::{Declaration, ResultKey, Text, Time, is_column_name};
 use crate::windowing::emission::Emission;
@@ -154,7 +153,8 @@ impl Reader<'_> {
             notify,
             blind_alert: blind_alert.unwrap_or(true),
             configs,
-            bindings: Bindings::of(&head.text),
+            bindings: self.bindings.clone(),
+            state_format: self.meaning.state_format,
             text: head.text,
             file: self.file.to_string(),
             warnings: Vec::new(),

@@ -2,7 +2,6 @@
 
 use super::{Kind, Mapping, Node, Reader};
 use crate::query::declaration::TIMES;
-use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::declaration::{Clock, Join, JoinTime, Text, Time};
 use crate::query::event_time::EventTime;
 use crate::types::diagnostic::did_you_mean;
@@ -15,10 +14,7 @@ const OF_WATERMARK: [&str; 3] = ["max_out_of_orderness", "idle_timeout", "max_ah
 impl Reader<'_> {
     /// `read_by_sql` is the field by which the windows of an SQL statement go.
     pub(super) fn time(&mut self, node: &Node, read_by_sql: Option<&Text>) -> Option<Time> {
-        let mut defaults = Time::default();
-        if self.is_legacy {
-            (defaults.idle_timeout_ms, defaults.max_ahead_ms) = (NEVER_MS, NEVER_MS);
-        }
+        let defaults = Time::default();
         if let Kind::Scalar = node.kind {
             return Some(Time {
                 clock: self.clock(&node.place),

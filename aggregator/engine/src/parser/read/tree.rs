@@ -306,7 +306,7 @@ impl Reader<'_> {
             plan.root.bind(&bindings)?;
             plan.root.settle()?;
             let is_newer = |mode| matches!(mode, ChangelogMode::Maxwell | ChangelogMode::Canal);
-            if self.meaning.semantics.is_legacy()
+            if self.meaning.state_format.is_legacy()
                 && plan.root.scans().any(|it| is_newer(it.changelog))
             {
                 let reason = not_in_legacy_state("an event of Maxwell or Canal");
@@ -315,7 +315,7 @@ impl Reader<'_> {
             let revises =
                 |it: &&Relation| matches!(&it.operator, Operator::Over(it) if it.firing.is_some());
             let revising = plan.root.all().into_iter().find(revises);
-            if let Some(over) = revising.filter(|_| self.meaning.semantics.is_legacy()) {
+            if let Some(over) = revising.filter(|_| self.meaning.state_format.is_legacy()) {
                 let reason = not_in_legacy_state("OVER in another order than time");
                 return Err(PlanError::new(&over.place, reason, NEW_JOB));
             }
@@ -366,7 +366,7 @@ impl Reader<'_> {
         if !is_aggregation {
             let reason = "needs a job that ends with a windowed aggregation";
             self.refuse_fields(mapping, &["empty"], reason);
-        } else if root.inputs[0].updates() && self.meaning.semantics.is_legacy() {
+        } else if root.inputs[0].updates() && self.meaning.state_format.is_legacy() {
             let reason = not_in_legacy_state("a zero over revised rows");
             self.refuse_fields(mapping, &["empty"], &reason);
         }

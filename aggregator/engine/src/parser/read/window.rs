@@ -97,9 +97,6 @@ impl Reader<'_> {
 
     /// Reads a length such as 5m, 1d or 1mo, which must be greater than 0.
     fn length(&mut self, mapping: &Mapping<'_>, field: &str) -> Option<Length> {
-        if self.is_legacy {
-            return self.positive_duration(mapping, field).map(Length::Time);
-        }
         let text = self.text(mapping, field, true)?;
         let is_digit = |letter: char| letter.is_ascii_digit();
         let usual = self.usual_duration(&text, &mapping.path(field));

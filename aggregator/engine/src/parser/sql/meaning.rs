@@ -3,24 +3,24 @@
 use std::cell::RefCell;
 
 use super::syntax::Expr;
+use crate::query::declaration::StateFormat;
 use crate::query::declaration::Text;
-use crate::query::declaration::planner::Semantics;
 
 /// The most corrections that are remembered.
 const MISREAD_MAX: usize = 8;
 
-/// The semantics under which one script is read.
+/// The state format for which one script is read.
 #[derive(Debug, Default)]
 pub(crate) struct Meaning {
-    pub semantics: Semantics,
-    /// The expressions that the current semantics would read in another way.
+    pub state_format: StateFormat,
+    /// The expressions that the current format would read in another way.
     misread: RefCell<Vec<Text>>,
 }
 
 impl Meaning {
-    pub fn new(semantics: Semantics) -> Meaning {
+    pub fn new(state_format: StateFormat) -> Meaning {
         Meaning {
-            semantics,
+            state_format,
             ..Meaning::default()
         }
     }
@@ -29,13 +29,13 @@ impl Meaning {
     /// must go on doing so, because its state depends on it.
     pub fn corrects(&self, expr: &Expr) -> bool {
         let mut misread = self.misread.borrow_mut();
-        if !self.semantics.binds_names() && misread.len() < MISREAD_MAX {
+        if !self.state_format.binds_names() && misread.len() < MISREAD_MAX {
             let text = expr.text();
             if misread.iter().all(|it| it.text != text.text) {
                 misread.push(text);
             }
         }
-        self.semantics.binds_names()
+        self.state_format.binds_names()
     }
 
     pub fn take_misread(&self) -> Vec<Text> {

@@ -18,8 +18,8 @@ mod meaning;
 mod refusal;
 mod syntax;
 
+use crate::query::declaration::StateFormat;
 use crate::query::declaration::Text;
-use crate::query::declaration::planner::Semantics;
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
 pub use adhoc::{Environment, ScanBounds};
 pub use binder::Samples;
@@ -38,7 +38,7 @@ pub(super) use syntax::{
 
 /// `topic` is that of the declaration. It chooses among the targets of a script.
 pub(super) fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result<Read, Refusal> {
-    let text = SqlText::of_job(sql, meaning.semantics)?;
+    let text = SqlText::of_job(sql, meaning.state_format)?;
     let mut script = text.parse()?;
     bind(&mut script, meaning, None);
     Lowering::new(&text, &script, meaning).script(&script, topic)
@@ -47,8 +47,8 @@ pub(super) fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result
 /// The topics that a script inserts into, each once.
 pub(super) fn targets(sql: &Text) -> Result<Vec<String>, Refusal> {
     // A stored script of the legacy planner may set a zone that is none.
-    let text = SqlText::of_job(sql, Semantics::CURRENT)
-        .or_else(|_| SqlText::of_job(sql, Semantics::LEGACY));
+    let text = SqlText::of_job(sql, StateFormat::CURRENT)
+        .or_else(|_| SqlText::of_job(sql, StateFormat::LEGACY));
     text?.parse()?.targets()
 }
 

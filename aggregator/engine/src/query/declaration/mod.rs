@@ -17,16 +17,15 @@
 //! The structs here define the format. The JSON Schema for editors is generated from them,
 //! including the doc comments.
 
-pub mod bindings;
+pub(crate) mod bindings;
 pub(crate) mod dashboard;
 mod expressions;
 mod join;
-pub mod legacy;
 pub(crate) mod path;
 mod pattern;
 mod plain_topic;
-pub mod planner;
 pub(crate) mod rule;
+mod stored;
 pub(crate) mod text;
 pub(crate) mod window;
 pub(crate) mod wording;
@@ -60,6 +59,7 @@ pub use crate::formats::format::{
 };
 pub use crate::formats::source::{BadValues, Source, Start};
 pub use crate::types::timestamp::Unit;
+pub use stored::{StateFormat, StoredJob};
 pub use text::Text;
 pub(crate) use window::DeclaredLateness;
 pub use window::{Window, WindowKind};
@@ -69,6 +69,9 @@ pub const DECLARATION_BYTES_MAX: usize = 256 * 1024;
 /// The longest declaration of one job, in bytes. It is a topic config, and so a string of Kafka's
 /// protocol.
 pub const JOB_BYTES_MAX: usize = i16::MAX as usize;
+
+/// Stands for a duration that never ends.
+pub(crate) const NEVER_MS: i64 = i64::MAX;
 /// The default of `time.idle_timeout`, in milliseconds.
 pub const IDLE_TIMEOUT_MS: i64 = 10_000;
 /// The default of `time.max_ahead`, in milliseconds.
@@ -240,15 +243,16 @@ pub struct Declaration {
     /// The lines and columns that `text` puts before SQL that was written without YAML.
     #[schemars(skip)]
     pub(crate) margin: Option<(usize, usize)>,
-    /// The bindings in the trailing comment of the text.
     #[schemars(skip)]
     pub(crate) bindings: bindings::Bindings,
+    #[schemars(skip)]
+    pub(crate) state_format: StateFormat,
 }
 
 /// A query that has been lowered already.
 pub(crate) trait Redeclare: Debug + Send + Sync + RefUnwindSafe {
-    /// The query's declaration with this text, of which only the [`bindings`] are read.
-    fn declare(self: Arc<Self>, text: String) -> Result<Declaration, Vec<Diagnostic>>;
+    /// The query's declaration with the [`bindings`] of this job.
+    fn declare(self: Arc<Self>, job: &StoredJob) -> Result<Declaration, Vec<Diagnostic>>;
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
@@ -418,15 +422,19 @@ impl Declaration {
         self.window.as_ref().filter(|_| has_any)
     }
 
-    /// True if the job has [`legacy`] semantics.
-    pub fn is_legacy(&self) -> bool {
-        legacy::is_marked(&self.text)
+    /// The job that this was parsed from.
+    pub fn stored(&self) -> StoredJob {
+        StoredJob {
+            bindings: self.bindings.clone(),
+            state_format: self.state_format,
+            ..StoredJob::new(&self.text)
+        }
     }
 
     /// True if the job's state is that of a release before metadata.version 32. It then keeps that
     /// release's plan, encodings and results.
     pub fn has_legacy_planner(&self) -> bool {
-        planner::is_legacy(&self.text)
+        self.state_format.is_legacy()
     }
 
     /// An error of the [`Scalar`](super::expression::Scalar) at `place`.

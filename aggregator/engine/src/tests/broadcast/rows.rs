@@ -9,7 +9,7 @@ use super::{BY_KEY, HEAD, Pair, Rig, Step, fold, run, sql, step, versions};
 use crate::compiled::tree::JOINED_EVENT;
 use crate::types::value::Value;
 use crate::validation::check::compile;
-use crate::validation::in_place::changed_text;
+use crate::validation::in_place::changed_job;
 use crate::windowing::accumulator::Position;
 
 const JOINED: &str = "from: { topic: e }\njoin: [{ table: t, on: e.k = t.key }]\n";
@@ -173,7 +173,13 @@ fn only_the_rows_that_a_filter_keeps_reach_the_internal_topic() {
 fn joined_events_that_wait_for_the_watermark_survive_a_change_in_place() {
     let old = format!("{BY_KEY}forget_after: 1h");
     let new = BY_KEY.replace("c: count(*)", "later: count(e.ts), c: count(*)");
-    let text = changed_text("out", &format!("{HEAD}{old}"), &format!("{HEAD}{new}"), 1).unwrap();
+    let text = changed_job(
+        "out",
+        &format!("{HEAD}{old}").into(),
+        &format!("{HEAD}{new}"),
+        1,
+    )
+    .unwrap();
     let mut pair = Pair::of([true, false].map(|broadcasts| Rig::new(&old, broadcasts, 2)));
     pair.send(600);
     for rig in &mut pair.rigs {

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::session::{NOON_MS, Session, bytes, evaluate, sent, with_statement};
 use super::{files_below, parse};
-use crate::query::declaration::Declaration;
+use crate::tests::stored;
 use crate::tests::trees::Sent;
 
 /// A job, and the records that a case sends to it.
@@ -109,7 +109,7 @@ fn all_queries(filter: &str) -> Vec<Query> {
 impl Query {
     /// The job with these values, one a line, in each of its topics.
     fn with_values(&self, values: &str) -> Query {
-        let jobs = Declaration::parse_all(&self.declaration, "t.yaml").unwrap();
+        let jobs = stored::parse_all(&self.declaration, "t.yaml").unwrap();
         let mut topics = Vec::from_iter(jobs[0].sources().map(|source| &source.topic));
         topics.dedup();
         let records = topics.into_iter().flat_map(|topic| {

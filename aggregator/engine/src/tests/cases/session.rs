@@ -16,6 +16,7 @@ use crate::formats::decode::{Projection, RecordInput, Row};
 use crate::query::declaration::Declaration;
 use crate::query::expression::{compile, compile_aggregate};
 use crate::tests::flows::Rig;
+use crate::tests::stored;
 use crate::tests::trees::{Sent, final_rows};
 use crate::tools::explain::explain;
 use crate::tools::trial::Trial;
@@ -175,7 +176,7 @@ impl Session {
 
     fn stored(&self, declaration: String) -> String {
         match self.has_legacy_planner {
-            true => crate::query::declaration::planner::marked(&declaration),
+            true => stored::marked(&declaration),
             false => declaration,
         }
     }
@@ -190,8 +191,9 @@ impl Session {
 
     fn apply_rules(&mut self, fields: &str) -> Result<String, String> {
         let rules = format!("topic: a\nfrom: {{ topic: t }}\n{fields}\n");
-        let find = |_: &str| SourceTopic::of(Some(&self.declaration));
-        let plan = compile_over("a", &rules, find).map_err(|failure| failure.to_string())?;
+        let find = |_: &str| SourceTopic::Derived(stored::job(&self.declaration));
+        let plan =
+            compile_over("a", stored::job(&rules), find).map_err(|failure| failure.to_string())?;
         match self.rig().plan.rules {
             Some(_) => self.rig().change_rules(plan),
             None => self.rig = Some(Rig::of(plan)),
@@ -210,7 +212,7 @@ impl Session {
     }
 
     fn parsed(&self) -> Declaration {
-        Declaration::parse_all(&self.declaration, "t.yaml")
+        stored::parse_all(&self.declaration, "t.yaml")
             .unwrap()
             .remove(0)
     }
@@ -337,7 +339,7 @@ pub(super) fn with_statement(argument: &str) -> String {
 }
 
 fn plan(declaration: &str) -> Result<Plan, String> {
-    let declarations = Declaration::parse_all(declaration, "t.yaml").map_err(in_lines)?;
+    let declarations = stored::parse_all(declaration, "t.yaml").map_err(in_lines)?;
     Plan::compile(&declarations[0]).map_err(in_lines)
 }
 

@@ -6,7 +6,8 @@ use proptest::sample::select;
 
 use super::{NOTHING, Rig, plain};
 use crate::compiled::flow::source_id;
-use crate::query::declaration::planner::marked;
+use crate::tests::stored;
+use crate::tests::stored::marked;
 
 const KEYS: &[&str] = &["1", "1.0", "'1'", "'a'", "'a'", "2.5", "null", "[]", "1e45"];
 const SINKS: &[&str] = &[
@@ -133,7 +134,7 @@ fn a_table_is_read_before_its_stream_whatever_makes_its_rows() {
              LEFT JOIN x FOR SYSTEM_TIME AS OF PROCTIME() ON c.host = x.host\n"
         );
         for text in [marked(&text), text] {
-            let plan = crate::validation::check::compile("t", &text).unwrap();
+            let plan = crate::validation::check::compile("t", stored::job(&text)).unwrap();
             let mut rig = Rig::with_partitions(plan, 2);
             let mut unread = Vec::from_iter(rig.offsets.keys().copied());
             while let Some(source) = rig.combiner.pick(&unread) {

@@ -23,6 +23,7 @@ use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::tests::on_disk::OnDisk;
+use crate::tests::stored;
 use crate::validation::check::compile;
 
 /// Results come in small portions.
@@ -49,7 +50,7 @@ pub(super) struct Rig {
 
 impl Rig {
     fn new(declaration: &str) -> Rig {
-        let plan = compile("t", &format!("topic: t\n{declaration}"));
+        let plan = compile("t", stored::job(&format!("topic: t\n{declaration}")));
         Rig::of(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")))
     }
 

@@ -12,8 +12,9 @@ use crate::compiled::flow::source_id;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
-use crate::query::declaration::planner::marked;
 use crate::tests::cluster::Cluster;
+use crate::tests::stored;
+use crate::tests::stored::marked;
 use crate::validation::check::compile;
 
 const KINDS: &[&str] = &["inner", "inner", "left", "right", "full"];
@@ -32,7 +33,9 @@ const SINKS: &[&str] = &[
 
 fn plan(fields: &str) -> Arc<Plan> {
     let text = format!("topic: t\ntime: {{ max_out_of_orderness: 8ms }}\n{fields}");
-    Arc::new(compile("t", &text).unwrap_or_else(|mistakes| panic!("{mistakes}\n{text}")))
+    Arc::new(
+        compile("t", stored::job(&text)).unwrap_or_else(|mistakes| panic!("{mistakes}\n{text}")),
+    )
 }
 
 /// An input, a time, a value, and whether a flush follows.

@@ -20,8 +20,9 @@ use super::cases::{declarations, files_below, root};
 use super::spellings::generated_declaration;
 use crate::compiled::alert::change::digest;
 use crate::compiled::plan::Plan;
-use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Declaration, planner};
+use crate::query::declaration::Declaration;
+use crate::query::declaration::StateFormat;
+use crate::tests::stored;
 use crate::validation::binding::{bind, with_retention};
 use crate::validation::changelog::upserts_of;
 use crate::validation::check::{SourceTopic, compile_over, parse};
@@ -142,13 +143,8 @@ fn an_update_adds_jobs_and_changes_no_layout() {
 
 /// Plans a job as a broker does that has stored it with this mark, beside the `others`.
 fn stored_plan(text: &str, mark: u8, others: &BTreeMap<String, String>) -> Option<Plan> {
-    let loaded = |text: &str| {
-        let mut bindings = Bindings::of(text);
-        // The releases of the legacy planner stored no mark.
-        bindings.planner = Some(mark).filter(|it| *it > 1);
-        planner::loaded(&bindings.apply_to(text))
-    };
-    let find = |topic: &str| SourceTopic::of(others.get(topic).map(|it| loaded(it)).as_deref());
+    let loaded = |text: &str| StateFormat(mark).apply_to(stored::job(text));
+    let find = |topic: &str| SourceTopic::of(others.get(topic).map(|it| loaded(it)));
     let mut text = loaded(text);
     if !others.is_empty() {
         text = with_retention(bind(&text, others.keys().map(String::as_str), &find).ok()?);

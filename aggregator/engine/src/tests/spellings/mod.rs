@@ -26,7 +26,8 @@ use super::cases::{self, Query};
 use super::trees::Sent;
 use crate::compiled::plan::Plan;
 use crate::engine::health::{Warning, WarningKind};
-use crate::query::declaration::{Declaration, planner};
+use crate::query::declaration::Declaration;
+use crate::tests::stored;
 use crate::tools::adhoc::{AdHoc, Settings};
 use crate::types::timestamp::read_timestamp;
 use crate::validation::check::state_warnings;
@@ -40,7 +41,7 @@ fn the_jobs_of_the_cases_agree_in_all_spellings() {
     let mut report = Report::default();
     let queries = queries.into_iter();
     for query in queries.filter(|it| !it.declaration.contains("# streamgauge:")) {
-        let job = Declaration::parse_all(&query.declaration, "t.yaml").unwrap();
+        let job = stored::parse_all(&query.declaration, "t.yaml").unwrap();
         report.check(&Case {
             tables: Vec::from_iter(texts::tables_of(&job[0], &query.records)),
             name: query.name,
@@ -224,7 +225,7 @@ impl Report {
             &written.text,
             outcomes,
         );
-        let legacy = planner::marked(&case.declaration);
+        let legacy = stored::marked(&case.declaration);
         self.respell(case, Spelling::LegacyPlanner, &written, &legacy);
 
         let Some(statement) = Statement::of(&written.declaration, case.sql.as_deref()) else {
@@ -439,7 +440,7 @@ impl Job {
     /// The job's live outcome stays empty.
     fn on_backlog(text: &str, case: &Case, checks: Checks) -> Result<Job, String> {
         without_panic(|| {
-            let mut declarations = Declaration::parse_all(text, "t.yaml").map_err(first)?;
+            let mut declarations = stored::parse_all(text, "t.yaml").map_err(first)?;
             let declaration = declarations.remove(0);
             let plan = Plan::compile(&declaration).map_err(first)?;
             Ok(Job {

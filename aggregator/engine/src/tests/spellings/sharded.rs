@@ -7,7 +7,7 @@ use super::runs::{self, Arrival, Checks, Outcome};
 use super::{Case, is_full_run, queries, repeated, seeds, without, without_panic};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::Kind;
-use crate::query::declaration::Declaration;
+use crate::tests::stored;
 
 /// Queries over the topics of `random.rs`, each after the number of partitions of its stages with a
 /// parallelism of 3 and two derived partitions. `~` adds a field to the declaration.
@@ -159,7 +159,7 @@ pub(super) fn seeds_of_forms(count: usize) -> Range<u64> {
 }
 
 pub(super) fn plan(case: &Case) -> Result<Plan, String> {
-    let job = Declaration::parse_all(&case.declaration, "t.yaml").map_err(super::first)?;
+    let job = stored::parse_all(&case.declaration, "t.yaml").map_err(super::first)?;
     let mut plan = Plan::compile(&job[0]).map_err(super::first)?;
     (plan.late_topic, plan.dead_letter_topic) = (Some("l".into()), Some("d".into()));
     Ok(plan)

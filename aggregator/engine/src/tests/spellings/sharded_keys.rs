@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{queries, random, seeds, sharded_views};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind, Local, Stages};
-use crate::query::declaration::Declaration;
+use crate::tests::stored;
 
 #[test]
 fn an_operator_with_a_key_has_several_tasks() {
@@ -16,7 +16,7 @@ fn an_operator_with_a_key_has_several_tasks() {
     let texts = BTreeSet::from_iter(cases.chain(random.map(|it| it.declaration)));
     let mut failures = Vec::new();
     for text in texts {
-        let job = Declaration::parse_all(&text, "t.yaml").unwrap();
+        let job = stored::parse_all(&text, "t.yaml").unwrap();
         let plan = Plan::compile(&job[0]).unwrap();
         for (is_declared, targets) in [(false, 1), (false, 3), (true, 1)] {
             let Some(stages) = plan.stages_for(3, is_declared, targets) else {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::formats::format::Format;
 use crate::query::declaration::{Column, Declaration, JoinKind, WindowKind, Within};
+use crate::tests::stored;
 use crate::tests::trees::Sent;
 use crate::windowing::window::Length;
 
@@ -64,7 +65,7 @@ impl Statement {
         if job.is_table() {
             flat.push_str("window: { tumbling: 1s }\n");
         }
-        let mut flat = Declaration::parse_all(&flat, "t.yaml").ok()?.remove(0);
+        let mut flat = stored::parse_all(&flat, "t.yaml").ok()?.remove(0);
         flat.window = job.window.clone();
         let sql = translated(&flat).filter(|_| flat.tree.is_none())?;
         Some(Statement { sql, settings })

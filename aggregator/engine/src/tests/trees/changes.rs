@@ -14,9 +14,10 @@ use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{ChangeFaults, Outputs};
 use crate::formats::decode::WriterSchema;
 use crate::formats::schema::{SchemaText, SchemaType};
-use crate::query::declaration::{Declaration, planner};
+use crate::query::declaration::Declaration;
 use crate::tests::cluster::Cluster;
 use crate::tests::flows::Rig;
+use crate::tests::stored;
 use crate::tools::trial::Trial;
 use crate::validation::check::compile;
 
@@ -378,7 +379,12 @@ fn a_column_that_no_row_has_is_reported() {
 
 #[test]
 fn the_legacy_planner_keeps_its_rows_and_refuses_the_new_events() {
-    let legacy = |fields: &str| compile("t", &planner::marked(&format!("topic: t\n{fields}")));
+    let legacy = |fields: &str| {
+        compile(
+            "t",
+            stored::job(&stored::marked(&format!("topic: t\n{fields}"))),
+        )
+    };
     let insert = sent(1, None, Some(br#"{"op":"c","after":{"n":1}}"#));
     let rows = final_rows(
         &legacy(&total("changelog: debezium")).unwrap(),

@@ -10,7 +10,7 @@ use proptest::sample::select;
 use super::{END_MS, Sent, table_of, values};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::Losers;
-use crate::query::declaration::planner::for_level;
+use crate::query::declaration::StateFormat;
 use crate::tests::flows::Rig;
 use crate::validation::check::parse;
 
@@ -36,8 +36,13 @@ fn job(window: &str, [having, filter]: [&str; 2], ranking: &str, limit: usize) -
 }
 
 fn plan(job: &str, level: i16) -> Plan {
-    let text = for_level(&format!("topic: t\n{job}\n"), level);
-    let job = parse(&text).unwrap_or_else(|mistakes| panic!("{text}: {mistakes}"));
+    let format = if level == 32 {
+        StateFormat::LEVEL_32
+    } else {
+        StateFormat::CURRENT
+    };
+    let text = format!("topic: t\n{job}\n");
+    let job = parse(format.apply_to(&text)).unwrap_or_else(|mistakes| panic!("{text}: {mistakes}"));
     // `unpruned` changes the tree, so it must not be the catalogue's.
     Plan::compile(&job).unwrap()
 }

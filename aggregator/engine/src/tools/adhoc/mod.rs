@@ -32,6 +32,7 @@ use crate::engine::health::{missing_outer_name, misused_bound, unexpected_field}
 pub use crate::engine::runs::external_sort::SpillStore;
 use crate::parser::{AdHocJob, AdHocStatement};
 pub use crate::parser::{Environment, FileTables, Inspection, Samples, ScanBounds, with_tumble};
+use crate::query::declaration::StoredJob;
 use crate::query::declaration::{Declaration, Redeclare};
 pub use crate::query::logical::ONE_ROW_TOPIC;
 use crate::tools::remedy::ORDER_BY_TIME;
@@ -137,7 +138,7 @@ impl AdHoc {
                 lists: self.1.lists.clone(),
                 max_out_of_orderness: settings.max_out_of_orderness,
             };
-            return Arc::new(job).declare(text);
+            return Arc::new(job).declare(&StoredJob::new(&text));
         }
         // A saved job is its text, so that text is what must be checked.
         let locate = |mut error: Diagnostic| {

@@ -7,7 +7,6 @@ use crate::compiled::plan::Plan;
 use crate::compiled::tree::Stages;
 use crate::formats::decode::{Decoder, path_text};
 use crate::parser::AdHocStatement;
-use crate::query::declaration::legacy::NEVER_MS;
 use crate::query::declaration::window::duration_text as duration;
 use crate::query::declaration::{Declaration, Pattern};
 use crate::query::event_time::EventTime;
@@ -193,7 +192,6 @@ fn time_text(time: Option<&EventTime>, plan: &Plan) -> String {
         Some(clock) => return clock.text(),
     };
     let idleness = match plan.idle_timeout_ms {
-        NEVER_MS => "never idle".to_owned(),
         timeout_ms => format!("idle after {}", duration(timeout_ms)),
     };
     let disorder = duration(plan.max_out_of_orderness_ms);

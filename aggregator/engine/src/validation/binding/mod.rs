@@ -11,17 +11,17 @@ use super::check::{CompileFailure, SourceTopic, parts_for_new_version};
 use super::documents::in_lines;
 use crate::compiled::plan::Plan;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Declaration, DeclaredLateness, INPUTS_MAX, planner};
+use crate::query::declaration::{Declaration, DeclaredLateness, INPUTS_MAX, StoredJob};
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
-/// Declares a text that differs from a known one only in its bindings.
-type Declare<'d> = &'d dyn Fn(&str) -> Result<Declared, CompileFailure>;
+/// Declares a job that differs from a known one only in its bindings.
+type Declare<'d> = &'d dyn Fn(&StoredJob) -> Result<Declared, CompileFailure>;
 /// Alert rules have no plan.
 type Declared = (Arc<Declaration>, Option<Arc<Plan>>);
 
-fn from_catalogue(text: &str) -> Result<Declared, CompileFailure> {
-    let definition = Definition::of(text);
+fn from_catalogue(stored: &StoredJob) -> Result<Declared, CompileFailure> {
+    let definition = Definition::of(stored);
     Ok((
         definition.declaration()?.clone(),
         definition.plan().cloned(),
@@ -35,50 +35,48 @@ pub fn bound(
     topics: Option<&[String]>,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<Declaration, String> {
-    let declare = |text: &str| match job.ad_hoc.clone() {
+    let declare = |stored: &StoredJob| match job.ad_hoc.clone() {
         Some(query) => {
-            let job = query.declare(text.to_owned()).map_err(|it| in_lines(&it))?;
+            let job = query.declare(stored).map_err(|it| in_lines(&it))?;
             let plan = Plan::compile(&job).ok();
             Ok((Arc::new(job), plan.map(Arc::new)))
         }
-        None => from_catalogue(text),
+        None => from_catalogue(stored),
     };
-    let text = match topics {
-        Some(topics) => bind_by(&declare, &job.text, topics.iter().map(String::as_str), find)?,
-        None => rebind_by(&declare, &job.text, find)?,
+    let own = job.stored();
+    let bound = match topics {
+        Some(topics) => bind_by(&declare, &own, topics.iter().map(String::as_str), find)?,
+        None => rebind_by(&declare, &own, find)?,
     };
-    match text == job.text {
+    match bound == own {
         true => Ok(job.clone()),
         false => Ok(Arc::unwrap_or_clone(
-            declare(&text).map_err(|it| it.to_string())?.0,
+            declare(&bound).map_err(|it| it.to_string())?.0,
         )),
     }
 }
 
-/// The text for a new version of a job. `topics` are all that exist. Of the bindings that the text
-/// has, only its planner stays. A text with mistakes gets no others.
+/// The job with the bindings for a new version. `topics` are all that exist. A job with validation
+/// errors gets none.
 pub fn bind<'t>(
-    text: &str,
+    stored: &StoredJob,
     topics: impl Iterator<Item = &'t str> + Clone,
     find: &impl Fn(&str) -> SourceTopic,
-) -> Result<String, String> {
+) -> Result<StoredJob, String> {
     Ok(with_inherited_lateness(
-        bind_by(&from_catalogue, text, topics, find)?,
+        bind_by(&from_catalogue, stored, topics, find)?,
         find,
     ))
 }
 
 fn bind_by<'t>(
     declare: Declare<'_>,
-    text: &str,
+    stored: &StoredJob,
     topics: impl Iterator<Item = &'t str> + Clone,
     find: &impl Fn(&str) -> SourceTopic,
-) -> Result<String, String> {
-    let mut bindings = Bindings {
-        planner: catalogue::bindings(text).planner,
-        ..Bindings::default()
-    };
-    let written = bindings.apply_to(text);
+) -> Result<StoredJob, String> {
+    let mut bindings = Bindings::default();
+    let written = stored.with_bindings(Bindings::default());
     let Ok((job, _)) = declare(&written) else {
         return Ok(written);
     };
@@ -93,38 +91,35 @@ fn bind_by<'t>(
         }
         bindings.patterns.insert(pattern.to_owned(), matched);
     }
-    rebind_by(declare, &bindings.apply_to(text), find)
+    rebind_by(declare, &stored.with_bindings(bindings), find)
 }
 
-/// `new` with the bindings of `old`, if the job then continues with its state.
-pub fn with_bindings_of(topic: &str, old: &str, new: &str, partitions: i32) -> Option<String> {
-    let mut bound = catalogue::bindings(old).apply_to(new);
-    // A job of the first release has the legacy planner without a binding that says so.
-    if planner::is_legacy(old) {
-        bound = planner::marked(&bound);
-    }
+/// `old` with the text `new`, if the job then continues with its state.
+pub fn with_bindings_of(
+    topic: &str,
+    old: &StoredJob,
+    new: &str,
+    partitions: i32,
+) -> Option<StoredJob> {
+    let bound = old.with_text(new);
     let keeps_state =
-        old == bound || parts_for_new_version(topic, old, &bound, partitions).is_empty();
+        *old == bound || parts_for_new_version(topic, old, &bound, partitions).is_empty();
     // A pattern that is written differently has no binding yet.
-    let patterns = |text| catalogue::declaration(text).map(|job| job.topic_patterns().join("\n"));
+    let patterns = |job| catalogue::declaration(job).map(|job| job.topic_patterns().join("\n"));
     (keeps_state && patterns(old) == patterns(&bound)).then_some(bound)
 }
 
-/// The text of a version whose expired rows retention may delete, if no tombstone deletes them.
-/// See [`Plan::result_retention_ms`].
-pub fn with_retention(text: String) -> String {
-    let tree = catalogue::plan(&text).and_then(|plan| plan.tree.clone());
-    let mut bindings = catalogue::bindings(&text);
-    let retention = tree.is_some_and(|tree| tree.undeleted_rows_ms().is_some());
-    match std::mem::replace(&mut bindings.retention, retention) == retention {
-        true => text,
-        false => bindings.apply_to(&text),
-    }
+/// Lets retention delete the expired rows of a version, if no tombstone deletes them. See
+/// [`Plan::result_retention_ms`].
+pub fn with_retention(mut stored: StoredJob) -> StoredJob {
+    let tree = catalogue::plan(&stored).and_then(|plan| plan.tree.clone());
+    stored.bindings.retention = tree.is_some_and(|tree| tree.undeleted_rows_ms().is_some());
+    stored
 }
 
-/// The text of a version that inherits `allowed_lateness: auto` from a job whose results it reads,
-/// unless it declares something about lateness itself.
-fn with_inherited_lateness(text: String, find: &impl Fn(&str) -> SourceTopic) -> String {
+/// A version inherits `allowed_lateness: auto` from a job whose results it reads, unless it
+/// declares something about lateness itself.
+fn with_inherited_lateness(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
     let revises = |topic: &str| {
         let changelog = crate::changelog::Changelog::of(topic, find);
         let origin = changelog.as_ref().and_then(|it| it.chain.first());
@@ -132,78 +127,74 @@ fn with_inherited_lateness(text: String, find: &impl Fn(&str) -> SourceTopic) ->
         let job = writer.as_ref().and_then(|it| it.job());
         job.is_some_and(|job| job.lateness == DeclaredLateness::Auto || job.bindings.auto_lateness)
     };
-    match catalogue::declaration(&text)
+    match catalogue::declaration(&stored)
         .is_some_and(|job| job.sources().any(|source| revises(&source.topic)))
     {
-        true => with_default_lateness(text),
-        false => text,
+        true => with_defaults_of(false, stored),
+        false => stored,
     }
 }
 
-/// The text of a version that has `allowed_lateness: auto`, if it can and declares nothing else.
-/// This leaves out the jobs that need [`with_defaults`].
-pub fn with_default_lateness(text: String) -> String {
-    with_defaults_of(false, text)
-}
-
-/// The text of a new version. If it declares nothing about lateness, it
-/// gets `allowed_lateness: auto`, or else waits 5 s if it sorts by time.
-pub fn with_defaults(text: String, find: &impl Fn(&str) -> SourceTopic) -> String {
-    with_revising_over(&text, find).unwrap_or_else(|| with_defaults_of(true, text))
+/// If a new version declares nothing about lateness, it gets `allowed_lateness: auto`, or else waits
+/// 5 s if it sorts by time.
+pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
+    with_revising_over(&stored, find).unwrap_or_else(|| with_defaults_of(true, stored))
 }
 
 /// An OVER on another job's results gets `auto`, if it would otherwise count their revisions twice.
-fn with_revising_over(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Option<String> {
-    let mut bindings = catalogue::bindings(text);
-    if !bindings.results.is_empty() || !catalogue::plan(text)?.has_over_on_windows {
+fn with_revising_over(
+    stored: &StoredJob,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Option<StoredJob> {
+    let mut bindings = stored.bindings.clone();
+    if !bindings.results.is_empty() || !catalogue::plan(stored)?.has_over_on_windows {
         return None;
     }
     bindings.auto_lateness = true;
-    let revising = rebind(&bindings.apply_to(text), find).ok()?;
+    let revising = rebind(&stored.with_bindings(bindings), find).ok()?;
     let bound = Definition::of(&revising);
     let is_default = bound.plan()?.defaults_to_auto_lateness(bound.job()?);
-    (is_default && !bound.bindings.results.is_empty()).then_some(revising)
+    (is_default && !revising.bindings.results.is_empty()).then_some(revising)
 }
 
-fn with_defaults_of(is_new: bool, text: String) -> String {
-    let definition = Definition::of(&text);
-    let Some((plan, job)) = definition.plan().zip(definition.job()) else {
-        return text;
-    };
-    let mut bindings = definition.bindings.clone();
-    bindings.auto_lateness |=
-        plan.defaults_to_auto_lateness(job) && (is_new || plan.can_inherit_lateness());
-    bindings.default_bound |= plan.defaults_to_bound() && is_new;
-    match bindings == definition.bindings {
-        true => text,
-        false => bindings.apply_to(&text),
+pub(crate) fn with_defaults_of(is_new: bool, mut stored: StoredJob) -> StoredJob {
+    let definition = Definition::of(&stored);
+    if let Some((plan, job)) = definition.plan().zip(definition.job()) {
+        stored.bindings.auto_lateness |=
+            plan.defaults_to_auto_lateness(job) && (is_new || plan.can_inherit_lateness());
+        stored.bindings.default_bound |= plan.defaults_to_bound() && is_new;
     }
+    stored
 }
 
 /// Decides anew which sources have upserts. Patterns keep their topics.
-pub fn rebind(text: &str, find: &impl Fn(&str) -> SourceTopic) -> Result<String, String> {
+pub fn rebind(
+    stored: &StoredJob,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<StoredJob, String> {
     Ok(with_inherited_lateness(
-        rebind_by(&from_catalogue, text, find)?,
+        rebind_by(&from_catalogue, stored, find)?,
         find,
     ))
 }
 
 fn rebind_by(
     declare: Declare<'_>,
-    text: &str,
+    stored: &StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
-) -> Result<String, String> {
-    let mut bindings = catalogue::bindings(text);
+) -> Result<StoredJob, String> {
+    let mut bindings = stored.bindings.clone();
     bindings.tables.clear();
     bindings.results.clear();
-    let appending = bindings.apply_to(text);
+    let appending = stored.with_bindings(bindings.clone());
     let (job, Some(before)) = declare(&appending).map_err(|it| it.to_string())? else {
         return Ok(appending);
     };
-    let compile = |text: &str| declare(text).map(|it| it.1.unwrap_or_else(|| before.clone()));
+    let compile =
+        |stored: &StoredJob| declare(stored).map(|it| it.1.unwrap_or_else(|| before.clone()));
     let sources = || job.sources().map(|source| source.topic.clone());
     bindings.tables = sources().filter(|topic| is_table(topic, find)).collect();
-    let with_tables = bindings.apply_to(text);
+    let with_tables = stored.with_bindings(bindings.clone());
     let (chosen, plan) = match bindings.tables.first() {
         None => (appending.clone(), before.clone()),
         Some(table) => {
@@ -228,7 +219,7 @@ fn rebind_by(
     if !bindings.results.is_empty() {
         // A query that cannot take revisions appends them, with a warning. So does a join that
         // could never forget a result.
-        let with_results = bindings.apply_to(text);
+        let with_results = stored.with_bindings(bindings.clone());
         if let Ok(revising) = compile(&with_results)
             && revising.state_text() != plan.state_text()
             && (takes_any || !revising.has_unbounded_state())
@@ -245,10 +236,10 @@ fn rebind_by(
 /// A source that is a table, but whose records the job adds up because it was bound earlier.
 pub fn appended_table(
     plan: &Plan,
-    text: &str,
+    stored: &StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Option<String> {
-    let mut bindings = catalogue::bindings(text);
+    let mut bindings = stored.bindings.clone();
     let sources = plan.source_topics().into_iter();
     let unbound =
         sources.filter(|topic| !bindings.tables.contains(*topic) && is_table(topic, find));
@@ -256,14 +247,14 @@ pub fn appended_table(
     let first = unbound.first()?.clone();
     bindings.results.retain(|topic| !unbound.contains(topic));
     bindings.tables.extend(unbound);
-    let bound = catalogue::plan(&bindings.apply_to(text));
+    let bound = catalogue::plan(&stored.with_bindings(bindings));
     let is_same = bound.is_some_and(|bound| bound.state_text() == plan.state_text());
     (!is_same).then_some(first)
 }
 
-/// True if the text reads a derived topic as a table.
-pub fn has_tables(text: &str) -> bool {
-    !catalogue::bindings(text).tables.is_empty()
+/// True if the job reads a derived topic as a table.
+pub fn has_tables(stored: &StoredJob) -> bool {
+    !stored.bindings.tables.is_empty()
 }
 
 #[cfg(test)]

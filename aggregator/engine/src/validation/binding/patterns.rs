@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use super::rebind;
-use crate::query::declaration::{Declaration, INPUTS_MAX};
+use crate::query::declaration::{Declaration, INPUTS_MAX, StoredJob};
 use crate::query::logical::{ChangelogMode, Scan};
 use crate::types::regexp::RegexBudget;
-use crate::validation::catalogue::{self, Definition, SourceTopic, writer_of};
+use crate::validation::catalogue::{Definition, SourceTopic, writer_of};
 use crate::validation::changelog::{Changelog, is_table};
 
-/// True if a bound text has a topic pattern.
-pub fn has_patterns(text: &str) -> bool {
-    !catalogue::bindings(text).patterns.is_empty()
+/// True if a bound job has a topic pattern.
+pub fn has_patterns(job: &StoredJob) -> bool {
+    !job.bindings.patterns.is_empty()
 }
 
-/// Says what a bound text waits for, if one of its patterns has no topic yet.
-pub fn unmatched_pattern(text: &str) -> Option<String> {
-    let mut patterns = catalogue::bindings(text).patterns.into_iter();
+/// Says what a bound job waits for, if one of its patterns has no topic yet.
+pub fn unmatched_pattern(job: &StoredJob) -> Option<String> {
+    let mut patterns = job.bindings.patterns.iter();
     let (pattern, _) = patterns.find(|(_, topics)| topics.is_empty())?;
     Some(format!(
         "the pattern '{pattern}' matches no topic yet; it must match a whole name"
@@ -33,12 +33,12 @@ pub fn unread_topics<'t>(
     unread.flat_map(|(_, topics)| topics).collect()
 }
 
-/// The text of a bound job with as many of these topics as it can read without losing its state.
+/// A bound job with as many of these topics as it can read without losing its state.
 pub fn discover(
     job: &Declaration,
     topics: &[String],
     find: &impl Fn(&str) -> SourceTopic,
-) -> Result<String, String> {
+) -> Result<StoredJob, String> {
     let mut bindings = job.bindings.clone();
     let (mut inputs, mut has_first_match) = (job.sources().count(), false);
     for (pattern, mut unread) in unread_by_pattern(job, topics.iter().map(String::as_str), find) {
@@ -57,16 +57,14 @@ pub fn discover(
             bindings.discovered.extend(pairs);
         }
     }
-    let mut text = bindings.apply_to(&job.text);
+    let mut stored = job.stored().with_bindings(bindings);
     // The job has waited until now, so it has no state.
     if has_first_match {
-        text = rebind(&text, find)?;
+        stored = rebind(&stored, find)?;
     }
-    (Definition::of(&text)
-        .declaration()
-        .map_err(|it| it.to_string())?)
-    .check_length()?;
-    Ok(text)
+    let definition = Definition::of(&stored);
+    definition.declaration().map_err(|it| it.to_string())?;
+    Ok(stored)
 }
 
 /// A warning for each pattern that matches topics which the job does not read. It names none of

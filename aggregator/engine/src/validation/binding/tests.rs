@@ -1,5 +1,5 @@
 use super::*;
-use crate::query::declaration::bindings::unbound;
+use crate::query::declaration::StateFormat;
 use crate::validation::check::{compile, parse};
 
 const MINUTES: &str = "topic: minutes\nfrom: { topic: sales }\ntime: record\ngroup_by: [shop]\n\
@@ -28,8 +28,12 @@ fn find(topic: &str) -> SourceTopic {
     }
 }
 
-fn bound(fields: &str) -> Result<String, String> {
-    bind(&format!("topic: out\n{fields}"), TOPICS.into_iter(), &find)
+fn bound(fields: &str) -> Result<StoredJob, String> {
+    bind(
+        &format!("topic: out\n{fields}").into(),
+        TOPICS.into_iter(),
+        &find,
+    )
 }
 
 #[test]
@@ -82,10 +86,10 @@ fn a_source_is_bound_if_its_records_replace_each_other_and_the_job_can_take_that
         ),
     ] {
         let text = bound(fields).unwrap();
-        assert!(parse(&text).is_ok(), "{text}");
-        let bindings = serde_json::json!(Bindings::of(&text)).to_string();
+        assert!(parse(&text).is_ok(), "{text:?}");
+        let bindings = serde_json::json!(text.bindings).to_string();
         assert_eq!(bindings, expected, "{fields}");
-        assert_eq!(unbound(&text), format!("topic: out\n{fields}"));
+        assert_eq!(*text.text, format!("topic: out\n{fields}"));
     }
 }
 
@@ -123,7 +127,7 @@ fn a_pattern_matches_whole_names_but_no_internal_topic_and_no_output() {
     assert!(invalid.unwrap_err().to_string().contains("2:"));
 }
 
-fn discovered(text: &str, topics: &[&str]) -> String {
+fn discovered(text: &StoredJob, topics: &[&str]) -> StoredJob {
     let topics = Vec::from_iter(topics.iter().map(|topic| topic.to_string()));
     discover(&parse(text).unwrap(), &topics, &find).unwrap()
 }
@@ -144,13 +148,13 @@ fn discovered_topics_are_the_last_inputs_and_keep_the_state() {
     assert!(job.sources().map(|source| &source.topic).eq(inputs));
     let described = format!("topic: out\ndescription: d\n{script}");
     let kept = with_bindings_of("out", &third, &described, 1).unwrap();
-    assert_eq!(Bindings::of(&kept), Bindings::of(&third));
+    assert_eq!(kept.bindings, third.bindings);
 }
 
 #[test]
 fn the_first_match_of_a_pattern_may_be_a_table() {
     let text = "topic: out\nfrom: { topic_pattern: 'tot.*' }\naggregate: { n: sum(n) }";
-    let waiting = bind(text, [].into_iter(), &find).unwrap();
+    let waiting = bind(&text.into(), [].into_iter(), &find).unwrap();
     let text = discovered(&waiting, &["totals"]);
     assert_eq!(unmatched_pattern(&text), None);
     assert!(compile("out", &text).unwrap().reads_as_table("totals"));
@@ -166,7 +170,7 @@ fn a_topic_that_a_running_job_cannot_add_gives_a_warning() {
         ("'sales[0-9]*'", &many, INPUTS_MAX, "at most 64"),
     ] {
         let text = format!("topic: out\nfrom: {{ topic_pattern: {from} }}\nwhere: a = 1");
-        let text = bind(&text, ["sales"].into_iter(), &find).unwrap();
+        let text = bind(&text.as_str().into(), ["sales"].into_iter(), &find).unwrap();
         let job = parse(&discovered(&text, topics)).unwrap();
         assert_eq!(job.sources().count(), inputs, "{from}");
         let warning = pattern_warnings(&job, topics.iter().copied(), &find).concat();
@@ -183,31 +187,31 @@ fn a_job_keeps_its_bindings_as_long_as_its_state() {
     let old = bound(fields).unwrap();
     let kept = |new: &str| with_bindings_of("out", &old, &format!("topic: out\n{new}"), 1);
     let described = kept(&format!("{fields}description: d")).unwrap();
-    assert_eq!(Bindings::of(&described), Bindings::of(&old));
+    assert_eq!(described.bindings, old.bindings);
     assert_eq!(kept(&fields.replace("= 1", "= 2")), None);
     assert_eq!(kept(&fields.replace(".*", ".+")), None);
 }
 
 #[test]
-fn a_job_that_keeps_its_state_but_not_the_semantics_of_the_first_release_keeps_its_planner() {
-    let old = crate::query::declaration::legacy::marked(&format!("{MINUTES}key: window\n"));
-    let new = planner::marked(MINUTES);
-    assert_eq!(with_bindings_of("minutes", &old, &new, 1), Some(new));
+fn a_job_that_keeps_its_state_keeps_its_state_format() {
+    let old = StateFormat::LEGACY.apply_to(format!("{MINUTES}key: window\n"));
+    let new = StateFormat::LEGACY.apply_to(MINUTES);
+    assert_eq!(with_bindings_of("minutes", &old, MINUTES, 1), Some(new));
 }
 
 #[test]
 fn a_job_that_adds_up_the_records_of_a_table_is_found() {
-    let appended = |text: &str| appended_table(&compile("out", text).unwrap(), text, &find);
+    let appended = |job: &StoredJob| appended_table(&compile("out", job).unwrap(), job, &find);
     let fields = "from: { topic: totals }\nwhere: n > 1";
     assert_eq!(
-        appended(&format!("topic: out\n{fields}")).unwrap(),
+        appended(&format!("topic: out\n{fields}").into()).unwrap(),
         "totals"
     );
     assert_eq!(appended(&bound(fields).unwrap()), None);
     let declared = "topic: out\nfrom: { topic: totals, changelog: append }\nwhere: n > 1";
-    assert_eq!(appended(declared), None);
+    assert_eq!(appended(&declared.into()), None);
     let pattern = "topic: out\nfrom: { topic_pattern: 'sales|totals' }\nwhere: n > 1";
-    let job = parse(&bind(pattern, ["sales"].into_iter(), &find).unwrap()).unwrap();
+    let job = parse(&bind(&pattern.into(), ["sales"].into_iter(), &find).unwrap()).unwrap();
     let was_plain = discover(&job, &["totals".to_owned()], &|_| SourceTopic::Plain).unwrap();
     assert_eq!(appended(&was_plain).unwrap(), "totals");
 }
@@ -229,7 +233,7 @@ fn changes_that_the_state_or_a_replay_would_not_survive_need_a_new_version() {
         (&of_two, format!("{of_two}emit: {{ every: 1s }}")),
     ] {
         assert!(
-            !parts_for_new_version("out", old, &new, 1).is_empty(),
+            !parts_for_new_version("out", &old.into(), &new.as_str().into(), 1).is_empty(),
             "{new}"
         );
     }

@@ -1,7 +1,7 @@
-//! The catalogue of jobs: one [`Definition`] for each stored text, which is parsed and compiled at
+//! The catalogue of jobs: one [`Definition`] for each stored job, which is parsed and compiled at
 //! most once.
 //!
-//! A definition depends on nothing but its text, so that is the key, and an entry is never stale.
+//! A definition depends on nothing but its [`StoredJob`], so that is the key, and it is never stale.
 //! It lives as long as somebody holds it. A broker's metadata image holds those of all versions of
 //! its jobs. The catalogue itself holds only the newest few, for texts that are being validated.
 
@@ -12,8 +12,7 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use super::documents::{CompileFailure, FILE_NAME, in_lines, parse_with_plans};
 use crate::compiled::plan::Plan;
-use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Declaration, Format, Source};
+use crate::query::declaration::{Declaration, Format, Source, StoredJob};
 use crate::types::diagnostic::Diagnostic;
 
 /// Bounds of the definitions that nobody holds. A definition is many times as large as its text.
@@ -31,34 +30,32 @@ pub enum SourceTopic {
     Missing,
     /// No aggregation makes it.
     Plain,
-    /// This is its declaration.
-    Derived(String),
+    /// This job writes it.
+    Derived(StoredJob),
 }
 
 impl SourceTopic {
-    /// A topic that exists, with its config `aggregation`.
-    pub fn of(declaration: Option<&str>) -> SourceTopic {
-        match declaration.filter(|text| !text.trim().is_empty()) {
-            None => SourceTopic::Plain,
-            Some(text) => SourceTopic::Derived(text.to_owned()),
-        }
+    /// A topic that exists, with the job that writes it.
+    pub fn of(job: Option<impl Into<StoredJob>>) -> SourceTopic {
+        let job = job.map(Into::into).filter(|it| !it.text.trim().is_empty());
+        job.map_or(SourceTopic::Plain, SourceTopic::Derived)
     }
 }
 
-/// The declaration in a stored text; `None` if it has validation errors.
-pub fn declaration(text: &str) -> Option<Arc<Declaration>> {
-    Definition::of(text).job().cloned()
+/// The declaration of a job; `None` if it has validation errors.
+pub fn declaration(job: impl Into<StoredJob>) -> Option<Arc<Declaration>> {
+    Definition::of(job).job().cloned()
 }
 
 /// See [`Definition::plan`].
-pub fn plan(text: &str) -> Option<Arc<Plan>> {
-    Definition::of(text).plan().cloned()
+pub fn plan(job: impl Into<StoredJob>) -> Option<Arc<Plan>> {
+    Definition::of(job).plan().cloned()
 }
 
 /// The plan of a job, only for inspection. A declaration that is not the catalogue's own, such as
 /// one from a submitted file, is compiled.
 pub(crate) fn plan_of(job: &Declaration) -> Result<Arc<Plan>, Vec<Diagnostic>> {
-    let known = lock(&CATALOGUE).get(&job.text);
+    let known = lock(&CATALOGUE).get(&job.stored());
     let compiled = known
         .as_ref()
         .and_then(|it| it.compiled.get()?.as_ref().ok());
@@ -69,22 +66,17 @@ pub(crate) fn plan_of(job: &Declaration) -> Result<Arc<Plan>, Vec<Diagnostic>> {
     }
 }
 
-pub(super) fn bindings(text: &str) -> Bindings {
-    Definition::of(text).bindings.clone()
-}
-
 /// The definition of the job that writes a topic.
 pub fn writer_of(topic: &SourceTopic) -> Option<Arc<Definition>> {
     match topic {
-        SourceTopic::Derived(text) => Some(Definition::of(text)),
+        SourceTopic::Derived(job) => Some(Definition::of(job)),
         SourceTopic::Missing | SourceTopic::Plain => None,
     }
 }
 
-/// A version of a job: its stored text, and all that follows from it.
+/// A version of a job: its stored record, and all that follows from it.
 pub struct Definition {
-    text: Arc<str>,
-    pub(crate) bindings: Bindings,
+    pub stored: StoredJob,
     compiled: OnceLock<Result<Compiled, CompileFailure>>,
     /// The most recently used comes first.
     views: Mutex<VecDeque<Arc<View>>>,
@@ -104,12 +96,9 @@ struct View {
 
 impl Definition {
     /// Parses nothing yet, so it is cheap enough to call under a lock.
-    pub fn of(text: &str) -> Arc<Definition> {
-        lock(&CATALOGUE).get_or_insert(text)
-    }
-
-    pub fn text(&self) -> &str {
-        &self.text
+    pub fn of(job: impl Into<StoredJob>) -> Arc<Definition> {
+        let job = job.into();
+        lock(&CATALOGUE).get_or_insert(job)
     }
 
     /// The error has a line for each validation error.
@@ -174,7 +163,7 @@ impl Definition {
 
     fn compiled(&self) -> &Result<Compiled, CompileFailure> {
         self.compiled.get_or_init(|| {
-            let mut all = parse_with_plans(&self.text).map_err(|errors| in_lines(&errors))?;
+            let mut all = parse_with_plans(&self.stored).map_err(|errors| in_lines(&errors))?;
             match (all.pop(), all.len()) {
                 (Some((declaration, plan)), 0) => Ok(Compiled {
                     declaration: Arc::new(declaration),
@@ -205,44 +194,43 @@ fn remembered(
 
 impl PartialEq for Definition {
     fn eq(&self, other: &Definition) -> bool {
-        self.text == other.text
+        self.stored == other.stored
     }
 }
 
 impl std::fmt::Debug for Definition {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.text.fmt(out)
+        self.stored.fmt(out)
     }
 }
 
 #[derive(Default)]
 struct Catalogue {
-    by_text: HashMap<Arc<str>, Weak<Definition>>,
+    by_job: HashMap<StoredJob, Weak<Definition>>,
     newest: VecDeque<Arc<Definition>>,
 }
 
 impl Catalogue {
-    fn get(&self, text: &str) -> Option<Arc<Definition>> {
-        self.by_text.get(text)?.upgrade()
+    fn get(&self, job: &StoredJob) -> Option<Arc<Definition>> {
+        self.by_job.get(job)?.upgrade()
     }
 
-    fn get_or_insert(&mut self, text: &str) -> Arc<Definition> {
-        if let Some(known) = self.get(text) {
+    fn get_or_insert(&mut self, job: StoredJob) -> Arc<Definition> {
+        if let Some(known) = self.get(&job) {
             return known;
         }
-        if self.by_text.len() == self.by_text.capacity() {
-            self.by_text.retain(|_, it| it.strong_count() > 0);
-            self.by_text.reserve(self.by_text.len());
+        if self.by_job.len() == self.by_job.capacity() {
+            self.by_job.retain(|_, it| it.strong_count() > 0);
+            self.by_job.reserve(self.by_job.len());
         }
         let new = Arc::new(Definition {
-            text: text.into(),
-            bindings: Bindings::of(text),
+            stored: job.clone(),
             compiled: OnceLock::new(),
             views: Mutex::default(),
         });
-        let key = Arc::clone(&new.text);
-        self.by_text.insert(key, Arc::downgrade(&new));
-        let bytes = |all: &VecDeque<Arc<Definition>>| all.iter().map(|it| it.text.len()).sum();
+        self.by_job.insert(job, Arc::downgrade(&new));
+        let bytes =
+            |all: &VecDeque<Arc<Definition>>| all.iter().map(|it| it.stored.text.len()).sum();
         while self.newest.len() >= NEWEST_MAX || NEWEST_TEXT_BYTES_MAX < bytes(&self.newest) {
             self.newest.pop_front();
         }

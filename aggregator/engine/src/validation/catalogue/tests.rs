@@ -30,10 +30,11 @@ fn definitions_that_nobody_holds_are_bounded_in_number_and_size() {
     let mut catalogue = Catalogue::default();
     for (bytes, alive_max) in [(1, NEWEST_MAX), (NEWEST_TEXT_BYTES_MAX / 2, 3)] {
         let texts = (0..20 * NEWEST_MAX).map(|at| format!("{at}{}", "#".repeat(bytes)));
-        let all = Vec::from_iter(texts.map(|it| Arc::downgrade(&catalogue.get_or_insert(&it))));
+        let all =
+            Vec::from_iter(texts.map(|it| Arc::downgrade(&catalogue.get_or_insert(it.into()))));
         let alive = all.iter().filter(|it| it.strong_count() > 0).count();
         assert!((1..=alive_max).contains(&alive), "{alive}");
-        assert!(catalogue.by_text.len() <= 6 * NEWEST_MAX);
+        assert!(catalogue.by_job.len() <= 6 * NEWEST_MAX);
     }
 }
 

@@ -237,9 +237,6 @@ impl Applier {
     /// Applies one committed record: what it names is opened before the image shows it, and
     /// removed after the image has forgotten it.
     async fn take_effect(&mut self, record: MetadataRecord) {
-        let record = self
-            .image
-            .read(|image| super::legacy_jobs::with_mark(image, record));
         let removed = match &record {
             MetadataRecord::Topic { .. } => {
                 let topic = Topic::created_by(record.clone()).map(Arc::new);

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_config::{AGGREGATION, ConfigMap};
 use streamgauge_engine::catalogue;
 use uuid::Uuid;
 
 use crate::controller::image::Image;
+use crate::controller::topic_configs::TopicConfigs;
 
 /// By the id of the job's derived topic.
 #[derive(Default)]
@@ -27,9 +27,8 @@ impl SideTopics {
 
     /// Takes a topic's configs, or `None` if it was deleted. Returns the side topics that it had
     /// and has.
-    pub fn update(&mut self, topic_id: Uuid, configs: Option<&ConfigMap>) -> Vec<String> {
-        let text = configs.and_then(|configs| configs.get(AGGREGATION));
-        let job = text.and_then(|text| catalogue::declaration(text));
+    pub fn update(&mut self, topic_id: Uuid, configs: Option<&TopicConfigs>) -> Vec<String> {
+        let job = configs.and_then(|configs| catalogue::declaration(configs.job()?));
         let sides = job
             .iter()
             .flat_map(|job| job.late.iter().chain(&job.dead_letter));

@@ -28,7 +28,7 @@ impl MergeTask {
     fn layout_hash(&self, plan: &Plan, fence: &Fence) -> Option<(u64, u64)> {
         plan.layout_hash(&[
             &self.version.declaration,
-            fence.declaration.as_deref().unwrap_or_default(),
+            &fence.declaration.clone().unwrap_or_default(),
         ])
     }
 

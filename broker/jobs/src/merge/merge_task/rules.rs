@@ -30,7 +30,7 @@ impl MergeTask {
         if mark.has_rules_of(&self.start) {
             return Ok(Arc::clone(&self.plan));
         }
-        let plan = mark.plan(&self.plan.topic, self.start.source_declaration.as_deref());
+        let plan = mark.plan(&self.plan.topic, self.start.source_declaration.as_ref());
         let mut plan = plan.map_err(|failure| {
             JobError::Permanent(format!(
                 "earlier rules, by which the log still has to be evaluated, cannot be \

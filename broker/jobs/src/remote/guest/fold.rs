@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::combine::digest::{DigestStart, Digester};
-use streamgauge_engine::declaration::planner::as_stored;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
@@ -31,8 +31,7 @@ const WORK_TIME_MAX: Duration = Duration::from_millis(200);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FoldRequest {
     pub topic: String,
-    #[serde(with = "as_stored")]
-    pub declaration: String,
+    pub declaration: StoredJob,
     pub inputs: Vec<TopicInfo>,
     /// The internal topic, which names the version of the job.
     #[serde(default)]

@@ -19,6 +19,7 @@ use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::catalogue::{Definition, SourceTopic};
 use streamgauge_engine::check::compile;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::plan::Plan;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -120,7 +121,7 @@ impl Host {
         }
     }
 
-    fn plan(&self, topic: &str, declaration: &str) -> Result<Arc<Plan>, String> {
+    fn plan(&self, topic: &str, declaration: &StoredJob) -> Result<Arc<Plan>, String> {
         if let Some(reason) = self.cluster.pause_reason(topic) {
             return Err(reason);
         }

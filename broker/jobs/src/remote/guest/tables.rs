@@ -1,10 +1,11 @@
 //! Keeps the tables of other brokers' jobs between their requests for digests.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use streamgauge_engine::combine::broadcast::TableLoader;
+use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::plan::Plan;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -18,7 +19,7 @@ pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// By the internal topic and the declaration of a job, each with the time of its last use.
 #[derive(Default)]
-pub(super) struct GuestTables(Mutex<BTreeMap<(Uuid, String), (Shared, Instant)>>);
+pub(super) struct GuestTables(Mutex<HashMap<(Uuid, StoredJob), (Shared, Instant)>>);
 
 type Shared = Arc<tokio::sync::Mutex<(Arc<Plan>, TableLoader, TableMemory)>>;
 
@@ -28,7 +29,7 @@ impl GuestTables {
             .retain(|_, (_, used_at)| used_at.elapsed() < KEPT_FOR);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(Uuid, String), (Shared, Instant)>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<(Uuid, StoredJob), (Shared, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,7 +10,8 @@ use futures_util::future::BoxFuture;
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_engine::binding::discover;
 use streamgauge_engine::check::{SourceTopic, compile, parse, reset_clears};
-use streamgauge_engine::in_place::changed_text;
+use streamgauge_engine::declaration::StoredJob;
+use streamgauge_engine::in_place::changed_job;
 use streamgauge_engine::version::{Begin, Migration, Step, Version, Versions};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use uuid::Uuid;
@@ -66,7 +67,7 @@ pub struct MemoryCluster {
 struct MemoryTopic {
     topic_id: Uuid,
     logs: Vec<MemoryLog>,
-    declaration: Option<String>,
+    declaration: Option<StoredJob>,
     producer_id: Option<i64>,
     versions: Option<Versions>,
     is_paused: bool,
@@ -130,11 +131,15 @@ impl MemoryCluster {
     }
 
     pub fn create(&self, name: &str, partitions: usize, declaration: Option<&str>) {
+        self.create_with(name, partitions, declaration.map(StoredJob::new));
+    }
+
+    fn create_with(&self, name: &str, partitions: usize, declaration: Option<StoredJob>) {
         let id = self.next_id.fetch_add(1, Ordering::SeqCst);
         let topic = MemoryTopic {
             topic_id: Uuid::from_u128(id as u128),
             logs: (0..partitions).map(|_| self.new_log()).collect(),
-            declaration: declaration.map(str::to_owned),
+            declaration,
             producer_id: None,
             versions: None,
             is_paused: false,
@@ -146,6 +151,11 @@ impl MemoryCluster {
         self.changed();
     }
 
+    /// Creates a derived topic whose job has bindings, or an earlier state format.
+    pub fn create_job(&self, name: &str, partitions: usize, job: impl Into<StoredJob>) {
+        self.create_with(name, partitions, Some(job.into()));
+    }
+
     /// From now on, records get the time of their append, or none if there is no clock.
     pub fn set_append_clock(&self, name: &str, clock: Option<Clock>) {
         for log in self.partitions(name) {
@@ -154,9 +164,9 @@ impl MemoryCluster {
         self.changed();
     }
 
-    pub fn alter(&self, name: &str, declaration: &str) {
+    pub fn alter(&self, name: &str, declaration: impl Into<StoredJob>) {
         if let Some(topic) = self.lock().get_mut(name) {
-            topic.declaration = Some(declaration.to_owned());
+            topic.declaration = Some(declaration.into());
         }
         self.changed();
     }
@@ -166,7 +176,7 @@ impl MemoryCluster {
         if let Some(topic) = self.lock().get_mut(name) {
             let (mut versions, partitions) = (topic.versions().unwrap(), topic.logs.len() as i32);
             let old = &versions.front().declaration;
-            let text = changed_text(name, old, declaration, partitions).unwrap();
+            let text = changed_job(name, old, declaration, partitions).unwrap();
             versions.change_in_place(text.clone());
             (topic.versions, topic.declaration) = (Some(versions), Some(text));
         }
@@ -207,10 +217,11 @@ impl MemoryCluster {
     pub fn add_version(
         &self,
         name: &str,
-        declaration: &str,
+        declaration: impl Into<StoredJob>,
         more_partitions: usize,
         begin: Begin,
     ) -> bool {
+        let declaration = &declaration.into();
         let mut topics = self.lock();
         let topic = topics.get_mut(name).unwrap();
         let (mut versions, partitions) = (
@@ -218,16 +229,11 @@ impl MemoryCluster {
             topic.logs.len() + more_partitions,
         );
         let producer_id = self.next_id.fetch_add(100, Ordering::SeqCst);
-        let earlier = versions.all().iter().map(|old| old.declaration.as_str());
+        let earlier = versions.all().iter().map(|old| &old.declaration);
         let clears_topic =
             matches!(begin, Begin::Reset(_)) && reset_clears(name, earlier, declaration);
         let is_reset = matches!(begin, Begin::Reset(_));
-        let mut version = Version::new(
-            declaration.to_owned(),
-            partitions as i32,
-            Some(producer_id),
-            begin,
-        );
+        let mut version = Version::new(declaration, partitions as i32, Some(producer_id), begin);
         version.clears_topic = clears_topic;
         if versions
             .add(version, compile(name, declaration).ok().as_ref())
@@ -239,7 +245,7 @@ impl MemoryCluster {
             topic.gaps = Arc::new(topic.gaps.reset(newest.number));
         }
         topic.versions = Some(versions);
-        topic.declaration = Some(declaration.to_owned());
+        topic.declaration = Some(declaration.clone());
         drop(topics);
         self.grow(name, partitions);
         true

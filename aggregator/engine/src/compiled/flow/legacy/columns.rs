@@ -167,7 +167,7 @@ mod tests {
                     pattern: { within: 1m, sequence: [a: v < 1, b: v > 9] }";
         let flow = crate::validation::check::compile(
             "t",
-            &crate::query::declaration::planner::marked(text),
+            crate::query::declaration::StateFormat::LEGACY.apply_to(text),
         )
         .unwrap()
         .flow

@@ -15,7 +15,7 @@ use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::validation::check::compile;
-use crate::validation::in_place::changed_text;
+use crate::validation::in_place::changed_job;
 use crate::windowing::partial::PartialBatch;
 use crate::windowing::watermark::END_OF_TIME;
 
@@ -282,7 +282,13 @@ fn a_batch_that_relies_on_one_which_another_combiner_has_replaced_is_refused() {
 #[test]
 fn a_ttl_that_is_added_later_counts_from_the_dropped_rows() {
     let old = text_of(&top("s", "k", "v"), "time: { max_out_of_orderness: 0s }");
-    let new = changed_text("t", &old, &format!("{old}\nforget_after: 30ms"), 1).unwrap();
+    let new = changed_job(
+        "t",
+        &old.as_str().into(),
+        &format!("{old}\nforget_after: 30ms"),
+        1,
+    )
+    .unwrap();
     for (quiet_to, results) in [(120, 0), (140, 1)] {
         let mut rig = Rig::new(&old, 1, Some(usize::MAX));
         rig.send_all(0..100, |_| 1);

@@ -7,7 +7,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::*;
 use crate::compiled::flow::source_id;
-use crate::query::declaration::planner;
+use crate::tests::stored;
 use crate::tools::trial::{Outcome, Trial};
 use crate::validation::check::{SourceTopic, compile, compile_over};
 
@@ -32,7 +32,7 @@ fn run(plan: &Plan, inputs: &[&[&str]]) -> Outcome {
 }
 
 fn warnings_of(text: &str, inputs: &[&[&str]]) -> Vec<String> {
-    let plan = compile("t", text).unwrap();
+    let plan = compile("t", stored::job(text)).unwrap();
     let warnings = run(&plan, inputs).warnings(&plan).into_iter();
     warnings.map(|warning| warning.text).collect()
 }
@@ -584,7 +584,7 @@ fn an_epoch_that_is_taken_for_milliseconds_is_named() {
         "hour(m) AS h FROM (SELECT max(t) AS m FROM s)",
     ] {
         let text = format!("topic: t\nsql: SELECT {query}\n");
-        let legacy = planner::marked(&text);
+        let legacy = stored::marked(&text);
         check_text(&text, &[&seconds], &[]);
         check_text(&legacy, &[&seconds], &[]);
         check_text(&legacy, &[&milliseconds], &[]);
@@ -605,11 +605,12 @@ fn rules_are_examined_like_jobs() {
         let source = source.replace("topic: t", "topic: s");
         let rules = format!("topic: t\nfrom: {{ topic: s }}\nrules:\n- alert: A\n  expr: {expr}\n");
         let rules = if is_legacy {
-            planner::marked(&rules)
+            stored::marked(&rules)
         } else {
             rules
         };
-        let plan = compile_over("t", &rules, |_| SourceTopic::of(Some(&source))).unwrap();
+        let plan =
+            compile_over("t", stored::job(&rules), |_| SourceTopic::of(Some(&source))).unwrap();
         let warnings = of_results(&plan, [r#"{"x":"1767268801"}"#, r#"{"x":"9"}"#]);
         Vec::from_iter(warnings.into_iter().map(|it| it.summary)).join(", ")
     };
@@ -631,7 +632,7 @@ fn a_window_function_warns_if_event_time_changes_the_order_of_its_column() {
     check_text(text, &[&amounts], &["as times in several units"]);
     let [early, late] = [r#"{"x":1767268800000100}"#, r#"{"x":1767268800000900}"#];
     check_text(text, &[&[late, early]], &[]);
-    let text = &crate::declaration::planner::for_level(text, 32);
+    let text = &stored::with_format(text, crate::declaration::StateFormat::LEVEL_32);
     check_text(text, &[&[late, early]], &["in whole milliseconds"]);
     check_text(text, &[&[early, late]], &[]);
 }

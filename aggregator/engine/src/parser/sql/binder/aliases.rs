@@ -133,7 +133,7 @@ impl Binder<'_> {
         let (name, inputs) = (key.name()?, &self.scopes.last()?.inputs);
         let is_declared = inputs.iter().any(|it| it.columns.contains(name));
         if !is_declared && !inputs.iter().any(Input::is_open) {
-            return (!self.meaning.semantics.is_legacy()).then_some(item);
+            return (!self.meaning.state_format.is_legacy()).then_some(item);
         }
         // A topic without a schema may have any field. As in Flink, a job prefers that.
         let is_needed = !self.columns_in([&item.expr]).is_subset(grouped)
@@ -160,7 +160,7 @@ impl Binder<'_> {
             expr.kind(),
             Kind::Call | Kind::Over { .. } | Kind::Row | Kind::Subquery(_)
         );
-        let is_aggregate = match self.meaning.semantics.binds_names() {
+        let is_aggregate = match self.meaning.state_format.binds_names() {
             true => expr.is_aggregate(),
             false => is_call && !position.is_in_call && expr.has_aggregate(),
         };
@@ -281,7 +281,7 @@ impl Binder<'_> {
                 .find(|it| it.alias().is_some_and(|it| is_same(it, name)))
         };
         let (similar, found) = (named(str::eq_ignore_ascii_case)?, self.find(column));
-        let is_free = found.presence == Presence::Absent && self.meaning.semantics.binds_names();
+        let is_free = found.presence == Presence::Absent && self.meaning.state_format.binds_names();
         let item = named(str::eq).or(is_free.then_some(similar));
         item.filter(|_| names.len() == 1 + usize::from(found.is_qualified))
     }

@@ -105,7 +105,7 @@ impl Binder<'_> {
             names[usize::from(found.is_qualified)],
         );
         // The legacy planner takes such a field for the table, and stored state depends on that.
-        let is_field = !self.meaning.semantics.is_legacy()
+        let is_field = !self.meaning.state_format.is_legacy()
             && !scope.has_joins
             && input.is_some_and(|it| it.alias == field || it.name == field);
         if let Some(input) = input.filter(|it| {
@@ -153,7 +153,7 @@ impl Binder<'_> {
 
     /// An aggregate of outer columns alone belongs to the outer query.
     pub(super) fn level_of_outer_aggregate(&self, expr: &Expr) -> Option<usize> {
-        let is_possible = self.scopes.len() > 1 && !self.meaning.semantics.is_legacy();
+        let is_possible = self.scopes.len() > 1 && !self.meaning.state_format.is_legacy();
         (is_possible && expr.is_aggregate() && !expr.has_subquery()).then_some(())?;
         let level = expr.columns().map(|it| self.find(it).level).max()?;
         (level + 1 < self.scopes.len()).then_some(level)
@@ -193,7 +193,7 @@ impl Binder<'_> {
             };
         }
         // The legacy planner finds outer columns only by their tables.
-        let outermost = if self.meaning.semantics.is_legacy() {
+        let outermost = if self.meaning.state_format.is_legacy() {
             level
         } else {
             0
@@ -228,7 +228,7 @@ impl Binder<'_> {
                 it.columns.contains(name)
                     && !(it.scalars.contains(name) && self.meaning.corrects(column))
             };
-            if scope.inputs.iter().any(has_members) && !self.meaning.semantics.is_legacy() {
+            if scope.inputs.iter().any(has_members) && !self.meaning.state_format.is_legacy() {
                 break;
             }
         }
@@ -318,7 +318,7 @@ impl Binder<'_> {
     /// A field that a subquery selects also goes by its own name; see [`Input::simplified`].
     fn simplified(&self, column: &Expr) -> Option<Expr> {
         let found = self.find(column);
-        (found.presence == Presence::Absent && self.meaning.semantics.binds_names())
+        (found.presence == Presence::Absent && self.meaning.state_format.binds_names())
             .then_some(())?;
         let (at, inputs) = (
             usize::from(found.is_qualified),
@@ -343,7 +343,7 @@ impl Binder<'_> {
     /// A name without quotes that no table has stands for the only one that differs in case.
     fn in_other_case(&mut self, column: &Expr) -> Option<Expr> {
         let found = self.find(column);
-        let is_free = found.presence == Presence::Absent && self.meaning.semantics.binds_names();
+        let is_free = found.presence == Presence::Absent && self.meaning.state_format.binds_names();
         let (names, at) = (
             is_free.then(|| column.names())?,
             usize::from(found.is_qualified),

@@ -135,7 +135,7 @@ impl Binder<'_> {
             match is_variable {
                 true => {
                     *column.kind_mut() = Kind::Column {
-                        is_field: !self.meaning.semantics.is_legacy(),
+                        is_field: !self.meaning.state_format.is_legacy(),
                     }
                 }
                 false => self.column(&mut column),

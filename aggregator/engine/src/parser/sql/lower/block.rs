@@ -138,7 +138,7 @@ impl Lowering<'_> {
                     Binding::Alias(position) => items.iter().find(|it| it.position == *position),
                     _ if node.number().is_some()
                         || node.string().is_some()
-                        || !self.meaning.semantics.binds_names() =>
+                        || !self.meaning.state_format.binds_names() =>
                     {
                         None
                     }

@@ -102,7 +102,7 @@ impl<'s> Lowering<'s> {
     }
 
     fn is_legacy(&self) -> bool {
-        self.meaning.semantics.is_legacy()
+        self.meaning.state_format.is_legacy()
     }
 
     fn scalar(&self, expr: &Expr) -> Scalar {

@@ -79,7 +79,7 @@ impl Lowering<'_> {
         let all = self.all_of(&relation, &place);
         let is_open = !all.rest.is_empty();
         // UNION pairs columns by position, which the fields of a record lack.
-        let compares_fields = self.meaning.semantics.binds_names() && !word.is("UNION");
+        let compares_fields = self.meaning.state_format.binds_names() && !word.is("UNION");
         if is_open && (relation.updates() || !compares_fields) {
             let refusal =
                 word.refuse("rows are compared by their columns, and a topic has no fixed ones");

@@ -169,7 +169,7 @@ impl Parser {
     }
 
     pub(super) fn is_null_test(&self, word: &Token) -> bool {
-        self.semantics.binds_names() && word.is_any(&["ISNULL", "NOTNULL"])
+        self.state_format.binds_names() && word.is_any(&["ISNULL", "NOTNULL"])
     }
 
     /// An operator, and its operands after the first.
@@ -277,7 +277,7 @@ impl Parser {
             && own.is_any(&["FIRST", "LAST"])
             && comma.spells(",")
             && !by.is_constant()
-            && self.semantics.binds_names()
+            && self.state_format.binds_names()
         {
             *own = own.replaced(if own.is("FIRST") { "min_by" } else { "max_by" });
         }
@@ -308,7 +308,7 @@ impl Parser {
         };
         if !has_value {
             let column = column_at(cursor);
-            return Ok(if self.semantics.binds_names() {
+            return Ok(if self.state_format.binds_names() {
                 column.with_name(0, word.text())
             } else {
                 column

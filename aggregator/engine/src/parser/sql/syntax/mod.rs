@@ -40,8 +40,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::refusal::Refusal;
+use crate::query::declaration::StateFormat;
 use crate::query::declaration::Text;
-use crate::query::declaration::planner::Semantics;
 use crate::types::compilation::Compilation;
 pub(crate) use build::Word;
 pub(crate) use catalog::{Definition, Named, find_definition};
@@ -81,7 +81,7 @@ pub(crate) use zone::{time_zone_named, time_zone_set_by};
 pub(crate) struct SqlText {
     tokens: Vec<Token>,
     text: Text,
-    pub semantics: Semantics,
+    pub state_format: StateFormat,
     /// `None` is UTC.
     pub zone: Option<String>,
 }
@@ -89,7 +89,7 @@ pub(crate) struct SqlText {
 /// The state of the recursive descent. Its methods are in the file of each construct.
 struct Parser {
     regex_budget: Compilation,
-    semantics: Semantics,
+    state_format: StateFormat,
     zone: Option<String>,
     /// The numbers of queries and of operands around the current place.
     queries: usize,
@@ -99,13 +99,13 @@ struct Parser {
 }
 
 impl SqlText {
-    pub fn of_job(sql: &Text, semantics: Semantics) -> Result<SqlText, Refusal> {
+    pub fn of_job(sql: &Text, state_format: StateFormat) -> Result<SqlText, Refusal> {
         let tokens = tokenize(sql)?;
-        let (tokens, zone) = match semantics.is_legacy() {
+        let (tokens, zone) = match state_format.is_legacy() {
             true => (tokens, None),
             false => zone::applied(&respelled(&tokens), None, true)?,
         };
-        Ok(SqlText::new(tokens, sql, semantics, zone))
+        Ok(SqlText::new(tokens, sql, state_format, zone))
     }
 
     /// `zone` applies unless the text sets one. `now_ms` is the value of `now()`.
@@ -118,20 +118,20 @@ impl SqlText {
         if let Some(now_ms) = now_ms {
             tokens = at_time(&tokens, now_ms, zone.as_deref());
         }
-        Ok(SqlText::new(tokens, sql, Semantics::CURRENT, zone))
+        Ok(SqlText::new(tokens, sql, StateFormat::CURRENT, zone))
     }
 
     fn new(
         mut tokens: Vec<Token>,
         text: &Text,
-        semantics: Semantics,
+        state_format: StateFormat,
         zone: Option<String>,
     ) -> SqlText {
-        if !semantics.is_legacy() {
+        if !state_format.is_legacy() {
             mark_asof_joins(&mut tokens);
             mark_exclusions(&mut tokens);
         }
-        if semantics.binds_names() {
+        if state_format.binds_names() {
             tokens = replaced(&tokens, &dialect::grouped_digits);
             quote_offsets(&mut tokens);
             quote_members(&mut tokens);
@@ -142,7 +142,7 @@ impl SqlText {
         SqlText {
             tokens,
             text: text.clone(),
-            semantics,
+            state_format,
             zone,
         }
     }
@@ -150,7 +150,7 @@ impl SqlText {
     pub fn parse(&self) -> Result<Script, Refusal> {
         let mut parser = Parser {
             regex_budget: Compilation::begin(),
-            semantics: self.semantics,
+            state_format: self.state_format,
             zone: self.zone.clone(),
             queries: 0,
             operands: 0,
@@ -183,7 +183,7 @@ impl SqlText {
         SqlText::new(
             edits.applied(&self.tokens),
             &self.text,
-            self.semantics,
+            self.state_format,
             self.zone.clone(),
         )
     }

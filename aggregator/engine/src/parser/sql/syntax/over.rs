@@ -74,7 +74,7 @@ impl Parser {
         }
         if cursor.take("IGNORE NULLS") {
             ignores_nulls = Some(true);
-        } else if cursor.take("RESPECT NULLS") && !self.semantics.is_legacy() {
+        } else if cursor.take("RESPECT NULLS") && !self.state_format.is_legacy() {
             // The legacy planner has always passed over these words.
             ignores_nulls = Some(false);
         }

@@ -147,7 +147,7 @@ impl Parser {
         let mut distinct_on = None;
         if let Some(word) = cursor
             .peek()
-            .filter(|_| cursor.is_at("DISTINCT ON (") && !self.semantics.is_legacy())
+            .filter(|_| cursor.is_at("DISTINCT ON (") && !self.state_format.is_legacy())
         {
             cursor.at += 2;
             distinct_on = Some((

@@ -336,7 +336,7 @@ fn computed(tokens: &[Token], parser: &mut Parser) -> Content {
         .unwrap_or_else(|_| Expr::leaf(Kind::Other, tokens));
     parser.operands = 0;
     // A query may call the table as one of its columns is called.
-    let is_field = !parser.semantics.is_legacy();
+    let is_field = !parser.state_format.is_legacy();
     let fields = parsed.replaced(|node| {
         let mut field = node.is_column().then(|| node.as_field())?;
         *field.kind_mut() = Kind::Column { is_field };

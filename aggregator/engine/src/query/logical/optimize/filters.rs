@@ -6,7 +6,7 @@
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::formats::source::BadValues;
-use crate::query::declaration::planner::Semantics;
+use crate::query::declaration::StateFormat;
 use crate::query::expression::Node;
 use crate::query::logical::{
     ChangelogMode, ColumnRef, Firing, JoinBound, Operator, Relation, Scalar,
@@ -16,7 +16,7 @@ use crate::types::value::Value;
 
 impl Relation {
     /// Moves what it can of this filter into its input, and removes the filter if nothing is left.
-    pub(super) fn push_filter(&mut self, semantics: Semantics) {
+    pub(super) fn push_filter(&mut self, state_format: StateFormat) {
         let (Operator::Filter(condition), [input]) = (&mut self.operator, &mut self.inputs[..])
         else {
             return;
@@ -27,7 +27,7 @@ impl Relation {
         }
         let (parts, mut moved, mut left) = (condition.conjuncts(), input.clone(), Vec::new());
         for part in &parts {
-            if !moved.absorb(part, !left.is_empty(), semantics) {
+            if !moved.absorb(part, !left.is_empty(), state_format) {
                 left.push(part.clone());
             }
         }
@@ -42,10 +42,10 @@ impl Relation {
 
     /// Applies a condition over this relation within it. Returns false, and changes nothing, if it
     /// cannot. `overtakes` says that an earlier conjunct stays above.
-    fn absorb(&mut self, condition: &Scalar, overtakes: bool, semantics: Semantics) -> bool {
+    fn absorb(&mut self, condition: &Scalar, overtakes: bool, state_format: StateFormat) -> bool {
         match &mut self.operator {
             Operator::Filter(own) => {
-                if self.inputs[0].absorb(condition, true, semantics) {
+                if self.inputs[0].absorb(condition, true, state_format) {
                     return true;
                 }
                 let both = Scalar::all(&[own.clone(), condition.clone()]);
@@ -60,8 +60,8 @@ impl Relation {
                         self.evaluates_like(part)
                             && self.types_in(condition) == part.types_in(&condition.unbound())
                             && part
-                                .respelled(condition, semantics)
-                                .is_some_and(|it| part.absorb(&it, false, semantics))
+                                .respelled(condition, state_format)
+                                .is_some_and(|it| part.absorb(&it, false, state_format))
                     });
                 is_absorbed.then(|| self.inputs = parts).is_some()
             }
@@ -72,7 +72,7 @@ impl Relation {
                 else {
                     return false;
                 };
-                if !self.inputs[side].absorb(&below, false, semantics) {
+                if !self.inputs[side].absorb(&below, false, state_format) {
                     let input = self.inputs.remove(side);
                     self.inputs.insert(side, input.filtered(Some(below)));
                 }
@@ -82,10 +82,10 @@ impl Relation {
     }
 
     /// A condition over a union, with the names that this part has for the same columns.
-    fn respelled(&self, condition: &Scalar, semantics: Semantics) -> Option<Scalar> {
+    fn respelled(&self, condition: &Scalar, state_format: StateFormat) -> Option<Scalar> {
         let is_same = |name: &Scalar| name.bound(&self.naming()).as_column() == name.as_column();
         // The earlier planner takes the name of the union for a field of the part.
-        if !semantics.binds_names() || condition.columns().iter().all(is_same) {
+        if !state_format.binds_names() || condition.columns().iter().all(is_same) {
             return Some(condition.bound(&self.naming()));
         }
         condition.with_columns(&mut |name| match ColumnRef::of(name) {

@@ -14,28 +14,28 @@ mod projections;
 use super::columns::Source;
 use super::{ColumnRef, LogicalPlan, Operator, Relation, Scalar};
 use crate::formats::decode::naming::Origin;
-use crate::query::declaration::planner::Semantics;
+use crate::query::declaration::StateFormat;
 
 impl LogicalPlan {
     /// `None` if no rewrite applies. `time_field` is that of the job.
     pub fn optimized(
         &self,
         time_field: Option<&Scalar>,
-        semantics: Semantics,
+        state_format: StateFormat,
     ) -> Option<LogicalPlan> {
         let mut plan = self.clone();
-        plan.root.optimize(time_field, semantics);
+        plan.root.optimize(time_field, state_format);
         (plan.root.lines() != self.root.lines()).then_some(plan)
     }
 }
 
 impl Relation {
-    fn optimize(&mut self, time_field: Option<&Scalar>, semantics: Semantics) {
+    fn optimize(&mut self, time_field: Option<&Scalar>, state_format: StateFormat) {
         for input in &mut self.inputs {
-            input.optimize(time_field, semantics);
+            input.optimize(time_field, state_format);
         }
         match self.operator {
-            Operator::Filter(_) => self.push_filter(semantics),
+            Operator::Filter(_) => self.push_filter(state_format),
             Operator::Project(_) | Operator::Aggregate(_) => while self.merge_projection() {},
             // The parts of a union stay projections.
             Operator::Union => {}

@@ -23,7 +23,7 @@ use crate::engine::health::{self, Warning};
 use crate::engine::merge::{Merger, MergerConfig};
 use crate::engine::runs::external_sort::{ExternalSort, SpillStore};
 use crate::formats::decode::DecodeError;
-use crate::query::declaration::legacy::NEVER_MS;
+use crate::query::declaration::NEVER_MS;
 use crate::tools::trial::on_unreadable;
 use crate::tools::trial::{Unreadable, counters_of, may_be_revised, unreadable_in};
 use crate::types::value::Value;
