@@ -9,7 +9,7 @@ const CHECKS_MAX: usize = 15;
 const NUMBERED: [&str; 3] = [
     "controller/levels.rs",
     "controller/job_producers.rs",
-    "controller/legacy_jobs.rs",
+    "controller/first_release_jobs.rs",
 ];
 
 /// True if the line speaks of a level, and compares it with a number of metadata.version.

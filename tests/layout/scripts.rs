@@ -147,8 +147,7 @@ fn runs(command: &str, target: &Target, test: &Test) -> bool {
 /// Whether `earlier.sh` runs the test with the program of a release: the rolling upgrade, and the
 /// functions that write a release's data directories.
 fn needs_a_release(test: &Test) -> bool {
-    test.is_ignored
-        && (test.name.contains("::an_upgrade_under_load") || test.name.ends_with("keep"))
+    test.is_ignored && (test.name.starts_with("upgrade::") || test.name.ends_with("keep"))
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The jobs of the first release: they go on from their state, and keep their semantics.
+//! The jobs of the first release: they go on from their state, with that release's defaults as fields.
 
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::process::poll;
@@ -42,6 +42,16 @@ from: { topic: sales }
 time: { field: at }
 group_by: [shop]
 window: { tumbling: 1w }
+aggregate: { total: sum(amount) }
+";
+
+const WEEKS_STATED: &str = "\
+topic: weeks
+from: { topic: sales }
+time: { field: at, idle_timeout: 1000y, max_ahead: 1000y }
+group_by: [shop]
+window: { tumbling: 7d }
+key: group
 aggregate: { total: sum(amount) }
 ";
 
@@ -184,7 +194,10 @@ fn jobs_of_the_first_release_go_on_as_if_there_were_no_upgrade() {
     }
     let scenario = scenario();
     scenario.upgrade(|broker| {
-        let applied = say(broker, "apply -f -", &[MINUTES, WEEKS].join("---\n"));
+        let folder = broker.scratch_dir().join("exported");
+        let folder = folder.display();
+        say(broker, &format!("export declarations {folder}"), "");
+        let applied = say(broker, &format!("apply -f {folder}"), "");
         assert!(!applied.contains(" changed"), "{applied}");
         say(
             broker,
@@ -194,14 +207,14 @@ fn jobs_of_the_first_release_go_on_as_if_there_were_no_upgrade() {
         say(
             broker,
             "apply -f -",
-            &format!("{WEEKS}description: still legacy\n"),
+            &format!("{WEEKS_STATED}description: still from Thursday\n"),
         );
         scenario.expect_outputs(broker);
         check_change(broker);
     });
 }
 
-/// A change that needs a new version brings the current semantics.
+/// A file without the stated defaults gets today's.
 fn check_change(broker: &Broker) {
     let current = WEEKS.replace("field: at", "field: at, max_ahead: 200y") + "key: window\n";
     say(broker, "apply -f - --from earliest", &current);

@@ -2,4 +2,5 @@
 
 pub mod built_in_alert;
 pub mod cluster;
+
 pub mod controller;

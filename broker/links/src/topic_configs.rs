@@ -286,7 +286,7 @@ mod tests {
             ("", "unclean.leader.election.enable=true", "", "unclean"),
             ("segment.bytes=100", "", "", "segment.bytes"),
             ("flush.ms=1000", "", "", "flush.ms"),
-            ("aggregation=x", "", "", "aggregation"),
+            ("aggregation=x", "", "retention.clock=write", "aggregation"),
             (
                 "leader.replication.throttled.replicas=0:1",
                 "",

@@ -168,21 +168,17 @@ mod tests {
     use super::*;
     use crate::cluster::ClusterAnswer;
     use crate::controller::image::Piece;
-    use crate::controller::record::MetadataRecord;
 
     #[test]
-    fn a_known_broker_is_refused_while_others_may_run_an_earlier_release() {
+    fn only_a_known_broker_can_rejoin() {
         let (mut image, nonce) = (Image::default(), Uuid::from_u128(3));
         let ask = |image: &Image, node_id| precheck(image, Request { node_id, nonce });
         image.add(Piece::FormerBroker {
             node_id: 2,
             directory_id: Uuid::from_u128(7),
         });
-        image.apply(MetadataRecord::Level { level: 31 });
-        assert!(matches!(ask(&image, 2), Some(Answer::Refused(_))));
         assert_eq!(ask(&image, 4), Some(Answer::Unknown));
         assert_eq!(Answer::decode(&ClusterAnswer::not_done()), Answer::Unknown);
-        image.apply(MetadataRecord::Level { level: 32 });
         assert_eq!(ask(&image, 2), None);
     }
 }

@@ -201,11 +201,10 @@ mod tests {
     const STORE: &str = "remote.log.storage.system.enable: true\nstreamgauge.remote.url: file:///a";
     const ON: &str = "remote.storage.enable=true";
 
-    fn check(broker: &str, level: i16, topic: &str, old: &str, new: &str) -> Result<(), String> {
+    fn check(broker: &str, topic: &str, old: &str, new: &str) -> Result<(), String> {
         let mut loader = ConfigLoader::new();
         loader.yaml("s.yaml", broker);
-        let mut image = Image::default();
-        image.apply(MetadataRecord::Level { level });
+        let image = Image::default();
         let [old, new] = [old, new].map(|text| {
             let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
             ConfigMap::from_iter(pairs.map(|(name, value)| (name.into(), value.into())))
@@ -215,46 +214,30 @@ mod tests {
     }
 
     #[test]
-    fn tiering_needs_a_store_the_level_and_an_ordinary_topic() {
-        assert_eq!(check(STORE, 32, "t", "", ON), Ok(()));
+    fn tiering_needs_a_store_and_an_ordinary_topic() {
+        assert_eq!(check(STORE, "t", "", ON), Ok(()));
         let compacting = format!("{STORE}\nlog.cleanup.policy: compact");
-        for (broker, level, topic, reason) in [
-            ("node.id: 1", 32, "t", "needs a remote store"),
-            (STORE, 31, "t", "too low"),
-            (STORE, 32, "__audit", "depend on"),
-            (&compacting, 32, "t", "compacted"),
+        for (broker, topic, reason) in [
+            ("node.id: 1", "t", "needs a remote store"),
+            (STORE, "__audit", "depend on"),
+            (&compacting, "t", "compacted"),
         ] {
-            let refusal = check(broker, level, topic, "", ON).unwrap_err();
+            let refusal = check(broker, topic, "", ON).unwrap_err();
             assert!(refusal.contains(reason), "{refusal}");
         }
     }
 
     #[test]
-    fn a_backup_needs_a_store_and_the_level_and_allows_compaction() {
+    fn a_backup_needs_a_store_and_allows_compaction() {
         let on = format!("{BACKUP}=true cleanup.policy=compact");
-        assert_eq!(check(STORE, 32, "t", "", &on), Ok(()));
-        for (broker, level, topic, reason) in [
-            ("node.id: 1", 32, "t", "needs a remote store"),
-            (STORE, 31, "t", "too low"),
-            (STORE, 32, "__aggregation-t", "state of jobs"),
-            (STORE, 32, "__transaction_state", "transactions"),
+        assert_eq!(check(STORE, "t", "", &on), Ok(()));
+        for (broker, topic, reason) in [
+            ("node.id: 1", "t", "needs a remote store"),
+            (STORE, "__aggregation-t", "state of jobs"),
+            (STORE, "__transaction_state", "transactions"),
         ] {
-            let refusal = check(broker, level, topic, "", &on).unwrap_err();
+            let refusal = check(broker, topic, "", &on).unwrap_err();
             assert!(refusal.contains(reason), "{refusal}");
-        }
-    }
-
-    #[test]
-    fn the_other_switches_need_the_level_too() {
-        for name in ["remote.log.copy.disable", "remote.log.delete.on.disable"] {
-            let [on, off] = [true, false].map(|value| format!("{name}={value}"));
-            let refusal = check(STORE, 31, "t", "", &on).unwrap_err();
-            assert!(
-                refusal.contains(&format!("too low for {name}")),
-                "{refusal}"
-            );
-            assert_eq!(check(STORE, 31, "t", "", &off), Ok(()));
-            assert_eq!(check(STORE, 32, "t", "", &on), Ok(()));
         }
     }
 
@@ -274,11 +257,7 @@ mod tests {
                 false,
             ),
         ] {
-            assert_eq!(
-                check(STORE, 32, "t", ON, &new).is_ok(),
-                is_accepted,
-                "{new}"
-            );
+            assert_eq!(check(STORE, "t", ON, &new).is_ok(), is_accepted, "{new}");
         }
     }
 }

@@ -105,6 +105,7 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
         #[test]
         fn the_count_is_the_running_time_since_the_last_rollback(
             events in prop::collection::vec(event(), 0..60),

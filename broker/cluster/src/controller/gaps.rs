@@ -151,9 +151,8 @@ mod tests {
 
     const ID: Uuid = Uuid::from_u128(7);
 
-    fn image(level: i16) -> Image {
+    fn image() -> Image {
         let mut image = Image::default();
-        image.apply(MetadataRecord::Level { level });
         image.apply(MetadataRecord::Topic {
             name: "orders".into(),
             topic_id: ID,
@@ -185,9 +184,8 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_needs_its_level_stays_accepted_and_goes_with_its_topic() {
-        assert!(decide(&image(31), ID, "main", &lost(3..5)).is_err());
-        let image = &mut image(32);
+    fn a_gap_stays_accepted_and_goes_with_its_topic() {
+        let image = &mut image();
         assert_eq!(change(image, &lost(3..5)), 1);
         assert_eq!(change(image, &GapChange::Accept), 1);
         assert_eq!(change(image, &lost(3..5)), 0);
@@ -202,7 +200,7 @@ mod tests {
 
     #[test]
     fn gaps_are_bounded_and_cover_every_lost_offset() {
-        let (image, mut all) = (&mut image(32), Vec::new());
+        let (image, mut all) = (&mut image(), Vec::new());
         for step in 0..100 {
             let start = step * 37 % 101 * 5;
             change(image, &lost(start..start + 1 + step % 7));

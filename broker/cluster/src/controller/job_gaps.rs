@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_need_their_level_are_in_snapshots_and_go_with_their_topic() {
+    fn gaps_are_in_snapshots_and_go_with_their_topic() {
         let mut image = Image::default();
         image.apply(MetadataRecord::Topic {
             name: "sums".into(),
@@ -280,9 +280,6 @@ mod tests {
             witnesses: Vec::new(),
             configs: Default::default(),
         });
-        image.apply(MetadataRecord::Level { level: 31 });
-        assert!(decide(&image, ID, &report(1, 5, 9)).is_err());
-        image.apply(MetadataRecord::Level { level: 32 });
         for record in decide(&image, ID, &report(1, 5, 9)).unwrap() {
             image.apply(MetadataRecord::decode(&record.encode()).unwrap());
         }

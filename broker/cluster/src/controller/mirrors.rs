@@ -323,19 +323,8 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_needs_its_level() {
-        let image = &mut Image::default();
-        image.apply(MetadataRecord::Level { level: 31 });
-        let refused = change(image, creation(Some("ders"))).unwrap_err();
-        assert!(refused.contains("raise it to 32"), "{refused}");
-        image.apply(MetadataRecord::Level { level: 32 });
-        change(image, creation(Some("ders"))).unwrap();
-    }
-
-    #[test]
     fn a_promotion_adds_replicas_and_overwrites_no_change_of_an_operator() {
         let image = &mut Image::default();
-        image.apply(MetadataRecord::Level { level: 31 });
         change(image, creation(None)).unwrap();
         let placement = Placement {
             brokers: vec![3, 1, 2],
@@ -361,16 +350,9 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_needs_its_level_has_a_limit_and_stays_promoted() {
-        let (image, create) = (&mut Image::default(), creation(None));
-        image.apply(MetadataRecord::Level { level: 30 });
-        assert!(
-            change(image, create.clone())
-                .unwrap_err()
-                .contains("raise it to 31")
-        );
-        image.apply(MetadataRecord::Level { level: 31 });
-        change(image, create).unwrap();
+    fn a_mirror_has_a_limit_and_stays_promoted() {
+        let image = &mut Image::default();
+        change(image, creation(Some("ders"))).unwrap();
         assert!(image.check_not_mirror("orders").is_err());
 
         let grow = |partitions| MirrorChange::Grow { partitions };

@@ -46,7 +46,7 @@ pub async fn replan(
         .chain
         .iter()
         .any(|source| cluster.is_paused(source));
-    if is_resetting {
+    if is_resetting || !cluster.replans_jobs() {
         return Ok(None);
     }
 

@@ -142,6 +142,11 @@ pub trait JobCluster: Send + Sync + 'static {
         (Compression::None, None)
     }
 
+    /// False if the controller never plans a job anew to suit its sources.
+    fn replans_jobs(&self) -> bool {
+        true
+    }
+
     /// The cores that bound the default parallelism of a new version.
     fn cores(&self) -> Option<i32> {
         None

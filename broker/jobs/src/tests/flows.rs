@@ -235,7 +235,8 @@ fn a_job_keeps_the_legacy_planner_while_it_is_paused_or_if_its_table_has_lost_ro
         drop(cluster.partition("names", 0).delete_records(1));
         cluster.set_paused("filtered", true);
         cluster.hold_migrations(false);
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        // The held request is repeated after a pause.
+        tokio::time::sleep(Duration::from_secs(90)).await;
         assert!(is_legacy("filtered") && is_legacy("counted"));
         let advice = statuses.job("counted").unwrap().advice.concat();
         assert!(advice.contains("job reset counted --from"), "{advice}");

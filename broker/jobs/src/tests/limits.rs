@@ -65,6 +65,8 @@ fn a_batch_that_is_interrupted_at_the_limit_goes_on_when_that_is_raised() {
         world
             .cluster
             .set_state_bytes_max(if is_declared { usize::MAX } else { 1_000_000 });
+        // Otherwise the broker's limit moves the state to disk.
+        world.cluster.hide_parts(!is_declared);
         send(
             &world.cluster,
             0,

@@ -499,6 +499,10 @@ impl MemoryBroker {
 }
 
 impl JobCluster for MemoryBroker {
+    fn replans_jobs(&self) -> bool {
+        false
+    }
+
     fn state_budget(&self) -> Arc<StateBudget> {
         self.brokers.cluster.state_budget()
     }

@@ -342,7 +342,7 @@ fn a_job_with_the_state_of_an_older_version_says_how_to_begin_anew() {
     let cluster = Arc::clone(&world.cluster);
     world.live(|statuses, _, _| async move {
         let reason = wait_for(&statuses, JobState::Failed).await.reason.unwrap();
-        assert!(reason.contains("delete topic 'sums' and"), "{reason}");
+        assert!(reason.contains("job reset sums --from"), "{reason}");
         cluster.delete("sums");
         cluster.create("sums", 1, Some(DECLARATION));
         wait_for(&statuses, JobState::Running).await;

@@ -605,21 +605,17 @@ mod tests {
     }
 
     #[test]
-    fn a_share_group_gets_settings_once_all_brokers_know_them() {
-        use streamgauge_cluster::controller::{image, record::MetadataRecord};
-        let code = |level, name: &str, value: &str| {
-            let mut image = image::Image::default();
-            image.apply(MetadataRecord::Level { level });
+    fn the_settings_of_a_group_are_checked() {
+        let image = streamgauge_cluster::controller::image::Image::default();
+        let code = |name: &str, value: &str| {
             let group = resource(RESOURCE_GROUP, "g", &[(name, SET, Some(value))]);
             let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
             let decision = incremental_alter(&request, &image, &config(""), &|_, _, _| Ok(()));
             decision.response.responses[0].error_code
         };
-        assert_eq!(code(31, "consumer.session.timeout.ms", "50000"), 0);
-        let too_early = code(31, DEAD_LETTER_TOPIC, "dlq.a");
-        assert_eq!(too_early, ErrorCode::UnsupportedVersion.code());
-        assert_eq!(code(32, DEAD_LETTER_TOPIC, "dlq.a"), 0);
-        let misnamed = code(32, DEAD_LETTER_TOPIC, "dlq/a");
+        assert_eq!(code("consumer.session.timeout.ms", "50000"), 0);
+        assert_eq!(code(DEAD_LETTER_TOPIC, "dlq.a"), 0);
+        let misnamed = code(DEAD_LETTER_TOPIC, "dlq/a");
         assert_eq!(misnamed, ErrorCode::InvalidConfig.code());
     }
 

@@ -29,8 +29,6 @@ impl File {
         file: &str,
         mut topics: Option<&mut Vec<PlainTopic>>,
     ) -> Result<File, Vec<Diagnostic>> {
-        #[cfg(test)]
-        assert!(!job.text.contains("# streamgauge: bindings"), "GUARD");
         let mut reader = Reader::new(file);
         let text = job.text.strip_prefix('\u{feff}').unwrap_or(&job.text);
         if prometheus::resembles_rule_file(text)

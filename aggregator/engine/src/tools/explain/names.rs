@@ -208,7 +208,7 @@ mod tests {
     fn no_job_of_the_cases_shows_one() {
         let mut found = Vec::new();
         for query in crate::tests::cases::queries("queries/") {
-            let job = Declaration::parse_all(&query.declaration, "t")
+            let job = crate::tests::stored::parse_all(&query.declaration, "t")
                 .unwrap()
                 .remove(0);
             let plan = crate::compiled::plan::Plan::compile(&job).unwrap();

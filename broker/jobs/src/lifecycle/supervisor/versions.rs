@@ -36,6 +36,7 @@ impl Supervisor {
         };
         let name = &topic.name;
         let may_rebind = topic.versions.is_only(version.number)
+            && self.cluster.replans_jobs()
             && self
                 .cluster
                 .topic(&aggregation_topic(name, version.number))

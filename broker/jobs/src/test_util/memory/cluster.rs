@@ -360,6 +360,11 @@ impl JobCluster for MemoryCluster {
         self.version.subscribe()
     }
 
+    /// Tests choose the bindings and the layout of their jobs.
+    fn replans_jobs(&self) -> bool {
+        false
+    }
+
     fn derived_topics(&self) -> Vec<DerivedTopic> {
         let topics = self.lock();
         let derived = topics.iter().filter_map(|(name, topic)| {
