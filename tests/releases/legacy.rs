@@ -106,11 +106,19 @@ const TOPICS: [&str; 9] = [
     "years",
 ];
 
+/// The rollup `hours` computes its results anew, and so repeats the one that it had written.
+fn outputs(broker: &Broker) -> String {
+    let all = all_records(broker, &TOPICS);
+    let mut lines = Vec::from_iter(all.split_inclusive('\n'));
+    lines.dedup_by(|line, before| line == before && line.starts_with("hours "));
+    lines.concat()
+}
+
 fn scenario() -> Scenario {
     Scenario {
         name: "legacy".to_owned(),
         settings: &SETTINGS,
-        outputs: |broker| all_records(broker, &TOPICS),
+        outputs,
         first: |broker| {
             say(broker, "topic create sales", "");
             say(

@@ -98,10 +98,13 @@ fn moved(broker: &Broker) -> BTreeSet<String> {
     let log = fs::read(broker.data_dir().join(log)).expect("the metadata log");
     let log = String::from_utf8_lossy(&log);
     let jobs = log.split(r#""aggregation":"#).skip(1).filter_map(|rest| {
-        let mut texts = serde_json::Deserializer::from_str(rest).into_iter::<String>();
-        let text = texts.next()?.ok()?;
+        let mut jobs = serde_json::Deserializer::from_str(rest).into_iter::<Value>();
+        let job = jobs.next()?.ok()?;
+        // Below level 35, a job is a text with a comment.
+        let text = job.as_str().or(job["text"].as_str())?;
         let topic = text.lines().find_map(|line| line.strip_prefix("topic: "))?;
-        text.contains(r#""planner":2"#).then(|| topic.to_owned())
+        let has_moved = text.contains(r#""planner":"#) || job["state_format"].as_u64() > Some(1);
+        has_moved.then(|| topic.to_owned())
     });
     jobs.collect()
 }
