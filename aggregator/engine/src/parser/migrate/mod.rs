@@ -64,10 +64,10 @@ impl Encoded {
                 bindings,
                 state_format,
             } => StoredJob {
-                text: text.into(),
                 bindings,
                 state_format,
                 is_record: true,
+                ..StoredJob::new(&text)
             },
             Encoded::Commented(text) if text.ends_with(FIRST_RELEASE) => {
                 of_first_release(as_written(&text))
@@ -75,10 +75,9 @@ impl Encoded {
             Encoded::Commented(text) => {
                 let (_, bindings, format) = split(&text).unwrap_or_default();
                 StoredJob {
-                    text: as_written(&text).into(),
                     bindings,
                     state_format: format.unwrap_or(unmarked),
-                    is_record: false,
+                    ..StoredJob::new(as_written(&text))
                 }
             }
         }

@@ -117,15 +117,9 @@ impl TableDefinition {
     /// What the job does otherwise than the options say, each with its place.
     pub(super) fn warnings(&self) -> Vec<Refusal> {
         let warning = |(name, value): &(Text, Text)| {
-            let is_secret = ["password", "jaas", "user-info", "secret"]
-                .iter()
-                .any(|it| name.text.contains(it));
             let reason = match name.text.as_str() {
                 "scan.bounded.mode" if value.text != "unbounded" => {
                     "has no effect: a job does not end"
-                }
-                _ if is_secret => {
-                    "is not used, and whoever can describe the topic sees it; help: remove it"
                 }
                 known if OPTIONS.contains(&known) => return None,
                 other => &format!("has no effect; {}", did_you_mean(other, OPTIONS)?),

@@ -25,6 +25,7 @@ pub(crate) mod path;
 mod pattern;
 mod plain_topic;
 pub(crate) mod rule;
+mod secrets;
 mod stored;
 pub(crate) mod text;
 pub(crate) mod window;

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::bindings::Bindings;
+use super::secrets::without_secrets;
 
 /// A declaration with all that the cluster has decided about it.
 #[derive(Clone, Debug, Default)]
 pub struct StoredJob {
-    /// The declaration as its author wrote it.
+    /// The declaration as its author wrote it, without credentials.
     pub text: Arc<str>,
     pub(crate) bindings: Bindings,
     pub state_format: StateFormat,
@@ -24,7 +25,7 @@ impl StoredJob {
     /// A declaration that has just been submitted, and has no bindings yet.
     pub fn new(text: &str) -> StoredJob {
         StoredJob {
-            text: text.into(),
+            text: without_secrets(text).into(),
             ..StoredJob::default()
         }
     }
@@ -32,7 +33,7 @@ impl StoredJob {
     /// Another declaration with the bindings and the state format of this one.
     pub fn with_text(&self, text: &str) -> StoredJob {
         StoredJob {
-            text: text.into(),
+            text: without_secrets(text).into(),
             ..self.clone()
         }
     }
