@@ -41,10 +41,7 @@ const DELETE_TOPICS_VERSION: i16 = 4;
 const PRODUCE_VERSION: i16 = 9;
 const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 
-const SETTINGS: [&str; 2] = [
-    "default.replication.factor=3",
-    "group.initial.rebalance.delay.ms=0",
-];
+const SETTINGS: [&str; 1] = ["group.initial.rebalance.delay.ms=0"];
 
 /// The direction in which a broker is cut off from the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

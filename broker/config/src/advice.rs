@@ -115,12 +115,7 @@ fn on_security(config: &BrokerConfig) -> Vec<String> {
             "{listener} {danger}; see docs/operations/security.md"
         ));
     }
-    if let Some(address) = config.peer_bind_address()
-        && address
-            .rsplit_once(':')
-            .is_some_and(|(host, _)| is_public(host))
-        && security.peer_certs_dir.is_none()
-    {
+    if let Some(address) = config.open_peer_address() {
         advice.push(format!(
             "whoever reaches {address} can impersonate a broker; set streamgauge.peer.certs.dir"
         ));

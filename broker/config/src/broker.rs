@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::broker_table::CONNECTION_OVERRIDES;
 use super::definition::ConfigValue;
 use super::load::ConfigProblem;
-use super::security::SecurityConfig;
+use super::security::{SecurityConfig, is_public};
 use super::settings::{BrokerLayers, Origin, StaticSettings};
 use super::topic::TopicConfig;
 
@@ -409,7 +409,36 @@ impl BrokerConfig {
         if !read.problems.is_empty() {
             return Err(read.problems);
         }
-        Ok(Self { settings, ..config })
+        let config = Self { settings, ..config };
+        match config.unprotected_peers() {
+            Some(problem) => Err(vec![problem]),
+            None => Ok(config),
+        }
+    }
+
+    /// The inter-broker address, if other machines can use it without a certificate.
+    pub(super) fn open_peer_address(&self) -> Option<&str> {
+        let address = self.peer_bind_address()?;
+        let (host, _) = address.rsplit_once(':')?;
+        (is_public(host) && self.security.peer_certs_dir.is_none()).then_some(address)
+    }
+
+    /// Brokers trust each other fully, so an open inter-broker port bypasses every login.
+    fn unprotected_peers(&self) -> Option<ConfigProblem> {
+        let address = self.open_peer_address()?;
+        let mut listeners = self.listeners.iter().zip(&self.security.listeners);
+        let (listener, _) = listeners.find(|(_, secured)| !secured.admits_strangers())?;
+        let mut ids = self.voters();
+        ids.extend(Some(self.node_id).filter(|id| !ids.contains(id)));
+        let brokers = String::from_iter(ids.iter().map(|id| format!(" --broker {id}")));
+        Some(ConfigProblem::Conflict {
+            origin: None,
+            reason: format!(
+                "{listener} needs a login, but whoever reaches {address} can act as a broker \
+                 without one; help: run `streamgauge certs --dir certs{brokers}`, and start every \
+                 broker with a copy of that directory in streamgauge.peer.certs.dir"
+            ),
+        })
     }
 
     /// This broker's layers if no settings were made at run time.

@@ -112,8 +112,9 @@ pub static BROKER_DEFINITIONS: &[Definition] = &[
         "The number of samples over which the controller_mutation_rate quota is measured."),
     setting("controller.quota.window.size.seconds", Int, "1", AtLeast(1),
         "The duration of each sample of the controller_mutation_rate quota."),
-    setting("default.replication.factor", Int, "1", AtLeast(1),
-        "The replication factor of topics that are created without one."),
+    setting("default.replication.factor", Int, "3", AtLeast(1),
+        "The replication factor of topics that are created without one. Unless this is set, a \
+         cluster of fewer than three brokers uses its number of voters."),
     setting("delete.topic.enable", Boolean, "true", Any, "Whether topics can be deleted."),
     setting("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", Any,
         "Whether the dead-letter topic of a share group is created if it does not exist."),

@@ -282,6 +282,23 @@ fn a_broker_that_asks_to_join_cannot_be_a_founder() {
 }
 
 #[test]
+fn brokers_must_log_in_if_clients_must() {
+    let sasl = "listeners: SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms: SCRAM-SHA-512\n";
+    let open = "node.id: 1\ncontroller.quorum.voters: 1@a:2,2@b:2\n";
+    let error = load(&format!("{sasl}{open}")).unwrap_err().to_string();
+    let remedy = "`streamgauge certs --dir certs --broker 1 --broker 2`";
+    assert!(error.contains(remedy), "{error}");
+    for settings in [
+        format!("{sasl}{open}streamgauge.peer.certs.dir: certs"),
+        format!("{sasl}{}", open.replace("@a", "@127.0.0.1")),
+        sasl.to_owned(),
+        open.to_owned(),
+    ] {
+        load(&settings).unwrap();
+    }
+}
+
+#[test]
 fn a_list_may_end_with_a_comma() {
     let config = load(
         "listeners: A://:1,\nadvertised.listeners: A://a:1,\nlog.dirs: /a,\n\

@@ -127,7 +127,7 @@ impl Planned {
             .is_some_and(|it| usize::try_from(it) != Ok(replicas))
         {
             planned.drift.push(format!(
-                "replication_factor stays {replicas}; to change it, use kafka-reassign-partitions"
+                "replication_factor stays {replicas}; to raise it, use `topic alter --replication-factor`"
             ));
         }
         Ok(planned)

@@ -4,7 +4,8 @@
 //! and the flags for single settings. Later ones in this order win.
 
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
@@ -25,7 +26,11 @@ use super::topic::key_value;
 /// The exit code of a broker that has lost a part of itself (`EX_SOFTWARE` of sysexits.h).
 const BROKER_FAILED: i32 = 70;
 
-#[derive(Debug, Args)]
+/// Where the image keeps its data, and where compose files for Kafka's images mount a volume.
+const IMAGE_DATA: &str = "/var/lib/streamgauge/data";
+const KAFKA_DATA: &str = "/var/lib/kafka/data";
+
+#[derive(Clone, Debug, Args)]
 pub(super) struct ServeArgs {
     /// The data directory. Default: ./data.
     #[arg(long, value_name = "DIR")]
@@ -143,7 +148,25 @@ pub(super) fn load(args: &ServeArgs) -> Result<BrokerConfig, CommandError> {
         Some(LogFormatArg::Json) => loader.flag("--log-format", "streamgauge.log.format", "json"),
         None => {}
     }
-    finish(loader)
+    let config = finish(loader)?;
+    if args.data_dir.is_none()
+        && config.log_dirs == [Path::new(IMAGE_DATA)]
+        && is_meant_instead(Path::new(KAFKA_DATA), Path::new(IMAGE_DATA))
+    {
+        let args = ServeArgs {
+            data_dir: Some(KAFKA_DATA.to_owned()),
+            ..args.clone()
+        };
+        return load(&args);
+    }
+    Ok(config)
+}
+
+/// Whether a volume is mounted at `volume`, and `default` has no data yet.
+fn is_meant_instead(volume: &Path, default: &Path) -> bool {
+    let device = |path: &Path| Some(path.metadata().ok()?.dev());
+    device(volume).is_some_and(|it| Some(it) != device(Path::new("/")))
+        && !default.join("meta.properties").exists()
 }
 
 /// Returns the settings, or prints every mistake to stderr.
@@ -204,4 +227,20 @@ fn log_as_configured(config: &BrokerConfig) -> Result<(), CommandError> {
     };
     // This fails only if the program has set a subscriber before.
     set.map_err(|error| CommandError::Refused(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_meant_unless_the_default_has_data() {
+        let (default, mounted) = (tempfile::tempdir().unwrap(), Path::new("/dev"));
+        assert!(is_meant_instead(mounted, default.path()));
+        for other in ["/", "/no/such/directory"] {
+            assert!(!is_meant_instead(Path::new(other), default.path()));
+        }
+        std::fs::write(default.path().join("meta.properties"), "").unwrap();
+        assert!(!is_meant_instead(mounted, default.path()));
+    }
 }

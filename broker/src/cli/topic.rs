@@ -18,7 +18,7 @@ use super::ask::Format;
 use super::error::CommandError;
 use super::report::duration_help;
 use super::terminal::{print, table};
-use super::{ConnectArgs, ask, life, notes, rows, sql, window};
+use super::{ConnectArgs, ask, life, notes, reassign, rows, sql, window};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {
@@ -28,8 +28,8 @@ pub(super) enum TopicCommand {
     Create(CreateArgs),
     /// Show the partitions and settings of a topic.
     Describe(DescribeArgs),
-    /// Change the settings of a topic or increase its partition count. A shorter retention and
-    /// compaction delete records.
+    /// Change the settings of a topic or increase its partitions or replicas. A shorter retention
+    /// and compaction delete records.
     Alter(AlterArgs),
     /// Delete a topic with all its records, also in the remote store, and with its job.
     Delete(DeleteArgs),
@@ -98,6 +98,10 @@ pub(super) struct AlterArgs {
     /// The new number of partitions.
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..), group = "change")]
     partitions: Option<i32>,
+    /// Raise the number of replicas. They are copied in the background, as is the state of the
+    /// topic's job.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..), group = "change")]
+    replication_factor: Option<u16>,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -303,6 +307,10 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
             )));
         }
         client.create_partitions(&args.topic, partitions).await?;
+    }
+    if let Some(factor) = args.replication_factor {
+        let count = reassign::raise(&mut client, &args.topic, factor.into()).await?;
+        eprintln!("partitions that get more replicas: {count}");
     }
     eprintln!("altered topic {}", args.topic);
     notes::tell(&mut client, &args.topic).await;

@@ -95,15 +95,23 @@ impl Node {
             }
         }
         let deepest = by_rack.values().map(Vec::len).max().unwrap_or(0);
-        let brokers = (0..deepest)
+        let brokers: Vec<i32> = (0..deepest)
             .flat_map(|depth| by_rack.values().filter_map(move |rack| rack.get(depth)))
             .copied()
             .collect();
+        let voters = (image.voters().cloned()).unwrap_or_else(|| self.config.voters());
+        // A founder that has yet to start gets its replicas like any broker that is down.
+        fenced.extend(voters.iter().filter(|id| image.broker(**id).is_none()));
+        let configured = self.config.default_replication_factor;
+        let is_stated = (self.config.settings.get("default.replication.factor")).is_some();
         Placement {
+            replication_factor_default: match brokers.len() + fenced.len() {
+                count @ ..3 if !is_stated => count.min(voters.len()).max(1) as i16,
+                _ => configured,
+            },
             brokers,
             fenced,
             partitions_default: self.config.num_partitions,
-            replication_factor_default: self.config.default_replication_factor,
         }
     }
 

@@ -14,8 +14,7 @@ impl Node {
 /// The number of replicas that a topic of the coordinators gets.
 ///
 /// Voters count even if they have not registered yet: when a cluster is formed, the first client
-/// may come before some of them. The topic is then refused until they are there, and the client
-/// asks again. Brokers that have joined since count as well.
+/// may come before some of them. Brokers that have joined since count as well.
 ///
 /// Two brokers get one replica: with two, all groups would stop when either broker does.
 pub fn replicas_at_most(configured: i16, voters: usize, registered: usize) -> i16 {

@@ -257,7 +257,9 @@ fn a_broker_does_not_start_alone_or_unprotected_by_mistake() {
         ))
     };
     assert!(alone("SSL", "PLAINTEXT").is_err_and(|error| error.contains("peer.certs.dir")));
-    assert!(alone("PLAINTEXT", "SASL_PLAINTEXT").is_ok());
+    let error = alone("PLAINTEXT", "SASL_PLAINTEXT").map(drop).unwrap_err();
+    assert!(error.contains("streamgauge certs"), "{error}");
+    assert!(alone("PLAINTEXT", "PLAINTEXT").is_ok());
 }
 
 #[test]

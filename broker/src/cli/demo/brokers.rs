@@ -65,7 +65,7 @@ impl Brokers {
         };
         for (id, page) in (1..=count).zip(pages) {
             let address = format!("{host}:{}", port(id - 1)?);
-            let node = start_node(id, count, address, &peers, page, directory)?;
+            let node = start_node(id, address, &peers, page, directory)?;
             brokers.nodes.push(node);
         }
         brokers.wait_until_serving().await?;
@@ -195,7 +195,6 @@ fn free_addresses(count: u16, first_port: u16) -> io::Result<Vec<SocketAddr>> {
 
 fn start_node(
     id: u16,
-    count: u16,
     address: String,
     peers: &str,
     page: SocketAddr,
@@ -221,7 +220,6 @@ fn start_node(
         .args(["--listen", &address])
         .args(["--peers", peers])
         .args(["--set", &format!("http.listeners={page}")])
-        .args(["--set", &format!("default.replication.factor={count}")])
         .args(["--set", "group.initial.rebalance.delay.ms=0"])
         .args(["--set", "offsets.topic.num.partitions=4"])
         .stdin(Stdio::null())

@@ -143,6 +143,7 @@ pub(super) async fn alter(
 pub(super) async fn reassign(
     client: &mut Client,
     targets: &[(TopicPartition, Option<Vec<i32>>)],
+    may_change_factor: bool,
 ) -> Result<(), ClientError> {
     let topics = targets.iter().map(|(id, target)| {
         let replicas = target
@@ -156,7 +157,7 @@ pub(super) async fn reassign(
             .with_partitions(vec![partition])
     });
     let request = AlterPartitionReassignmentsRequest::default()
-        .with_allow_replication_factor_change(false)
+        .with_allow_replication_factor_change(may_change_factor)
         .with_topics(topics.collect());
     let response = client.call_controller(&request, 1).await?;
     check(

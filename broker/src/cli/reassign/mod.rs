@@ -12,6 +12,7 @@ mod mover;
 mod output;
 mod plan;
 mod prepare;
+mod raise;
 mod state;
 mod survey;
 mod throttle;
@@ -32,6 +33,7 @@ use mover::{Mover, Step};
 use output::{Outcome, Progress};
 use plan::Move;
 use prepare::Prepared;
+pub(super) use raise::raise;
 use state::{State, Task};
 use survey::Survey;
 
@@ -39,6 +41,7 @@ use survey::Survey;
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
 /// How long steps may fail in a row, as while a broker restarts.
 const FAILING_TIME_MAX: Duration = Duration::from_mins(2);
+const FREE_PERCENT_MIN: u8 = 15;
 
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
@@ -67,7 +70,7 @@ pub(super) struct MoveArgs {
     #[arg(value_parser = clap::value_parser!(u8).range(1..=50))]
     max_moves: u8,
     /// The share of each disk that must stay free.
-    #[arg(long, value_name = "PERCENT", default_value_t = 15)]
+    #[arg(long, value_name = "PERCENT", default_value_t = FREE_PERCENT_MIN)]
     #[arg(value_parser = clap::value_parser!(u8).range(..=100))]
     min_free_percent: u8,
     #[command(flatten)]

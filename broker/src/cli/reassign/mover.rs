@@ -177,7 +177,7 @@ impl<'a> Mover<'a> {
             self.is_dirty = false;
         }
         if !targets.is_empty() {
-            admin::reassign(self.client, &targets).await?;
+            admin::reassign(self.client, &targets, false).await?;
         }
         self.done.append(&mut reorders);
         Ok(())

@@ -195,7 +195,7 @@ pub(super) async fn check_permissions(
     prepared: &Prepared,
     options: &Options,
 ) -> Result<(), CommandError> {
-    admin::reassign(client, &[]).await?;
+    admin::reassign(client, &[], false).await?;
     if options.throttle.or(prepared.state.throttle).is_some() {
         let copied = prepared.moves.iter().filter(|it| it.copies());
         for topic in BTreeSet::from_iter(copied.map(|it| &it.partition.topic)) {

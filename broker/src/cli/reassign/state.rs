@@ -141,7 +141,12 @@ pub(super) async fn revert(
     moves: &[Started],
 ) -> Result<(), ClientError> {
     let moving = moves.iter().filter(|it| it.is_moving(survey));
-    admin::reassign(client, &Vec::from_iter(moving.map(|it| (it.id(), None)))).await?;
+    admin::reassign(
+        client,
+        &Vec::from_iter(moving.map(|it| (it.id(), None))),
+        false,
+    )
+    .await?;
     throttle::lift(client, survey, moves).await
 }
 

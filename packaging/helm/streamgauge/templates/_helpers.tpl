@@ -69,7 +69,7 @@ nested setting overrides the flat one of a values file.
 
 {{- $defaults := dict -}}
 {{- if ge (int .Values.founders) 3 -}}
-  {{- $defaults = dict "default.replication.factor" 3 "min.insync.replicas" 2 -}}
+  {{- $defaults = dict "min.insync.replicas" 2 -}}
 {{- end -}}
 {{- mergeOverwrite $defaults $config $own | toYaml -}}
 {{- end -}}
