@@ -734,7 +734,7 @@ impl Segment {
         {
             return Ok(Some(mapping));
         }
-        let mapped = self.file()?.map(self.reserve_bytes.max(end))?;
+        let mapped = self.file()?.map(self.reserve_bytes.max(end));
         Ok(mapped.map(|bytes| {
             let bytes = Arc::new(bytes);
             self.mapping.store(Some(Arc::clone(&bytes)));

@@ -24,7 +24,7 @@ fn a_broker_applies_its_declarations_at_each_start_and_names_bad_files() {
     );
     let mut broker = Broker::start_with("declarations-dir", &[&setting]);
 
-    wait_for(&broker, "retention.ms: 3024000000");
+    wait_for(&broker, "retention.bytes: 10737418240");
     let mistake = poll(TIME_MAX, || {
         broker.log_tail().contains("bad.yaml:1:1").then_some(())
     });

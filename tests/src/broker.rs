@@ -197,6 +197,21 @@ impl Broker {
 
     /// Starts a stopped broker again on the same port and directory.
     pub fn restart(&mut self) {
+        self.launch();
+        self.wait_until_listening();
+    }
+
+    /// Like [`Broker::restart`], but returns false if the broker exits instead.
+    pub fn try_restart(&mut self) -> bool {
+        self.launch();
+        let started = poll(START_TIME_MAX, || match self.child.try_wait() {
+            Ok(Some(_)) => Some(false),
+            _ => TcpStream::connect(self.address()).ok().map(|_| true),
+        });
+        started.expect("the broker listens or exits")
+    }
+
+    fn launch(&mut self) {
         let command = (self.program)();
         self.child = launch(
             self.peer,
@@ -205,7 +220,6 @@ impl Broker {
             self.port,
             &self.settings,
         );
-        self.wait_until_listening();
     }
 
     /// Panics with the log if the process has ended.

@@ -78,6 +78,10 @@ pub trait ConfigImage {
 
     /// A topic's overrides, which may be empty; `None` if there is no such topic.
     fn topic_overrides(&self, topic: &str) -> Option<&ConfigMap>;
+    /// The values that jobs imply for a topic in place of the defaults.
+    fn implied_configs(&self, _topic: &str, _layers: &BrokerLayers<'_>) -> ConfigMap {
+        ConfigMap::new()
+    }
     /// The settings of one broker, or with `None` those for all brokers. Returns `None` if there
     /// are none.
     fn broker_overrides(&self, broker: Option<i32>) -> Option<&ConfigMap>;

@@ -19,6 +19,8 @@ pub struct TopicConfig {
     pub ages_by_write_time: bool,
     /// Whether retention also waits for a record whose timestamp is later by `retention.ms`.
     pub ages_by_newest_record: bool,
+    /// Whether retention waits for the jobs that read the topic. This comes from the metadata.
+    pub awaits_jobs: bool,
     pub cleanup_policy: CleanupPolicy,
     pub compression_type: CompressionType,
     pub compression_gzip_level: i32,
@@ -224,6 +226,7 @@ impl TopicConfig {
                 clock => clock != "record",
             },
             ages_by_newest_record: read.text("retention.clock")? == "newest",
+            awaits_jobs: false,
             cleanup_policy,
             compression_type: match read.text("compression.type")?.as_str() {
                 "uncompressed" => CompressionType::Uncompressed,

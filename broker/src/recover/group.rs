@@ -113,6 +113,9 @@ impl Group {
     fn open_copy(&self, survivor: &Survivor) -> Result<Option<Replica>, RecoverError> {
         let (path, state) = (survivor.path(&self.name), survivor.state(self.key));
         let topic_id = streamgauge_process::ids::to_base64(self.key.topic_id);
+        if state.is_some_and(SavedState::has_progress) {
+            Log::expect(&RealDisk, &path, &topic_id)?;
+        }
         if state.is_some_and(was_removed) || Log::topic_id(&RealDisk, &path)? != Some(topic_id) {
             return Ok(None);
         }

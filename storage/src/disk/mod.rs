@@ -73,5 +73,17 @@ pub trait DiskFile: Send + Sync {
     /// Maps the file's first `len` bytes into memory; `None` where that is not possible. The file
     /// may be shorter: bytes past its end must not be touched until it has grown that far. A mapped
     /// file must not shrink below what may be touched.
-    fn map(&self, len: u64) -> io::Result<Option<Mapping>>;
+    fn map(&self, len: u64) -> Option<Mapping>;
+}
+
+/// Writes a part of a file again, so that the next sync covers it. Linux marks pages clean when
+/// their writeback fails: they can still be read, even by the next process, but are never synced.
+pub(crate) fn rewrite(file: &dyn DiskFile, range: std::ops::Range<u64>) -> io::Result<()> {
+    const CHUNK_BYTES: usize = 1 << 20;
+    for position in range.clone().step_by(CHUNK_BYTES) {
+        let mut bytes = vec![0; (range.end - position).min(CHUNK_BYTES as u64) as usize];
+        file.read_at(position, &mut bytes)?;
+        file.write_at(position, &[IoSlice::new(&bytes)])?;
+    }
+    Ok(())
 }

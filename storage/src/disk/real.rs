@@ -133,22 +133,14 @@ impl DiskFile for RealFile {
         self.file.sync_data().inspect_err(|_| *has_failed = true)
     }
 
-    fn map(&self, len: u64) -> io::Result<Option<Mapping>> {
-        let Ok(len) = usize::try_from(len) else {
-            return Ok(None);
-        };
+    fn map(&self, len: u64) -> Option<Mapping> {
+        let len = usize::try_from(len).ok()?;
         // SAFETY: only this process uses the file, since the data directory is locked. While the
         // file is mapped, it never shrinks below the published end, and readers touch no byte past
         // that. Below it, only a truncation writes again: it zeros uncommitted entries, which
         // readers do not look at.
         let mapping = unsafe { MmapOptions::new().len(len).map(&self.file) };
-        match mapping {
-            Ok(mapping) => Ok(Some(Mapping::new(mapping))),
-            // Out of mappings or address space: reading still works.
-            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::NOMEM.raw_os_error()) => {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
+        // Reads still work without address space, and on file systems that map nothing.
+        mapping.ok().map(Mapping::new)
     }
 }

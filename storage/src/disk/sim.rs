@@ -3,9 +3,10 @@
 //! Writes and directory changes are visible at once, as through a page cache, and durable only
 //! after a sync. [`SimDisk::crash`] keeps everything that is durable and a random part of the rest:
 //! each sector of 512 bytes has its last content or its durable one, and each name that was made or
-//! removed since the last sync may be there or not.
+//! removed since the last sync may be there or not. As on Linux, a sync that fails marks its
+//! sectors clean: later syncs skip them until they are written again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,6 +37,8 @@ struct Inode {
     durable: Vec<u8>,
     /// The number of a sector that cannot be read.
     lost_sector: Option<usize>,
+    /// Sectors that a failed sync has marked clean.
+    forgotten: BTreeSet<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +97,21 @@ impl SimDisk {
         }
     }
 
+    /// Loses a file, or a directory with all in it, as a repair of the file system may. Returns the
+    /// function that brings them back.
+    pub fn lose(&self, path: &Path) -> impl FnOnce() + use<> {
+        let mut state = self.lock();
+        let is_lost = |name: &PathBuf, _: &mut usize| name.starts_with(path);
+        let names = Vec::from_iter(state.names.extract_if(.., is_lost));
+        let durable_names = Vec::from_iter(state.durable_names.extract_if(.., is_lost));
+        let disk = self.clone();
+        move || {
+            let mut state = disk.lock();
+            state.names.extend(names);
+            state.durable_names.extend(durable_names);
+        }
+    }
+
     /// Lets reads of one sector of a file fail with EIO, until the file is emptied.
     pub fn lose_sector(&self, path: &Path, sector: usize) {
         let mut state = self.lock();
@@ -138,6 +156,7 @@ impl SimDisk {
             let survived = torn(&inode.durable, &inode.current, random);
             inode.current = survived.clone();
             inode.durable = survived;
+            inode.forgotten.clear();
         }
         let mut names = state.durable_names.clone();
         for (path, inode) in &state.names {
@@ -250,6 +269,7 @@ impl Disk for SimDisk {
         };
         state.inodes[inode].current.clear();
         state.inodes[inode].lost_sector = None;
+        state.inodes[inode].forgotten.clear();
         Ok(Arc::new(SimFile {
             state: Arc::clone(&self.state),
             inode,
@@ -263,12 +283,12 @@ impl Disk for SimDisk {
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let state = self.lock();
-        let names = state
-            .names
-            .keys()
-            .filter(|path| path.parent() == Some(directory))
-            .filter_map(|path| path.file_name()?.to_str().map(str::to_owned));
-        Ok(names.collect())
+        let paths = state.names.range(directory.to_owned()..);
+        let below = paths.map_while(|(path, _)| path.strip_prefix(directory).ok());
+        let names = below.filter_map(|path| path.iter().next()?.to_str());
+        Ok(Vec::from_iter(
+            BTreeSet::from_iter(names).into_iter().map(str::to_owned),
+        ))
     }
 
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
@@ -388,7 +408,11 @@ impl DiskFile for SimFile {
         let failed = powered.is_err() || full || state.faults.fail_writes;
         // A write that fails may have written a part.
         let count = if failed { bytes.len() / 2 } else { bytes.len() };
-        let current = &mut state.inodes[self.inode].current;
+        let Inode {
+            current, forgotten, ..
+        } = &mut state.inodes[self.inode];
+        let written = from / SECTOR_BYTES..(from + count).div_ceil(SECTOR_BYTES);
+        forgotten.retain(|sector| !written.contains(sector));
         if current.len() < from + count {
             current.resize(from + count, 0);
         }
@@ -417,15 +441,25 @@ impl DiskFile for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.lock();
         state.change()?;
-        if state.faults.fail_syncs {
+        let fails = state.faults.fail_syncs;
+        let inode = &mut state.inodes[self.inode];
+        if fails {
+            let mut durable = inode.durable.chunks(SECTOR_BYTES);
+            let sectors = inode.current.chunks(SECTOR_BYTES).enumerate();
+            let dirty = sectors.filter(|(_, sector)| durable.next() != Some(sector));
+            inode.forgotten.extend(dirty.map(|(number, _)| number));
             return Err(refused("sync"));
         }
-        let inode = &mut state.inodes[self.inode];
-        inode.durable.clone_from(&inode.current);
+        let mut before = std::mem::replace(&mut inode.durable, inode.current.clone());
+        before.resize(inode.durable.len(), 0);
+        for from in inode.forgotten.iter().map(|sector| sector * SECTOR_BYTES) {
+            let range = from.min(before.len())..(from + SECTOR_BYTES).min(before.len());
+            inode.durable[range.clone()].copy_from_slice(&before[range]);
+        }
         Ok(())
     }
 
-    fn map(&self, _: u64) -> io::Result<Option<Mapping>> {
-        Ok(None)
+    fn map(&self, _: u64) -> Option<Mapping> {
+        None
     }
 }

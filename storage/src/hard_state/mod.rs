@@ -30,9 +30,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, rewrite};
 use crate::error::{Corruption, StorageError};
-use crate::log::SyncTicket;
+use crate::log::{LogStart, SyncTicket};
 use crate::segment::read_whole;
 
 /// The file in the directory of a shard.
@@ -77,6 +77,12 @@ pub struct SavedState {
 }
 
 impl SavedState {
+    /// Whether the replica has applied an entry. Its log was durable by then, so a crash cannot
+    /// explain that it is missing.
+    pub fn has_progress(&self) -> bool {
+        !self.voters.is_empty() && self.commit > LogStart::of_new_partition().index.0
+    }
+
     fn lists(&self) -> [&Vec<u64>; 4] {
         [
             &self.voters,
@@ -164,6 +170,7 @@ impl HardStates {
         }
         if opened.end > opened.durable_noted {
             // After a crash of the process alone, the last records may be only in the page cache.
+            rewrite(&*opened.file, opened.durable_noted..opened.end).map_err(failed)?;
             opened.file.sync_data().map_err(failed)?;
             opened.durable = Arc::new(AtomicU64::new(opened.end));
             opened.named_at = opened.end;

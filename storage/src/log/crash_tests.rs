@@ -214,3 +214,46 @@ fn a_torn_batch_whose_value_holds_a_batch_is_a_torn_tail() {
     assert_eq!(report.corruption, None);
     assert_eq!(all(&log), [kept]);
 }
+
+#[test]
+fn bytes_whose_sync_has_failed_are_durable_after_a_restart_of_the_process() {
+    let (disk, handle, mut log) = new_log();
+    let large = BatchBuilder::new().record(7, None, Some(&[7; 2_000]));
+    let batch = StampedBatch::stamp(large.build().unwrap(), 0, 1).unwrap();
+    let entry = Entry {
+        batch,
+        ..entry(&log, 1)
+    };
+    log.append(&[entry], 0).unwrap();
+    disk.set_faults(Faults {
+        fail_syncs: true,
+        ..Faults::default()
+    });
+    log.sync_ticket().unwrap().run().unwrap_err();
+    disk.set_faults(Faults::default());
+
+    let (mut log, _) = open(&handle);
+    sync(&mut log);
+    assert_eq!(log.next_offset(), 1);
+    disk.crash(&mut || 0);
+    assert_eq!(open(&handle).0.next_offset(), 1);
+}
+
+#[test]
+fn a_missing_segment_is_corruption_wherever_it_was() {
+    let (disk, handle, mut log) = new_log();
+    for _ in 0..20 {
+        append(&mut log, 1);
+    }
+    log.close().unwrap();
+    let names = disk.list(&directory()).unwrap();
+    let segments = Vec::from_iter(names.iter().filter(|name| name.ends_with(".log")));
+    assert!(segments.len() > 2);
+    for lost in (0..segments.len()).flat_map(|at| [&segments[at..=at], &segments[at..]]) {
+        let undo = Vec::from_iter(lost.iter().map(|name| disk.lose(&directory().join(name))));
+        assert!(open(&handle).1.corruption.is_some(), "{lost:?}");
+        undo.into_iter().for_each(|bring_back| bring_back());
+        let (log, report) = open(&handle);
+        assert_eq!((log.next_offset(), report.corruption), (20, None));
+    }
+}

@@ -11,7 +11,7 @@ use super::roll::Postponement;
 use super::{Log, LogConfig, LogStart, Shared, SyncedPoint, compaction};
 use crate::disk::Disk;
 use crate::epochs::EpochTable;
-use crate::error::StorageError;
+use crate::error::{Corruption, StorageError};
 use crate::ids::{RaftIndex, Term};
 use crate::paged::Paged;
 use crate::producer_state::ProducerState;
@@ -161,11 +161,32 @@ impl Log {
     /// must not find old files after a crash.
     pub fn remove(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
         let failed = |error| StorageError::io("remove", directory, error);
-        for name in disk.list(directory).map_err(failed)? {
+        let names = match disk.list(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            names => names.map_err(failed)?,
+        };
+        for name in names {
             disk.remove_file(&directory.join(name)).map_err(failed)?;
         }
         disk.sync_dir(directory).map_err(failed)?;
         disk.remove_dir_all(directory).map_err(failed)
+    }
+
+    /// Fails unless the directory holds a log of that topic. For a log that is known to have been
+    /// durable, anything else is corruption.
+    pub fn expect(disk: &dyn Disk, directory: &Path, topic_id: &str) -> Result<(), StorageError> {
+        if Self::topic_id(disk, directory)?.as_deref() == Some(topic_id) {
+            return Ok(());
+        }
+        let (file, fault) = match disk.exists(directory)? {
+            true => (directory.join(METADATA_FILE), "does not name"),
+            false => (directory.to_owned(), "is missing, and held records of"),
+        };
+        Err(StorageError::Corrupt(Corruption {
+            file,
+            position: 0,
+            reason: format!("it {fault} the topic id {topic_id}"),
+        }))
     }
 
     /// The topic id that a partition's directory was made for, in Kafka's text form; `None` if its

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -25,7 +25,7 @@ use super::checkpoints::{
 use super::create::{METADATA_FILE, remove_log};
 use super::roll::Postponement;
 use super::{Log, LogConfig, LogStart, Shared, SyncedPoint, compaction};
-use crate::disk::Disk;
+use crate::disk::{Disk, rewrite};
 use crate::epochs::EpochTable;
 use crate::error::{Corruption, StorageError};
 use crate::frames::Frames;
@@ -66,6 +66,7 @@ impl Log {
             recovery_point: read_recovery_point(&*disk, directory),
             disk,
             aborted_files: BTreeSet::new(),
+            orphans: Vec::new(),
             report: RecoveryReport::default(),
         }
         .open(now_ms)
@@ -112,6 +113,8 @@ struct Opening<'a> {
     recovery_point: RecoveryPoint,
     /// The segments that have a file of aborted transactions.
     aborted_files: BTreeSet<i64>,
+    /// Files of aborted transactions without a segment.
+    orphans: Vec<PathBuf>,
     report: RecoveryReport,
 }
 
@@ -137,6 +140,7 @@ impl Opening<'_> {
             ..
         } = checkpoint;
         let mut bases = self.segment_bases(start)?;
+        let lost_end = self.lost_end(start, &bases);
         let active_base = bases.pop().unwrap_or(start.offset);
         let mut segments = Vec::with_capacity(bases.len() + 1);
         let mut epochs = EpochTable::default();
@@ -162,6 +166,10 @@ impl Opening<'_> {
         }
         if !cut_short && active_base != next.1 {
             self.report.corruption = Some(self.missing_segment(active_base, next.1));
+            cut_short = true;
+        }
+        if !cut_short && lost_end.is_some() {
+            self.report.corruption = lost_end;
             cut_short = true;
         }
         if !cut_short {
@@ -233,12 +241,30 @@ impl Opening<'_> {
         checkpoint.write(&*self.disk, self.directory)
     }
 
-    /// Finishes a compaction that a crash interrupted after the new segment had come in.
+    /// The corruption if the recovery point lies in a segment after all that are there.
+    fn lost_end(&self, start: LogStart, bases: &[i64]) -> Option<Corruption> {
+        let SyncedPoint {
+            base_offset,
+            position,
+        } = self.recovery_point.synced;
+        let is_missing = base_offset >= start.offset && bases.last() < Some(&base_offset);
+        (position > 0 && is_missing).then(|| Corruption {
+            file: self.directory.join(file_name(base_offset, "log")),
+            position: 0,
+            reason: format!("it is missing, and bytes up to position {position} were synced"),
+        })
+    }
+
+    /// Finishes a compaction that a crash interrupted after the new segment had come in, and
+    /// removals of segments.
     fn remove_replaced(&self, bases: &[i64]) -> Result<(), StorageError> {
+        let failed = |error| StorageError::io("remove", self.directory, error);
+        for path in &self.orphans {
+            self.disk.remove_file(path).map_err(failed)?;
+        }
         for base in bases {
-            self.segment(&empty_summary(*base, RaftIndex::default()))
-                .remove_replaced_files()
-                .map_err(|error| StorageError::io("remove", self.directory, error))?;
+            let segment = self.segment(&empty_summary(*base, RaftIndex::default()));
+            segment.remove_replaced_files().map_err(failed)?;
         }
         Ok(())
     }
@@ -258,10 +284,7 @@ impl Opening<'_> {
             }
         }
         let (aborted_files, orphans) = super::aborted::index_files(&names, &bases);
-        for name in orphans {
-            let path = self.directory.join(name);
-            self.disk.remove_file(&path).map_err(failed)?;
-        }
+        self.orphans = Vec::from_iter(orphans.into_iter().map(|name| self.directory.join(name)));
         for base in bases.iter().filter(|base| **base < start.offset) {
             let summary = empty_summary(*base, RaftIndex::default());
             self.segment(&summary).remove_files().map_err(failed)?;
@@ -572,14 +595,15 @@ impl Log {
         self.remove_if_there(&self.active.path("ridx"))?;
         if scanned || file_bytes > end {
             let file = self.active.file().map_err(failed)?;
+            rewrite(&*file, end - self.unsynced_bytes()..end).map_err(failed)?;
             self.mark_dirty(file);
         }
         // The process may have died before the first ticket was run. The file that says which topic
-        // the directory belongs to must not be lost after records in it are acknowledged. Syncing
-        // it costs nothing if it is durable.
+        // the directory belongs to must not be lost after records in it are acknowledged.
         let metadata = self.directory.join(METADATA_FILE);
-        if self.disk.exists(&metadata).map_err(failed)? {
+        if self.synced == SyncedPoint::default() && self.disk.exists(&metadata).map_err(failed)? {
             let file = self.disk.open(&metadata).map_err(failed)?;
+            rewrite(&*file, 0..file.len().map_err(failed)?).map_err(failed)?;
             self.mark_dirty(file);
         }
         // A truncation may have been interrupted between removing a segment and making the removal

@@ -190,6 +190,17 @@ impl Node {
         true
     }
 
+    /// Loses a partition's last segment, the file with its topic id, or its directory.
+    pub fn lose_file(&self, partition: &str, which: u64) -> bool {
+        let Some((segment, _)) = self.synced(partition) else {
+            return false;
+        };
+        let directory = Path::new(DIRECTORY).join(partition);
+        let paths = [segment, directory.join("partition.metadata"), directory];
+        drop(self.disk.lose(&paths[(which % 3) as usize]));
+        true
+    }
+
     /// Copies a synced sector over another one, in the same partition or in another, as after a
     /// write to the wrong place.
     pub fn misdirect(&self, from: &str, to: &str, places: (u64, u64)) -> bool {

@@ -299,7 +299,8 @@ impl Topic {
         );
         let count = promise.batch.values.len() as i64;
         assert_eq!(appended.last_offset - appended.base_offset + 1, count);
-        if promise.acks != Acks::All {
+        let is_replicated = self.moves.is_untouched() && self.moves.founders().len() > 1;
+        if promise.acks == Acks::None || (promise.acks == Acks::Leader && !is_replicated) {
             return;
         }
         self.acknowledged_count += 1;
@@ -311,7 +312,7 @@ impl Topic {
                 "topic {topic}: acknowledged above the high watermark"
             );
         }
-        if self.moves.is_untouched() {
+        if self.moves.is_untouched() && promise.acks == Acks::All {
             self.check_holders(appended);
         }
         for (offset, value) in (appended.base_offset..).zip(&promise.batch.values) {

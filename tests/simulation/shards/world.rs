@@ -26,6 +26,7 @@ use streamgauge_replica::space::Space;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::sim::{Faults, SimDisk};
+use streamgauge_storage::hard_state::{GroupKey, HardStates, SavedState};
 use streamgauge_storage::journal::{self, Journal};
 use streamgauge_storage::log::Log;
 use streamgauge_storage::log::compaction::{
@@ -391,9 +392,9 @@ impl World {
         });
     }
 
-    /// Flips a bit in a log, below the offset that is known to be synced, and starts the broker. It
-    /// must not take the damage for a torn tail, but leave everything as it is: once the bit is
-    /// right again, all records must be there.
+    /// Flips a bit in a log, below the offset that is known to be synced, or loses one of its
+    /// files, and starts the broker. It must not take the damage for a torn tail or an empty log,
+    /// but leave everything as it is: once the damage is undone, all records must be there.
     fn start_damaged(&mut self, node: usize) {
         let number = self.random.below(self.topics.len() as u64);
         let directory = PathBuf::from(format!("/data/topic-{number}-0"));
@@ -414,14 +415,34 @@ impl World {
         Journal::create(Arc::new(disk.clone()), shard, 0).expect("a sound disk");
         let path = directory.join(name);
         let bit = self.random.below(synced.position * 8) as usize;
-        disk.flip_bit(&path, bit);
-        let _refused = self.start_node(node);
+        let topic = &self.topics[number as usize];
+        let states = HardStates::open(Arc::new(disk.clone()), shard).expect("a sound disk");
+        let key = GroupKey {
+            topic_id: topic.key.topic_id.into_bytes(),
+            partition: topic.key.index,
+        };
+        let has_progress = states.get(key).is_some_and(SavedState::has_progress);
+        let may_lose = has_progress && topic.moves.is_wanted(node);
+        let lost = [&path, &directory.join("partition.metadata"), &directory].map(Clone::clone);
+        let lost = lost.get(self.random.below(6) as usize).filter(|_| may_lose);
+        let bring_back = lost.map(|path| disk.lose(path));
+        if lost.is_none() {
+            disk.flip_bit(&path, bit);
+        }
+        let started = self.start_node(node);
+        assert!(
+            lost.is_none() || matches!(started, Err(StorageError::Corrupt(_))),
+            "node {node} has not missed {lost:?}"
+        );
         for topic in &mut self.topics {
             // Nobody reads from a broker in this state.
             topic.replicas[node] = None;
         }
         self.stop(node, false);
-        disk.flip_bit(&path, bit);
+        match bring_back {
+            Some(bring_back) => bring_back(),
+            None => disk.flip_bit(&path, bit),
+        }
     }
 
     pub fn stop(&mut self, node: usize, power_failure: bool) {
@@ -827,7 +848,10 @@ impl World {
         let has_peers = !self.is_alone();
         let state = &mut self.nodes[node];
         match (state.trouble, choice) {
-            (Trouble::Fatal, _) => self.restart(node, true),
+            (Trouble::Fatal, _) => {
+                let power_failure = self.random.one_in(2);
+                self.restart(node, power_failure);
+            }
             (Trouble::Writes, _) => self.mend(node),
             (Trouble::None, 0) => self.fill_disk(node, small),
             (Trouble::None, 1) => {

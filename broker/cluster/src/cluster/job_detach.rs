@@ -1,10 +1,11 @@
 //! Decides the records that delete a job and keep its topic.
 
 use streamgauge_config::topic::job_in;
-use streamgauge_config::{RETENTION_CLOCK, is_job_setting};
+use streamgauge_config::{BrokerLayers, RETENTION_CLOCK, StaticSettings, is_job_setting};
 use streamgauge_replica::topics::job_of;
 
 use crate::controller::image::Image;
+use crate::controller::implied_retention::{implied, keep_tables};
 use crate::controller::record::MetadataRecord;
 use crate::controller::topic_configs::TopicConfigs;
 
@@ -15,9 +16,12 @@ pub(super) fn detach(
     mut configs: TopicConfigs,
 ) -> Result<Vec<MetadataRecord>, String> {
     let topic = image.topic(name).filter(|it| job_in(&it.configs).is_some());
-    let topic_id = topic
-        .ok_or_else(|| format!("no job writes topic '{name}'"))?
-        .topic_id;
+    let topic = topic.ok_or_else(|| format!("no job writes topic '{name}'"))?;
+    let (topic_id, settings) = (topic.topic_id, StaticSettings::default());
+    let layers = BrokerLayers::new(image, -1, &settings);
+    for (name, value) in implied(image, &layers, topic) {
+        configs.entry(name).or_insert(value);
+    }
     // Without a job, `auto` would age results by their event time.
     let is_auto = configs
         .get(RETENTION_CLOCK)
@@ -26,7 +30,8 @@ pub(super) fn detach(
         configs.insert(RETENTION_CLOCK.to_owned(), "write".to_owned());
     }
     configs.retain(|name, _| !is_job_setting(name));
-    let mut records = vec![MetadataRecord::TopicConfigs { topic_id, configs }];
+    let mut records = keep_tables(image, &layers, topic_id);
+    records.push(MetadataRecord::TopicConfigs { topic_id, configs });
     // The next job of the topic must not find this state.
     for internal in image.topics() {
         if job_of(&internal.name).is_some_and(|(job, _)| job == name) {

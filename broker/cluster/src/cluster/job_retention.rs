@@ -1,30 +1,31 @@
 //! The default retention of new derived topics.
 
-use streamgauge_config::{AGGREGATION, BrokerLayers, ConfigMap, topic_definition};
+use streamgauge_config::{AGGREGATION, BrokerLayers, ConfigMap};
 use streamgauge_engine::catalogue::Definition;
 use streamgauge_engine::check::{SourceTopic, series_plan};
 use streamgauge_engine::plan::Plan;
 
-const RETENTION_MS: &str = "retention.ms";
+use crate::controller::implied_retention::{RETENTION_BYTES, RETENTION_MS, is_stated};
 
-/// Covers the web UI's longest range, 30 days, and any calendar month.
-const HISTORY_MS: i64 = 35 * 24 * 3_600_000;
+/// For each partition.
+const HISTORY_BYTES: i64 = 10 << 30;
 
-/// Lets a new topic of windowed results or alerts keep [`HISTORY_MS`], unless its configs or the
-/// broker's settings have a retention time.
+/// Bounds a new topic of windowed results or alerts by size alone, unless its configs or the
+/// broker's settings have a retention time. Its sources may be gone long before it.
 pub fn default_retention(
     configs: &mut ConfigMap,
     layers: &BrokerLayers<'_>,
     find: &impl Fn(&str) -> SourceTopic,
 ) {
-    let synonyms = topic_definition(RETENTION_MS).map_or(&[][..], |it| it.synonyms);
-    let of_broker = layers.said(synonyms.iter().map(|synonym| synonym.name));
-    if configs.contains_key(RETENTION_MS) || !of_broker.is_empty() {
+    if is_stated(RETENTION_MS, configs, layers) {
         return;
     }
     let job = configs.get(AGGREGATION).map(Definition::of);
     if job.is_some_and(|job| writes_history(&job, find)) {
-        configs.insert(RETENTION_MS.to_owned(), HISTORY_MS.to_string());
+        configs.insert(RETENTION_MS.to_owned(), "-1".to_owned());
+        if !is_stated(RETENTION_BYTES, configs, layers) {
+            configs.insert(RETENTION_BYTES.to_owned(), HISTORY_BYTES.to_string());
+        }
     }
 }
 
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_and_alerts_are_kept_for_35_days() {
+    fn windows_and_alerts_do_not_expire() {
         let counts = "SELECT k, window_start, window_end, count(*) AS n FROM TABLE(TUMBLE(TABLE s, \
                       DESCRIPTOR(t), INTERVAL '1' MINUTE)) GROUP BY k, window_start, window_end";
         let top = format!(
@@ -89,7 +90,7 @@ mod tests {
         let rules = "rules: [{ alert: Few, expr: n < 5 }]";
         for fields in [WINDOWS, rules, &format!("sql: {counts}"), &top, &over] {
             let found = retention(fields, &[], &[]);
-            assert_eq!(found.as_deref(), Some("3024000000"), "{fields}");
+            assert_eq!(found.as_deref(), Some("-1"), "{fields}");
         }
         for fields in ["select: [a]", "sql: SELECT k, count(*) FROM s GROUP BY k"] {
             assert_eq!(retention(fields, &[], &[]), None, "{fields}");

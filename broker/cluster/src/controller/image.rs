@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_config::topic::job_in;
-use streamgauge_config::{ConfigImage, ConfigMap};
+use streamgauge_config::{BrokerLayers, ConfigImage, ConfigMap};
 use streamgauge_engine::catalogue::Definition;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::declaration::StoredJob;
@@ -694,6 +694,23 @@ impl Image {
         all.filter_map(|(topic_id, definitions)| Some((*topic_id, definitions.first()?.job()?)))
     }
 
+    /// The newest version of the job that writes a topic.
+    pub fn definition(&self, topic_id: Uuid) -> Option<&Arc<Definition>> {
+        self.definitions.get(&topic_id)?.first()
+    }
+
+    /// All versions of jobs that read a topic, each with the topic that it writes.
+    pub fn readers<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> impl Iterator<Item = (&'a Arc<Topic>, &'a Arc<Definition>)> {
+        let reads = move |job: &Arc<Declaration>| job.sources().any(|it| it.topic == topic);
+        self.definitions.iter().flat_map(move |(topic_id, all)| {
+            let versions = all.iter().filter(move |it| it.job().is_some_and(reads));
+            versions.filter_map(|it| Some((self.topic_by_id(*topic_id)?, it)))
+        })
+    }
+
     /// The cores that bound the parallelism of new jobs. All brokers count like this one.
     pub fn cores(&self) -> Option<i32> {
         let own = self.own_cores?;
@@ -830,6 +847,11 @@ impl Image {
 impl ConfigImage for Image {
     fn topic_overrides(&self, topic: &str) -> Option<&ConfigMap> {
         self.topics.get(topic).map(|topic| &*topic.configs)
+    }
+
+    fn implied_configs(&self, topic: &str, layers: &BrokerLayers<'_>) -> ConfigMap {
+        let implied = |topic: &Arc<Topic>| super::implied_retention::implied(self, layers, topic);
+        self.topic(topic).map(implied).unwrap_or_default()
     }
 
     fn knows_broker(&self, broker: i32) -> bool {

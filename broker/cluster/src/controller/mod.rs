@@ -19,6 +19,7 @@ pub mod features;
 mod first_release_jobs;
 pub mod gaps;
 pub mod image;
+pub mod implied_retention;
 pub(crate) mod job_cleanup;
 pub mod job_gaps;
 pub mod job_producers;

@@ -141,8 +141,8 @@ async fn open_log(placed: &Placed, joins_after: u64) -> Result<PartitionHandle, 
     // after the log is open.
     if !opened.has_peers {
         wait_until_serving(&handle).await;
-        if handle.view().has_failed() && !handle.view().is_serving() {
-            let reason = "its first entry could not be written";
+        let view = handle.view();
+        if let Some(reason) = view.failure().filter(|_| !view.is_serving()) {
             return Err(ControllerError::Open(reason.to_owned()));
         }
     }

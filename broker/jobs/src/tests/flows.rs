@@ -390,6 +390,8 @@ fn a_full_flow_goes_on_when_its_records_expire_unless_it_is_far_too_large() {
     let join = "join: [{ topic: clicks, as: o, on: e.k = o.k, within: 5s }]";
     for (flow, percent) in [(pattern, 90), (pattern, 70), (join, 90), (join, 70)] {
         let mut world = times::World::new();
+        // Otherwise the broker's limit moves the state to disk.
+        world.cluster.hide_parts(true);
         world.cluster.create("clicks", 1, None);
         let from = "from: { topic: clicks, as: e }\ntime: { idle_timeout: 1h }";
         declare(&world.cluster, "full", 1, &format!("{from}\n{flow}"));

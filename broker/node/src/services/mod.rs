@@ -26,6 +26,7 @@ pub mod produce;
 pub mod records;
 pub mod share_store;
 pub mod tail;
+mod unread_records;
 pub mod verify;
 
 use std::sync::Arc;

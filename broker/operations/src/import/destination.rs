@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use streamgauge_client::Client;
 use streamgauge_client::admin::NewTopic;
+use streamgauge_config::RETENTION_CLOCK;
 use streamgauge_engine::health::count_text;
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_files::{Conventions, Error, Fingerprint, ImportOptions, Reader};
@@ -290,27 +291,25 @@ impl Destination {
             ));
         } else if now_ms.saturating_sub(oldest_ms) > limit(RETENTION)
             && text("cleanup.policy").contains("delete")
+            && !["write", "newest"].contains(&text(RETENTION_CLOCK))
         {
-            let is_unused =
-                !self.found.has_records && config(RETENTION).is_some_and(|it| !it.is_own);
-            let change = [(RETENTION.to_owned(), Some("-1".to_owned()))];
-            match is_unused
-                && client
-                    .alter_topic_configs(topic, &change, false)
-                    .await
-                    .is_ok()
-            {
-                true => self.changes.push(format!(
-                    "topic {topic} now has unlimited retention, since the default would \
-                     delete these records"
-                )),
-                false => self.warnings.push(format!(
-                    "retention will soon delete the records from before {}; help: keep them with \
-                     `{}`",
+            let is_default = config(RETENTION).is_some_and(|it| !it.is_own);
+            let (name, value, effect) = match self.found.has_records {
+                true => (RETENTION_CLOCK, "write", "counts retention from the write"),
+                false => (RETENTION, "-1", "has unlimited retention"),
+            };
+            let change = [(name.to_owned(), Some(value.to_owned()))];
+            if !is_default || (client.alter_topic_configs(topic, &change, false).await).is_err() {
+                return Err(OperationError::Refused(format!(
+                    "the retention of topic {topic} would delete the records from before {} on \
+                     arrival, so nothing is written; help: keep them with `{}`",
                     timestamp_text(now_ms - limit(RETENTION)),
                     remedy(RETENTION, -1)
-                )),
+                )));
             }
+            self.changes.push(format!(
+                "topic {topic} now {effect}, since the default would delete these records"
+            ));
         }
         Ok(Topic {
             name: topic.clone(),

@@ -32,11 +32,11 @@ pub struct PartitionId(pub u32);
 /// When an append is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acks {
-    /// `acks=0`: like `acks=1`, but the client is not told.
+    /// `acks=0`: once the leader has appended. The client is not told.
     None,
-    /// `acks=1`: once the leader has appended.
+    /// `acks=1`: once it is committed, or once a sole voter has appended it.
     Leader,
-    /// `acks=all`: once it is committed.
+    /// `acks=all`: once it is committed, and `min.insync.replicas` have it.
     All,
 }
 

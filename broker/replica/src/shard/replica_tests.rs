@@ -449,6 +449,20 @@ fn a_write_is_refused_before_it_is_appended_if_too_few_replicas_are_in_sync() {
     assert!(trio.append(Acks::All, 1_000).try_recv().unwrap().is_ok());
 }
 
+#[test]
+fn a_leader_without_its_majority_does_not_acknowledge_acks_1() {
+    let mut trio = Trio::start(3);
+    trio.nodes[2].is_cut_off = true;
+    let mut waits_for_three = trio.append(Acks::All, 60_000);
+    assert!(trio.append(Acks::Leader, 0).try_recv().unwrap().is_ok());
+    assert!(waits_for_three.try_recv().is_err());
+
+    trio.nodes[1].is_cut_off = true;
+    let mut answer = trio.append(Acks::Leader, 0);
+    trio.run(5_000);
+    assert_eq!(answer.try_recv().unwrap(), Err(AppendError::NotLeader));
+}
+
 /// A coordinator whose leadership was lost and won again must not write what it decided before.
 #[test]
 fn what_was_decided_in_an_earlier_epoch_is_not_written() {

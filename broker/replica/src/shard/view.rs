@@ -5,7 +5,7 @@
 //! files directly; a position is published only after the bytes below it are.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
 use streamgauge_process::meters::Counter;
@@ -60,13 +60,17 @@ pub struct PartitionView {
     follows: AtomicBool,
     deleted: AtomicBool,
     damaged: AtomicBool,
-    failed: AtomicBool,
+    failure: OnceLock<String>,
     appended: AppendCounts,
     waiters: Waiters,
     /// Unused but for the first partition of an aggregation's internal topic.
     derived_times: Arc<DerivedTimes>,
     source_end: Mutex<Option<SourceEnd>>,
     source_stable_offset: AtomicI64,
+    /// All jobs had read the records before this offset when they were last asked.
+    read_by_jobs: AtomicI64,
+    /// Retention holds expired records, since jobs may not have read them.
+    awaits_jobs: AtomicBool,
     /// Is told of every change except those of positions.
     changes: Arc<Changes>,
 }
@@ -99,12 +103,14 @@ impl PartitionView {
             follows: AtomicBool::new(false),
             deleted: AtomicBool::new(false),
             damaged: AtomicBool::new(false),
-            failed: AtomicBool::new(false),
+            failure: OnceLock::new(),
             appended: AppendCounts::default(),
             waiters: Waiters::default(),
             derived_times: Arc::default(),
             source_end: Mutex::default(),
             source_stable_offset: AtomicI64::new(i64::MAX),
+            read_by_jobs: AtomicI64::new(0),
+            awaits_jobs: AtomicBool::new(false),
             changes,
         }
     }
@@ -164,12 +170,32 @@ impl PartitionView {
 
     /// Whether the replica takes no more writes until its broker starts again.
     pub fn has_failed(&self) -> bool {
-        self.failed.load(Ordering::Acquire)
+        self.failure().is_some()
+    }
+
+    /// Whether retention has asked for [`Self::publish_read_by_jobs`] since the last call.
+    pub fn take_awaits_jobs(&self) -> bool {
+        self.awaits_jobs.swap(false, Ordering::AcqRel)
+    }
+
+    pub fn publish_read_by_jobs(&self, offset: i64) {
+        self.read_by_jobs.store(offset, Ordering::Release);
+    }
+
+    /// The offset up to which all jobs are known to have read. Asks for a newer one.
+    pub(super) fn ask_read_by_jobs(&self) -> i64 {
+        self.awaits_jobs.store(true, Ordering::Release);
+        self.read_by_jobs.load(Ordering::Acquire)
+    }
+
+    /// Why the replica takes no more writes.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
     }
 
     /// Marks the replica as failed: it takes no more writes, as nobody knows what its files hold.
-    pub fn publish_failed(&self) {
-        self.failed.store(true, Ordering::Release);
+    pub fn publish_failed(&self, reason: &str) {
+        self.failure.get_or_init(|| reason.to_owned());
         self.changes.note([self.key]);
         self.waiters.notify();
     }

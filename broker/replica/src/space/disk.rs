@@ -138,7 +138,7 @@ impl DiskFile for GuardedFile {
         self.file.sync_data()
     }
 
-    fn map(&self, len: u64) -> io::Result<Option<Mapping>> {
+    fn map(&self, len: u64) -> Option<Mapping> {
         self.file.map(len)
     }
 }

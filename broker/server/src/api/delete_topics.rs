@@ -2,7 +2,9 @@
 
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
+use streamgauge_cluster::controller::implied_retention::keep_tables;
 use streamgauge_cluster::controller::record::MetadataRecord;
+use streamgauge_config::BrokerLayers;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::is_internal_topic;
@@ -50,6 +52,8 @@ fn decide(
     wanted: &[DeleteTopicState],
     context: &Context,
 ) -> (Vec<MetadataRecord>, Vec<DeletableTopicResult>) {
+    let config = &context.broker.node.config;
+    let layers = BrokerLayers::new(image, config.node_id, &config.settings);
     let mut records = Vec::new();
     let mut responses = Vec::with_capacity(wanted.len());
     let mut seen = std::collections::HashSet::new();
@@ -57,6 +61,7 @@ fn decide(
         match find(image, topic, context) {
             Ok((name, topic_id)) => {
                 if seen.insert(topic_id) {
+                    records.splice(..0, keep_tables(image, &layers, topic_id));
                     records.push(MetadataRecord::TopicRemoved { topic_id });
                 }
                 responses.push(

@@ -137,10 +137,11 @@ impl Describer<'_> {
                     .image
                     .topic_overrides(name)
                     .ok_or((ErrorCode::UnknownTopicOrPartition, None))?;
+                let implied = self.image.implied_configs(name, &self.layers);
                 Ok(TOPIC_DEFINITIONS
                     .iter()
                     .filter(|topic| is_wanted(topic.definition.name))
-                    .map(|topic| self.topic_setting(topic, overrides))
+                    .map(|topic| self.topic_setting(topic, overrides, &implied))
                     .collect())
             }
             RESOURCE_BROKER => {
@@ -181,6 +182,7 @@ impl Describer<'_> {
         &self,
         topic: &TopicDefinition,
         overrides: &ConfigMap,
+        implied: &ConfigMap,
     ) -> DescribeConfigsResourceResult {
         let definition = &topic.definition;
         let said = self
@@ -204,7 +206,7 @@ impl Describer<'_> {
             (None, Some((_, _, source))) => *source,
             (None, None) => ConfigSource::Default,
         };
-        let value = match text {
+        let value = match text.or(implied.get(definition.name).map(String::as_str)) {
             Some(text) => normalized(definition, text),
             None => inherited_value(topic, &self.layers).map_or_else(
                 |_| definition.default.unwrap_or_default().to_owned(),

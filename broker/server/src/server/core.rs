@@ -403,6 +403,10 @@ pub async fn start(
             "the keeper of internal topics",
             Arc::clone(&broker).add_internal_replicas(),
         ),
+        failures.spawn(
+            "the retention of unread records",
+            Arc::clone(&broker).release_read_records(),
+        ),
     ]);
     tasks.extend(upgrade.map(|it| failures.spawn("the upgrade countdown", it.run())));
     Ok(Core {

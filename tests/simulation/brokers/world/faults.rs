@@ -184,13 +184,15 @@ impl World {
         }
     }
 
-    /// Flips a bit in the synced part of a log, or writes a sector to the wrong place.
+    /// Flips a bit in the synced part of a log, loses a file, or writes a sector to the wrong
+    /// place.
     fn damage(&mut self, node: usize) {
         let (from, to) = (self.any_partition(), self.any_partition());
         let (place, other) = (self.random.number(), self.random.number());
-        let is_done = match self.random.one_in(2) {
-            true => self.nodes[node].flip_bit(&from, place),
-            false => self.nodes[node].misdirect(&from, &to, (place, other)),
+        let is_done = match self.random.below(3) {
+            0 => self.nodes[node].flip_bit(&from, place),
+            1 => self.nodes[node].lose_file(&from, place),
+            _ => self.nodes[node].misdirect(&from, &to, (place, other)),
         };
         if is_done {
             self.tally.damaged += 1;
@@ -284,7 +286,7 @@ impl World {
 
     fn mend(&mut self, node: usize) {
         if self.nodes[node].trouble == Trouble::Fatal || self.random.one_in(2) {
-            let power_failure = self.nodes[node].trouble == Trouble::Fatal;
+            let power_failure = self.random.one_in(2);
             return self.restart(node, power_failure);
         }
         self.nodes[node].disk.set_faults(Faults::default());

@@ -8,7 +8,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_config::{BrokerLayers, RETENTION_CLOCK, TopicConfig};
+use streamgauge_config::{BrokerLayers, ConfigMap, RETENTION_CLOCK, TopicConfig};
 use streamgauge_process::logging;
 use streamgauge_replica::shard::event::{Event, WitnessEvent};
 use streamgauge_replica::shard::handle::PartitionHandle;
@@ -22,6 +22,7 @@ use self::read::MetadataReader;
 use self::side_topics::SideTopics;
 use super::METADATA_TOPIC;
 use super::image::{Image, Topic};
+use super::implied_retention;
 use super::namesakes::namesakes;
 use super::opening::{Members, Opening, Placed, finish, finish_all, target_of};
 use super::record::MetadataRecord;
@@ -278,6 +279,15 @@ impl Applier {
             _ => None,
         };
         let all_reconfigured = matches!(record, MetadataRecord::BrokerConfigs { .. });
+        let of_job = match &record {
+            MetadataRecord::Topic { topic_id, .. }
+            | MetadataRecord::TopicConfigs { topic_id, .. }
+            | MetadataRecord::JobVersions { topic_id, .. }
+            | MetadataRecord::TopicRemoved { topic_id } => Some(*topic_id),
+            _ => None,
+        };
+        let related = |image: &Image| of_job.map(|id| implied_retention::related(image, id));
+        let mut others = self.image.read(related).unwrap_or_default();
         let side_topics = match &record {
             MetadataRecord::Topic {
                 topic_id, configs, ..
@@ -296,7 +306,9 @@ impl Applier {
             self.give_up(topic_id, partition).await;
         }
         let id_of = |name: &String| self.image.read(|image| Some(image.topic(name)?.topic_id));
-        for topic_id in side_topics.iter().filter_map(id_of).chain(reconfigured) {
+        others.extend(self.image.read(related).into_iter().flatten());
+        others.extend(side_topics.iter().filter_map(id_of).chain(reconfigured));
+        for topic_id in others {
             self.reconfigure(topic_id);
         }
         if all_reconfigured {
@@ -585,7 +597,14 @@ impl Applier {
         let config = &self.placed.config;
         let (mut resolved, refused) = self.image.read(|image| {
             let layers = BrokerLayers::new(image, config.node_id, &config.settings);
-            TopicConfig::resolve_valid(&topic.configs, &layers)
+            let jobs = self.incoming.as_ref().unwrap_or(image);
+            let mut configs = implied_retention::implied(jobs, &layers, topic);
+            configs.extend(ConfigMap::clone(&topic.configs));
+            let (mut resolved, refused) = TopicConfig::resolve_valid(&configs, &layers);
+            // A tiered log deletes only what the store has.
+            resolved.awaits_jobs =
+                !resolved.tiering.uploads() && implied_retention::awaits_jobs(jobs, &layers, topic);
+            (resolved, refused)
         });
         for error in refused {
             logging::warn!(topic = %topic.name, %error, "a topic's setting is ignored");

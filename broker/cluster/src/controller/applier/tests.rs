@@ -40,7 +40,7 @@ async fn a_sole_replica_that_fails_at_once_is_not_waited_for() {
     let view = Arc::clone(partition.view());
     let fail = async {
         tokio::task::yield_now().await;
-        view.publish_failed();
+        view.publish_failed("a sync has failed");
     };
     let wait = async { tokio::join!(wait_until_serving(&partition), fail) };
     let waited = tokio::time::timeout(Duration::from_secs(60), wait).await;

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use raft::eraftpb::{ConfState, HardState};
 use streamgauge_process::logging;
-use streamgauge_storage::StorageError;
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::hard_state::{self, SavedState};
 use streamgauge_storage::journal::Unrestored;
 use streamgauge_storage::log::{Log, LogStart};
+use streamgauge_storage::{Corruption, StorageError};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -43,6 +43,7 @@ impl Shard {
             return;
         }
         let saved = self.hard_states.get(group_key(key)).cloned();
+        let is_unknown = saved.is_none();
         let was_removed = saved.as_ref().is_some_and(|saved| saved.voters.is_empty());
         let mut saved = saved.unwrap_or_default();
         saved.joins_after = saved.joins_after.max(joins_after);
@@ -63,6 +64,7 @@ impl Shard {
             space: self.guard.space.clone(),
             has_damage: Arc::clone(&self.has_damage),
             saved,
+            is_unknown,
             was_removed,
             namesakes,
             unrestored: Arc::clone(&self.unrestored),
@@ -91,8 +93,10 @@ impl Shard {
             return Err(StorageError::Failed);
         }
         let view = Arc::clone(&partition.view);
-        if opening.was_removed {
-            // From here on the replica's files count again.
+        // From here on, the files of a removed replica count again. A log that a crash has left
+        // without a state must get one before its recovery point.
+        let has_entries = partition.log().is_some_and(has_own_entries);
+        if opening.was_removed || (opening.is_unknown && has_entries) {
             self.save_now(view.key(), opening.saved)?;
         }
         let has_peers = partition.has_peers();
@@ -145,14 +149,15 @@ impl Shard {
     /// Finishes a removal that a crash interrupted.
     pub(super) fn remove_leftovers(&mut self, key: PartitionKey, directory: &Path, epoch: u64) {
         let topic_id = streamgauge_process::ids::to_base64(key.topic_id);
+        let saved = self.hard_states.get(group_key(key));
+        // The replica may have been moved away because its directory is damaged.
         let is_left = match Log::topic_id(&*self.disk, directory) {
-            Ok(found) => found == Some(topic_id),
-            // The replica was moved away for this very damage.
+            Ok(found) => found == Some(topic_id) || saved.is_some_and(SavedState::has_progress),
             Err(error) => matches!(error, StorageError::Corrupt(_)),
         };
         // A saved state without members means that the removal was interrupted. If it has members,
         // another replica has come since.
-        let has_come_again = self.hard_states.get(group_key(key)).is_some_and(|saved| {
+        let has_come_again = saved.is_some_and(|saved| {
             saved.joins_after > 0 && saved.joins_after >= epoch && !saved.voters.is_empty()
         });
         if is_left && !has_come_again && !self.by_key.contains_key(&key) {
@@ -243,6 +248,8 @@ struct Opening {
     space: Option<Arc<Space>>,
     has_damage: Arc<AtomicBool>,
     saved: SavedState,
+    /// The shard has no saved state of the replica.
+    is_unknown: bool,
     /// An earlier replica of the partition was moved away from this broker.
     was_removed: bool,
     /// The other topics whose names differ from this one's only in case.
@@ -264,6 +271,9 @@ impl Opening {
         let topic_id = streamgauge_process::ids::to_base64(key.topic_id);
         let _turn = (!self.namesakes.is_empty())
             .then(|| NAMESAKES.lock().unwrap_or_else(PoisonError::into_inner));
+        if self.saved.has_progress() {
+            Log::expect(&*self.disk, directory, &topic_id)?;
+        }
         let exists = self.disk.exists(directory)?;
         let was_removed = self.was_removed;
         let is_other =
@@ -297,6 +307,7 @@ impl Opening {
             if let Some(corruption) = report.corruption {
                 return Err(StorageError::Corrupt(corruption));
             }
+            self.check_has_state(&log, directory)?;
             log.use_journal(self.journal_key);
             // The records found here are served at once, and after a crash of the process alone
             // they may be in the page cache only.
@@ -319,6 +330,21 @@ impl Opening {
             log
         };
         Ok(log)
+    }
+
+    /// Fails if the replica has lost its term and vote, unless nobody else votes. They are durable
+    /// before its log has a recovery point.
+    fn check_has_state(&self, log: &Log, directory: &Path) -> Result<(), StorageError> {
+        let was_synced = || Log::recovery_point(&*self.disk, directory).position > 0;
+        let is_alone = self.saved.voters == [raft_id(self.settings.broker_id)];
+        if !self.is_unknown || is_alone || !has_own_entries(log) || !was_synced() {
+            return Ok(());
+        }
+        Err(StorageError::Corrupt(Corruption {
+            file: self.settings.directory.join(hard_state::FILE_NAME),
+            position: 0,
+            reason: format!("it lacks the state of {}", directory.display()),
+        }))
     }
 
     /// Fails if a new replica would take the last space. It is opened again later.
@@ -412,6 +438,12 @@ impl Opening {
         }
         Ok(partition)
     }
+}
+
+/// Whether the replica has appended to its log, which a restore may have filled before.
+fn has_own_entries(log: &Log) -> bool {
+    let restored = log.remote().map_or(0, |remote| remote.restored_index);
+    log.last_index().0 > restored.max(LogStart::of_new_partition().index.0)
 }
 
 fn restored(saved: &SavedState) -> (HardState, Membership) {

@@ -58,16 +58,26 @@ impl Partition {
                     // The batch is no duplicate of one that is in the log already.
                     self.held.extend(held);
                 }
-                match acks {
-                    // With `acks=0` an answer is needed, too: silence would be taken for an error,
-                    // and the connection closed.
-                    Acks::None | Acks::Leader => self.unwritten.push((appended, reply)),
-                    Acks::All => self.pending.push_back(Pending {
+                let id = self.raft_id;
+                let is_alone = self
+                    .group()
+                    .is_some_and(|it| it.membership().is_sole_voter(id));
+                // With `acks=0` an answer is needed, too: silence would be taken for an error, and
+                // the connection closed. Only a commit proves that no other voter leads by now.
+                if acks == Acks::None || (acks == Acks::Leader && is_alone) {
+                    self.unwritten.push((appended, reply));
+                } else {
+                    self.pending.push_back(Pending {
                         index,
+                        acks,
                         appended,
-                        deadline_ms: now_ms.saturating_add(wait_ms_max),
+                        deadline_ms: match acks {
+                            Acks::All => now_ms.saturating_add(wait_ms_max),
+                            // Kafka ignores this request's timeout, so clients may send 0.
+                            Acks::None | Acks::Leader => i64::MAX,
+                        },
                         reply,
-                    }),
+                    });
                 }
             }
         }
@@ -243,11 +253,14 @@ impl Partition {
         let wanted = replicas_wanted(&self.config, group);
         // A majority holds every committed entry.
         let majority_will_do = wanted <= group.majority();
-        while let Some(pending) = self.pending.pop_front_if(|pending| {
-            pending.index <= committed
-                && (majority_will_do || group.holders_count(pending.index) >= wanted)
-        }) {
-            drop(pending.reply.send(Ok(pending.appended)));
+        let mut at = 0;
+        while let Some(next) = self.pending.get(at).filter(|it| it.index <= committed) {
+            let is_majority_enough = majority_will_do || next.acks != Acks::All;
+            if !is_majority_enough && group.holders_count(next.index) < wanted {
+                at += 1;
+            } else if let Some(pending) = self.pending.remove(at) {
+                drop(pending.reply.send(Ok(pending.appended)));
+            }
         }
     }
 

@@ -28,7 +28,9 @@ use self::damage::Damage;
 use self::refusals::Refusals;
 use self::space::DiskUse;
 pub(super) use self::space::tell_level;
-use super::event::{AppendError, Appended, DeleteRecordsError, EpochEnd, Held, ReplicaPosition};
+use super::event::{
+    Acks, AppendError, Appended, DeleteRecordsError, EpochEnd, Held, ReplicaPosition,
+};
 use super::view::PartitionView;
 use crate::replication::broker_id;
 use crate::replication::group::{GroupError, MESSAGE_BYTES_MAX, Parts, RaftGroup, Throttle};
@@ -48,6 +50,7 @@ type AppendReply = oneshot::Sender<Result<Appended, AppendError>>;
 struct Pending {
     /// The entry whose commit the answer waits for.
     index: RaftIndex,
+    acks: Acks,
     appended: Appended,
     deadline_ms: i64,
     reply: AppendReply,

@@ -62,6 +62,10 @@ impl DiskUse {
         self.space.as_deref().map_or(Level::Enough, Space::level)
     }
 
+    pub fn is_tight(&self) -> bool {
+        self.space.as_deref().is_some_and(Space::is_tight)
+    }
+
     fn level_of(&self, follower: u64) -> Level {
         let mut short = self.short_followers.iter();
         let found = short.find(|(id, _)| *id == follower);

@@ -4,7 +4,7 @@ use raft::eraftpb::Message;
 use streamgauge_config::Flush;
 use streamgauge_process::logging;
 use streamgauge_storage::hard_state::SavedState;
-use streamgauge_storage::log::{Log, SyncCover, SyncTicket};
+use streamgauge_storage::log::{Log, LogStart, SyncCover, SyncTicket};
 use streamgauge_storage::producer_state::{CompletedTransaction, ProducerBatch};
 use streamgauge_storage::{RaftIndex, StorageError};
 
@@ -52,7 +52,11 @@ impl Partition {
             self.view.publish_change();
         }
         turn.has_new_members = progress.membership_changed;
-        let save = progress.hard_state.is_some() || progress.membership_changed;
+        // The first commit is saved at once, and only of a synced log: see `has_progress`.
+        let is_new = applied_before <= LogStart::of_new_partition().index;
+        let save = progress.hard_state.is_some()
+            || progress.membership_changed
+            || (is_new && group.committed() > applied_before);
         turn.state = save.then(|| saved_state(group));
         if let Some(number) = progress.ready_number {
             let relaxed = match self.config.flush {
@@ -66,7 +70,7 @@ impl Partition {
                 }
             };
             // The flush policy never relaxes terms, votes and membership.
-            if relaxed && !save && group.only_waits_for(number) {
+            if relaxed && !save && !is_new && group.only_waits_for(number) {
                 turn.messages = group.persisted(number);
             } else {
                 self.unsynced_messages = 0;

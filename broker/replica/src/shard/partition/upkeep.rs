@@ -131,9 +131,28 @@ impl Partition {
         log.has_postponed_roll()
             || (self.config.cleanup_policy.compact && log.is_old(now_ms))
             || self.snapshot_offset.max(0) < limit.min(log.active_base_offset())
-            || log.has_expired(clock::expiry_ms(now_ms), limit, group.committed())
+            || log.has_expired(
+                clock::expiry_ms(now_ms),
+                self.retention_limit(now_ms),
+                group.committed(),
+            )
             || log.has_unsaved_write_times(limit)
             || self.urgent_log_start().is_some()
+    }
+
+    /// The offset from which retention deletes nothing.
+    fn retention_limit(&self, now_ms: i64) -> i64 {
+        let limit = self.view.high_watermark();
+        let has_expired = || match &self.life {
+            Life::Running(it) => {
+                (it.log()).has_expired(clock::expiry_ms(now_ms), limit, it.committed())
+            }
+            _ => false,
+        };
+        if !self.config.awaits_jobs || self.disk_use.is_tight() || !has_expired() {
+            return limit;
+        }
+        limit.min((self.view.ask_read_by_jobs()).max(self.view.log_start_offset()))
     }
 
     /// Removes segments that retention lets go, and ends one that is overdue. Waits for the disk.
@@ -168,7 +187,7 @@ impl Partition {
     }
 
     fn roll_and_expire(&mut self, now_ms: i64) {
-        let limit = self.view.high_watermark();
+        let (limit, deletable) = (self.view.high_watermark(), self.retention_limit(now_ms));
         let topic = Arc::clone(&self.topic);
         let expired = match &mut self.life {
             Life::Running(group) => {
@@ -183,7 +202,7 @@ impl Partition {
                     logging::warn!(%topic, %error, "a segment could not be ended for compaction");
                 }
                 let expiry_ms = clock::expiry_ms(now_ms);
-                let expires = log.expired_count(expiry_ms, limit, committed) > 0;
+                let expires = log.expired_count(expiry_ms, deletable, committed) > 0;
                 // The producer state must outlast the batches that it comes from, and a restart
                 // should not read the whole log again. (Kafka writes a snapshot at every roll.)
                 if (expires || log.active_base_offset() > self.snapshot_offset)
@@ -198,7 +217,7 @@ impl Partition {
                 if expires && self.config.message_timestamp_type == TimestampType::LogAppendTime {
                     log.keep_time(last_time(log, committed));
                 }
-                log.expire_committed(expiry_ms, limit, committed)
+                log.expire_committed(expiry_ms, deletable, committed)
             }
             // Retention is decided once the group runs again.
             Life::Suspended { .. } | Life::Failed | Life::Moving => return,
