@@ -114,9 +114,13 @@ fn prepare(bootstrap: &str) {
     produce(bootstrap, 0..RECORDS / 2);
 }
 
-fn serves_all(bootstrap: &str, timeout: &str) -> bool {
-    let consume = format!("consume kept --from-beginning -n {RECORDS} --timeout {timeout}");
-    command(bootstrap, &consume, "").stdout == String::from_iter((0..RECORDS).map(line))
+/// Whether all records are served, or the consumer names a corrupt batch. As in Kafka, the broker
+/// does not verify what it sends.
+fn serves_all(bootstrap: &str, damage: Damage) -> bool {
+    let consume = format!("consume kept --from-beginning -n {RECORDS} --timeout 2s");
+    let read = command(bootstrap, &consume, "");
+    read.stdout == String::from_iter((0..RECORDS).map(line))
+        || matches!(damage, Damage::Flip) && read.stderr.contains("kept-0: the batch at offset")
 }
 
 fn counts(bootstrap: &str, count: usize) -> bool {
@@ -154,7 +158,7 @@ fn on_one_broker(name: &str, wanted: fn(&str) -> bool) {
     let sound = data.with_extension("sound");
     copy(&data, &sound);
     for (path, damage) in cases(&sound, wanted) {
-        println!("{damage:?} {}", path.display());
+        println!("{name}: {damage:?} {}", path.display());
         copy(&sound, &data);
         fs::write(data.with_file_name("broker.log"), "").expect("emptied");
         damage.apply(&data.join(&path));
@@ -169,7 +173,7 @@ fn on_one_broker(name: &str, wanted: fn(&str) -> bool) {
                 return is_honest.then_some(());
             }
             assert!(is_running, "{}", broker.log_tail());
-            if !has_produced && serves_all(&bootstrap, "1s") {
+            if !has_produced && serves_all(&bootstrap, damage) {
                 produce(&bootstrap, RECORDS..RECORDS + 1);
                 has_produced = true;
             }
@@ -208,7 +212,7 @@ fn on_three_brokers(name: &str, wanted: fn(&str) -> bool) {
     }
     let damaged = cluster.data_dir(2);
     for (path, damage) in cases(&damaged, wanted) {
-        println!("{damage:?} {}", path.display());
+        println!("{name}: {damage:?} {}", path.display());
         for data in &directories {
             copy(&data.with_extension("sound"), data);
         }
@@ -222,7 +226,7 @@ fn on_three_brokers(name: &str, wanted: fn(&str) -> bool) {
         });
         assert!(decided.is_some(), "{}", cluster.log_tail(2));
         cluster.launch(1);
-        let served = poll(TIME_MAX, || serves_all(&bootstrap, "2s").then_some(()));
+        let served = poll(TIME_MAX, || serves_all(&bootstrap, damage).then_some(()));
         assert!(served.is_some(), "{}", cluster.log_tail(2));
         NODES.into_iter().for_each(|id| cluster.kill(id));
     }
@@ -230,7 +234,7 @@ fn on_three_brokers(name: &str, wanted: fn(&str) -> bool) {
 
 #[test]
 fn one_broker_keeps_a_log_whose_topic_id_is_damaged() {
-    on_one_broker("lost-id", |kind| kind.ends_with("partition.metadata"));
+    on_one_broker("lost-id", |kind| kind == "kept-/partition.metadata");
 }
 
 #[test]

@@ -69,7 +69,10 @@ fn results_and_alerts_of_old_records_expire_by_their_write_time() {
     let again = run(&broker, "apply -f examples/recipes/nginx.yaml");
     assert_eq!(again.matches("unchanged").count(), 2, "{again}");
     for (topic, config) in [
-        ("nginx-alerts", "retention.clock=record"),
+        (
+            "nginx-alerts",
+            "retention.clock=record -c retention.ms=604800000",
+        ),
         ("nginx-requests", "retention.ms=1000"),
     ] {
         let described = run(&broker, &format!("topic describe {topic}"));

@@ -106,11 +106,19 @@ const TOPICS: [&str; 9] = [
     "years",
 ];
 
-/// The rollup `hours` computes its results anew, and so repeats the one that it had written.
+/// `quiet` now emits its open window by the clock and revises it, and its rollup computes its
+/// results anew. So only the last result of each of their windows counts.
 fn outputs(broker: &Broker) -> String {
-    let all = all_records(broker, &TOPICS);
-    let mut lines = Vec::from_iter(all.split_inclusive('\n'));
-    lines.dedup_by(|line, before| line == before && line.starts_with("hours "));
+    let mut lines: Vec<String> = Vec::new();
+    for line in all_records(broker, &TOPICS).split_inclusive('\n') {
+        let is_revised = line.starts_with("quiet ") || line.starts_with("hours ");
+        let mut fields = Vec::from_iter(line.split(','));
+        fields.retain(|it| !(is_revised && it.starts_with("\"revision\"")));
+        match (lines.iter_mut()).find(|it| is_revised && it.starts_with(fields[0])) {
+            Some(earlier) => *earlier = fields.join(","),
+            None => lines.push(fields.join(",")),
+        }
+    }
     lines.concat()
 }
 

@@ -94,8 +94,11 @@ fn check_unchanged(broker: &Broker) {
 
 /// The jobs that the metadata log has given the current planner.
 fn moved(broker: &Broker) -> BTreeSet<String> {
-    let log = format!("__cluster_metadata-0/{:020}.log", 0);
-    let log = fs::read(broker.data_dir().join(log)).expect("the metadata log");
+    // The release's segment is old enough to be rolled.
+    let files = fs::read_dir(broker.data_dir().join("__cluster_metadata-0")).expect("the log");
+    let files = files.flatten().map(|it| it.path());
+    let segments = files.filter(|it| it.extension().is_some_and(|it| it == "log"));
+    let log = Vec::from_iter(segments.flat_map(|it| fs::read(it).expect("a segment")));
     let log = String::from_utf8_lossy(&log);
     let jobs = log.split(r#""aggregation":"#).skip(1).filter_map(|rest| {
         let mut jobs = serde_json::Deserializer::from_str(rest).into_iter::<Value>();
