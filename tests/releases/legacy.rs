@@ -213,8 +213,10 @@ fn jobs_of_the_first_release_go_on_as_if_there_were_no_upgrade() {
         let folder = broker.scratch_dir().join("exported");
         let folder = folder.display();
         say(broker, &format!("export declarations {folder}"), "");
-        let applied = say(broker, &format!("apply -f {folder}"), "");
-        assert!(!applied.contains(" changed"), "{applied}");
+        for job in ["minutes", "weeks", "quiet", "years"] {
+            let applied = say(broker, &format!("apply -f {folder}/job-{job}.yaml"), "");
+            assert!(applied.contains("unchanged"), "{applied}");
+        }
         say(
             broker,
             "topic alter months --config retention.bytes=1000000000",
