@@ -138,7 +138,10 @@ fn counts(bootstrap: &str, count: usize) -> bool {
 fn names_cause(data: &Path, damaged: &Path) -> bool {
     let log = fs::read_to_string(data.with_file_name("broker.log")).expect("a log");
     let name = damaged.iter().next().expect("a name").to_string_lossy();
-    (log.lines()).any(|line| line.to_lowercase().contains("error") && line.contains(&*name))
+    // Without its generations, a directory cannot prove that it is no old copy.
+    let is_named =
+        |line: &str| line.contains(&*name) || name == "generations" && line.contains("old copy");
+    (log.lines()).any(|line| line.to_lowercase().contains("error") && is_named(line))
 }
 
 fn segments(data: &Path) -> BTreeMap<PathBuf, u64> {
