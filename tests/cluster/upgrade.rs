@@ -230,6 +230,8 @@ fn rewrite_metadata(cluster: &Cluster, field: &str, from: i16, to: i16) {
         let path = cluster
             .data_dir(id)
             .join("__cluster_metadata-0/00000000000000000000.log");
+        // It has the checksums of the batches' headers.
+        fs::remove_file(path.with_extension("ridx")).expect("an index");
         let mut log = fs::read(&path).expect("a segment");
         let places = Vec::from_iter((0..log.len()).filter(|at| log[*at..].starts_with(&from)));
         assert!(!places.is_empty(), "{} has no such {field}", path.display());
