@@ -31,11 +31,9 @@ time_intervals:
 receivers:
   oncall:                                   # a rule names it: `notify: [oncall]`
     pagerduty: { routing_key_file: secrets/pagerduty }
-    group_by: [alert]                       # an incident per rule, so that none hides another
 
   ops:
     slack: { url_file: secrets/slack }      # the address of an incoming webhook
-    group_by: [alert]                       # one message for all shops whose revenue has dropped
     send_resolved: true
 
   db-team:

@@ -2,7 +2,6 @@
 # Send a test with: streamgauge alert test-receiver ops
 route:
   receiver: ops
-  routes: []                                # with this, it also serves rules without `notify`
 
 receivers:
   ops:

@@ -1,8 +1,8 @@
 //! Incidents that were over before the notifier could notify them.
 //!
-//! Many sources deliver minutes at a time, and jobs catch up after a pause. An alert can then fire
-//! and resolve within a moment, although it lasted long in event time. A receiver that would have
-//! been notified of it live is notified once, of an alert that is over.
+//! An alert may be shorter than `group_wait`. Or it fires and resolves within a moment, because its
+//! source delivers minutes at a time, or its job catches up. Its receivers are then notified once,
+//! of an alert that is over.
 
 use super::alert::{Change, State};
 use super::blind::RECOVERED;
@@ -36,7 +36,6 @@ pub fn is_news<'s>(
         && !is_posted(end)
         && end.reason.as_deref().is_none_or(|it| it == RECOVERED)
         && end.fired_at.is_some()
-        && began_ms < ended_ms
         && now_ms - ended_ms <= RECENT_MS
         && !silences.any(|it| (it.is_active(now_ms) || covers(it)) && it.matches(end))
 }

@@ -1,4 +1,4 @@
-//! When a receiver is told, with the names, meaning and defaults of Alertmanager's settings.
+//! When a receiver is told, with the names and meaning of Alertmanager's settings.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +25,8 @@ pub struct Policy {
     /// The time after which a message is repeated if nothing has changed.
     pub repeat_interval_ms: i64,
     pub send_resolved: bool,
+    /// As in Alertmanager, an alert that fires for less than `group_wait` is not sent.
+    pub drops_short_alerts: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +47,7 @@ pub enum GroupBy {
     Everything,
 }
 
+/// Alertmanager's defaults.
 impl Default for Policy {
     fn default() -> Policy {
         Policy {
@@ -54,11 +57,22 @@ impl Default for Policy {
             group_interval_ms: 5 * 60_000,
             repeat_interval_ms: 4 * 3_600_000,
             send_resolved: true,
+            drops_short_alerts: true,
         }
     }
 }
 
 impl Policy {
+    /// The defaults of a native receivers file. A page neither waits behind a ticket nor shares
+    /// its incident, and whatever has fired is sent.
+    pub fn native() -> Policy {
+        Policy {
+            group_by: GroupBy::Labels(["alert", "severity"].map(str::to_owned).into()),
+            drops_short_alerts: false,
+            ..Policy::default()
+        }
+    }
+
     /// The labels that the alert's group has in common. The alert's name is called `alertname`.
     pub fn group_of(&self, change: &Change) -> BTreeMap<String, String> {
         self.group_in(Dialect::Native, change)

@@ -186,16 +186,9 @@ impl State {
             let all = integrations.iter().map(recipient);
             all.min_by_key(|it| (it.status != Status::Failing, it.status == Status::Sent))
         }));
-        let no_receiver = match self.routing.has_route() {
-            _ if failing_receiver(change).is_some() => "there is no other receiver; add one",
-            true => {
-                "the rule has no notify, and a route with only a receiver serves only built-in \
-                 and posted alerts; add `routes: []` to it"
-            }
-            false => {
-                "the alert has no notify, and the receivers file has no route; add \
-                 `route: { receiver: NAME, routes: [] }`"
-            }
+        let no_receiver = match failing_receiver(change) {
+            Some(_) => "there is no other receiver; add one",
+            None => "there is no receiver; add one to the file that alert.receivers.file names",
         };
         Recipients {
             no_receiver: receivers.is_empty().then_some(no_receiver),

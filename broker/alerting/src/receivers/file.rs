@@ -389,7 +389,7 @@ fn receiver(
 
     // As in Alertmanager, these two are told that an alert is over only if that is asked for.
     let is_brief = matches!(target, Target::Slack(_) | Target::Email(_));
-    let defaults = Policy::default();
+    let defaults = Policy::native();
     let or = |span: &Option<Span>, default: i64| span.as_ref().map_or(default, |span| span.0);
     let mut policy = Policy {
         manner: Manner::Messages,
@@ -402,6 +402,7 @@ fn receiver(
         group_interval_ms: or(&group_interval, defaults.group_interval_ms),
         repeat_interval_ms: or(&repeat_interval, defaults.repeat_interval_ms),
         send_resolved: send_resolved.as_ref().map_or(!is_brief, |flag| flag.0),
+        drops_short_alerts: matches!(target, Target::Alertmanager(_)),
     };
     if matches!(target, Target::Alertmanager(_)) {
         let spans = [group_wait, group_interval, repeat_interval];
@@ -808,7 +809,7 @@ mod tests {
         let receivers = receivers
             .map_err(|mistakes| mistakes.join("\n"))
             .unwrap_or_default();
-        assert_eq!(receivers.by_name["hook"].policy, Policy::default());
+        assert_eq!(receivers.by_name["hook"].policy, Policy::native());
         assert!(!receivers.by_name["ops"].policy.send_resolved);
         let Target::Alertmanager(endpoint) = &receivers.by_name["am"].target else {
             panic!("not an Alertmanager");

@@ -254,7 +254,7 @@ impl Receivers {
 
     /// Whether the notifier must run although the cluster has no alert topic.
     pub fn need_notifier(&self) -> bool {
-        self.routing.has_route() || !self.heartbeats.is_empty()
+        !self.by_name.is_empty()
     }
 
     pub fn policies(&self) -> Policies {

@@ -94,13 +94,7 @@ impl<'f> Reader<'f> {
         if root.timing == Timing::default() {
             root.id.clear();
         }
-        let serves_rules = settings.0.len() > 1 || root.dialect == Dialect::Alertmanager;
-        if !serves_rules {
-            let reason = "a route with only a receiver does not serve rules without notify; add \
-                          `routes: []` if it should";
-            self.notes.warn(Mistake::at(node, reason));
-        }
-        Ok(Routing::new(root, serves_rules))
+        Ok(Routing::new(root))
     }
 
     /// `lineage` is a hash of the matchers of all ancestors.

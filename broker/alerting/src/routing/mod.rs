@@ -11,7 +11,6 @@ use super::alert::Change;
 use super::built_in;
 use super::matcher::{Dialect, Matcher, all_match};
 use super::policy::{GroupBy, Policy};
-use super::posted::is_posted;
 use inhibition::InhibitRule;
 use intervals::Schedule;
 
@@ -23,13 +22,10 @@ pub type Integrations = BTreeMap<String, Vec<String>>;
 #[derive(Debug, Default)]
 pub struct Routing {
     root: Option<Arc<Route>>,
-    /// False for a native `route` that has only a `receiver`. That serves no rules, as before there
-    /// were trees.
-    serves_rules: bool,
     by_id: BTreeMap<String, Arc<Route>>,
     pub inhibit_rules: Vec<InhibitRule>,
-    /// The receivers that get `ReceiverFailing` whatever the routes say, since those may lead only
-    /// to receivers that fail.
+    /// The receivers that stand in for a missing `route`. They also get `ReceiverFailing` whatever
+    /// the routes say, since those may lead only to receivers that fail.
     pub fallbacks: Vec<String>,
     pub integrations: Integrations,
 }
@@ -77,7 +73,7 @@ pub struct Destination<'r> {
 }
 
 impl Routing {
-    pub fn new(root: Route, serves_rules: bool) -> Routing {
+    pub fn new(root: Route) -> Routing {
         let root = Arc::new(root);
         let (mut by_id, mut left) = (BTreeMap::new(), vec![&root]);
         while let Some(route) = left.pop() {
@@ -86,14 +82,9 @@ impl Routing {
         }
         Routing {
             root: Some(root),
-            serves_rules,
             by_id,
             ..Routing::default()
         }
-    }
-
-    pub fn has_route(&self) -> bool {
-        self.root.is_some()
     }
 
     pub fn root(&self) -> Option<&Route> {
@@ -116,10 +107,7 @@ impl Routing {
         change: &'r Change,
         is_defined: impl Fn(&str) -> bool,
     ) -> Vec<Destination<'r>> {
-        let is_routed = match change.notify.as_slice() {
-            [] => self.serves_rules || built_in::is_brokers_own(change) || is_posted(change),
-            named => !named.iter().all(|name| is_defined(name)),
-        };
+        let is_routed = change.notify.is_empty() || !change.notify.iter().all(|it| is_defined(it));
         let mut routes = Vec::new();
         if let Some(root) = self.root.as_ref().filter(|_| is_routed) {
             root.find(change, &mut routes);
@@ -139,7 +127,8 @@ impl Routing {
         };
         let mut all = Vec::from_iter(named.chain(routed).flat_map(expand));
         // The routes of an alertmanager.yml suffice if they lead to another integration.
-        if failing.is_some() && all.iter().all(|to| to.receiver == to.name) {
+        let is_failure = failing.is_some() && all.iter().all(|to| to.receiver == to.name);
+        if is_failure || (is_routed && self.root.is_none()) {
             for fallback in &self.fallbacks {
                 if all.iter().all(|to| to.receiver != fallback) {
                     all.extend(expand((fallback, None)));
@@ -181,8 +170,7 @@ impl Timing {
             group_wait_ms: self.group_wait_ms.unwrap_or(own.group_wait_ms),
             group_interval_ms: self.group_interval_ms.unwrap_or(own.group_interval_ms),
             repeat_interval_ms: self.repeat_interval_ms.unwrap_or(own.repeat_interval_ms),
-            manner: own.manner,
-            send_resolved: own.send_resolved,
+            ..*own
         }
     }
 }

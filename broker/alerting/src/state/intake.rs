@@ -117,7 +117,8 @@ impl State {
             let Some(policy) = self.policy_of(&key) else {
                 continue;
             };
-            if incident::duration_ms(&ended) < policy.group_wait_ms {
+            let is_short = incident::duration_ms(&ended) < policy.group_wait_ms.max(1);
+            if is_short && policy.drops_short_alerts {
                 continue;
             }
             let told = self.groups.get(&key).map(|group| &group.told);
@@ -191,7 +192,7 @@ impl State {
                     alert = change.alert,
                     receiver,
                     "the receiver of an alert is not in the file that alert.receivers.file names, \
-                     so the alert follows `route`, if the file has one"
+                     so the alert follows `route`, or goes to all receivers"
                 );
             }
         }

@@ -188,9 +188,10 @@ impl State {
             let mut groups = self.groups_of(ended);
             groups.retain(|key| {
                 let group_wait_ms = self.policy_of(key).map_or(0, |it| it.group_wait_ms);
+                let ended_ms = ended.window_end.milliseconds();
                 let incident = Incident {
-                    due_ms: ended.began_at().milliseconds() + group_wait_ms,
-                    ended_ms: ended.window_end.milliseconds(),
+                    due_ms: ended_ms.min(ended.began_at().milliseconds() + group_wait_ms),
+                    ended_ms,
                     group_wait_ms,
                 };
                 let is_muted = self.route_of(key).is_some_and(|route| {

@@ -51,8 +51,8 @@ impl Broker {
         }
     }
 
-    /// Creates the notifier's topic once there is an alert topic, a route or a heartbeat. The
-    /// controller's broker does that, in a task of its own.
+    /// Creates the notifier's topic once there is an alert topic or a receiver. The controller's
+    /// broker does that, in a task of its own.
     pub(super) fn notify_of_alerts(self: &Arc<Self>) {
         let (node, receivers) = (&self.node, self.notifier.receivers());
         let is_needed = node.controller.is_active()

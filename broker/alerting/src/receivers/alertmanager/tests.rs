@@ -88,7 +88,7 @@ fn each_form_of_the_file_has_its_own_meanings() {
         forms[0]
     ));
     let bare = bare.unwrap();
-    assert!(routed(&bare, &["X"]).is_empty() && bare.warnings()[0].contains("`routes: []`"));
+    assert!(routed(&bare, &["X"]).len() == 1 && bare.warnings().is_empty());
 }
 
 #[test]

@@ -677,14 +677,14 @@ fn the_receiver_of_the_route_stands_in_for_a_missing_one() {
             &["pager +amber", "pager -amber"][..],
         ),
         (&["ops"][..], &["ops +amber", "ops -amber"][..]),
-        (&[][..], &[][..]),
+        (&[][..], &["pager +amber", "pager -amber"][..]),
     ] {
         let mut world = World::new(&[("ops", Policy::default()), ("pager", Policy::default())]);
         let root = Route {
             receiver: "pager".to_owned(),
             ..Route::default()
         };
-        world.state.routing = Arc::new(Routing::new(root, false));
+        world.state.routing = Arc::new(Routing::new(root));
         for state in [Firing, Resolved] {
             world.read_changes(vec![Change {
                 notify: notify.iter().map(|name| (*name).to_owned()).collect(),

@@ -18,7 +18,7 @@ const INHIBIT: &str = "
 inhibit_rules:
   - { source_matchers: [severity=page], target_matchers: [severity=ticket], equal: [team] }
 ";
-const ALL_TO_OPS: &str = "route: { receiver: ops, routes: [] }";
+const ALL_TO_OPS: &str = "route: { receiver: ops }";
 const MUTED: &str = "route: { receiver: ops, routes: [{ mute_time_intervals: [night] }] }";
 
 /// An alert without `notify`. Its name, such as `db-page`, has its team and severity.
@@ -124,16 +124,38 @@ route:
 }
 
 #[test]
-fn a_route_with_only_a_receiver_leaves_the_alerts_of_rules_alone_and_says_so() {
-    let mut world = World::routed(&["route: { receiver: ops }"]);
+fn an_alert_that_is_shorter_than_group_wait_is_sent_once() {
+    let mut world = World::routed(&[ALL_TO_OPS]);
     world.set(&["db-page"], Firing);
+    world.pass(10 * SECOND);
+    world.end("db-page", 10 * SECOND);
     world.pass(HOUR);
-    assert!(world.sent.is_empty());
-    let overview = world.state.overview(1, world.now);
-    let remedy = overview.alerts[0].recipients.no_receiver;
-    assert!(remedy.unwrap().contains("`routes: []`"));
-    world.reload(&[ALL_TO_OPS]);
-    expect(world.told(world.now), &[(0, "ops +db-page")]);
+    let sent = Vec::from_iter(world.sent.iter().map(|(_, text)| text));
+    assert!(sent.len() == 1 && sent[0].contains("db-page"), "{sent:?}");
+}
+
+#[test]
+fn a_page_does_not_wait_behind_a_ticket() {
+    let mut world = World::routed(&[ALL_TO_OPS]);
+    let start = world.now;
+    world.set(&["db-ticket"], Firing);
+    world.pass(70 * SECOND);
+    world.set(&["db-page"], Firing);
+    world.pass(MINUTE);
+    let expected = [(30, "ops +db-ticket"), (100, "ops +db-page")];
+    expect(world.told(start), &expected);
+}
+
+#[test]
+fn an_alert_without_notify_follows_a_bare_route_or_else_reaches_all_receivers() {
+    for file in [&[ALL_TO_OPS][..], &[]] {
+        let mut world = World::routed(file);
+        world.set(&["db-page"], Firing);
+        world.pass(HOUR);
+        let statuses = world.status("db-page");
+        assert!(statuses.iter().all(|it| it.0 == Status::Sent));
+        assert_eq!(statuses.len() > 1, file.is_empty(), "{statuses:?}");
+    }
 }
 
 #[test]
@@ -200,7 +222,7 @@ fn an_alert_that_was_sent_before_its_inhibition_is_resolved_or_sent_again() {
         ("db-ticket", "ops again +db-page -db-ticket"),
         ("db-page", "ops again +db-ticket -db-page"),
     ] {
-        let mut world = World::routed(&[ALL_TO_OPS, INHIBIT]);
+        let mut world = World::routed(&["route: { receiver: ops, group_by: [] }", INHIBIT]);
         let start = world.now;
         for name in ["db-ticket", "db-page"] {
             world.set(&[name], Firing);
@@ -238,7 +260,7 @@ fn an_alert_that_a_message_has_omitted_is_news_after_its_inhibition() {
 
 #[test]
 fn an_alertmanager_keeps_only_the_inhibited_alerts_that_it_had() {
-    let mut world = World::routed(&["route: { receiver: am, routes: [] }", INHIBIT]);
+    let mut world = World::routed(&["route: { receiver: am }", INHIBIT]);
     for name in ["db-ticket", "db-page", "web-page", "web-ticket"] {
         world.set(&[name], Firing);
         world.pass(MINUTE);
@@ -255,7 +277,7 @@ fn an_alertmanager_keeps_only_the_inhibited_alerts_that_it_had() {
 #[test]
 fn an_inhibition_lasts_as_long_as_its_source_after_the_clock_was_fast() {
     for changes_leader in [false, true] {
-        let mut world = World::routed(&["route: { receiver: am, routes: [] }", INHIBIT]);
+        let mut world = World::routed(&["route: { receiver: am }", INHIBIT]);
         world.now += HOUR;
         world.set(&["db-page", "db-ticket"], Firing);
         world.now -= HOUR;
@@ -273,7 +295,7 @@ fn an_inhibition_lasts_as_long_as_its_source_after_the_clock_was_fast() {
 
 #[test]
 fn an_alertmanager_keeps_an_alert_that_a_new_rule_inhibits() {
-    let to_am = "route: { receiver: am, routes: [] }";
+    let to_am = "route: { receiver: am }";
     let reload: &dyn Fn(&mut World) = &|world| world.reload(&[to_am, INHIBIT]);
     let restart: &dyn Fn(&mut World) = &World::restart;
     let write_all: &dyn Fn(&mut World) = &|world| world.write_all();
@@ -352,7 +374,7 @@ fn an_alert_that_its_former_group_has_omitted_is_news_when_it_returns() {
     let mut world = World::routed(&[ALL_TO_OPS]);
     world.set(&["db-page", "web-page"], Firing);
     world.pass(MINUTE);
-    world.reload(&["route: { receiver: 'null', routes: [] }"]);
+    world.reload(&["route: { receiver: 'null' }"]);
     // This message closes the group's incident in PagerDuty.
     world.set(&["web-page"], Resolved);
     world.pass(HOUR);
