@@ -203,10 +203,14 @@ impl Broker {
 
     /// Like [`Broker::restart`], but returns false if the broker exits instead.
     pub fn try_restart(&mut self) -> bool {
+        let log = self.directory.join("broker.log");
+        let starts = || fs::read_to_string(&log).map_or(0, |it| it.matches("listening").count());
+        let before = starts();
         self.launch();
+        // The socket is bound before the logs are opened.
         let started = poll(START_TIME_MAX, || match self.child.try_wait() {
             Ok(Some(_)) => Some(false),
-            _ => TcpStream::connect(self.address()).ok().map(|_| true),
+            _ => (starts() > before).then_some(true),
         });
         started.expect("the broker listens or exits")
     }

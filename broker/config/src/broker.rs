@@ -790,6 +790,9 @@ impl Reader<'_> {
     }
 
     fn check_bounds(&mut self) {
+        for (name, reason) in super::share::conflicts(self.settings) {
+            self.conflict(Some(name), reason);
+        }
         let min = self.integer("group.min.session.timeout.ms");
         let max = self.integer("group.max.session.timeout.ms");
         if min > max {

@@ -16,7 +16,6 @@ use super::definition::{Definition, InvalidValue};
 use super::kafka::{self, KafkaSettings};
 use super::properties;
 use super::settings::{Origin, StaticSettings, StaticValue, scope_of};
-use super::share;
 use super::yaml::{self, YamlProblem};
 
 /// Environment variables with this prefix are settings: `STREAMGAUGE_LOG_DIRS` is `log.dirs`, and
@@ -41,8 +40,6 @@ pub struct ConfigLoader {
     unknown_variables: BTreeSet<String>,
     /// `KAFKA_*` variables that were set without `--kafka-env`.
     ignored_variables: BTreeSet<String>,
-    /// Invalid values that only cause a warning. See [`kafka::was_ignored`].
-    skipped: Vec<String>,
     problems: Vec<ConfigProblem>,
 }
 
@@ -212,15 +209,7 @@ impl ConfigLoader {
             Ok(address) => self.settings.peer_bound_at = address,
             Err(problem) => self.problems.push(problem),
         }
-        for (names, reason) in share::conflicts(&self.settings) {
-            for name in names {
-                self.settings.remove(name);
-            }
-            let warning = format!("{reason}; both are ignored until you correct them");
-            self.skipped.push(warning);
-        }
         self.settings.unused = self.warnings_on_unused();
-        self.settings.unused.append(&mut self.skipped);
         // Conflicts are reported beside other problems. Refused settings have their defaults here.
         match BrokerConfig::from_settings(self.settings, hostname) {
             Ok(config) if self.problems.is_empty() => return Ok(config),
@@ -295,13 +284,8 @@ impl ConfigLoader {
             Some(scope) => self.settings.scope(scope),
             None => &mut self.settings,
         };
-        match settings.set(definition, value, origin.clone()) {
-            Ok(()) => {}
-            Err(error) if kafka::was_ignored(definition.name) => {
-                let warning = format!("{origin}: {error}; it is ignored until you correct it");
-                self.skipped.push(warning);
-            }
-            Err(error) => self.problems.push(ConfigProblem::Invalid { error, origin }),
+        if let Err(error) = settings.set(definition, value, origin.clone()) {
+            self.problems.push(ConfigProblem::Invalid { error, origin });
         }
     }
 }

@@ -149,21 +149,21 @@ impl Reader<'_> {
     }
 }
 
-/// The pairs of settings that contradict each other, with the reason. Unlike in Kafka, a default
+/// The settings that contradict another, with the reason. Unlike in Kafka, a default
 /// may lie outside the bounds, which only limit the groups' values.
-pub(super) fn conflicts(settings: &StaticSettings) -> Vec<([&'static str; 2], String)> {
+pub(super) fn conflicts(settings: &StaticSettings) -> Vec<(&'static str, String)> {
     let number = |name| settings.value(name).and_then(|value| value.as_integer());
     let mut found = Vec::new();
     for Bounded { min, max, .. } in group::SHARE_NUMBERS {
         if number(min) > number(max) {
-            found.push(([min, max], format!("{min} must not be greater than {max}")));
+            found.push((min, format!("{min} must not be greater than {max}")));
         }
     }
     let heartbeat = group::SHARE_HEARTBEAT_INTERVAL.default;
     let session = group::SHARE_SESSION_TIMEOUT.default;
     if number(heartbeat) >= number(session) {
         let reason = format!("{heartbeat} must be less than {session}");
-        found.push(([heartbeat, session], reason));
+        found.push((heartbeat, reason));
     }
     found
 }
@@ -274,16 +274,13 @@ mod tests {
     }
 
     #[test]
-    fn broker_settings_that_contradict_each_other_have_their_defaults_with_a_warning() {
-        let defaults = format!("{:?}", load("").unwrap().share());
+    fn broker_settings_that_contradict_each_other_are_refused() {
         for (settings, reason) in [
             ("group.share.min.session.timeout.ms=60001", "greater than"),
             ("group.share.session.timeout.ms=5000", "must be less than"),
         ] {
-            let config = load(settings).unwrap();
-            assert_eq!(format!("{:?}", config.share()), defaults);
-            let warnings = crate::advice::on_broker(&config).join("\n");
-            assert!(warnings.contains(reason), "{warnings}");
+            let error = format!("{:?}", load(settings).err());
+            assert!(error.contains(reason), "{error}");
         }
     }
 

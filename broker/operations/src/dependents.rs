@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use streamgauge_client::Client;
-use streamgauge_engine::check::{SourceTopic, parse, remove_misfits_over, series_plan};
+use streamgauge_engine::check::{SourceTopic, parse, remove_misfits, series_plan};
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::health::unknown_columns;
 use streamgauge_jobs::status::JobSummary;
@@ -136,7 +136,7 @@ fn breaks(
 ) -> Vec<String> {
     let name = &reader.topic;
     if !reader.rules.is_empty() {
-        let misfits = remove_misfits_over(&mut reader.clone(), source, find).into_iter();
+        let misfits = remove_misfits(&mut reader.clone(), source, find).into_iter();
         let notes = misfits.map(|(rule, cause)| {
             format!("rule {rule} of {name} can no longer be evaluated: {cause}")
         });

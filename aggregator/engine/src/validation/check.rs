@@ -205,7 +205,7 @@ pub fn compile_skipping_rules(
     let SourceTopic::Derived(source) = find(&declaration.from.topic) else {
         return Err(failure);
     };
-    let skipped = remove_misfits_over(&mut declaration, &parse(&source)?, &find);
+    let skipped = remove_misfits(&mut declaration, &parse(&source)?, &find);
     if declaration.rules.is_empty() {
         return Err(failure);
     }
@@ -217,13 +217,8 @@ pub fn compile_skipping_rules(
 }
 
 /// Removes the rules and annotations that do not fit the results of `source`. Returns the titles of
-/// these rules, each with the cause.
-pub fn remove_misfits(alerts: &mut Declaration, source: &Declaration) -> BTreeMap<String, String> {
-    remove_misfits_over(alerts, source, &|_| SourceTopic::Missing)
-}
-
-/// Like [`remove_misfits`]. `find` looks up the topics that `source` reads.
-pub fn remove_misfits_over(
+/// these rules, each with the cause. `find` looks up the topics that `source` reads.
+pub fn remove_misfits(
     alerts: &mut Declaration,
     source: &Declaration,
     find: &impl Fn(&str) -> SourceTopic,

@@ -18,19 +18,6 @@ pub(crate) fn may_ignore(name: &str, value: &str) -> bool {
     names.any(|listed| listed == name) || name.starts_with("zookeeper.") || is_default(name, value)
 }
 
-/// Whether earlier releases ignored this setting, whatever its value. An invalid value must then
-/// not stop a broker that is upgraded.
-pub(crate) fn was_ignored(name: &str) -> bool {
-    let families = [
-        "errors.deadletterqueue.",
-        "group.coordinator.rebalance.protocols",
-        "group.share.",
-        "remote.log.",
-        "share.coordinator.",
-    ];
-    families.iter().any(|prefix| name.starts_with(prefix))
-}
-
 /// Whether [`DEFAULTS`] has this value for the setting, which may be that of one listener.
 fn is_default(name: &str, value: &str) -> bool {
     let scoped = name.strip_prefix("listener.name.");

@@ -14,7 +14,7 @@ use super::load::ConfigProblem;
 use super::security::is_public;
 use super::settings::{Origin, StaticSettings, StaticValue, scope_of};
 
-pub(super) use ignored::{IGNORED, is_critical, may_ignore, was_ignored};
+pub(super) use ignored::{IGNORED, is_critical, may_ignore};
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";

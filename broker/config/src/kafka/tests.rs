@@ -60,24 +60,6 @@ fn the_ignored_settings_are_none_of_ours() {
 }
 
 #[test]
-fn no_value_of_a_setting_that_was_once_ignored_stops_a_broker() {
-    let all = crate::broker_table::BROKER_DEFINITIONS.iter();
-    let once_ignored = Vec::from_iter(all.filter(|it| super::was_ignored(it.name)));
-    assert!(once_ignored.len() > 30);
-    for definition in once_ignored {
-        for value in ["", "x", "-1", "0", "1", "2147483647", "true"] {
-            let name = definition.name;
-            let config = load(&format!("{name}={value}\n")).unwrap();
-            if definition.parse(value).is_err() {
-                let said = warning(&config, "until you correct it");
-                assert!(said.contains(name), "{said}");
-            }
-        }
-    }
-    assert!(load("num.partitions=x\n").is_err());
-}
-
-#[test]
 fn the_file_of_a_combined_node_starts_a_cluster_of_one() {
     let config = load("").unwrap();
     let listeners = [&config.listeners, &config.advertised_listeners];

@@ -110,34 +110,3 @@ impl Lookup {
         Ok((found, failures))
     }
 }
-
-impl Results {
-    /// The labels of all series that one of the selectors takes and that have a value in this time.
-    /// Topics that cannot be read are left out, and the reasons returned.
-    pub async fn series_with(
-        &self,
-        permit: &QueryPermit,
-        selectors: &[Selector],
-        from_ms: i64,
-        to_ms: i64,
-        now_ms: i64,
-    ) -> (BTreeSet<Labels>, Vec<ResultsError>) {
-        let (selectors, items_max) = (selectors.into(), usize::MAX);
-        let lookup = Lookup {
-            selectors,
-            from_ms,
-            to_ms,
-            now_ms,
-            items_max,
-        };
-        lookup.series(self, permit).await.unwrap_or_else(|_| {
-            let mut all = metrics(&self.topics());
-            all.retain(|metric| lookup.selectors.iter().any(|it| metric.may_match(it)));
-            let topics = BTreeSet::from_iter(all.iter().map(|it| it.topic.name().to_owned()));
-            (
-                BTreeSet::new(),
-                topics.into_iter().map(ResultsError::TooLarge).collect(),
-            )
-        })
-    }
-}

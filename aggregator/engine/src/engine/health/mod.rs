@@ -76,8 +76,6 @@ pub enum WarningKind {
     RuleError,
     MissingField,
     AllLookupsMissed,
-    /// A job over a derived topic counts each revision as a new record.
-    CountsRevisions,
     NumbersAsTexts,
     AllLeftOutByWhere,
     AllLeftOutByHaving,
@@ -115,11 +113,10 @@ pub enum WarningKind {
 impl WarningKind {
     /// The kinds that put the results as a whole in doubt, with their names in JSON and metrics.
     /// [`WarningKind::MissedInput`] does so too, and has a metric of its own.
-    pub const SERIOUS: [(WarningKind, &str); 7] = [
+    pub const SERIOUS: [(WarningKind, &str); 6] = [
         (WarningKind::RuleError, "rule_error"),
         (WarningKind::MissingField, "missing_field"),
         (WarningKind::AllLookupsMissed, "all_lookups_missed"),
-        (WarningKind::CountsRevisions, "counts_revisions"),
         (WarningKind::NumbersAsTexts, "numbers_as_texts"),
         (WarningKind::AllLeftOutByWhere, "all_left_out_by_where"),
         (WarningKind::AllLeftOutByHaving, "all_left_out_by_having"),
@@ -142,14 +139,6 @@ impl Warning {
             summary,
             text,
         }
-    }
-
-    pub fn of_counted_revisions() -> Warning {
-        Warning::new(
-            WarningKind::CountsRevisions,
-            "the job counts every revision of its source's results".to_owned(),
-            "to correct it, raise metadata.version to 31 with kafka-features",
-        )
     }
 
     pub fn of_declaration(text: String) -> Warning {

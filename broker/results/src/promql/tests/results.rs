@@ -313,7 +313,6 @@ async fn a_permit_serves_its_query_and_is_free_when_its_last_clone_is_dropped() 
     let (query, request) = (Query::parse("1").unwrap(), Request::new(minutes(T0, 1), 0));
     let executing = results.execute_with(&permits[0], &query, request);
     assert!(executing.await.is_ok());
-    results.series_with(&permits[0], &[], 0, 0, 0).await;
     let _clone = permits[0].clone();
     drop(permits);
     let permits = Vec::from_iter(std::iter::from_fn(permit).take(100));
