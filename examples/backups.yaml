@@ -18,7 +18,6 @@ aggregate: { backups: count(*) }
 ---
 topic: backup-alerts
 from: { topic: backups }
-forget_after: 365d  # the default of one day would end the wait before the alert fires
 rules:
   - alert: NoBackup
     expr: backups < 1

@@ -21,3 +21,13 @@ pattern:
     - not c: kind = 'confirmed'
   within: 10m
 select: { card: a.card, tested: a.amount, stolen: sum(b.amount), times: count(b) }
+---
+# Each match is an event, which is notified once.
+topic: card-tested-alerts
+from: { topic: card-tested }
+rules:
+  - alert: CardTested
+    expr: "true"
+    labels: { severity: page }
+    annotations:
+      summary: "Card {{ $values.card }} lost {{ $values.stolen }} after a test payment"

@@ -19,3 +19,13 @@ pattern:
     - p{5}: kind = 'payment'
   within: 2m
 select: { card: card, amount: sum(p.amount), since: match_start }
+---
+# Each match is an event, which is notified once.
+topic: card-velocity-alerts
+from: { topic: card-velocity }
+rules:
+  - alert: FastPayments
+    expr: "true"
+    labels: { severity: ticket }
+    annotations:
+      summary: "Card {{ $values.card }} paid {{ $values.amount }} in five quick payments"

@@ -26,7 +26,6 @@ aggregate:
 ---
 topic: hosts-alerts
 from: { topic: hosts }
-forget_after: 7d  # for a host that Prometheus no longer scrapes; silence it until then
 rules:
   # Empty windows count as 0, so this also fires, for every host, if Prometheus stops.
   - alert: HostSilent

@@ -23,3 +23,13 @@ pattern:
   within: 1d
   after_match: to next
 select: { card: card, left: a.country, reached: b.country, minutes: (b._time - a._time) / 60000 }
+---
+# Each match is an event, which is notified once.
+topic: impossible-travel-alerts
+from: { topic: impossible-travel }
+rules:
+  - alert: ImpossibleTravel
+    expr: "true"
+    labels: { severity: page }
+    annotations:
+      summary: "Card {{ $values.card }} reached {{ $values.reached }} in {{ $values.minutes }} minutes"

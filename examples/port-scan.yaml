@@ -20,3 +20,13 @@ pattern:
     - login: event = 'login' and approx_count_distinct(probe.port) >= 5
   within: 15m
 select: { address: address, user: login.user, probes: count(probe), since: match_start }
+---
+# Each match is an event, which is notified once.
+topic: port-scan-alerts
+from: { topic: port-scan }
+rules:
+  - alert: LoginAfterScan
+    expr: "true"
+    labels: { severity: page }
+    annotations:
+      summary: "{{ $values.address }} logged in as {{ $values.user }} after a port scan"

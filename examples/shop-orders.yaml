@@ -22,7 +22,7 @@ aggregate: { orders: count(*) }
 ---
 topic: shop-hours-alerts
 from: { topic: shop-orders }
-forget_after: 7d  # the default of one day would forget a shop whose outage lasts longer
+forget_after: 7d  # the default of one day would forget a shop that is closed when it expires
 rules:
   - alert: NoOrders
     expr: orders = 0 and hour(convert_tz(window_start, 'UTC', 'Europe/Berlin')) between 9 and 19

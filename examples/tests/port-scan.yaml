@@ -8,3 +8,5 @@ tests:
     expect:
       port-scan:
         - { address: 203.0.113.9, user: backup, probes: 6, since: 2026-01-01T12:00:00Z }
+      port-scan-alerts:
+        - { alert: LoginAfterScan, summary: 203.0.113.9 logged in as backup after a port scan }

@@ -116,7 +116,11 @@ fn a_failing_receiver_is_reported_to_the_others_until_it_works_or_is_removed() {
     ];
     let _broker = Broker::start_with("built-in-receiver", &settings);
     let expect = |status: &str| {
-        let message = spare.next();
+        // Once the route is gone, this receiver also gets the alert that the other one had.
+        let mut messages = std::iter::repeat_with(|| spare.next());
+        let message =
+            messages.find(|it| it["groupLabels"]["alertname"] != "LinkDown" || status == "firing");
+        let message = message.expect("a message");
         assert_eq!(message["status"], status, "{message}");
         let labels = &message["alerts"][0]["labels"];
         assert_eq!(labels["alertname"], "ReceiverFailing");
@@ -133,7 +137,7 @@ fn a_failing_receiver_is_reported_to_the_others_until_it_works_or_is_removed() {
 }
 
 #[test]
-fn apply_warns_of_a_rule_that_would_notify_nobody() {
+fn the_route_serves_a_rule_without_notify() {
     if only_streamgauge("alerts") {
         return;
     }
@@ -148,8 +152,15 @@ fn apply_warns_of_a_rule_that_would_notify_nobody() {
         &(job("counts") + rules),
     )
     .stderr;
-    assert!(said.contains("rule Few would notify nobody"), "{said}");
-    assert!(!said.contains("rule Many would"), "{said}");
+    assert!(!said.contains("would notify nobody"), "{said}");
+    let route = run_on(&broker.bootstrap(), &["alert", "route", "Few"], "");
+    let route = route.expect_success("alert route");
+    assert!(
+        route
+            .lines()
+            .any(|it| it.starts_with("ops ") && it.contains("yes")),
+        "{route}"
+    );
 }
 
 #[test]

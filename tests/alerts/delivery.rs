@@ -155,7 +155,7 @@ fn pagerduty_gets_a_small_event_with_the_highest_severity() {
         return;
     }
     let server = WebServer::accepting();
-    let shop = open("alerts-pagerduty", "pagerduty", &server, "");
+    let shop = open("alerts-pagerduty", "pagerduty", &server, ", group_by: []");
     let of = |alert, severity: &str, shop: String| {
         let more =
             json!({ "labels": { "severity": severity }, "annotations": { "summary": shop } });
@@ -244,10 +244,13 @@ fn a_failing_receiver_is_shown_until_a_notification_arrives() {
     if only_streamgauge("alerts") {
         return;
     }
-    let server = WebServer::start(|request| match request.json()["groupLabels"]["alertname"] {
-        Value::Null => response("500 Internal Server Error", ""),
-        _ => response("200 OK", ""),
-    });
+    let server =
+        WebServer::start(
+            |request| match request.json()["groupLabels"]["alertname"] == "Test" {
+                false => response("500 Internal Server Error", ""),
+                true => response("200 OK", ""),
+            },
+        );
     let shop = open("alerts-failing", "webhook", &server, "");
     let has_metric = |line: &str| {
         let metrics = || http::get(shop.broker.http_address(), "/metrics", &[]).body;
@@ -260,7 +263,9 @@ fn a_failing_receiver_is_shown_until_a_notification_arrives() {
     has_metric("streamgauge_alert_receiver_failing{receiver=\"ops\"} 1");
     let since = shop.alerts()["receivers"][0]["failing_since"].clone();
     assert!(since.is_i64(), "{since}");
-    // Nobody has heard of this alert, so the failure outlasts it.
+    // Nobody is to hear of this alert any more, and the failure outlasts it.
+    let silence = shop.run(&["alert", "silence", "add", "Low"], "");
+    silence.expect_success("alert silence add");
     write(&shop, [of_shop("amber", "resolved")]);
     shop.until(
         &["alert", "list"],

@@ -66,6 +66,18 @@ fn an_alert_comes_by_mail_over_tls() {
     assert_eq!(mail["subject"], "RevenueDropped (shop Bäcker) is firing");
     let text = mail["text"].as_str().expect("a text");
     assert!(text.contains("Bäcker took 12 in a minute"), "{text}");
+    shop.run(&["apply", "-f", "-"], super::events::AUDIT)
+        .expect_success("apply");
+    shop.run(
+        &["produce", "calls"],
+        r#"{"api":"StopLogging","user":"eve"}"#,
+    )
+    .expect_success("produce");
+    let mail: Value = serde_json::from_str(&next()).expect("a mail as JSON");
+    assert_eq!(
+        mail["subject"],
+        "LoggingStopped (api StopLogging, user eve)"
+    );
     server.kill().expect("the mail server can be killed");
     server.wait().expect("the mail server can be reaped");
 }

@@ -4,6 +4,8 @@ mod alertmanager;
 mod blind;
 mod built_in;
 mod delivery;
+mod events;
+mod evidence;
 mod examples;
 mod failover;
 mod history;

@@ -91,7 +91,7 @@ time_intervals: [{{ name: freeze, time_intervals: [{{ years: ['{muted_in}'] }}] 
         (&["severity=ticket", "--at=3000-01-02"], "tickets yes"),
         (
             &["severity=page", "--notify=tickets"],
-            "tickets yes (notify) - 30s 5m 4h",
+            "tickets yes (notify) alert,severity 30s 5m 4h",
         ),
     ] {
         let said = shop.until(&[&["alert", "route"], labels].concat(), &["NOTIFIED"]);

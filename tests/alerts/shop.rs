@@ -54,6 +54,21 @@ impl Shop {
         said
     }
 
+    /// Stops and starts the broker, once it knows that its messages have arrived.
+    pub fn restart(&mut self) {
+        let is_done = || (self.alerts()["receivers"][0]["waiting"] == 0).then_some(());
+        poll(TIME_MAX, is_done).expect("no message waits");
+        self.broker.stop();
+        self.broker.restart();
+    }
+
+    pub fn until_logged(&self, part: &str) {
+        let found = poll(TIME_MAX, || {
+            self.broker.log_tail().contains(part).then_some(())
+        });
+        assert!(found.is_some(), "not {part} in {}", self.broker.log_tail());
+    }
+
     /// See [`write_on`].
     pub fn write(&self, shop: &str, state: &str, notify: &[&str]) {
         write_on(&self.broker.bootstrap(), shop, state, notify);

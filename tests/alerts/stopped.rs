@@ -48,8 +48,9 @@ fn rule(name: &str, source: &str, more: &str) -> String {
 
 /// The alerts of the next messages, as `firing RuleBlind RULE` or `firing RULE`, with the summary.
 fn next_alerts(hook: &Hook, count: usize) -> BTreeMap<String, String> {
-    let alerts = (0..count).map(|_| {
-        let alert = &hook.next()["alerts"][0];
+    let alerts = std::iter::repeat_with(|| hook.next()["alerts"][0].take());
+    let alerts = alerts.filter(|it| it["labels"]["alertname"] == "RuleBlind");
+    let alerts = alerts.take(count).map(|alert| {
         let labels = &alert["labels"];
         let words = [&alert["status"], &labels["alertname"], &labels["rule"]];
         let name = Vec::from_iter(words.into_iter().filter_map(Value::as_str)).join(" ");

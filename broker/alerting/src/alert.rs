@@ -2,7 +2,8 @@
 
 pub(crate) use streamgauge_engine::alert::bounds;
 pub use streamgauge_engine::alert::change::{
-    ALERT, ALERT_NAME, AlertId, Change, NULL, NULL_COLUMNS, State, Time, digest, text,
+    ALERT, ALERT_NAME, AlertId, Change, DATA_STOPPED, EVENT_ID, NULL, NULL_COLUMNS, State, Time,
+    digest, text,
 };
 
 #[cfg(test)]

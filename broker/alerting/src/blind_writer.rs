@@ -111,7 +111,7 @@ impl Writer {
         self.written
             .retain(|_, at_ms| now_ms - *at_ms < REWRITE_AFTER_MS);
         // The positions come first: the alerts are then at least as new.
-        let (Reply::Positions(positions), Reply::BlindAlerts(mut firing)) = (
+        let (Reply::Positions(positions, _), Reply::BlindAlerts(mut firing)) = (
             request(&self.mailbox, || Request::Positions).await?,
             request(&self.mailbox, || Request::BlindAlerts).await?,
         ) else {

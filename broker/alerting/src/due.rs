@@ -42,6 +42,16 @@ pub struct Told {
     pub tried_at: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The events that await a message, beyond those that it shows as examples.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub left_out: usize,
+    /// Set for `group_interval` after a message that has left out events.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_flooded: bool,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// An alert of the group.
@@ -70,7 +80,7 @@ impl Told {
 
     /// Whether there is nothing to remember.
     pub fn is_empty(&self) -> bool {
-        self.firing.is_empty() && self.maybe.is_empty() && self.tries == 0
+        self.firing.is_empty() && self.maybe.is_empty() && self.tries == 0 && !self.is_flooded
     }
 
     /// Drops alerts that the receiver need not hear of any more.
@@ -89,6 +99,11 @@ impl Told {
         self.tried_at + (PAUSE_MS << doublings).min(pause_ms_max)
     }
 
+    /// The earliest time for the next message about a flood of events.
+    pub fn flooded_until(&self, policy: &Policy) -> Option<i64> {
+        (self.is_flooded).then(|| self.at + policy.group_interval_ms)
+    }
+
     /// When the group has to be looked at again. A message is due if that is not in the future.
     pub fn due_at(
         &self,
@@ -97,7 +112,11 @@ impl Told {
         now_ms: i64,
     ) -> i64 {
         let due_at = match policy.manner {
-            Manner::Messages => return self.message_due_at(policy, members),
+            Manner::Messages => {
+                let due_at = self.message_due_at(policy, members);
+                let calm_at = self.flooded_until(policy).filter(|it| *it > now_ms);
+                return calm_at.unwrap_or(due_at);
+            }
             Manner::Discarded => return NEVER,
             Manner::Refreshed => self.refresh_due_at(members, now_ms),
         };

@@ -8,6 +8,8 @@ use super::footprint;
 
 /// The most changes that are remembered. Each takes about 2 KiB.
 pub const CHANGES_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
+/// A flood of events leaves room for the alerts.
+const EVENTS_MAX: usize = CHANGES_MAX / 5;
 /// Fewer are remembered if they take more memory than this.
 const BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 32 << 20 };
 
@@ -52,6 +54,8 @@ pub struct History {
     entries: VecDeque<Entry>,
     /// The memory that `entries` take.
     bytes: usize,
+    /// How many of them are events.
+    events: usize,
     /// The phases of alerts that go on.
     phases: BTreeMap<AlertId, Phase>,
     /// The time up to which changes were dropped or never read.
@@ -75,25 +79,35 @@ pub struct Span {
 impl History {
     pub fn note(&mut self, topic: &str, change: &Arc<Change>) {
         let id = AlertId::new(topic, change);
+        // A dismissed alert is still repeated for a while.
+        if change.lacks_data && !self.phases.contains_key(&id) {
+            return;
+        }
         let phase = Phase::of(change.state);
         let before = match phase {
             Phase::Over => self.phases.remove(&id),
             phase => self.phases.insert(id, phase),
         };
         let fired_ms = change.fired_at.map_or(i64::MAX, |time| time.milliseconds());
-        let began_earlier = phase == Phase::Over || fired_ms < change.window_end.milliseconds();
+        let began_earlier = !change.is_event
+            && (phase == Phase::Over || fired_ms < change.window_end.milliseconds());
         if before.is_none() && began_earlier && self.missing_until.is_some() {
             self.note_missing_until(change);
         }
-        if before.unwrap_or(Phase::Over) == phase {
+        if before.unwrap_or(Phase::Over) == phase && !change.is_event {
             return;
+        }
+        self.events += usize::from(change.is_event);
+        if self.events > EVENTS_MAX
+            && let Some(at) = self.entries.iter().position(|it| it.change.is_event)
+        {
+            self.remove(at);
         }
         self.bytes += footprint::bytes(change);
         while (self.entries.len() >= CHANGES_MAX || self.bytes > BYTES_MAX)
-            && let Some(oldest) = self.entries.pop_front()
+            && !self.entries.is_empty()
         {
-            self.bytes -= footprint::bytes(&oldest.change);
-            self.note_missing_until(&oldest.change);
+            self.remove(0);
         }
         self.entries.push_back(Entry {
             id,
@@ -101,6 +115,14 @@ impl History {
             change: Arc::clone(change),
             is_end: before.is_some(),
         });
+    }
+
+    fn remove(&mut self, at: usize) {
+        if let Some(Entry { change, .. }) = self.entries.remove(at) {
+            self.bytes -= footprint::bytes(&change);
+            self.events -= usize::from(change.is_event);
+            self.note_missing_until(&change);
+        }
     }
 
     /// Notes that changes before this one are unknown.
@@ -136,17 +158,23 @@ impl History {
                 span.last = Some(Arc::clone(change));
                 spans.push(span);
             }
-            let phase = Phase::of(change.state);
+            let phase = match change.is_event {
+                true => Phase::Firing,
+                false => Phase::of(change.state),
+            };
             if phase != Phase::Over {
                 let span = Span {
                     topic: entry.topic.clone(),
                     phase,
                     from: at,
-                    to: None,
+                    to: change.is_event.then_some(at),
                     first: Arc::clone(change),
                     last: None,
                 };
-                open.insert(entry.id, span);
+                match change.is_event {
+                    true => spans.push(span),
+                    false => drop(open.insert(entry.id, span)),
+                }
             }
         }
         spans.extend(open.into_values());

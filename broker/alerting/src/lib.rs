@@ -22,6 +22,7 @@
 pub mod alertmanager;
 mod monitor;
 
+mod backfill;
 mod blind_writer;
 mod delivery;
 mod heartbeat;
@@ -94,6 +95,7 @@ use alert::{Change, State as AlertState, Time};
 use delivery::{Unfinished, deliver};
 use history::History;
 use machine::{Effect, Mailbox, NotifierMachine, Reply, Request};
+use matcher::Matcher;
 use message::Message;
 use overview::{Health, Overview};
 use reader::{Resigned, Surroundings};
@@ -197,6 +199,9 @@ impl Notifier {
             let mut tasks = JoinSet::new();
             if let Some(jobs) = self.jobs.get() {
                 let (node, jobs) = (Arc::clone(&node), Arc::clone(jobs));
+                let backfills =
+                    backfill::run(Arc::clone(&node), Arc::clone(&jobs), mailbox.clone());
+                tasks.spawn(async { drop(backfills.await) });
                 let refresher = Arc::clone(&refresher);
                 tasks.spawn(blind_writer::run(node, jobs, mailbox.clone(), refresher));
             }
@@ -214,8 +219,8 @@ impl Notifier {
             Box::new(move |effect| match effect {
                 Effect::Note(changes) => {
                     let mut history = history.lock().unwrap_or_else(PoisonError::into_inner);
-                    for change in &changes {
-                        history.note(posted::TOPIC, change);
+                    for (topic, change) in &changes {
+                        history.note(topic, change);
                     }
                 }
                 Effect::Send(delivery) => {
@@ -291,6 +296,14 @@ impl Notifier {
     pub async fn end_silence(&self, id: u64) -> Result<bool, ErrorCode> {
         match self.ask(Request::EndSilence(id)).await? {
             Reply::Ended(was_there) => Ok(was_there),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Ends the firing alerts of rules that meet all matchers, and returns them.
+    pub async fn dismiss(&self, matchers: Vec<Matcher>, by: String) -> Result<Matched, ErrorCode> {
+        match self.ask(Request::Dismiss(matchers, by)).await? {
+            Reply::Matched(matched) => Ok(matched),
             _ => Err(ErrorCode::UnknownServerError),
         }
     }
@@ -371,6 +384,8 @@ fn test_message(receiver: &str, receivers: &Receivers, is_firing: bool, now_ms: 
         since: now,
         fired_at: Some(now),
         reason: None,
+        is_event: false,
+        lacks_data: false,
         notify: Vec::new(),
         group: BTreeMap::new(),
     };

@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::alert::Change;
 use super::built_in;
+use super::matcher::Matcher;
 use super::overview::{Health, Overview};
 use super::receivers::Receivers;
 use super::recipients::Recipients;
@@ -48,6 +49,8 @@ pub enum Request {
     Silences,
     /// Asks for the active alerts that a silence would match.
     Matched(Silence),
+    /// Dismisses the alerts that match, in somebody's name.
+    Dismiss(Vec<Matcher>, String),
     /// Its reply is [`Reply::Done`], once its records are committed.
     Call(Call),
 }
@@ -80,6 +83,7 @@ impl Request {
                 partition: 0,
             },
             next_offset: 0,
+            history_to_ms: None,
             changes,
         })
     }
@@ -88,7 +92,8 @@ impl Request {
 #[derive(Debug)]
 pub enum Reply {
     Done,
-    Positions(BTreeMap<Place, i64>),
+    /// With the [`Event::Backfilled`] of each alert topic.
+    Positions(BTreeMap<Place, i64>, BTreeMap<Uuid, i64>),
     /// The id of the new silence; `None` if there are too many.
     Silenced(Option<u64>),
     /// Whether there was such a silence.
@@ -105,8 +110,8 @@ pub enum Reply {
 
 pub enum Effect {
     Send(Delivery),
-    /// Changes of posted alerts, for the history.
-    Note(Vec<Arc<Change>>),
+    /// Changes that no alert topic has, each with its topic, for the history.
+    Note(Vec<(String, Arc<Change>)>),
 }
 
 /// Runs on the broker that leads the partition of the notifier's topic.
@@ -162,11 +167,18 @@ impl Machine for NotifierMachine {
             }
             Request::Positions => {
                 let positions = state.positions().clone();
-                (Step::default(), Reply::Positions(positions))
+                (
+                    Step::default(),
+                    Reply::Positions(positions, state.backfilled.clone()),
+                )
             }
             Request::Silence(silence) => {
                 let (step, id) = state.add_silence(silence, now_ms);
                 (step, Reply::Silenced(id))
+            }
+            Request::Dismiss(matchers, by) => {
+                let (step, dismissed) = state.dismiss(&matchers, &by, now_ms);
+                (step, Reply::Matched(dismissed))
             }
             Request::Silences => (
                 Step::default(),
@@ -218,7 +230,7 @@ impl Machine for NotifierMachine {
 
 impl NotifierMachine {
     fn decided(&mut self, step: Step) -> DecisionOf<Self> {
-        let changes = std::mem::take(&mut self.state.posted_changes);
+        let changes = std::mem::take(&mut self.state.own_changes);
         let note = (!changes.is_empty()).then_some(Effect::Note(changes));
         let messages = step.deliveries.into_iter().map(Effect::Send);
         Decision {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::alert::bounds::truncated;
-use super::alert::{ALERT_NAME, Change, Time};
+use super::alert::{ALERT_NAME, Change, DATA_STOPPED, Time};
 use super::incident::is_unnotified;
-use super::records::ROUTE;
+use super::records::{EVENTS, ROUTE};
 use super::state::{Delivery, Reported};
 use super::view;
 
@@ -67,17 +67,26 @@ pub struct Message {
 impl Message {
     pub fn new(mut delivery: Delivery, external_url: String) -> Message {
         delivery.group.labels.remove(ROUTE);
+        if delivery.group.labels.remove(EVENTS).is_some() {
+            delivery.alerts.sort_by_key(|it| it.change.began_at());
+        }
         Message {
             receiver: delivery.group.receiver,
             group: delivery.group.labels,
             alerts: delivery.alerts,
-            left_out: 0,
+            left_out: delivery.content.left_out,
             external_url,
         }
     }
 
     pub fn is_firing(&self) -> bool {
         self.alerts.iter().any(|alert| alert.is_firing)
+    }
+
+    /// The first event, if the message is about events.
+    pub(crate) fn first_event(&self) -> Option<&Change> {
+        let first = self.alerts.first().map(|alert| &*alert.change);
+        first.filter(|change| change.is_event)
     }
 
     /// True if an alert is over of which the receiver has not heard before.
@@ -162,7 +171,12 @@ impl Message {
             true => String::new(),
             false => format!(" ({})", truncated(&whose.join(", "), TITLE_PART_BYTES_MAX)),
         };
+        let has_expired = self.alerts.iter().all(|alert| alert.change.has_expired());
         let state = match (firing, over) {
+            (1, _) if self.first_event().is_some() && self.left_out == 0 => return name + &whose,
+            _ if self.first_event().is_some() => format!("{} events", firing + self.left_out),
+            (0, 1) if has_expired => format!("has ended: {DATA_STOPPED}"),
+            (0, over) if has_expired => format!("{over} ended: {DATA_STOPPED}"),
             (_, 0) if self.left_out > 0 => format!("{} firing", firing + self.left_out),
             (1, 0) => "is firing".to_owned(),
             (0, 1) if self.has_unnotified() => "fired and is resolved".to_owned(),
@@ -204,9 +218,6 @@ impl Message {
             if !change.expr.is_empty() {
                 line("  ", &condition(change));
             }
-            if let Some(reason) = change.reason.as_ref().filter(|_| !is_firing) {
-                line("  ", reason);
-            }
             let link = link_to(std::slice::from_ref(alert));
             if self.alerts.len() > 1 && !link.is_empty() {
                 line("  ", &link);
@@ -225,11 +236,11 @@ impl Message {
 /// The columns of the alert's group, or all its labels if the record does not say which these are.
 fn columns(change: &Change) -> Vec<String> {
     let labels = match change.group.is_empty() {
-        true => &change.labels,
-        false => &change.group,
+        true => Vec::from_iter(change.shown_labels()),
+        false => Vec::from_iter(&change.group),
     };
-    let labels = labels.iter();
     labels
+        .into_iter()
         .map(|(name, value)| format!("{name} {value}"))
         .collect()
 }
@@ -252,11 +263,16 @@ pub(crate) fn annotations(change: &Change) -> BTreeMap<&str, &str> {
 pub fn details(change: &Change, is_firing: bool) -> String {
     let (began, ended) = (change.began_at(), ended_at(change));
     let state = match is_firing {
+        _ if change.is_event => format!("at {began}"),
         true => format!("firing since {began}"),
         false if is_unnotified(change) => format!("fired from {began} to {ended}"),
         false => format!("resolved at {ended}"),
     };
-    let labels = change.labels.iter();
+    let state = match change.reason.as_ref().filter(|_| !is_firing) {
+        Some(reason) => format!("{state} ({reason})"),
+        None => state,
+    };
+    let labels = change.shown_labels();
     let labels: Vec<String> = labels
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
@@ -267,7 +283,7 @@ pub fn details(change: &Change, is_firing: bool) -> String {
 
 /// The rule's condition, and what it sees now.
 pub fn condition(change: &Change) -> String {
-    match change.value.is_null() {
+    match change.value.is_null() || change.is_event {
         true => change.expr.clone(),
         false => format!("{}, now {}", change.expr, change.value_text(&change.value)),
     }

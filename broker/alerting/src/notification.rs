@@ -135,6 +135,7 @@ impl Notification {
             Some(alert) => sample.of_alert(alert),
             None => sample.of_message(sample.alerts.iter()),
         };
+        template.check_literals()?;
         template.check_fields(&data)
     }
 
@@ -223,12 +224,13 @@ impl Notification {
             Value::Text(vec![(common(of).flatten().unwrap_or_default(), origin)])
         };
         let value = |of: &dyn Fn(&Change) -> Option<&Json>| {
-            let number = alerts.first().and_then(|it| of(&it.change)?.as_f64());
-            match common(&|it| Some(it.value_text(of(it).filter(|it| !it.is_null())?))) {
-                Some(Some(text)) => Value::shown(number, text),
-                Some(None) => Value::NO_DATA,
-                None => Value::NoData(""),
-            }
+            let text = common(&|it| Some(it.value_text(of(it).filter(|it| !it.is_null())?)));
+            let Some(Reported { change, .. }) = alerts.first().filter(|_| text.is_some()) else {
+                return Value::NoData("");
+            };
+            of(change).map_or(Value::NO_DATA, |it| {
+                Value::of_json(it, &|it| change.value_text(it))
+            })
         };
         Some(match name.split_once('.').unwrap_or((name, "")) {
             ("$labels", name) => text(Origin::Alert, &|it| it.label(name).map(str::to_owned)),

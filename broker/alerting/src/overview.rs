@@ -41,6 +41,7 @@ pub struct Shown {
     pub recipients: Recipients,
     /// The URL of the alert's runbook.
     pub runbook: Option<String>,
+    pub can_dismiss: bool,
 }
 
 /// How it goes with the messages to a receiver.
@@ -104,6 +105,7 @@ impl State {
             });
             Some(Shown {
                 topic: alert.topic.clone(),
+                can_dismiss: alert.can_be_dismissed(),
                 change: Arc::clone(&alert.change),
                 silence,
                 told: told.collect(),

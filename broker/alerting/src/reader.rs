@@ -17,7 +17,8 @@ use streamgauge_protocol::batch::{BatchIter, Pieces};
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-use super::alert::Change;
+use super::alert::{Change, EVENT_ID, digest};
+use super::backfill;
 use super::history::{CHANGES_MAX, History};
 use super::machine::{Mailbox, Reply, Request};
 use super::receivers::Receivers;
@@ -32,6 +33,8 @@ const DECOMPRESSED_BYTES_MAX: usize = 8 << 20;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Partitions that could not be opened are tried again at this interval.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// In a topic that is read for the first time, an incident that ended longer ago is history.
+const FIRST_READ_MS: i64 = 3_600_000;
 
 /// What the reader sees of the cluster.
 pub struct Surroundings {
@@ -66,6 +69,8 @@ struct Source {
     known_offset: i64,
     /// True until the first change is read, if older ones were left out.
     is_cut: bool,
+    /// The end of the records that were there before any notifier read the topic.
+    unread_to: i64,
 }
 
 /// Runs as long as the notifier does.
@@ -74,7 +79,7 @@ pub async fn read(
     mailbox: Mailbox,
     history: Arc<Mutex<History>>,
 ) -> Result<(), Resigned> {
-    let Reply::Positions(positions) = request(&mailbox, || Request::Positions).await? else {
+    let Reply::Positions(positions, _) = request(&mailbox, || Request::Positions).await? else {
         return Err(Resigned);
     };
     let mut metadata = surroundings.cluster.changes();
@@ -193,7 +198,16 @@ impl Reader {
                 None => is_cut = true,
             }
         }
+        // The rules of a new topic say themselves what is history.
+        let declared = self
+            .surroundings
+            .node
+            .controller
+            .read(|image| image.versions_of(place.topic)?.all().last()?.declared);
+        let is_new = declared.is_some_and(|it| clock::now_ms() - it.at_ms < FIRST_READ_MS);
+        let is_unread = !is_new && !self.positions.contains_key(&place);
         let source = Source {
+            unread_to: if is_unread { log.stable_offset() } else { 0 },
             topic: topic.to_owned(),
             log,
             next_offset,
@@ -244,7 +258,16 @@ impl Reader {
                 continue;
             }
             has_read = true;
-            let changes = changes(&source.topic, &mut chunk, source.next_offset).await;
+            let mut changes = changes(&source.topic, &mut chunk, source.next_offset).await;
+            for (offset, event) in changes.iter_mut().filter(|(_, it)| it.is_event) {
+                let id = digest(&format!("{} {} {offset}", place.topic, place.partition));
+                event.labels.insert(EVENT_ID.to_owned(), id);
+            }
+            let controller = &self.surroundings.node.controller;
+            let history_to_ms = match source.next_offset < source.unread_to {
+                true => Some(clock::now_ms() - FIRST_READ_MS),
+                false => controller.read(|image| backfill::history_to_ms(image, &source.topic)),
+            };
             {
                 let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
                 for (_, change) in &changes {
@@ -266,6 +289,7 @@ impl Reader {
                     topic: source.topic.clone(),
                     place: *place,
                     next_offset: chunk.next_offset,
+                    history_to_ms,
                     changes: new.clone(),
                 })
             })

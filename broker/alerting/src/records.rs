@@ -5,6 +5,8 @@
 //!                                                           over and somebody is still to be told
 //! {"told":{"receiver":"ops","labels":{"alertname":"…"}}}    what a receiver knows of a group
 //! {"position":{"topic":"…","partition":0}}                  the next offset of an alert topic
+//! {"backfilled":"…"}                                        the end of a topic's history, once read
+//! {"dismissed":"81ac9c0d3f5b7e12"}                          an alert that its rule takes for firing
 //! {"silence":3}
 //! {"sent":"ops"}                                            when a message last reached a receiver
 //! ```
@@ -48,6 +50,8 @@ pub struct GroupKey {
 /// The label that has the id of a group's route. To an earlier release, such a group is one without
 /// alerts, so routes need no new format.
 pub(crate) const ROUTE: &str = "__route__";
+/// The label of a group of events, with the name of their rule. They share no message with alerts.
+pub(crate) const EVENTS: &str = "__events__";
 
 impl GroupKey {
     /// `route` is empty for the groups that follow the receiver's own settings.
@@ -58,6 +62,10 @@ impl GroupKey {
         };
         let receiver = receiver.to_owned();
         GroupKey { receiver, labels }
+    }
+
+    pub(crate) fn is_of_events(&self) -> bool {
+        self.labels.contains_key(EVENTS)
     }
 
     pub(crate) fn route(&self) -> Option<&str> {
@@ -77,6 +85,12 @@ pub struct Alert {
     pub change: Arc<Change>,
 }
 
+impl Alert {
+    pub(crate) fn for_history(&self) -> (String, Arc<Change>) {
+        (self.topic.clone(), Arc::clone(&self.change))
+    }
+}
+
 /// `None` removes what the log has.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
@@ -86,6 +100,9 @@ pub enum Record {
     Silence(u64, Option<Silence>),
     /// In milliseconds since the epoch.
     Sent(String, Option<i64>),
+    /// See [`super::state::Event::Backfilled`].
+    Backfilled(Uuid, Option<i64>),
+    Dismissed(AlertId, Option<Alert>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,6 +113,8 @@ enum Key {
     Position(Place),
     Silence(u64),
     Sent(String),
+    Backfilled(#[serde(with = "base64")] Uuid),
+    Dismissed(AlertId),
 }
 
 /// A change as if it were not shared.
@@ -127,16 +146,18 @@ impl LogRecord for Record {
             Self::Position(place, _) => Key::Position(*place),
             Self::Silence(id, _) => Key::Silence(*id),
             Self::Sent(receiver, _) => Key::Sent(receiver.clone()),
+            Self::Backfilled(topic, _) => Key::Backfilled(*topic),
+            Self::Dismissed(id, _) => Key::Dismissed(*id),
         })
     }
 
     fn encode_value(&self) -> Option<Bytes> {
         match self {
-            Self::Alert(_, value) => value.as_ref().map(json),
+            Self::Alert(_, value) | Self::Dismissed(_, value) => value.as_ref().map(json),
             Self::Told(_, value) => value.as_ref().map(json),
             Self::Position(_, value) => value.as_ref().map(json),
             Self::Silence(_, value) => value.as_ref().map(json),
-            Self::Sent(_, value) => value.as_ref().map(json),
+            Self::Sent(_, value) | Self::Backfilled(_, value) => value.as_ref().map(json),
         }
     }
 
@@ -150,6 +171,8 @@ impl LogRecord for Record {
                 Key::Position(place) => Record::Position(place, read_value(value)?),
                 Key::Silence(id) => Record::Silence(id, read_value(value)?),
                 Key::Sent(receiver) => Record::Sent(receiver, read_value(value)?),
+                Key::Backfilled(topic) => Record::Backfilled(topic, read_value(value)?),
+                Key::Dismissed(id) => Record::Dismissed(id, read_value(value)?),
             })
         };
         let record = read().inspect_err(|error| {
@@ -257,6 +280,8 @@ mod tests {
             comment: String::new(),
         };
         for record in [
+            Record::Dismissed(id, Some(alert.clone())),
+            Record::Backfilled(place.topic, Some(4)),
             Record::Alert(id, Some(alert)),
             Record::Alert(id, None),
             Record::Told(group.clone(), Some(told)),

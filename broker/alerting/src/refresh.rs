@@ -60,7 +60,7 @@ impl Refresher {
         for (id, change) in alerts {
             if is_about_rule(change) {
                 self.refresh_blind(change);
-            } else if !is_posted(change) && of_rules.len() < ALERTS_MAX {
+            } else if !is_posted(change) && !change.is_event && of_rules.len() < ALERTS_MAX {
                 of_rules.insert(id, change);
             }
         }

@@ -31,6 +31,17 @@ pub struct Matched {
     pub alerts: Vec<Arc<Change>>,
 }
 
+impl Matched {
+    const LISTED_MAX: usize = 20;
+
+    pub(crate) fn of<'c>(alerts: impl Iterator<Item = &'c Arc<Change>> + Clone) -> Matched {
+        Matched {
+            count: alerts.clone().count(),
+            alerts: alerts.take(Self::LISTED_MAX).cloned().collect(),
+        }
+    }
+}
+
 /// Why a silence was not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unstored {

@@ -33,6 +33,8 @@ pub fn firing(
         since: before.map_or(Time::new(since_ms), |it| it.since),
         fired_at: before.map_or(Some(now), |it| it.fired_at),
         reason: None,
+        is_event: false,
+        lacks_data: false,
         notify: Vec::new(),
         group: BTreeMap::new(),
     }

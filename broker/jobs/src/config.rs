@@ -5,6 +5,7 @@ use std::sync::Arc;
 use streamgauge_engine::merge::MergerConfig;
 
 pub use crate::clock::Clock;
+use crate::safeguards::uptime::Uptime;
 use crate::source::schemas::SchemaRegistry;
 use crate::source::shared_reads::SharedReads;
 use crate::state::checkpoint::CheckpointPolicy;
@@ -25,4 +26,5 @@ pub struct JobsConfig {
     pub clock: Clock,
     pub registry: Arc<dyn SchemaRegistry>,
     pub reads: SharedReads,
+    pub uptime: Arc<Uptime>,
 }

@@ -48,7 +48,20 @@ pub struct JobSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "upstream_jobs")]
     pub upstream_declarations: BTreeMap<String, StoredJob>,
+    /// See [`crate::state::internal::StartMark::keeps_extremes`].
+    #[serde(default)]
+    pub keeps_extremes: bool,
     pub first_producer_id: i64,
+}
+
+/// Tells the alert rules of a plan, if it has any, what their declaration does not say.
+pub(crate) fn fitted(plan: Plan, history_to_ms: Option<i64>, keeps_extremes: bool) -> Plan {
+    plan.with_rules(|rules| {
+        rules.history_to_ms = history_to_ms;
+        if !keeps_extremes {
+            rules.replace_extremes();
+        }
+    })
 }
 
 impl JobSpec {

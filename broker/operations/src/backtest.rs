@@ -60,7 +60,7 @@ pub async fn test(
         bytes_max,
     )
     .await?;
-    let until = match rules.are_over_table() {
+    let until = match rules.follow_clock() {
         true => period.end,
         false => period
             .end
@@ -288,7 +288,8 @@ impl Episode {
     }
 
     fn is_within(&self, from: i64, to: i64) -> bool {
-        self.pending_at < to && self.ended_at.is_none_or(|ended_at| ended_at > from)
+        self.pending_at < to
+            && (self.pending_at >= from || self.ended_at.is_none_or(|it| it > from))
     }
 
     /// For how long it fired between two times.
@@ -304,6 +305,16 @@ fn episodes(changes: impl Iterator<Item = Change>) -> Vec<Episode> {
     let mut open: BTreeMap<(String, BTreeMap<String, String>), Episode> = BTreeMap::new();
     let mut over = Vec::new();
     for change in changes {
+        if change.is_event {
+            let at = Some(change.window_end.milliseconds());
+            let (fired_at, ended_at) = (at, at);
+            over.push(Episode {
+                fired_at,
+                ended_at,
+                ..Episode::of(&change)
+            });
+            continue;
+        }
         let key = (change.alert.clone(), change.labels.clone());
         let episode = open
             .entry(key.clone())

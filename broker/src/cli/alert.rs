@@ -28,6 +28,8 @@ pub(super) enum AlertCommand {
     /// Add, list and remove silences, which suppress notifications for a limited time.
     #[command(subcommand)]
     Silence(silence::SilenceCommand),
+    /// End firing alerts that no data will end, such as that on a retired host.
+    Dismiss(silence::DismissArgs),
     /// Backtest alert rules against past results, without changing anything.
     Test(backtest::TestArgs),
     /// Send a test notification to a receiver.
@@ -58,6 +60,7 @@ pub(super) async fn run(command: AlertCommand) -> Result<(), CommandError> {
         AlertCommand::Route(args) => alert_route::run(&args).await,
         AlertCommand::CheckConfig(args) => alert_route::check(&args),
         AlertCommand::Silence(command) => silence::run(command).await,
+        AlertCommand::Dismiss(args) => silence::dismiss(&args).await,
         AlertCommand::Test(args) => backtest::run(&args).await,
         AlertCommand::TestReceiver(args) => {
             let target = format!("/api/receivers/{}/test", ask::encoded(&args.name));

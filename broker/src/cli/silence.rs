@@ -1,4 +1,4 @@
-//! `alert silence add|list|remove`.
+//! `alert silence add|list|remove`, and `alert dismiss`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use streamgauge_alerting::alert::ALERT;
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_engine::health::count_text;
 use streamgauge_engine::message::with_help;
 use streamgauge_process::clock;
 
@@ -53,6 +54,18 @@ pub(super) struct AddArgs {
     /// Add nothing, and list the active alerts that the conditions match.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct DismissArgs {
+    /// An alert name and label matchers, as for a silence.
+    #[arg(required = true, value_name = "NAME|CONDITION")]
+    conditions: Vec<String>,
+    /// The name that the notification gives.
+    #[arg(long, env = "USER", default_value = "")]
+    by: String,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -174,6 +187,23 @@ async fn preview(args: &AddArgs) -> Result<(), CommandError> {
     print(&table(&rows))
 }
 
+/// The first condition may be the name of an alert.
+fn matchers(conditions: &[String]) -> Vec<String> {
+    Vec::from_iter(conditions.iter().enumerate().map(|(index, condition)| {
+        match index == 0 && !condition.contains('=') && !condition.contains("!~") {
+            true => Matcher::equal(ALERT, condition).to_string(),
+            false => condition.clone(),
+        }
+    }))
+}
+
+pub(super) async fn dismiss(args: &DismissArgs) -> Result<(), CommandError> {
+    let body = json!({ "matchers": matchers(&args.conditions), "by": args.by });
+    let answer = ask::call(&args.connect, "POST", "/api/alerts/dismiss", Some(&body)).await?;
+    let count = parse::<Value>(&answer)?["dismissed"].as_u64().unwrap_or(0);
+    print(&format!("dismissed {}\n", count_text(count, "alert")))
+}
+
 fn body(args: &AddArgs) -> Result<Value, String> {
     if let Some(time) = args
         .conditions
@@ -186,13 +216,6 @@ fn body(args: &AddArgs) -> Result<Value, String> {
             format!("for a duration, write --for {time}"),
         ));
     }
-    let conditions = args.conditions.iter().enumerate();
-    let conditions = conditions.map(|(index, condition)| {
-        match index == 0 && !condition.contains('=') && !condition.contains("!~") {
-            true => Matcher::equal(ALERT, condition).to_string(),
-            false => condition.clone(),
-        }
-    });
     let time = |text: Option<&str>, after_ms| {
         let time = text.map(|text| local_time::read(text, &local_time::zone()?, after_ms));
         time.transpose()
@@ -201,7 +224,7 @@ fn body(args: &AddArgs) -> Result<Value, String> {
     let from = time(args.from.as_deref(), now_ms)?;
     let until = time(args.until.as_deref(), from.unwrap_or(now_ms))?;
     Ok(json!({
-        "matchers": Vec::from_iter(conditions),
+        "matchers": matchers(&args.conditions),
         "from": from,
         "until": until,
         "hours": until.is_none().then_some(args.duration.as_secs_f64() / 3_600.0),

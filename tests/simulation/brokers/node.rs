@@ -580,6 +580,7 @@ async fn run(
                     delegated_records_min: 3,
                     checkpoints,
                     reads: SharedReads::in_small_chunks(),
+                    uptime: Default::default(),
                     ..jobs_config(&broker)
                 },
                 Arc::clone(&broker.jobs),

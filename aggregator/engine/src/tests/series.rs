@@ -436,7 +436,7 @@ fn a_job_without_key_or_time_is_told_what_to_add() {
             "order and join by window_time",
         ),
     ] {
-        let error = Jobs::over_sums(fields).rules("t", "{ alert: A, expr: v > 1 }");
+        let error = Jobs::over_sums(fields).series("t").map(drop);
         let error = error.expect_err(fields);
         assert!(error.contains(advice), "{fields}: {error}");
     }

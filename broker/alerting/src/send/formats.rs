@@ -6,7 +6,7 @@ use super::chat_text::{escaped, literal, plain};
 use super::content;
 use super::label_names::with_valid_names;
 use crate::alert::bounds::truncated;
-use crate::alert::{Time, digest};
+use crate::alert::{Change, Time, digest};
 use crate::incident::is_unnotified;
 use crate::message::{Severity, annotations, condition, details, ended_at, status};
 use crate::notification::Notification;
@@ -59,6 +59,12 @@ pub fn webhook(message: &Notification) -> impl Fn(&[&Reported]) -> Value {
             });
             if !is_posted(change) {
                 (entry["value"], entry["values"]) = (json!(change.value), json!(change.values));
+                if let Some(reason) = change.reason.as_ref().filter(|_| !is_firing) {
+                    entry["reason"] = json!(reason);
+                }
+            }
+            if change.is_event {
+                entry["event"] = json!(true);
             }
             entry
         });
@@ -166,7 +172,9 @@ pub fn pagerduty(message: &Notification, routing_key: &str) -> Value {
 }
 
 pub fn pagerduty_trigger(message: &Notification, routing_key: &str) -> Value {
-    let dedup_key = digest(&message.group_key());
+    // Nothing resolves an event, so each message about events opens an incident of its own.
+    let of_event = message.first_event().map(Change::fingerprint);
+    let dedup_key = digest(&(message.group_key() + &of_event.unwrap_or_default()));
     let named = message
         .by_importance()
         .take(ALERTS_TO_READ_MAX)

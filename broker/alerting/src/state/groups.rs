@@ -7,6 +7,7 @@ use super::routes::Inhibited;
 use super::{Group, State, Step};
 use crate::alert::AlertId;
 use crate::due::{Member, NEVER, Told};
+use crate::incident::HELD_MS;
 use crate::policy::Manner;
 use crate::posted::is_posted;
 use crate::records::{GroupKey, Record};
@@ -68,6 +69,9 @@ impl State {
                 changed_at: alert.changed_at,
                 hush: silence::hush(self.silences.values(), &alert.change, now_ms),
             };
+            if alert.change.is_event && manner == Manner::Refreshed {
+                member.is_firing = now_ms < alert.changed_at + HELD_MS;
+            }
             // As in Alertmanager, `group_wait` counts from the start that the sender states.
             if member.is_firing && manner == Manner::Messages && is_posted(&alert.change) {
                 member.changed_at = alert.change.began_at().milliseconds();
@@ -143,6 +147,7 @@ impl State {
             Manner::Messages => self.alerts.contains_key(id),
             Manner::Refreshed | Manner::Discarded => group.members.contains(id),
         });
+        told.is_flooded &= told.flooded_until(&policy) > Some(now_ms);
         if members.is_empty() && !self.sending.contains_key(&key) {
             (told.tries, told.error) = (0, None);
             if told.is_empty() {

@@ -18,21 +18,24 @@ use crate::records::{Alert, GroupKey, Place, Record};
 /// A rule repeats its alerts each hour, at the end of a window.
 const REPEATED_WITHIN_MS: i64 = 2 * 3_600_000;
 
-/// The last change of each alert in one read, and the end of its longest recent incident.
+/// The label of an alert that would otherwise have the labels of one in another topic.
+const ALERT_TOPIC: &str = "alert_topic";
+
+/// The last change of each alert in one read, and the end of its longest new incident.
 pub(super) type Latest = BTreeMap<AlertId, (Change, Option<Change>)>;
 
 impl State {
     pub(super) fn take(
         &mut self,
-        topic: &str,
-        topic_id: Uuid,
-        changes: Vec<Change>,
-        now_ms: i64,
+        (topic, topic_id): (&str, Uuid),
+        mut changes: Vec<Change>,
+        times @ (_, now_ms): (Option<i64>, i64),
         step: &mut Step,
     ) {
-        let latest = self.latest(topic, changes, now_ms);
+        changes.retain(|change| !self.stays_dismissed(topic, change, now_ms, step));
+        let latest = self.latest(topic, changes, times);
         let mut unsuppressed = self.unsuppressed_groups(&latest, now_ms);
-        for (id, (mut change, ended)) in latest {
+        for (id, (mut change, mut ended)) in latest {
             if change.state.is_over() {
                 self.admission.end(id);
             }
@@ -59,6 +62,19 @@ impl State {
                 None if !is_firing => 0,
                 _ => now_ms,
             };
+            // Receivers tell alerts apart by their labels alone.
+            let is_namesake = match before {
+                _ if [built_in::TOPIC_ID, posted::TOPIC_ID].contains(&topic_id) => false,
+                Some(before) => before.change.label(ALERT_TOPIC) == Some(topic),
+                None => self.fingerprints.contains_key(&change.fingerprint()),
+            };
+            for it in ended
+                .iter_mut()
+                .chain([&mut change])
+                .filter(|_| is_namesake)
+            {
+                it.labels.insert(ALERT_TOPIC.to_owned(), topic.to_owned());
+            }
             self.report_missing(&change);
             self.shorten_if_crowded(&mut change);
             if let Some(ended) = ended {
@@ -75,7 +91,7 @@ impl State {
                 change: Arc::new(change),
             };
             if topic_id == posted::TOPIC_ID {
-                self.posted_changes.push(Arc::clone(&alert.change));
+                self.own_changes.push(alert.for_history());
             }
             let is_kept = self.is_kept(id, &alert, now_ms);
             self.write(Record::Alert(id, is_kept.then_some(alert)), step);
@@ -83,8 +99,8 @@ impl State {
     }
 
     /// Of several changes that are read together, only the last counts for each alert, and the end
-    /// of its longest recent incident.
-    fn latest(&self, topic: &str, changes: Vec<Change>, now_ms: i64) -> Latest {
+    /// of its longest new incident.
+    fn latest(&self, topic: &str, changes: Vec<Change>, times: (Option<i64>, i64)) -> Latest {
         let mut latest = Latest::new();
         for change in changes {
             let (id, change) = self.identify(topic, change);
@@ -93,7 +109,7 @@ impl State {
                 None => (self.alerts.get(&id).map(|it| it.change.state), None),
             };
             if before.is_some_and(AlertState::is_firing)
-                && incident::is_news(&change, self.silences.values(), now_ms)
+                && incident::is_news(&change, self.silences.values(), times)
                 && ended.as_ref().map(incident::duration_ms) <= Some(incident::duration_ms(&change))
             {
                 ended = Some(change.clone());
@@ -208,6 +224,11 @@ impl State {
         for place in gone {
             self.write(Record::Position(place, None), step);
         }
+        let backfilled = Vec::from_iter(self.backfilled.keys().copied());
+        for topic in backfilled.into_iter().filter(|it| !topics.contains(it)) {
+            self.write(Record::Backfilled(topic, None), step);
+        }
+        self.forget_dismissed(|it| !topics.contains(&it.topic_id), step);
         let alerts = self.alerts.iter();
         let gone: Vec<AlertId> = alerts
             .filter(|(_, alert)| ![built_in::TOPIC_ID, posted::TOPIC_ID].contains(&alert.topic_id))

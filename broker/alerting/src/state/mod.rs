@@ -10,6 +10,8 @@
 //! up others.
 
 mod admission;
+mod dismissals;
+mod events;
 mod groups;
 mod intake;
 mod postings;
@@ -52,6 +54,8 @@ pub enum Event {
         topic: String,
         place: Place,
         next_offset: i64,
+        /// What ended before this time is history, unless that [is over](Event::Backfilled).
+        history_to_ms: Option<i64>,
         changes: Vec<Change>,
     },
     /// A change that the notifier has decided itself. Its alert topic may have it too.
@@ -60,6 +64,8 @@ pub enum Event {
         topic_id: Uuid,
         change: Box<Change>,
     },
+    /// An alert topic has been read past the history that ends at this time.
+    Backfilled(Uuid, i64),
     /// All alert topics have been read to their end.
     CaughtUp,
     /// The alert topics that there are. Alerts of others are over.
@@ -104,6 +110,8 @@ pub struct Content {
     pub new: Vec<AlertId>,
     /// Of those that are over, the ones that the receiver surely took for firing before.
     pub known: Vec<AlertId>,
+    /// The events that the message only counts.
+    pub left_out: usize,
 }
 
 #[derive(Debug, Clone)]
@@ -150,8 +158,12 @@ pub struct State {
     has_shortened: bool,
     legacy_ids: LegacyIds,
     postings: Postings,
-    /// The changes of posted alerts that the history has yet to get.
-    pub(super) posted_changes: Vec<Arc<Change>>,
+    /// The changes that no alert topic has, and that the history has yet to get, with their topics.
+    pub(super) own_changes: Vec<(String, Arc<Change>)>,
+    /// How many alerts have each fingerprint.
+    fingerprints: BTreeMap<String, usize>,
+    dismissed: BTreeMap<AlertId, Alert>,
+    pub(super) backfilled: BTreeMap<Uuid, i64>,
     /// The ends of unnotified incidents, because their alerts may change again before the message.
     incidents: BTreeMap<AlertId, Change>,
     /// The same for Alertmanagers; see [`incident::HELD_MS`].
@@ -198,7 +210,10 @@ impl State {
             has_shortened: false,
             legacy_ids: LegacyIds::default(),
             postings: Postings::default(),
-            posted_changes: Vec::new(),
+            own_changes: Vec::new(),
+            fingerprints: BTreeMap::new(),
+            dismissed: BTreeMap::new(),
+            backfilled: BTreeMap::new(),
             incidents: BTreeMap::new(),
             held_incidents: BTreeMap::new(),
             silences: BTreeMap::new(),
@@ -226,7 +241,7 @@ impl State {
             .leases
             .keys()
             .filter_map(|id| self.alerts.get(id));
-        self.posted_changes = posted.map(|alert| Arc::clone(&alert.change)).collect();
+        self.own_changes = posted.map(Alert::for_history).collect();
     }
 
     /// When the next [`Event::Tick`] is needed.
@@ -248,6 +263,13 @@ impl State {
                 self.changed.extend(awaiting);
                 if let Some(before) = self.alerts.remove(&id) {
                     self.admission.remove(&before);
+                    let fingerprint = before.change.fingerprint();
+                    let others = self.fingerprints.get(&fingerprint).map(|count| count - 1);
+                    set(
+                        &mut self.fingerprints,
+                        fingerprint,
+                        others.filter(|it| *it > 0),
+                    );
                     for key in self.groups_of(&before.change) {
                         let group = self.groups.entry(key.clone()).or_default();
                         group.members.remove(&id);
@@ -261,6 +283,10 @@ impl State {
                         self.changed.insert(key);
                     }
                     self.admission.add(id, &alert);
+                    *self
+                        .fingerprints
+                        .entry(alert.change.fingerprint())
+                        .or_default() += 1;
                     self.legacy_ids.insert(id, &alert);
                     self.alerts.insert(id, alert);
                     self.strays.insert(id);
@@ -284,6 +310,8 @@ impl State {
                 self.changed.extend(self.groups.keys().cloned());
             }
             Record::Sent(receiver, at) => set(&mut self.sent, receiver, at),
+            Record::Backfilled(topic, to_ms) => set(&mut self.backfilled, topic, to_ms),
+            Record::Dismissed(id, alert) => set(&mut self.dismissed, id, alert),
         }
     }
 
@@ -309,17 +337,29 @@ impl State {
                 topic,
                 place,
                 next_offset,
+                history_to_ms,
                 changes,
             } => {
-                self.take(&topic, place.topic, changes, now_ms, step);
+                let ended = self.backfilled.get(&place.topic).copied();
+                let times = (history_to_ms.filter(|it| ended < Some(*it)), now_ms);
+                let (events, changes) = changes.into_iter().partition(|it| it.is_event);
+                self.take((&topic, place.topic), changes, times, step);
+                self.take_events((&topic, place.topic), events, times, step);
                 self.write(Record::Position(place, Some(next_offset)), step);
             }
             Event::Raised {
                 topic,
                 topic_id,
                 change,
-            } => self.take(&topic, topic_id, vec![*change], now_ms, step),
-            Event::CaughtUp => self.held_until = i64::MIN,
+            } => self.take((&topic, topic_id), vec![*change], (None, now_ms), step),
+            Event::Backfilled(topic, to_ms) => {
+                self.write(Record::Backfilled(topic, Some(to_ms)), step)
+            }
+            Event::CaughtUp => {
+                self.held_until = i64::MIN;
+                // The history has just got these alerts as firing.
+                (self.own_changes).extend(self.dismissed.values().map(Alert::for_history));
+            }
             Event::Topics(topics) => self.keep_topics(&topics, now_ms, step),
             Event::Policies(policies) => self.set_policies(policies),
             Event::Sent(outcome) => self.attempted(outcome, Feedback::default(), now_ms, step),
@@ -407,7 +447,12 @@ impl State {
         let positions = self.positions.iter();
         // The positions come last: if the rest is cut off, the topics are read again.
         let positions = positions.map(|(place, offset)| Record::Position(*place, Some(*offset)));
+        let backfilled = self.backfilled.iter();
+        let backfilled = backfilled.map(|(topic, to_ms)| Record::Backfilled(*topic, Some(*to_ms)));
+        let dismissed = self.dismissed.iter();
+        let dismissed = dismissed.map(|(id, alert)| Record::Dismissed(*id, Some(alert.clone())));
         let records = alerts.chain(told).chain(silences).chain(sent);
+        let records = records.chain(backfilled).chain(dismissed);
         records.chain(positions).collect()
     }
 

@@ -122,7 +122,7 @@ impl State {
             self.changed.extend(groups);
         }
         if !is_logged {
-            self.take(TOPIC, TOPIC_ID, vec![change], now_ms, step);
+            self.take((TOPIC, TOPIC_ID), vec![change], (None, now_ms), step);
         }
         self.check_by(posting.ends_at, now_ms);
         self.postings.leases.insert(id, Lease::new(posting));
@@ -154,7 +154,7 @@ impl State {
         if !change.annotations.is_empty() {
             end.annotations = change.annotations;
         }
-        self.take(TOPIC, TOPIC_ID, vec![end], now_ms, step);
+        self.take((TOPIC, TOPIC_ID), vec![end], (None, now_ms), step);
     }
 
     /// Returns whether the alert has no receiver, and logs that once for each receivers file.
@@ -204,7 +204,7 @@ impl State {
         if let Some(first) = ends.into_iter().min() {
             self.check_by(first, now_ms);
         }
-        self.take(TOPIC, TOPIC_ID, ended, now_ms, step);
+        self.take((TOPIC, TOPIC_ID), ended, (None, now_ms), step);
     }
 
     /// Whether only a grace period can keep the alert firing.

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::State;
 use super::intake::Latest;
-use crate::alert::{AlertId, Change, State as AlertState};
+use crate::alert::{AlertId, Change, EVENT_ID, State as AlertState};
 use crate::policy::{Manner, Policy};
-use crate::records::{Alert, GroupKey};
+use crate::records::{Alert, EVENTS, GroupKey};
 use crate::routing::inhibition::{InhibitRule, Source, Sources};
 use crate::routing::{Destination, Route};
 
@@ -75,11 +75,20 @@ impl State {
     /// `None` if the receiver is not defined, or discards its alerts.
     pub(crate) fn group_at(&self, to: Destination<'_>, change: &Change) -> Option<GroupKey> {
         let own = self.policies.get(to.receiver)?;
-        let (route, labels) = match (own.manner, to.route) {
+        let (route, mut labels) = match (own.manner, to.route) {
             (Manner::Discarded, _) => return None,
             (Manner::Messages, Some(route)) => (&*route.id, route.group_of(own, change)),
             _ => ("", own.group_of(change)),
         };
+        if change.is_event && own.manner == Manner::Messages {
+            // With `group_by: ['...']`, a flood would be a message for each event.
+            if labels.remove(EVENT_ID).is_some() {
+                labels.retain(|name, _| {
+                    change.group.contains_key(name) || !change.values.contains_key(name)
+                });
+            }
+            labels.insert(EVENTS.to_owned(), change.alert.clone());
+        }
         Some(GroupKey::new(to.receiver, route, labels))
     }
 

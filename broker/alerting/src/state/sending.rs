@@ -67,6 +67,7 @@ impl State {
             over,
             new,
             known,
+            left_out,
         } = outcome.content;
         match outcome.result {
             Ok(()) => {
@@ -75,6 +76,8 @@ impl State {
                 told.unnotified.retain(|id| !has(&firing, id));
                 told.firing.extend(firing);
                 told.at = told.at.max(outcome.tried_at);
+                told.left_out = told.left_out.saturating_sub(left_out);
+                told.is_flooded = left_out > 0;
                 if is_latest {
                     (told.tries, told.error) = (0, None);
                 }
@@ -161,9 +164,10 @@ impl State {
         let mut content = Content {
             firing: ids(&firing),
             over: ids(&over),
+            left_out: told.left_out,
             ..Content::default()
         };
-        let is_unnotified = |id: &AlertId| group.told.unnotified.contains(id);
+        let is_unnotified = |id: &AlertId| key.is_of_events() || group.told.unnotified.contains(id);
         let is_wanted = |member: &&Member| policy.send_resolved || is_unnotified(&member.id);
         let over: Vec<&Member> = over.into_iter().filter(is_wanted).collect();
         let mut told = told.clone();
@@ -182,7 +186,8 @@ impl State {
         content.known = ids.filter(|id| told.firing.contains(id)).collect();
         let alerts = firing.into_iter().chain(over).filter_map(|member| {
             let mut change = Arc::clone(&self.alerts.get(&member.id)?.change);
-            if !member.is_firing && is_unnotified(&member.id) {
+            let is_firing = member.is_firing || key.is_of_events();
+            if !is_firing && is_unnotified(&member.id) {
                 let ended = self.incidents.get(&member.id).unwrap_or(&change);
                 change = Arc::new(incident::unnotified(ended));
             } else if policy.manner == Manner::Refreshed
@@ -191,10 +196,7 @@ impl State {
             {
                 change = Arc::clone(notice);
             }
-            Some(Reported {
-                change,
-                is_firing: member.is_firing,
-            })
+            Some(Reported { change, is_firing })
         });
         step.deliveries.push(Delivery {
             group: key.clone(),
@@ -204,6 +206,9 @@ impl State {
             generator_urls: self.generator_urls(content.firing.iter().chain(&content.over)),
         });
         self.sending.insert(key.clone(), now_ms);
+        if key.is_of_events() {
+            told.unnotified.clear();
+        }
         // Until there is an answer, the receiver may have heard all this or nothing.
         told.firing.retain(|id| !has(&content.over, id));
         told.maybe

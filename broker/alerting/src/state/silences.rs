@@ -1,7 +1,6 @@
 //! The silences of the notifier: their start, their bound, and the alerts that one would match.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::{Event, State, Step};
 use crate::due::NEVER;
@@ -12,8 +11,6 @@ use crate::silence::{KEPT_MS, Matched, Silence, Unstored};
 const SILENCES_MAX: usize = 1_000;
 /// New silences are refused once the patterns of all silences use this much memory.
 const SILENCE_PATTERN_BYTES_MAX: usize = 64 << 20;
-/// The most alerts that a preview lists.
-const MATCHED_MAX: usize = 20;
 
 impl State {
     /// The id that the next silence gets.
@@ -90,16 +87,8 @@ impl State {
 
     /// The pending and firing alerts that the matchers of a silence select.
     pub(crate) fn matched_by(&self, silence: &Silence) -> Matched {
-        let mut matched = Matched::default();
-        for alert in self.alerts.values() {
-            if !alert.change.state.is_over() && silence.matches(&alert.change) {
-                matched.count += 1;
-                if matched.alerts.len() < MATCHED_MAX {
-                    matched.alerts.push(Arc::clone(&alert.change));
-                }
-            }
-        }
-        matched
+        let changes = self.alerts.values().map(|alert| &alert.change);
+        Matched::of(changes.filter(|it| !it.state.is_over() && silence.matches(it)))
     }
 
     /// Marks all groups as changed if a planned silence has begun. A group that learns of the

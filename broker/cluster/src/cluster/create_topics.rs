@@ -126,7 +126,9 @@ pub(super) fn decide(
                 if outcomes.len() + 1 < count {
                     after.to_mut().apply(record);
                 }
-                records.extend(with_latest(image, ends, all, &mut next_producer_id));
+                let find = |name: &str| declaration_of(&after, name);
+                let now = (ends, streamgauge_process::clock::now_ms());
+                records.extend(with_latest((image, &find), now, all, &mut next_producer_id));
                 Ok(Arc::new(topic))
             });
         outcomes.push((new.name, outcome));

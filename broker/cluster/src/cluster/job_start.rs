@@ -1,13 +1,17 @@
 //! Fixes the offsets that `latest` means for a job, in the same metadata write that declares it.
 //!
 //! The job may start much later: its source may not exist yet, or its broker may be busy or down.
-//! All records that are produced after the declaration count nevertheless.
+//! All records that are produced after the declaration count nevertheless. For the same reason, that
+//! write says which incidents are history to an alert rule.
+
+use std::collections::BTreeSet;
 
 use streamgauge_config::topic::job_in;
 use streamgauge_engine::catalogue;
+use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::Start;
 use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::version::{Begin, Offsets, Position, Versions};
+use streamgauge_engine::version::{Begin, Declared, Offsets, Position, Versions};
 
 use crate::controller::image::Image;
 use crate::controller::job_steps::producer_ids_of;
@@ -28,14 +32,31 @@ pub fn latest_sources(declaration: &StoredJob, reset: Option<&Position>) -> Vec<
     sources.map(|source| source.topic.clone()).collect()
 }
 
+/// For alert rules: all topics that lead to them. Empty for any other job.
+pub fn upstream_of_rules(
+    declaration: &StoredJob,
+    find: &dyn Fn(&str) -> SourceTopic,
+) -> BTreeSet<String> {
+    let rules = catalogue::declaration(declaration).filter(|it| !it.rules.is_empty());
+    let (mut topics, mut jobs) = (BTreeSet::new(), Vec::from_iter(rules));
+    while let Some(job) = jobs.pop() {
+        for source in job.sources().filter(|it| topics.insert(it.topic.clone())) {
+            if let SourceTopic::Derived(stored) = find(&source.topic) {
+                jobs.extend(catalogue::declaration(&stored));
+            }
+        }
+    }
+    topics
+}
+
 /// Takes the records of [`super::job_versions::with_versions`]. If they declare a version that
 /// starts at `latest`, adds the end offsets of its sources to it.
 ///
 /// `ends` were fetched just before. Without them, only the topics and partitions that are created
-/// later have a fixed start.
+/// later have a fixed start. `find` also knows the jobs that this write declares.
 pub fn with_latest(
-    image: &Image,
-    ends: Option<&Offsets>,
+    (image, find): (&Image, &dyn Fn(&str) -> SourceTopic),
+    (ends, now_ms): (Option<&Offsets>, i64),
     mut records: Vec<MetadataRecord>,
     next_producer_id: &mut i64,
 ) -> Vec<MetadataRecord> {
@@ -60,6 +81,15 @@ pub fn with_latest(
         let sources = latest_sources(&declaration, reset);
         (!sources.is_empty()).then(|| ends_of(image, &sources, ends))
     };
+    let upstream = Vec::from_iter(upstream_of_rules(&declaration, find));
+    let declared = |has_history| Declared {
+        at_ms: now_ms,
+        has_history,
+    };
+    let of_rules = (!upstream.is_empty()).then(|| {
+        let ends = ends_of(image, &upstream, ends).0;
+        declared(ends.values().flatten().any(|end| *end > 0))
+    });
     let changed = records.iter_mut().find_map(|record| match record {
         MetadataRecord::JobVersions { versions, .. } => versions.newest_mut(),
         _ => None,
@@ -68,25 +98,29 @@ pub fn with_latest(
         // A version that was only amended keeps its start.
         let stored = image.versions_of(topic_id);
         if stored.is_none_or(|stored| stored.get(newest.number).is_none()) {
-            newest.latest = match &newest.begin {
-                Begin::Reset(position) => latest(Some(position)),
-                _ => latest(None),
+            (newest.latest, newest.declared) = match &newest.begin {
+                Begin::Reset(from) => (
+                    latest(Some(from)),
+                    Some(declared(*from != Position::Latest)),
+                ),
+                _ => (latest(None), of_rules),
             };
         }
         return records;
     }
     let topic = image.topic_by_id(topic_id);
     let is_first = topic.is_none_or(|topic| job_in(&topic.configs).is_none());
-    let Some(latest) = is_first.then(|| latest(None)).flatten() else {
+    let latest = latest(None);
+    if !is_first || latest.is_none() && of_rules.is_none() {
         return records;
-    };
+    }
     // A first version is stored only for this. Like every stored one, it has its own producer ids.
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
     let count = producer_ids_of(&declaration, partitions);
     let mut versions = Versions::first(declaration, partitions);
     if let Some(first) = versions.newest_mut() {
         first.producer_id = Some(*next_producer_id);
-        first.latest = Some(latest);
+        (first.latest, first.declared) = (latest, of_rules);
     }
     *next_producer_id = next_producer_id.saturating_add(count);
     let first = [

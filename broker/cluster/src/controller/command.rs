@@ -272,8 +272,8 @@ fn register(image: &Image, info: BrokerInfo) -> (Vec<MetadataRecord>, CommandAns
         let refusal = Refusal::new(
             ErrorCode::DuplicateBrokerRegistration,
             format!(
-                "broker {} is known with another data directory; start it on that one, or on an \
-                 empty one to rebuild its replicas",
+                "broker {} is known with another data directory, or has lost its meta.properties; \
+                 start it on that directory, or on an empty one to rebuild its replicas",
                 info.node_id
             ),
         );

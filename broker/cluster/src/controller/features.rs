@@ -11,13 +11,15 @@ use super::image::Image;
 pub enum Feature {
     /// Jobs stored as typed records.
     JobRecords,
+    /// The daily extremes in the state of anomaly rules.
+    AnomalyExtremes,
 }
 
 impl Feature {
     /// The first level with this feature.
     pub const fn level(self) -> i16 {
         match self {
-            Self::JobRecords => 35,
+            Self::JobRecords | Self::AnomalyExtremes => 35,
         }
     }
 }

@@ -15,7 +15,7 @@
 //! | 32 | 4.4-IV1 | one planner; gaps, mirror prefixes, the metrics topic, tiering, share groups |
 //! | 33 | | `//` in SQL, job guards and producer ids, `auto` lateness, resets, save points |
 //! | 34 | | rules that wait for the producers of a vanished broker |
-//! | 35 | | jobs stored as typed records |
+//! | 35 | | jobs stored as typed records, the extremes of anomaly rules |
 
 use std::collections::BTreeMap;
 

@@ -13,6 +13,7 @@ use streamgauge_process::clock;
 use super::{CombineTask, Running};
 use crate::merge::merge_links::MergeState;
 use crate::partitions::reader::PartitionReader;
+use crate::safeguards::uptime::Recovery;
 
 /// The waits of a job. They outlast its combiners, which start anew with each leader.
 pub(super) struct Producers {
@@ -20,6 +21,7 @@ pub(super) struct Producers {
     first: Option<PartitionReader>,
     /// By source partition.
     waits: BTreeMap<i32, Wait>,
+    pub recovery: Recovery,
 }
 
 /// Times are by the steady clock.
@@ -61,6 +63,7 @@ impl Producers {
         Producers {
             first: first.map(|it| task.job.cluster.reader(it.topic.topic_id, 0)),
             waits: BTreeMap::new(),
+            recovery: Recovery::default(),
         }
     }
 
@@ -111,10 +114,22 @@ pub(super) fn newest_of_all(states: &[MergeState]) -> Vec<(i32, i64)> {
 impl Running<'_> {
     /// Call this before reading.
     pub(super) fn await_producers(&mut self, clock_ms: i64) {
-        let (task, Producers { first, waits }) = (&*self.task, &mut *self.producers);
+        let (
+            task,
+            Producers {
+                first,
+                waits,
+                recovery,
+            },
+        ) = (&*self.task, &mut *self.producers);
         let is_outage = (first.as_ref()).is_some_and(|it| it.has_stuck_clients(false));
-        self.combiner.await_producers(is_outage);
-        if !is_outage && waits.is_empty() || task.plan.rules.is_some() {
+        if task.plan.rules.is_some() {
+            let has_controller = task.job.cluster.has_controller();
+            let up_since_ms = task.job.config.uptime.since(has_controller, clock_ms);
+            let is_recovering = recovery.goes_on(up_since_ms, clock_ms);
+            return self.combiner.await_producers(is_outage || is_recovering);
+        }
+        if !is_outage && waits.is_empty() {
             return;
         }
         // Late records revise the windows of such a job, so only the rules on them need to wait.

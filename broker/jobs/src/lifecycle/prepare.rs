@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use streamgauge_cluster::cluster::job_versions::producer_ids;
+use streamgauge_cluster::controller::features::Feature;
 use streamgauge_engine::binding::{appended_table, rebind};
 use streamgauge_engine::catalogue;
 use streamgauge_engine::changelog::Changelog;
@@ -269,6 +270,8 @@ pub async fn prepare(
         upstream_declarations: (plan.rules.as_ref())
             .map(|rules| rules.upstream_declarations())
             .unwrap_or_default(),
+        keeps_extremes: plan.rules.as_ref().is_some_and(|it| it.keep_extremes())
+            && cluster.supports(Feature::AnomalyExtremes),
         first_producer_id,
     })
 }

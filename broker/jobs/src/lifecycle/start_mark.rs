@@ -88,6 +88,7 @@ pub async fn start_mark(
         source_declaration: spec.source_declaration.clone(),
         upstream_declarations: spec.upstream_declarations.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
+        keeps_extremes: spec.keeps_extremes,
         expects_result_after_ms: None,
         start_offsets: from.start_offsets,
         joined,
@@ -244,6 +245,7 @@ fn continued(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<StartMark,
         source_declaration: spec.source_declaration.clone(),
         upstream_declarations: spec.upstream_declarations.clone(),
         allowed_lateness_ms: spec.allowed_lateness_ms,
+        keeps_extremes: spec.keeps_extremes,
         levels: Levels::KNOWN,
         ..mark
     })
@@ -258,6 +260,13 @@ fn check_kind_of_source(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result
     let topic = &plan.source.topic;
     let earlier = mark.plan(&spec.name, None).ok().and_then(|it| it.rules);
     let has_several = |rules: &Rules| rules.source().has_simultaneous_rows();
+    let has_events = |rules: &Rules| rules.follow_clock() && !rules.are_over_table();
+    if (earlier.as_ref()).is_some_and(|earlier| has_events(earlier) != has_events(rules)) {
+        return Err(JobError::Permanent(format!(
+            "source topic '{topic}' has changed between single events and a time series; {}",
+            begin_anew(spec, plan)
+        )));
+    }
     if earlier.is_some_and(|earlier| has_several(&earlier) != has_several(rules)) {
         return Err(JobError::Permanent(format!(
             "source topic '{topic}' has changed between one row and several rows for each key and \

@@ -12,6 +12,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, vanished};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
+use streamgauge_cluster::controller::features::Feature;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_config::{
@@ -465,6 +466,14 @@ fn derived(image: &Image, topic: &Topic) -> Option<DerivedTopic> {
 }
 
 impl JobCluster for BrokerCluster {
+    fn has_controller(&self) -> bool {
+        self.node.controller.leader() >= 0
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        self.node.controller.read(|image| image.supports(feature))
+    }
+
     fn changes(&self) -> watch::Receiver<u64> {
         self.node.controller.changes()
     }

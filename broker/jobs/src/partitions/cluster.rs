@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use streamgauge_cluster::controller::features::Feature;
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::merge::MergerConfig;
@@ -60,6 +61,15 @@ pub trait JobCluster: Send + Sync + 'static {
     /// True if this broker is known to be the only one, so that no leader can be deposed.
     fn has_one_broker(&self) -> bool {
         false
+    }
+
+    /// True if this broker knows of a controller, and so of a majority.
+    fn has_controller(&self) -> bool {
+        true
+    }
+
+    fn supports(&self, _feature: Feature) -> bool {
+        true
     }
 
     /// The log of a partition; `None` if the partition does not exist.

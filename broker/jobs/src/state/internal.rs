@@ -98,6 +98,9 @@ pub struct StartMark {
     /// For how long such a job takes revised results. That depends on all jobs that lead to them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_lateness_ms: Option<i64>,
+    /// True if anomaly rules without a season keep their extremes, from `metadata.version` 35 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_extremes: bool,
     /// In a batch of rules: a result is expected after this time, although there has been none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expects_result_after_ms: Option<i64>,
@@ -202,6 +205,7 @@ impl StartMark {
             && self.source_declaration == other.source_declaration
             && self.upstream_declarations == other.upstream_declarations
             && self.allowed_lateness_ms == other.allowed_lateness_ms
+            && self.keeps_extremes == other.keeps_extremes
     }
 
     /// Compiles the mark's declaration over the jobs as they were then. `source` stands in for a

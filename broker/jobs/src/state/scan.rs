@@ -321,6 +321,7 @@ mod tests {
         StartMark {
             history_to: Default::default(),
             stored_to: None,
+            keeps_extremes: false,
             derived_topic_id: "d".to_owned(),
             source_topic_id: "s".to_owned(),
             declaration: declaration.into(),

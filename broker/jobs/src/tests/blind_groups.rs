@@ -134,15 +134,7 @@ fn a_group_that_stops_after_a_stray_record_is_not_blind() {
             20 => it["v"] = json!("99 C"),
             _ => it["k"] = json!("other"),
         });
-        assert_eq!(
-            alerts,
-            [
-                "5 High firing",
-                "30 High resolved",
-                "70 High firing",
-                "75 High resolved"
-            ]
-        );
+        assert_eq!(alerts, ["5 High firing", "75 High resolved"]);
         assert_eq!(blind, ["", ""]);
     }
 }
@@ -151,6 +143,10 @@ fn a_group_that_stops_after_a_stray_record_is_not_blind() {
 fn a_second_unparsable_sender_is_told_from_one_that_stops() {
     for has_keys in [false, true] {
         let world = world(QUERY);
+        // An empty window is evidence against this condition.
+        let rules = RULES.replace("hi > 90", "hi > 90 AND n > 0");
+        world.cluster.delete("alerts");
+        world.cluster.create("alerts", 1, Some(&rules));
         let log = world.cluster.partition("events", 0);
         let blind = world.live(|statuses, _, _| async move {
             let mut seen = String::new();

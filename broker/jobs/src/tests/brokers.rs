@@ -34,6 +34,7 @@ impl Lives {
         let began = tokio::time::Instant::now();
         let config = JobsConfig {
             reads: crate::SharedReads::in_small_chunks(),
+            uptime: Default::default(),
             broker_id: 0,
             flush_interval_ms: 20,
             delegated_records_min: 3,
@@ -131,6 +132,7 @@ impl Lives {
     pub(super) fn start(&mut self, id: i32) {
         let config = JobsConfig {
             reads: crate::SharedReads::in_small_chunks(),
+            uptime: Default::default(),
             broker_id: id,
             ..self.config.clone()
         };

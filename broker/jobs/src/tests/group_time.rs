@@ -129,6 +129,31 @@ fn after_an_outage_only_the_sender_that_replays_no_queue_is_reported() {
 }
 
 #[test]
+fn a_stalled_job_holds_no_alert_back_once_it_runs_again() {
+    for stalled in ["sums", "alerts"] {
+        let world = world();
+        world.live(|_, _, _| async {
+            for now_ms in (0..46_000).step_by(INTERVAL_MS as usize) {
+                if [3_000, 40_000].contains(&now_ms) {
+                    world.cluster.set_paused(stalled, now_ms == 3_000);
+                }
+                let hot = (now_ms < 38_000).then(|| event("hot", now_ms, now_ms / 360));
+                let events = hot.into_iter().chain([event("steady", now_ms, 1)]);
+                send(&world.cluster, 0, &Vec::from_iter(events));
+                sleep(Duration::from_millis(INTERVAL_MS as u64)).await;
+            }
+        });
+        let expected = [
+            "33 High pending",
+            "34 High firing",
+            "39 Few firing",
+            "39 Stopped firing",
+        ];
+        assert_eq!(alerts(&world, "hot"), expected, "{stalled}");
+    }
+}
+
+#[test]
 fn a_sender_that_is_behind_when_the_rules_begin_is_not_silent() {
     for begin_ms in [0, 4_000] {
         let mut world = world();
@@ -297,7 +322,7 @@ fn the_last_window_of_old_records_is_not_evaluated_as_empty() {
     for (_, group, start_s) in files {
         let alerts = alerts(&world, group);
         assert_eq!(alerts[0], format!("{} Few firing", start_s + 5));
-        let resolved = alerts.iter().filter(|it| it.ends_with("Stopped resolved"));
-        assert_eq!(resolved.count(), 1, "{alerts:?}");
+        assert_eq!(alerts[1], format!("{} Stopped firing", start_s + 5));
+        assert!(alerts.iter().all(|it| it.ends_with("firing")), "{alerts:?}");
     }
 }

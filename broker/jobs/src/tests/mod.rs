@@ -178,6 +178,7 @@ impl World {
             let began_ms = self.time_ms;
             let config = JobsConfig {
                 reads: crate::SharedReads::in_small_chunks(),
+                uptime: Default::default(),
                 broker_id: 1,
                 flush_interval_ms: self.flush_interval_ms,
                 delegated_records_min: 3,
@@ -193,6 +194,7 @@ impl World {
             if self.has_rival {
                 let config = JobsConfig {
                     reads: crate::SharedReads::in_small_chunks(),
+                    uptime: Default::default(),
                     broker_id: 2,
                     ..config.clone()
                 };

@@ -69,6 +69,7 @@ impl World {
                 .set_append_clock("events", Some(Arc::clone(&clock)));
             let config = JobsConfig {
                 reads: crate::SharedReads::in_small_chunks(),
+                uptime: Default::default(),
                 broker_id: 1,
                 flush_interval_ms: 1_000,
                 delegated_records_min: 3,

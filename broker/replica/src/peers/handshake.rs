@@ -109,8 +109,8 @@ pub enum Refusal {
     #[error("this broker is of cluster '{own}', not '{other}'")]
     OtherCluster { own: String, other: String },
     #[error(
-        "broker {0} is known with another data directory; start it on that one, or on an empty \
-         one to rebuild its replicas"
+        "broker {0} is known with another data directory, or has lost its meta.properties; start \
+         it on that directory, or on an empty one to rebuild its replicas"
     )]
     OtherDirectory(i32),
 }

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use streamgauge_cluster::cluster::create_topics::check_job_cycles;
-use streamgauge_cluster::cluster::job_start::{latest_sources, with_latest};
+use streamgauge_cluster::cluster::create_topics::declaration_of;
+use streamgauge_cluster::cluster::job_start::{latest_sources, upstream_of_rules, with_latest};
 use streamgauge_cluster::cluster::job_versions::{
     FORCE, added_partitions, job_as_bound, with_versions,
 };
@@ -16,7 +17,9 @@ use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigMap, advice};
+use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::StoredJob;
+use streamgauge_process::clock;
 use streamgauge_process::logging;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_security::{Operation, Resource};
@@ -204,7 +207,27 @@ fn altered_sources<'a>(
     let present = reset.and_then(|_| {
         controller.read(|image| image.topic(topic)?.configs.get(AGGREGATION).cloned())
     });
-    sources_from_latest(context, topic, declaration.or(present.as_deref()), reset)
+    let mut sources =
+        sources_from_latest(context, topic, declaration.or(present.as_deref()), reset);
+    sources.extend(sources_of_rules(
+        context,
+        declaration.map(|it| (topic, it)).into_iter(),
+    ));
+    sources
+}
+
+/// The topics that lead to the alert rules among these declarations, each with its topic.
+pub(super) fn sources_of_rules<'a>(
+    context: &Context,
+    declarations: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<String> {
+    let jobs = BTreeMap::from_iter(declarations.map(|(topic, text)| (topic, StoredJob::new(text))));
+    let controller = &context.broker.node.controller;
+    let find = |name: &str| match jobs.get(name) {
+        Some(job) => SourceTopic::Derived(job.clone()),
+        None => controller.read(|image| declaration_of(image, name)),
+    };
+    Vec::from_iter(jobs.values().flat_map(|job| upstream_of_rules(job, &find)))
 }
 
 /// The topics that a job reads from their ends, given the values of its two configs.
@@ -262,7 +285,8 @@ async fn write<R: Send + 'static>(
             .flat_map(|record| {
                 let next_id = &mut next_producer_id;
                 let all = with_versions(image, &placement, record, next_id).unwrap_or_default();
-                with_latest(image, Some(&ends), all, next_id)
+                let find = |name: &str| declaration_of(image, name);
+                with_latest((image, &find), (Some(&ends), clock::now_ms()), all, next_id)
             });
         (all.collect(), decided)
     });

@@ -15,7 +15,7 @@ use streamgauge_security::{Operation, Resource};
 use uuid::Uuid;
 
 use super::Context;
-use super::configs::sources_from_latest;
+use super::configs::{sources_from_latest, sources_of_rules};
 use super::describe_configs::{self, RESOURCE_TOPIC};
 use super::kafka::create_topics_request::CreatableTopic;
 use super::kafka::create_topics_response::{
@@ -45,6 +45,10 @@ pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTop
         }
     }
     let declared = wanted.iter().filter(|_| !request.validate_only);
+    let jobs = declared
+        .clone()
+        .filter_map(|new| Some((&*new.name, &**new.configs.get(AGGREGATION)?)));
+    let of_rules = sources_of_rules(&context, jobs);
     let sources = declared.flat_map(|new| {
         let config = |name| new.configs.get(name).map(String::as_str);
         sources_from_latest(
@@ -54,7 +58,7 @@ pub async fn handle(context: Context, request: CreateTopicsRequest) -> CreateTop
             config(AGGREGATION_RESET),
         )
     });
-    let sources = sources.collect();
+    let sources = sources.chain(of_rules).collect();
     let ends = context.source_ends(sources).await;
     let decided = create_here(
         &broker.node,

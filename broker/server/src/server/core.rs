@@ -510,6 +510,7 @@ pub fn jobs_config(broker: &Broker) -> JobsConfig {
     let node = &broker.node;
     JobsConfig {
         reads: Default::default(),
+        uptime: Default::default(),
         broker_id: node.id(),
         flush_interval_ms: node.config.aggregation_combine_interval_ms,
         delegated_records_min: 1_000,

@@ -104,7 +104,12 @@ fn changes<'s>(
     let newest = newest.map(|(at, phase, span, change)| {
         let mut entry = described(change, &span.topic, span.to.unwrap_or(to));
         entry.insert("t".to_owned(), json!(at));
-        entry.insert("state".to_owned(), json!(phase.name()));
+        let state = if change.is_event {
+            "event"
+        } else {
+            phase.name()
+        };
+        entry.insert("state".to_owned(), json!(state));
         entry.insert("summary".to_owned(), json!(change.summary()));
         if let Some(reason) = &change.reason {
             entry.insert("reason".to_owned(), json!(reason));

@@ -1,11 +1,12 @@
 //! Alerts as the page draws them, and as programs read them. Times are in milliseconds since the
 //! epoch.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use streamgauge_alerting::alert::Change;
+use streamgauge_alerting::alert::EVENT_ID;
 use streamgauge_alerting::blind::{Fault, is_blind_alert};
 use streamgauge_alerting::history::Span;
 use streamgauge_alerting::overview::{Overview, Shown};
@@ -77,6 +78,7 @@ impl Now {
             "from": from.milliseconds(),
             "since": change.since.milliseconds(),
             "ongoing": true,
+            "can_dismiss": shown.can_dismiss,
             "summary": change.summary(),
             "annotations": change.annotations,
             "value_now": change.value,
@@ -185,10 +187,10 @@ pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Ma
         false => &change.source,
     };
     let labels = match change.group.is_empty() {
-        true => &change.labels,
-        false => &change.group,
+        true => BTreeMap::from_iter(change.shown_labels()),
+        false => BTreeMap::from_iter(&change.group),
     };
-    let usual = change.values.get("usual");
+    let usual = change.values.get("usual").filter(|_| !change.is_event);
     let condition = Condition::of(&change.expr);
     fields(json!({
         "alert": change.alert,
@@ -204,6 +206,7 @@ pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Ma
         "anomaly": usual.is_some(),
         "is_blind": is_blind_alert(change),
         "is_posted": is_posted(change),
+        "event_id": change.label(EVENT_ID),
         "view": view::fragment(change, until_ms),
     }))
 }

@@ -165,6 +165,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
         ("GET", ["api", "alerts", "history"]) => alert_history::find(broker, question).await,
         ("GET", ["api", "alerts", "route"]) => alerts::route(broker, question).await,
+        ("POST", ["api", "alerts", "dismiss"]) => silences::dismiss(broker, question).await,
         ("GET", ["api", "silences"]) => silences::list(broker, question).await,
         ("POST", ["api", "silences"]) => silences::add(broker, question).await,
         ("POST", ["api", "silences", "preview"]) => silences::preview(broker, question).await,

@@ -1,4 +1,5 @@
-//! Silences: the list, new ones with their preview, and their end. The notifier's broker answers.
+//! Silences: the list, new ones with their preview, and their end; also dismissals, which take the
+//! same matchers. The notifier's broker answers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,25 +45,6 @@ struct NewSilence {
 impl NewSilence {
     fn read(body: &[u8], now_ms: i64) -> Result<Silence, String> {
         let new: NewSilence = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-        let text = |value: &Value| match value.as_str() {
-            Some(text) => Ok(text.to_owned()),
-            None => Err(format!("{value} is not a string")),
-        };
-        let count = new.matchers.as_array().map(Vec::len);
-        let count = count.or(new.matchers.as_object().map(|labels| labels.len()));
-        check_size(count.unwrap_or(0), new.matchers.to_string().len())?;
-        let mut regexes = RegexBudget::for_request();
-        let matchers: Result<Vec<Matcher>, String> = match &new.matchers {
-            Value::Object(labels) => labels
-                .iter()
-                .map(|(name, value)| Ok(Matcher::equal(name, &text(value)?)))
-                .collect(),
-            Value::Array(conditions) => conditions
-                .iter()
-                .map(|condition| Matcher::parse_within(&text(condition)?, &mut regexes))
-                .collect(),
-            _ => Err("matchers is neither an object nor a list".to_owned()),
-        };
         let starts_at = new.from.map_or(Ok(now_ms), |from| time("from", &from))?;
         let ends_at = match (new.hours, new.until) {
             (Some(hours), None) if hours.is_finite() => {
@@ -72,7 +54,7 @@ impl NewSilence {
             _ => return Err("needs hours or until, the time at which the silence ends".to_owned()),
         };
         let silence = Silence {
-            matchers: matchers?,
+            matchers: matchers(&new.matchers)?,
             starts_at,
             ends_at,
             by: new.by,
@@ -85,6 +67,28 @@ impl NewSilence {
         }
         check_bounds(&silence, now_ms)?;
         Ok(silence)
+    }
+}
+
+fn matchers(given: &Value) -> Result<Vec<Matcher>, String> {
+    let text = |value: &Value| match value.as_str() {
+        Some(text) => Ok(text.to_owned()),
+        None => Err(format!("{value} is not a string")),
+    };
+    let count = given.as_array().map(Vec::len);
+    let count = count.or(given.as_object().map(|labels| labels.len()));
+    check_size(count.unwrap_or(0), given.to_string().len())?;
+    let mut regexes = RegexBudget::for_request();
+    match given {
+        Value::Object(labels) => labels
+            .iter()
+            .map(|(name, value)| Ok(Matcher::equal(name, &text(value)?)))
+            .collect(),
+        Value::Array(conditions) => conditions
+            .iter()
+            .map(|condition| Matcher::parse_within(&text(condition)?, &mut regexes))
+            .collect(),
+        _ => Err("matchers is neither an object nor a list".to_owned()),
     }
 }
 
@@ -167,15 +171,52 @@ pub(super) async fn preview(broker: &Arc<Broker>, question: &Question) -> Result
         NotifierPlace::Nowhere => Matched::default(),
         _ => ask(|| broker.notifier.matched_by(silence.clone())).await?,
     };
-    let alerts = matched.alerts.iter();
-    let alerts =
-        alerts.map(|it| json!({ "alert": it.alert, "state": it.state, "labels": it.labels }));
     json(&json!({
         "from": silence.starts_at,
         "until": silence.ends_at,
         "matched": matched.count,
-        "alerts": Vec::from_iter(alerts),
+        "alerts": listed(&matched),
     }))
+}
+
+fn listed(matched: &Matched) -> Value {
+    let alerts = matched.alerts.iter();
+    (alerts.map(|it| json!({ "alert": it.alert, "state": it.state, "labels": it.labels })))
+        .collect()
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Dismissal {
+    matchers: Value,
+    #[serde(default)]
+    by: String,
+}
+
+/// `POST /api/alerts/dismiss`: ends the firing alerts of rules that match.
+pub(super) async fn dismiss(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+    let refusal = |reason: String| Problem::bad_request(format!("this dismissal: {reason}"));
+    let wanted = serde_json::from_slice::<Dismissal>(&question.body);
+    let wanted = wanted.map_err(|error| refusal(error.to_string()))?;
+    let matchers = matchers(&wanted.matchers).map_err(refusal)?;
+    if matchers.iter().all(Matcher::matches_nothing) {
+        return Err(refusal(
+            "would end every alert; help: name the alert".to_owned(),
+        ));
+    }
+    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+        return Ok(answer);
+    }
+    let dismissed = match broker.notifier_place() {
+        NotifierPlace::Nowhere => Matched::default(),
+        _ => ask(|| broker.notifier.dismiss(matchers.clone(), wanted.by.clone())).await?,
+    };
+    match dismissed.count {
+        0 => Err(Problem::not_found(
+            "no firing alert of a rule matches; help: see streamgauge alert list",
+        )),
+        count => json(&json!({ "dismissed": count, "alerts": listed(&dismissed) })),
+    }
 }
 
 /// `POST /api/silences`: suppresses the notifications of some alerts for a while.

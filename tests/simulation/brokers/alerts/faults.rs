@@ -99,6 +99,9 @@ impl Run {
 
     fn inject(&mut self, fault: Fault, job: &'static str) {
         let declaration = self.pipeline.declaration(job);
+        if !matches!(fault, Fault::Pause | Fault::Limit | Fault::Unreadable) {
+            self.shared.lock().model.expect_deletions();
+        }
         match fault {
             Fault::Pause => self.set(job, PAUSED, "true"),
             Fault::Limit => {

@@ -112,7 +112,10 @@ impl Run {
         for job in pipeline.jobs() {
             run.create(job);
         }
-        drop(run.world.spawn(|client| pipeline::produce(client, shared)));
+        drop(
+            run.world
+                .spawn(|client| pipeline::produce(client, shared, pipeline.has_append_time)),
+        );
         run
     }
 
@@ -120,7 +123,10 @@ impl Run {
     fn cause_incidents(&mut self) {
         self.incidents += u64::from(!self.random.one_in(3));
         let key = format!("incident-{}", self.incidents);
-        let next = [(key.clone(), 500), (key, -500)];
+        // The last value is sent first. A short incident ends with a window of normal ones.
+        let normal = if self.random.one_in(3) { 5 } else { 0 };
+        let values = std::iter::repeat_n(50, normal).chain([500, -500]);
+        let next = values.map(|value| (key.clone(), value));
         self.shared.lock().producer.next.extend(next);
         self.until("the records of the incidents are under way", |state| {
             state.producer.next.is_empty() || state.producer.is_quiet

@@ -3,8 +3,7 @@
 //! - Once a window in which a rule fires is complete, the receiver hears of that alert within
 //!   [`BOUND_MS`]. Or else it takes the rule for blind from then on, until it does hear of the
 //!   alert, or an operator who was told of the blindness gives those records up.
-//! - A group with a firing alert takes a stall for an outage. Its windows may then wait for the
-//!   senders' backlogs, for up to [`RECOVERY_MS`] after the repair.
+//! - An alert resolves only in a window with a reading against it, so not when its sender dies.
 //! - The receiver hears of nothing new without a cause within the last [`BOUND_MS`].
 //!
 //! Times are by the world's clock.
@@ -17,7 +16,6 @@ use super::pipeline::{RULES, Reading, WINDOW_MS};
 use crate::tally::Tally;
 
 pub const BOUND_MS: i64 = 60_000;
-const RECOVERY_MS: i64 = 120_000;
 const BLIND: &str = "RuleBlind";
 
 /// An alert's name and labels.
@@ -39,6 +37,10 @@ pub struct Model {
     unheard: Vec<Unheard>,
     /// By rule and key, when a record that makes it fire was last under way.
     fired_at_ms: BTreeMap<(&'static str, String), i64>,
+    /// By rule and key, the latest time that a reading against it may have.
+    refuted_at_ms: BTreeMap<(&'static str, String), i64>,
+    /// Set once the operator has deleted results or rules, which resolves their alerts.
+    has_deleted: bool,
     /// What the receiver takes for firing.
     firing: BTreeSet<Alert>,
     /// All that it has heard of, with the times at which they began.
@@ -55,6 +57,7 @@ impl Model {
     /// Called before a record is sent. The rules are on a maximum and a minimum, so one record
     /// decides that its window fires.
     pub fn sending(&mut self, reading: &Reading) {
+        self.refute(reading, i64::MAX);
         let Some(rule) = reading.fires() else { return };
         let key = reading.key.clone();
         self.fired_at_ms.insert((rule, key.clone()), i64::MAX);
@@ -68,7 +71,23 @@ impl Model {
         self.forget_heard();
     }
 
+    fn refute(&mut self, reading: &Reading, appended_ms: i64) {
+        let time_ms = if reading.has_append_time {
+            appended_ms
+        } else {
+            reading.time_ms
+        };
+        let others = RULES.into_iter().filter(|it| Some(*it) != reading.fires());
+        (self.refuted_at_ms).extend(others.map(|rule| ((rule, reading.key.clone()), time_ms)));
+    }
+
+    /// The keys for which the receiver takes a rule for firing.
+    pub fn firing_keys(&self) -> Vec<String> {
+        Vec::from_iter(self.firing.iter().filter_map(|it| it.1.get("k").cloned()))
+    }
+
     pub fn acknowledged(&mut self, reading: &Reading, partitions: usize, now_ms: i64) {
+        self.refute(reading, now_ms + super::SKEW_MS_MAX);
         if let Some(rule) = reading.fires() {
             self.fired_at_ms.insert((rule, reading.key.clone()), now_ms);
         }
@@ -86,6 +105,15 @@ impl Model {
         let change = &reported.change;
         let alert = (change.alert.clone(), change.labels.clone());
         let began_ms = change.began_at().milliseconds();
+        if let Some(rule) = RULES.into_iter().find(|it| *it == change.alert)
+            && !reported.is_firing
+            && !self.has_deleted
+        {
+            let refuted_at_ms = self.refuted_at_ms.get(&(rule, change.labels["k"].clone()));
+            if refuted_at_ms < Some(&change.window_start.milliseconds()) {
+                (self.violation).get_or_insert(format!("no reading resolves {change:?}"));
+            }
+        }
         if self.heard.insert((alert.clone(), began_ms)) {
             if !self.has_cause(&alert, now_ms) {
                 let violation = format!("nothing is wrong, but the receiver hears {change:?}");
@@ -149,6 +177,10 @@ impl Model {
         self.wrong(&RULES, until_ms);
     }
 
+    pub fn expect_deletions(&mut self) {
+        self.has_deleted = true;
+    }
+
     pub fn is_in_outage(&self, now_ms: i64) -> bool {
         now_ms < self.outage_until_ms
     }
@@ -164,12 +196,6 @@ impl Model {
         (self.unheard).retain(|it| !has(firing, BLIND, "rule", it.rule));
     }
 
-    fn awaits_backlog(&self, unheard: &Unheard, now_ms: i64) -> bool {
-        let is_recent = |at_ms: &i64| *at_ms <= now_ms && now_ms - at_ms <= RECOVERY_MS;
-        let is_firing = |rule: &&str| has(&self.firing, rule, "k", &unheard.key);
-        self.wrong_until_ms.get(unheard.rule).is_some_and(is_recent) && RULES.iter().any(is_firing)
-    }
-
     pub fn check(&self, now_ms: i64) -> Result<(), String> {
         if let Some(violation) = &self.violation {
             return Err(violation.clone());
@@ -177,7 +203,6 @@ impl Model {
         let is_missed = |it: &&Unheard| {
             (it.complete_at_ms).is_some_and(|at_ms| self.is_overdue(at_ms, now_ms))
                 && !self.is_blind(it.rule)
-                && !self.awaits_backlog(it, now_ms)
         };
         match self.unheard.iter().find(is_missed) {
             Some(it) => Err(format!("neither the alert nor {BLIND} is heard: {it:?}")),

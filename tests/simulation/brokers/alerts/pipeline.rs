@@ -100,6 +100,8 @@ pub struct Reading {
     pub key: String,
     pub value: i64,
     pub time_ms: i64,
+    /// True if the jobs go by the time of the append instead.
+    pub has_append_time: bool,
 }
 
 impl Reading {
@@ -126,7 +128,7 @@ pub struct Producer {
 
 /// Sends a record at a time to the partitions in turn. It is not idempotent, so that it outlives
 /// its topic; a duplicate changes no maximum.
-pub async fn produce(mut client: Client, shared: Shared) {
+pub async fn produce(mut client: Client, shared: Shared, has_append_time: bool) {
     for partition in (0..PARTITIONS).cycle() {
         client.pause(800).await;
         let (reading, value) = {
@@ -134,9 +136,14 @@ pub async fn produce(mut client: Client, shared: Shared) {
             if state.producer.is_quiet {
                 continue;
             }
+            // The sender of an incident is dead until some time after its alert was heard.
+            let mut keys = state.model.firing_keys();
+            keys.extend(["a", "b", "c"].map(str::to_owned));
             let (key, value) = state.producer.next.pop().unwrap_or_else(|| {
-                let key = *client.random.one_of(&["a", "b", "c"]);
-                (key.to_owned(), client.random.below(101) as i64)
+                (
+                    client.random.one_of(&keys).clone(),
+                    client.random.below(101) as i64,
+                )
             });
             let time_ms = now_ms();
             let text = match state.producer.has_other_format {
@@ -148,6 +155,7 @@ pub async fn produce(mut client: Client, shared: Shared) {
                 key,
                 value,
                 time_ms,
+                has_append_time,
             };
             state.model.sending(&reading);
             state.producer.is_sending = true;

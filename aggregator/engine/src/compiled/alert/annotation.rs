@@ -15,21 +15,28 @@ pub(super) struct Names<'n> {
 }
 
 /// The values of the names. Any of them may be missing.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Values<'v> {
     pub labels: BTreeMap<&'v str, &'v str>,
-    pub value: Option<Shown>,
-    pub columns: Vec<(&'v str, Shown)>,
+    pub value: Option<Value<'v>>,
+    /// The first one of a name counts.
+    pub columns: Vec<(&'v str, Value<'v>)>,
 }
-
-/// A value's number, if it is one, and its rounded text.
-type Shown = (Option<f64>, String);
 
 impl Names<'_> {
     pub fn parse(self, text: &str) -> Result<Template, CompileError> {
-        let template = Template::standalone(text, &|it| self.check(it))?;
-        let sample = Values::default();
-        let checked = template.check_fields(&Value::object(|name| sample.field(name)));
+        // A text that asks whether there is a label may be meant for several rules.
+        let is_optional = |name: &str| {
+            let is_tested = |keyword| text.contains(&format!("{keyword} {name} "));
+            name.starts_with("$labels.") && ["if", "with"].into_iter().any(is_tested)
+        };
+        let check = |name: &str| {
+            self.check(name)
+                .or_else(|it| is_optional(name).then_some(()).ok_or(it))
+        };
+        let mut template = Template::standalone(text, &check)?;
+        template.has_prometheus_title = true;
+        let checked = template.check_fields(&Value::object(|name| Values::default().field(name)));
         checked.map(|()| template).map_err(CompileError::new)
     }
 
@@ -59,10 +66,11 @@ impl Names<'_> {
     }
 }
 
-impl Values<'_> {
+impl<'v> Values<'v> {
     /// Stops at `bytes_max`, however much the rest of the template would add.
     pub fn render(&self, template: &Template, bytes_max: usize) -> String {
-        let (data, mut text) = (Value::object(|name| self.field(name)), String::new());
+        let values = self.clone();
+        let (data, mut text) = (Value::object(move |name| values.field(name)), String::new());
         let rendered = template.render(&Library::new(), &data, &mut |piece, _| {
             text.push_str(piece);
             text.len() <= bytes_max
@@ -80,14 +88,13 @@ impl Values<'_> {
         names.peek().is_some() && names.all(|it| matches!(self.field(it), Some(Value::NoData(_))))
     }
 
-    fn field(&self, name: &str) -> Option<Value<'_>> {
-        let shown = |(number, text): &Shown| Value::shown(*number, text.clone());
+    fn field(&self, name: &str) -> Option<Value<'v>> {
         let found = match name.split_once('.').unwrap_or((name, "")) {
             ("$labels" | "Labels", "") => Some(Value::Map(self.labels.clone())),
-            ("$value" | "Value", "") => self.value.as_ref().map(shown),
+            ("$value" | "Value", "") => self.value.clone(),
             ("$labels", name) => self.labels.get(name).map(|it| Value::foreign(*it)),
             ("$values", name) => {
-                (self.columns.iter().find(|it| it.0 == name)).map(|it| shown(&it.1))
+                (self.columns.iter().find(|it| it.0 == name)).map(|it| it.1.clone())
             }
             _ => return None,
         };
@@ -110,7 +117,7 @@ mod tests {
         let template = NAMES.parse(text).unwrap();
         let values = Values {
             labels: [("shop", "<shop>")].into(),
-            value: Some((Some(12.0), "12".to_owned())),
+            value: Some(Value::shown(Some(12.0), "12".to_owned())),
             columns: Vec::new(),
         };
         let expected = "<shop> took 12 in a minute, no data orders";
@@ -121,7 +128,7 @@ mod tests {
     #[test]
     fn a_false_column_is_false() {
         let values = Values {
-            columns: vec![("orders", (None, "false".to_owned()))],
+            columns: vec![("orders", Value::shown(None, "false".to_owned()))],
             ..Values::default()
         };
         let text =

@@ -174,7 +174,7 @@ fn a_template_that_fails_gives_its_reason_within_bounds() {
         (&*loops(""), "steps"),
         ("{{ $labels.shop | humanize }}", "humanize does not support"),
         (
-            r#"{{ printf "%99999999f" $value }}"#,
+            r#"{{ printf (print "%99999999f") $value }}"#,
             "printf does not support",
         ),
         ("{{ humanizeTimestamp 1e10 }}", "does not support"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use super::judge::{Judge, Said};
-use super::{RowAlerts, Rules};
+use super::{RowAlerts, Rule, Rules};
 use crate::compiled::plan::Plan;
 use crate::types::value::write_json_string;
 use crate::windowing::window::Window;
@@ -57,8 +57,23 @@ pub fn backtest_within<'r, E>(
         reserve(bytes)
     };
     let mut groups: BTreeMap<Vec<u8>, BTreeMap<Window, Option<Cow<'_, str>>>> = BTreeMap::new();
-    let mut end_ms = until_ms;
+    let (mut end_ms, mut said) = (until_ms, Vec::new());
     for result in results {
+        if rules.has_events()
+            && let Some(Ok(json)) = result.value.map(|value| plan.decoder.to_json(value))
+        {
+            let group = plan.group_of_result(result.key, result.value);
+            let group = group.filter(|_| !rules.are_over_unkeyed_events());
+            rules.detect(
+                &group.unwrap_or_default(),
+                (result.timestamp, &json),
+                &mut said,
+            );
+            check(&said)?;
+        }
+        if rules.iter().all(Rule::is_of_events) {
+            continue;
+        }
         let tombstone = result.key.filter(|_| result.value.is_none());
         let (group, timestamp) = match tombstone.and_then(|key| plan.deleted_row(key)) {
             Some((group, timestamp)) => (Some(group), timestamp),
@@ -89,7 +104,6 @@ pub fn backtest_within<'r, E>(
             json => drop(of_group.insert(window, json)),
         }
     }
-    let mut said = Vec::new();
     for (group, mut results) in groups {
         if rules.are_over_table() {
             evaluate_row(rules, &group, results, end_ms, &mut said, &mut check)?;

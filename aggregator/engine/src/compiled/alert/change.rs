@@ -14,7 +14,8 @@
 //! ```
 //!
 //! All records of an alert have the same key. `value` and `values` are null where there is no data.
-//! `reason` is there if an alert has ended for another reason than its rule.
+//! `reason` is there if an alert has ended for another reason than its rule. An event is one `firing`
+//! record with `"event":true`.
 //!
 //! In `labels`, both NULL and the empty string are `""`. [`Change::read`] tells them apart by the
 //! key, so the records of every release yield the same alerts.
@@ -43,6 +44,12 @@ pub const NULL: &str = "null";
 /// The label that lists the group columns that are NULL, separated by commas. It tells NULL from
 /// the string `null`.
 pub const NULL_COLUMNS: &str = "__null__";
+/// The label that tells an event from others with the same columns.
+pub const EVENT_ID: &str = "__event__";
+/// The start of the `reason` of an alert whose group has expired.
+pub const DATA_STOPPED: &str = "the data stopped";
+/// The most columns of an event that become labels.
+const EVENT_LABELS_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -175,6 +182,16 @@ pub struct Change<
     /// Why the alert has ended, if its rule does not say so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// True for an event. It is over as it begins, so [`Change::read`] makes it `Resolved`.
+    #[serde(rename = "event", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_event: bool,
+    /// True if the alert goes on firing in a window without a result.
+    #[serde(
+        rename = "no_data",
+        default,
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub lacks_data: bool,
     /// The receivers.
     #[serde(default)]
     pub notify: Vec<String>,
@@ -238,8 +255,33 @@ impl Change {
         change.label_nulls(&columns);
         let columns = columns.into_iter();
         change.group = columns.map(|(name, value)| (name, text(value))).collect();
+        if change.is_event {
+            change.state = State::Resolved;
+            change.label_columns();
+        }
         change.truncate();
         Ok(Some(change))
+    }
+
+    /// Lets routes and silences match the columns of an event.
+    fn label_columns(&mut self) {
+        let is_label = |(name, value): &(&String, &Value)| {
+            !value.is_null() && ![ALERT, ALERT_NAME].contains(&name.as_str())
+        };
+        for (name, value) in self.values.iter().filter(is_label).take(EVENT_LABELS_MAX) {
+            let label = self.labels.entry(name.clone());
+            label.or_insert_with(|| text(value.clone()));
+        }
+    }
+
+    /// The labels that people read.
+    pub fn shown_labels(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.labels.iter().filter(|(name, _)| *name != EVENT_ID)
+    }
+
+    /// True if the alert has ended because its group had no results for `forget_after`.
+    pub fn has_expired(&self) -> bool {
+        (self.reason.as_ref()).is_some_and(|it| it.starts_with(DATA_STOPPED))
     }
 
     fn label_nulls(&mut self, columns: &Map<String, Value>) {
@@ -311,7 +353,7 @@ impl Change {
         let mut written = written.filter_map(|name| self.annotations.get(name));
         match written.find(|text| !text.is_empty()) {
             Some(text) => text.clone(),
-            None if self.value.is_null() => self.expr.clone(),
+            None if self.value.is_null() || self.is_event => self.expr.clone(),
             None => format!("{}, now {}", self.expr, self.value_text(&self.value)),
         }
     }

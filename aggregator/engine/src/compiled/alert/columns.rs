@@ -4,10 +4,12 @@ use std::borrow::Cow;
 
 use crate::compiled::plan::{Plan, ResultSource};
 use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
+use crate::query::declaration::Declaration;
 use crate::query::expression::{
-    CompileError, Expression, ResultName, StaticType, compile_rule, result_type,
+    CompileError, Expression, ResultName, StaticType, compile, compile_rule, result_type,
 };
 use crate::query::logical::WINDOW_COLUMNS;
+use crate::query::logical::series::RowKind;
 use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{read_timestamp, timestamp_text};
@@ -25,6 +27,8 @@ pub(super) struct Columns {
     compilation: Compilation,
     /// See [`Plan::has_simultaneous_rows`].
     pub has_simultaneous_rows: bool,
+    /// True if conditions read the rows as a job reads its records, since they may have any column.
+    pub has_unknown_columns: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -43,7 +47,7 @@ const WINDOW_TIME: usize = 2;
 
 impl Columns {
     /// The columns of the results that a plan makes.
-    pub fn of(source: &Plan, compilation: Compilation) -> Columns {
+    pub fn of(source: &Plan, rules: &Declaration, compilation: Compilation) -> Columns {
         let column = |name: &str, static_type| Column {
             name: name.to_string(),
             static_type,
@@ -85,7 +89,14 @@ impl Columns {
             }
             projection.slot(&[PathStep::Field(field)]);
         }
+        let has_unknown_columns = matches!(source.row_kind(), RowKind::Event { has_unknown_columns } if has_unknown_columns);
+        let conditions = rules.rules.iter().flat_map(|rule| &rule.expr);
+        for condition in conditions.filter(|_| has_unknown_columns) {
+            // This assigns the slots. The rule reports any error.
+            drop(compile(&condition.text, &mut projection));
+        }
         Columns {
+            has_unknown_columns,
             columns,
             first_value,
             projection,
@@ -97,6 +108,9 @@ impl Columns {
     /// Compiles an expression over these columns. The flag says whether it reads those of the
     /// window, so that it may change from window to window without any records.
     pub fn compile(&self, text: &str) -> Result<(Expression, bool), CompileError> {
+        if self.has_unknown_columns {
+            return Ok((compile(text, &mut self.projection.clone())?, false));
+        }
         let names: Vec<ResultName<'_>> = self
             .columns
             .iter()

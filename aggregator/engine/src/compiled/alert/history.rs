@@ -85,6 +85,11 @@ impl History {
         self.from_ms
     }
 
+    /// Sets where an empty history begins.
+    pub fn begin_at(&mut self, from_ms: i64) {
+        self.from_ms = from_ms;
+    }
+
     /// Adds all windows from the end of the last one to `to_ms`. If there are none yet, they begin
     /// at `from_ms`.
     pub fn push(&mut self, from_ms: i64, to_ms: i64, verdicts: Verdicts) {

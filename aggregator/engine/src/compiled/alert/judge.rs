@@ -7,10 +7,11 @@
 //! earlier windows is not taken back.
 //!
 //! In a long silence, the rules mostly say the same of each window. Then the judge goes at once to
-//! the next window of which there is something to say.
+//! the next window of which there is something to say. After `forget_after`, it forgets the group,
+//! unless an alert fires on the silence itself. That one stays until the group has a result again.
 
 use super::baseline::{Baseline, Usual};
-use super::change::State;
+use super::change::{DATA_STOPPED, State};
 use super::columns::Columns;
 use super::history::{History, Verdicts};
 use super::record::{Sight, Transition, duration_text};
@@ -75,9 +76,18 @@ impl Judge {
     /// The window to be judged next if no result comes for it. `None` if the group is not known, or
     /// has been silent for so long that it is forgotten.
     pub fn next_silent(&self, rules: &Rules) -> Option<Window> {
-        let judged_to = self.judged_to.filter(|_| self.asleep.is_none())?;
-        let window = rules.windows.next_ending_after(judged_to)?;
-        (window.start() < self.known_to(rules)).then_some(window)
+        let window = rules.windows.next_ending_after(self.judged_to?)?;
+        let is_due = match (window.start() < self.known_to(rules), self.asleep) {
+            (true, asleep) => asleep.is_none(),
+            // Other rules have taken over, and may end the alert.
+            (false, None) => self.has_firing(),
+            (false, Some(_)) => self.has_firing() && !rules.keep_silence_at(window.end()),
+        };
+        is_due.then_some(window)
+    }
+
+    pub(crate) fn has_firing(&self) -> bool {
+        self.alerts.iter().any(|alert| alert.told.phase.is_up())
     }
 
     /// The end of the last window with a result; `None` if there is none.
@@ -131,31 +141,25 @@ impl Judge {
             Some(_) => {}
         }
         let usuals = self.usuals(rules, window);
-        look(
-            rules,
-            group,
-            window,
-            result,
-            &usuals,
-            |sight, mut verdicts| {
-                // Sessions and single rows come at any time, so none of them is missing.
-                if let Some(losses) = losses
-                    .filter(|_| window.end() >= self.seen_to && !rules.source.window.is_session())
-                {
-                    self.visibility.see(sight, losses, is_new, &mut verdicts);
-                    if self.visibility.lost_to().is_some() {
-                        silent_to_ms = silent_to_ms.min(losses.lost_to(group).max(window.end()));
-                    }
+        look(rules, group, window, result, &usuals, |sight, verdicts| {
+            let mut verdicts = self.for_phases(rules, verdicts);
+            // Sessions and single rows come at any time, so none of them is missing.
+            if let Some(losses) =
+                losses.filter(|_| window.end() >= self.seen_to && !rules.source.window.is_session())
+            {
+                self.visibility.see(sight, losses, is_new, &mut verdicts);
+                if self.visibility.lost_to().is_some() {
+                    silent_to_ms = silent_to_ms.min(losses.lost_to(group).max(window.end()));
                 }
-                match self.judged_to {
-                    Some(judged_to) if window.end() <= judged_to => {
-                        self.judge_again(sight, verdicts, said);
-                    }
-                    _ => self.judge_next(sight, verdicts, silent_to_ms, said),
+            }
+            match self.judged_to {
+                Some(judged_to) if window.end() <= judged_to => {
+                    self.judge_again(sight, verdicts, said);
                 }
-                self.has_failed = sight.has_failure;
-            },
-        );
+                _ => self.judge_next(sight, verdicts, silent_to_ms, said),
+            }
+            self.has_failed = sight.has_failure;
+        });
         while self.history.is_too_long(rules.has_group_time()) {
             self.settle_next(rules, i64::MAX);
             self.fixed_to = Some(self.history.begin_ms());
@@ -190,8 +194,60 @@ impl Judge {
             window,
             result,
             &self.usuals(rules, window),
-            |_, verdicts| verdicts,
+            |_, verdicts| self.for_phases(rules, verdicts),
         )
+    }
+
+    /// See [`Rule::verdict_in`].
+    fn for_phases(&self, rules: &Rules, mut verdicts: Verdicts) -> Verdicts {
+        for (at, (rule, alert)) in rules.iter().zip(&self.alerts).enumerate() {
+            verdicts.set(at, rule.verdict_in(alert.now.phase, verdicts.get(at)));
+        }
+        verdicts
+    }
+
+    /// Fires the alerts that an early result of the next window decides already.
+    pub(crate) fn fire_early(
+        &mut self,
+        rules: &Rules,
+        group: &[u8],
+        (window, result): (Window, &str),
+        now_ms: i64,
+        said: &mut Vec<Said>,
+    ) {
+        let so_far = Window::new(
+            window.start(),
+            now_ms.clamp(window.start() + 1, window.end()),
+        );
+        let Some(so_far) = so_far.filter(|_| !self.has_judged(window)) else {
+            return;
+        };
+        self.alerts.resize(rules.rules.len(), Alert::default());
+        look(
+            rules,
+            group,
+            window,
+            Some(result),
+            &[],
+            |sight, verdicts| {
+                for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
+                    let next = alert.now.after(rule.patience, so_far, verdicts.get(at));
+                    if rule.fires_early && !alert.now.phase.is_up() && next.phase.is_up() {
+                        alert.now =
+                            AlertState::fired(next.since_ms, next.fired_at_ms, window.end());
+                        alert.tell(sight, rule, said);
+                    }
+                }
+            },
+        );
+        match self.judged_to {
+            None if self.has_firing() => {
+                (self.judged_to, self.seen_to) = (Some(window.start()), window.start());
+                self.history.begin_at(window.start());
+            }
+            None => self.alerts = Vec::new(),
+            Some(_) => {}
+        }
     }
 
     /// True if these verdicts on the next window would change the phase of an alert.
@@ -287,8 +343,8 @@ impl Judge {
         if !sight.is_silent {
             return;
         }
-        if self.next_silent(rules).is_none() {
-            self.forget(sight, said);
+        if window.end() >= self.known_to(rules) {
+            self.forget(sight, verdicts, said);
         } else if self.visibility.lost_to().is_none() && self.can_sleep(rules, verdicts) {
             self.asleep = Some(verdicts);
         } else if rules.iter().all(|rule| !rule.reads_window) {
@@ -343,7 +399,7 @@ impl Judge {
 
     /// What is usual in a window, for each rule that needs to know. Empty if none does.
     fn usuals(&self, rules: &Rules, window: Window) -> Vec<Option<Usual>> {
-        if rules.iter().all(|rule| rule.season().is_none()) {
+        if !rules.iter().any(Rule::goes_by_usual) {
             return Vec::new();
         }
         let alerts = rules.iter().zip(&self.alerts);
@@ -391,9 +447,14 @@ impl Judge {
                     false => alert_now.told = AlertState::default(),
                 }
                 alert_now.settled = alert_now.now;
-                if known.text != rule.text || known.season() != rule.season() {
-                    alert_now.baseline = None;
-                }
+                let baseline = alert_now
+                    .baseline
+                    .take()
+                    .filter(|_| known.text == rule.text);
+                let models = known.model().zip(rule.model());
+                alert_now.baseline = baseline
+                    .zip(models)
+                    .and_then(|(it, (from, to))| it.converted(from, to).map(Box::new));
                 alert_now
             })
             .collect();
@@ -427,15 +488,31 @@ impl Judge {
         })
     }
 
-    /// Ends all alerts, because the group has been silent for too long.
-    fn forget(&mut self, sight: &Sight<'_>, said: &mut Vec<Said>) {
-        let silent_for = duration_text(sight.rules.forget_after_ms);
-        for (rule, alert) in sight.rules.iter().zip(&mut self.alerts) {
+    /// Ends the alerts of a group that has been silent for too long, except those on its silence.
+    fn forget(&mut self, sight: &Sight<'_>, mut verdicts: Verdicts, said: &mut Vec<Said>) {
+        let Sight { rules, window, .. } = *sight;
+        let silent_for = duration_text(rules.forget_after_ms);
+        for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
+            let is_on_silence = alert.now.phase.is_up() && verdicts.get(at) == Verdict::Holds;
+            if is_on_silence && rules.keep_silence_at(window.end()) {
+                continue;
+            }
+            verdicts.set(at, Verdict::Over);
             alert.now = AlertState::default();
-            let reason = format!("no results for {silent_for}");
+            let reason = format!("{DATA_STOPPED}: no results for {silent_for}");
             alert.end(sight, rule, Some(reason), said);
         }
-        *self = Judge::default();
+        if !self.has_firing() {
+            *self = Judge::default();
+            return;
+        }
+        self.asleep = Some(verdicts);
+        for alert in &mut self.alerts {
+            alert.settled = alert.now;
+        }
+        self.history = History::default();
+        self.history.begin_at(window.end());
+        self.fixed_to = Some(window.end());
     }
 
     fn judge_again(&mut self, sight: &Sight<'_>, verdicts: Verdicts, said: &mut Vec<Said>) {
@@ -452,7 +529,8 @@ impl Judge {
             false => self.history.replace(window, verdicts),
         }
         for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
-            if !is_new && was.get(at) == verdicts.get(at) {
+            let is_same = !is_new && was.get(at) == verdicts.get(at);
+            if is_same || alert.now.is_ahead_of(self.judged_to) {
                 continue;
             }
             let course = |history| Course::of(history, &rules.windows, rule, at, alert.settled);
@@ -551,7 +629,7 @@ impl Judge {
     ///   judged to signed | seen to signed | is fixed u8, and then up to where signed
     ///   | is asleep u8, and then what counts as said wide
     ///   | history | alerts: count, each: settled, now, told: a state each, told at signed
-    ///     | has baseline u8, and then the baseline
+    ///     | the baseline
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
         put_bool(out, self.judged_to.is_some());
@@ -671,19 +749,17 @@ impl Alert {
     }
 
     fn usual(&self, rule: &Rule, window: Window) -> Option<Usual> {
-        let (season, sensitivity) = rule.season()?;
-        let nothing = Baseline::default();
-        let baseline = self.baseline.as_deref().unwrap_or(&nothing);
-        Some(baseline.usual(season, window, sensitivity))
+        let model = rule.model()?;
+        Some(model.usual(self.baseline.as_deref(), window, rule.sensitivity()))
     }
 
     /// Learns what is usual. Revised results come too late for that.
     fn learn(&mut self, sight: &Sight<'_>, rule: &Rule) {
-        if let Some((season, _)) = rule.season()
+        if let Some(model) = rule.model()
             && let Some(value) = rule.number(sight.row(rule))
         {
-            let baseline = self.baseline.get_or_insert_default();
-            baseline.learn(season, sight.window, value);
+            let baseline = (self.baseline).get_or_insert_with(|| Box::new(Baseline::new(model)));
+            baseline.learn(model, sight.window, value, rule.sensitivity());
         }
     }
 
@@ -736,10 +812,7 @@ impl Alert {
             state.save(out);
         }
         put_signed(out, self.told_at_ms);
-        put_bool(out, self.baseline.is_some());
-        if let Some(baseline) = &self.baseline {
-            baseline.save(out);
-        }
+        Baseline::save(self.baseline.as_deref(), out);
     }
 
     pub fn restore(reader: &mut Reader<'_>) -> Result<Alert, CodecError> {
@@ -748,10 +821,7 @@ impl Alert {
             now: AlertState::restore(reader)?,
             told: AlertState::restore(reader)?,
             told_at_ms: reader.signed()?,
-            baseline: match reader.bool()? {
-                true => Some(Box::new(Baseline::restore(reader)?)),
-                false => None,
-            },
+            baseline: Baseline::restore(reader)?.map(Box::new),
         })
     }
 }

@@ -12,7 +12,8 @@
 //! A judge depends on the windows and results that it is given, and on the rules. So after a crash
 //! it says the same again, and merge's sequence numbers keep it from being written twice.
 //!
-//! Rules over a table are evaluated on its current rows instead, by the job's clock (`table`).
+//! Rules over a table are evaluated on its current rows instead, by the job's clock (`table`). Rows
+//! that are `events` are evaluated one by one.
 //!
 //! A source that is no aggregation is read through its [view](Plan::is_series_view). If a group can
 //! have several rows in a window there, the "result" is a JSON array with the texts of them all.
@@ -24,12 +25,15 @@ pub mod bounds;
 pub mod change;
 mod columns;
 mod digits;
+mod events;
+mod extremes;
 pub(crate) mod hash;
 mod history;
 mod judge;
 mod record;
 mod refresh;
 mod rule;
+mod seasonal;
 mod simultaneous;
 mod state;
 mod table;
@@ -42,6 +46,7 @@ use super::plan::Plan;
 use crate::query::declaration::StoredJob;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Text};
 use crate::query::expression::{Expression, over_any_results};
+use crate::query::logical::series::RowKind;
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::value::Value;
@@ -49,6 +54,7 @@ use crate::windowing::accumulator::{Accumulator, empty_row};
 use crate::windowing::window::{Window, WindowAssigner};
 
 use annotation::{Names, Values};
+use baseline::Model;
 use columns::Columns;
 use rule::{Mistakes, Silence};
 
@@ -78,6 +84,9 @@ pub struct Rules {
     pub windows: WindowAssigner,
     /// How long after its last result a group is judged.
     pub forget_after_ms: i64,
+    declares_expiry: bool,
+    /// The time at which the rules were declared, if there were records before that.
+    pub history_to_ms: Option<i64>,
     /// Makes the results. Here without `having`, so that it has one for windows without records.
     source: Plan,
     /// The aggregates of a window without records; `None` if there are no such windows.
@@ -111,7 +120,7 @@ impl Rules {
             let place = place.unwrap_or_default();
             return Err(vec![declaration.diagnostic(&place, "from.topic", reason)]);
         }
-        let columns = Columns::of(source, compilation.clone());
+        let columns = Columns::of(source, declaration, compilation.clone());
         let silence = match (&source.window, &source.results.having) {
             _ if source.writes_table() => Silence::Unchanged,
             _ if source.has_irregular_rows() => Silence::BetweenRows,
@@ -131,7 +140,13 @@ impl Rules {
                 .map_or(0, |pane| pane.span.end().saturating_sub(pane.span.start())),
         };
         let rules = declaration.rules.iter().filter_map(|declared| {
-            Rule::compile(declared, &columns, length_ms, silence, &mut mistakes)
+            Rule::compile(
+                declared,
+                (source, &columns),
+                length_ms,
+                silence,
+                &mut mistakes,
+            )
         });
         let mut rules: Vec<Rule> = rules.collect();
         for (position, rule) in rules.iter_mut().enumerate() {
@@ -157,6 +172,8 @@ impl Rules {
             columns,
             windows,
             forget_after_ms,
+            declares_expiry: declaration.forget_after_ms.is_some(),
+            history_to_ms: None,
             empty: matches!(silence, Silence::NoRecords | Silence::Unknown)
                 .then(|| empty_row(&source.functions)),
             source,
@@ -164,6 +181,28 @@ impl Rules {
             source_disorder_ms: 0,
             has_blind_alert: declaration.blind_alert,
         })
+    }
+
+    /// True if an alert on silence goes on when its group expires at this time.
+    fn keep_silence_at(&self, time_ms: i64) -> bool {
+        !self.declares_expiry && Some(time_ms) > self.history_to_ms
+    }
+
+    /// True if an anomaly rule names no season. Its state needs `metadata.version` 35.
+    pub fn keep_extremes(&self) -> bool {
+        self.iter().any(|it| it.model() == Some(&Model::Extremes))
+    }
+
+    /// Gives such rules the weekly season that they have below that level.
+    pub fn replace_extremes(&mut self) {
+        let window_ms = self.windows.step_ms(0).unwrap_or(1);
+        let window_ms = match self.source.window.is_session() {
+            true => self.source.window.reach_ms(),
+            false => window_ms,
+        };
+        for rule in &mut self.rules {
+            rule.replace_extremes(window_ms);
+        }
     }
 
     /// The plan by which the rules read their source.
@@ -238,6 +277,19 @@ impl Rules {
         self.source.writes_table()
     }
 
+    pub(crate) fn fire_early(&self) -> bool {
+        self.iter().any(|rule| rule.fires_early)
+    }
+
+    pub(crate) fn are_over_unkeyed_events(&self) -> bool {
+        matches!(self.source.row_kind(), RowKind::Event { .. })
+    }
+
+    /// True if rows are evaluated as they arrive, whatever their timestamps.
+    pub fn follow_clock(&self) -> bool {
+        self.are_over_table() || self.are_over_unkeyed_events()
+    }
+
     /// The [titles](rule_title) of the rules that cannot be evaluated on a result, which is JSON,
     /// each with the cause.
     pub fn failures(&self, result: &str) -> Vec<(&str, String)> {
@@ -289,7 +341,7 @@ impl Rules {
     /// How long a result has an influence on what is said of later ones.
     pub fn memory_ms(&self) -> i64 {
         let of_rules = self.rules.iter().map(|rule| {
-            let season_ms = rule.season().map_or(0, |(season, _)| season.memory_ms());
+            let season_ms = rule.model().map_or(0, Model::memory_ms);
             let Patience {
                 for_ms,
                 keep_firing_for_ms,
@@ -356,10 +408,13 @@ impl Rules {
 
 fn default_forget_after_ms(rules: &[Rule], window_ms: i64) -> i64 {
     // With a group, a rule forgets what is usual for it. A shop may be closed at weekends.
-    let seasons = rules.iter().filter_map(Rule::season);
-    let season_ms = seasons.map(|(season, _)| season.length_ms()).max();
+    let pauses = rules.iter().filter_map(Rule::model).map(Model::pause_ms);
+    // An alert on silence must get to fire.
+    let waits = rules
+        .iter()
+        .map(|it| it.patience.for_ms.saturating_add(window_ms));
     let windows_ms = window_ms.saturating_mul(FORGET_WINDOWS);
-    FORGET_AFTER_MS.max(windows_ms).max(season_ms.unwrap_or(0))
+    (pauses.chain(waits)).fold(FORGET_AFTER_MS.max(windows_ms), i64::max)
 }
 
 fn refuse_forget_after(table: &str, mistakes: &mut Mistakes<'_>) {
@@ -431,6 +486,8 @@ pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
 
 #[cfg(test)]
 mod annotation_tests;
+#[cfg(test)]
+mod evidence_tests;
 #[cfg(test)]
 mod expression_tests;
 #[cfg(test)]

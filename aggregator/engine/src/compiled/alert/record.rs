@@ -7,12 +7,13 @@ use indexmap::IndexMap;
 use super::Rules;
 use super::annotation::Values;
 use super::baseline::Usual;
-use super::bounds;
-use super::change::{Change, State, Verbatim};
+use super::change::{Change, State, Verbatim, text};
 use super::digits::Thresholds;
 use super::judge::Said;
 use super::rule::{BAND, Rule};
 use super::state::AlertState;
+use super::{bounds, events};
+use crate::compiled::template::Value as Shown;
 use crate::formats::decode::{Field, Row};
 use crate::types::decimal::Decimal;
 use crate::types::timestamp::timestamp_text;
@@ -105,26 +106,38 @@ impl<'s> Sight<'s> {
         let mut numbers = Vec::from_iter(columns.map(|it| (it.0, it.1.and_then(Value::to_f64))));
         numbers.extend(self.band(rule).map(|(name, it)| (name, it.to_f64())));
         let thresholds = Thresholds::of(&rule.text, numbers.into_iter());
-        let shown = |it: &Value<'_>| (!it.is_null()).then(|| (it.to_f64(), thresholds.text(it)));
+        let shown = |it: &Value<'_>| {
+            (!it.is_null()).then(|| Shown::shown(it.to_f64(), thresholds.text(it)))
+        };
         let named = row.iter().filter(|_| !rule.annotations.is_empty());
+        let members = named.clone().flat_map(|_| self.members());
+        let members = Vec::from_iter(members);
         let columns = named.clone().flat_map(|row| self.rules.columns.values(row));
-        let columns = columns.filter_map(|(name, value)| match value {
-            Some(value) => Some((name, shown(value)?)),
-            None => Some((name, (None, self.list(name)))),
-        });
+        let columns = columns.filter_map(|(name, value)| Some((name, shown(value?)?)));
         let band = named.flat_map(|_| self.band(rule));
         let band = band.filter_map(|(name, value)| Some((name, shown(&value)?)));
+        // Arrays, rows, and the columns that only the record knows.
+        let others = members.iter().filter(|(_, value)| !value.is_null());
+        let others = others.map(|(name, it)| (&**name, Shown::of_json(it, &|it| text(it.clone()))));
+        let of_event = members
+            .iter()
+            .filter(|it| rule.is_of_events() && !it.1.is_null());
+        let of_event = Vec::from_iter(of_event.map(|(name, it)| (&**name, text(it.clone()))));
+        let all_labels = of_event.iter().map(|(name, it)| (*name, &**it));
         let told = Values {
-            labels: labels.iter().map(|(name, it)| (*name, &**it)).collect(),
+            labels: all_labels
+                .chain(labels.iter().map(|(name, it)| (*name, &**it)))
+                .collect(),
             value: shown(&value),
-            columns: columns.chain(band).collect(),
+            columns: columns.chain(band).chain(others).collect(),
         };
         let has_result = row.is_some() && !self.is_silent;
         let reason = transition.reason.as_deref();
         let annotations = self.rules.annotations(rule, &told, has_result, reason);
+        drop(told);
         let mut values = String::new();
         self.write_values(rule, row, &mut values);
-        let (window_start, window_end) = self.bounds();
+        let (window_start, window_end) = self.bounds(rule);
         let times = transition.times;
         let change = Change {
             alert: rule.alert.clone(),
@@ -140,6 +153,10 @@ impl<'s> Sight<'s> {
             since: timestamp_text(times.since_ms),
             fired_at: (times.fired_at_ms != 0).then(|| timestamp_text(times.fired_at_ms)),
             reason: transition.reason,
+            is_event: rule.is_of_events() && transition.before == State::Inactive,
+            lacks_data: self.is_silent
+                && transition.before.is_firing()
+                && transition.state.is_firing(),
             notify: rule.notify.clone(),
             group: BTreeMap::new(),
         };
@@ -156,10 +173,11 @@ impl<'s> Sight<'s> {
         groups.chain(own).collect()
     }
 
-    /// The window of the source's job, as text. For a table, both are the time of the evaluation.
-    fn bounds(&self) -> (String, String) {
-        if self.rules.are_over_table() {
-            let time = timestamp_text(self.window.end());
+    /// The window of the source's job, as text. For a table, both are the time of the evaluation,
+    /// and for an event its own.
+    fn bounds(&self, rule: &Rule) -> (String, String) {
+        if self.rules.are_over_table() || rule.is_of_events() {
+            let time = timestamp_text(self.window.end() - i64::from(rule.is_of_events()));
             return (time.clone(), time);
         }
         let text = |slot: usize| match self.row?.field(slot) {
@@ -178,6 +196,9 @@ impl<'s> Sight<'s> {
             json.push_str("null");
             return;
         };
+        if let Some(row) = self.json.filter(|_| rule.is_of_events()) {
+            return json.push_str(&events::values(row));
+        }
         json.push('{');
         for (at, (name, value)) in self.rules.columns.values(row).enumerate() {
             if at > 0 {
@@ -199,12 +220,15 @@ impl<'s> Sight<'s> {
         json.push('}');
     }
 
+    fn members(&self) -> serde_json::Map<String, serde_json::Value> {
+        let parsed = self.json.and_then(|json| serde_json::from_str(json).ok());
+        parsed.unwrap_or_default()
+    }
+
     /// A column that is a list, as JSON.
     fn list(&self, name: &str) -> String {
-        let result: Option<serde_json::Value> =
-            self.json.and_then(|json| serde_json::from_str(json).ok());
-        let column = result.as_ref().and_then(|result| result.get(name));
-        column.map_or("null".to_string(), ToString::to_string)
+        let members = self.members();
+        (members.get(name)).map_or("null".to_string(), ToString::to_string)
     }
 }
 

@@ -7,6 +7,7 @@ use super::Rules;
 use super::annotation::Values;
 use super::change::{Change, NULL_COLUMNS};
 use super::rule::Rule;
+use crate::compiled::template::Value as Shown;
 use crate::types::value::Value;
 
 impl Rules {
@@ -67,7 +68,8 @@ impl Rules {
             }
             None => change.values.clear(),
         }
-        let known = |it: &Json| (!it.is_null()).then(|| (it.as_f64(), change.value_text(it)));
+        let known =
+            |it: &Json| (!it.is_null()).then(|| Shown::of_json(it, &|it| change.value_text(it)));
         let columns = change.values.iter();
         let labels = change.labels.iter().filter(|it| it.0 != NULL_COLUMNS);
         let texts = Values {
@@ -80,6 +82,7 @@ impl Rules {
                 .collect(),
         };
         let annotations = self.annotations(rule, &texts, has_result, None).into_iter();
+        drop(texts);
         change.annotations = annotations.map(|(name, it)| (name.into(), it)).collect();
         change.truncate();
     }

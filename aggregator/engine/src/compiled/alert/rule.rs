@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 
 use super::annotation::Names;
-use super::baseline::{Season, Usual};
+use super::baseline::{Model, Usual};
 use super::bounds::label;
 use super::columns::Columns;
-use super::state::{Patience, Verdict};
+use super::state::{Patience, Phase, Verdict};
+use crate::compiled::plan::{Plan, ResultSource};
 use crate::compiled::template::Template;
 use crate::formats::decode::Row;
 use crate::query::declaration::{Declaration, Direction, NoData, Rule as DeclaredRule, Text};
-use crate::query::expression::{CompileError, Expression};
+use crate::query::expression::{CompileError, Expression, Trend};
+use crate::query::logical::series::RowKind;
 use crate::types::diagnostic::{Diagnostic, shortened};
 use crate::types::value::Value;
+use crate::windowing::accumulator::AggregateFunction;
+use crate::windowing::emission::Emission;
 
 /// See the top of this file.
 #[derive(Debug, Clone)]
@@ -28,6 +32,12 @@ pub struct Rule {
     /// What `$value` stands for.
     value: Expression,
     no_data: NoData,
+    /// True if the rule declares that a NULL condition counts as false.
+    is_null_false: bool,
+    /// True if each row that meets the condition is an event, and no alert has a state.
+    is_of_events: bool,
+    /// True if the source has early results, and no further record makes the condition false.
+    pub(super) fires_early: bool,
     /// True if only a row changes the state of an alert.
     waits_for_rows: bool,
     pub(super) patience: Patience,
@@ -50,13 +60,11 @@ enum Condition {
     },
     /// The value is not usual for its time.
     Anomaly {
-        season: Season,
+        model: Model,
         direction: Direction,
         sensitivity: f64,
     },
 }
-
-/// Says whether two expressions always give the same value.
 
 impl Condition {
     fn is_same(&self, other: &Condition) -> bool {
@@ -76,18 +84,17 @@ impl Condition {
             }
             (
                 Condition::Anomaly {
-                    season,
+                    model,
                     direction,
                     sensitivity,
                 },
                 Condition::Anomaly {
-                    season: other_season,
+                    model: other_model,
                     direction: other_direction,
                     sensitivity: other_sensitivity,
                 },
             ) => {
-                (season, direction, sensitivity)
-                    == (other_season, other_direction, other_sensitivity)
+                (model, direction, sensitivity) == (other_model, other_direction, other_sensitivity)
             }
             _ => false,
         }
@@ -178,11 +185,22 @@ impl Rule {
     /// `None` if the rule has mistakes.
     pub(super) fn compile(
         declared: &DeclaredRule,
-        columns: &Columns,
+        (source, columns): (&Plan, &Columns),
         window_ms: i64,
         silence: Silence,
         mistakes: &mut Mistakes<'_>,
     ) -> Option<Rule> {
+        let state_field = field_with_state(declared);
+        if let (RowKind::Event { .. }, Some(field)) = (source.row_kind(), state_field) {
+            let reason = format!(
+                "each row of '{}' is an event, which has no state; help: leave out '{field}', or \
+                 aggregate the rows in a window",
+                source.topic
+            );
+            mistakes.add(declared, field, &declared.alert, CompileError::new(reason));
+            return None;
+        }
+        let is_of_events = source.row_kind() != RowKind::Sample && state_field.is_none();
         let mut expression = |field: &str, text: &Text, check: Check| {
             let compiled = columns.compile(&text.text).and_then(|compiled| {
                 check(&compiled.0)?;
@@ -235,14 +253,14 @@ impl Rule {
             }
             (None, Some(anomaly)) => {
                 let of = expression("anomaly.of", &anomaly.of, Expression::must_be_number);
-                let season = Season::new(anomaly.season_ms, window_ms);
-                if season.is_none() {
+                let model = Model::new(anomaly.season_ms, window_ms);
+                if model.is_none() {
                     let reason = "the season must be at least four windows long";
                     let error = CompileError::new(reason);
                     mistakes.add(declared, "anomaly.season", &anomaly.of, error);
                 }
                 let (text, direction) = (anomaly.of.text.trim(), anomaly.direction);
-                of.zip(season).map(|((value, _), season)| About {
+                of.zip(model).map(|((value, _), model)| About {
                     text: match direction {
                         Direction::Below => format!("{text} below usual"),
                         Direction::Above => format!("{text} above usual"),
@@ -250,7 +268,7 @@ impl Rule {
                     },
                     value,
                     condition: Condition::Anomaly {
-                        season,
+                        model,
                         direction,
                         sensitivity: anomaly.sensitivity.unwrap_or(SENSITIVITY),
                     },
@@ -332,20 +350,41 @@ impl Rule {
         let label_names: Vec<&str> = columns.group_names().chain(own).collect();
         let band = BAND.iter().copied().filter(|_| declared.anomaly.is_some());
         let column_names: Vec<&str> = columns.value_names().chain(band).collect();
+        // The columns of an event are its labels too.
+        let of_event = column_names.iter().filter(|_| is_of_events);
+        let label_names = Vec::from_iter(label_names.iter().chain(of_event).copied());
+        let of_key = columns.group_names().filter(|_| is_of_events);
+        let column_names = Vec::from_iter(column_names.into_iter().chain(of_key));
+        let are_known = !columns.has_unknown_columns;
         let names = Names {
-            labels: Some(&label_names),
-            columns: Some(&column_names),
+            labels: are_known.then_some(&label_names),
+            columns: are_known.then_some(&column_names),
         };
         let annotations = annotations(declared, names, mistakes);
+        for ((name, template), text) in annotations.iter().zip(declared.annotations.values()) {
+            if let Err(reason) = template.check_literals() {
+                let field = format!("annotations.{name}");
+                mistakes.add(declared, &field, text, CompileError::new(reason));
+            }
+        }
         let about = about?;
         let expected_slots = match (&about.condition, declared.no_data) {
             // These settings say what a missing value means.
             (_, Some(NoData::Ok | NoData::Firing)) => Vec::new(),
+            _ if is_of_events => Vec::new(),
             (Condition::Threshold { holds, .. }, _) => holds.slots(),
             (Condition::Anomaly { .. }, _) => about.value.slots(),
         };
+        let has_early_results = source.emission != Emission::OnClose
+            && matches!(silence, Silence::NoRecords | Silence::Unknown);
+        let fires_early = has_early_results
+            && matches!(&about.condition, Condition::Threshold { holds, .. }
+                if holds.stays_true(&|slot| trend(source, columns, slot)));
         Some(Rule {
             expected_slots,
+            is_null_false: declared.no_data == Some(NoData::Ok),
+            is_of_events,
+            fires_early,
             alert: declared.alert.text.clone(),
             title: rule_title(mistakes.declaration, declared),
             position: 0,
@@ -408,13 +447,18 @@ impl Rule {
     pub(super) fn judges_like(&self, other: &Rule) -> bool {
         self.is_same_alert(other)
             && self.condition.is_same(&other.condition)
-            && self.no_data == other.no_data
+            && (self.no_data, self.is_null_false) == (other.no_data, other.is_null_false)
+            && self.is_of_events == other.is_of_events
             && self.patience == other.patience
     }
 
     /// For how long a rule about what is usual only learns. 0 for others.
     pub fn learning_ms(&self) -> i64 {
-        self.season().map_or(0, |(season, _)| season.learning_ms())
+        self.model().map_or(0, Model::learning_ms)
+    }
+
+    pub fn is_of_events(&self) -> bool {
+        self.is_of_events
     }
 
     /// True if receivers take the alerts of both rules for the same ones.
@@ -441,6 +485,24 @@ impl Rule {
     /// What the rule says of a group's result in a window. Without records there is none, unless
     /// the rule looks at zeros instead.
     pub(super) fn judge(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
+        match self.is_of_events {
+            true => Verdict::Over,
+            false => self.verdict(result, usual),
+        }
+    }
+
+    /// The verdict for an alert in this phase. One that is pending needs evidence to go on, as one
+    /// that fires needs evidence to end.
+    pub(super) fn verdict_in(&self, phase: Phase, verdict: Verdict) -> Verdict {
+        let waits = self.no_data == NoData::Keep || self.waits_for_rows;
+        match (phase, verdict) {
+            (Phase::Pending, Verdict::Unknown) if !waits => Verdict::Over,
+            _ => verdict,
+        }
+    }
+
+    /// Like [`Rule::judge`], also for a rule on events.
+    pub(super) fn verdict(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
         let Some(row) = result else {
             return match self.waits_for_rows {
                 true => Verdict::Unknown,
@@ -459,7 +521,9 @@ impl Rule {
         };
         match holds {
             Some(true) => Verdict::Holds,
-            Some(false) => self.unless_recovered(row),
+            // A threshold that cannot be compared with anything would keep the alert up for ever.
+            Some(false) if self.has_recovered(row) == Some(false) => Verdict::Between,
+            Some(false) => Verdict::Over,
             None => self.without_data(Some(row)),
         }
     }
@@ -497,15 +561,28 @@ impl Rule {
         ))
     }
 
-    /// The season of an anomaly, and how wide its band is.
-    pub(super) fn season(&self) -> Option<(&Season, f64)> {
+    /// How an anomaly rule learns what is usual.
+    pub(super) fn model(&self) -> Option<&Model> {
         match &self.condition {
             Condition::Threshold { .. } => None,
-            Condition::Anomaly {
-                season,
-                sensitivity,
-                ..
-            } => Some((season, *sensitivity)),
+            Condition::Anomaly { model, .. } => Some(model),
+        }
+    }
+
+    /// Scales the width of an anomaly rule's band.
+    pub(super) fn sensitivity(&self) -> f64 {
+        match &self.condition {
+            Condition::Threshold { .. } => SENSITIVITY,
+            Condition::Anomaly { sensitivity, .. } => *sensitivity,
+        }
+    }
+
+    /// See [`super::Rules::replace_extremes`].
+    pub(super) fn replace_extremes(&mut self, window_ms: i64) {
+        if let Condition::Anomaly { model, .. } = &mut self.condition
+            && *model == Model::Extremes
+        {
+            *model = Model::weekly(window_ms);
         }
     }
 
@@ -518,20 +595,18 @@ impl Rule {
         match (self.no_data, row) {
             (NoData::Firing, _) => Verdict::Holds,
             (NoData::Keep, _) => Verdict::Unknown,
-            (NoData::Zero, Some(row)) => self.unless_recovered(row),
+            (_, Some(row)) if !self.is_null_false && self.has_recovered(row) != Some(true) => {
+                Verdict::Unknown
+            }
             (NoData::Zero | NoData::Ok, _) => Verdict::Over,
         }
     }
 
-    fn unless_recovered(&self, row: &Row<'_>) -> Verdict {
-        let recovery = match &self.condition {
-            Condition::Threshold { recovery, .. } => recovery.as_ref(),
+    /// The truth of `recover`, if the rule has it.
+    fn has_recovered(&self, row: &Row<'_>) -> Option<bool> {
+        match &self.condition {
+            Condition::Threshold { recovery, .. } => truth(recovery.as_ref()?, row),
             Condition::Anomaly { .. } => None,
-        };
-        // A threshold that cannot be compared with anything would keep the alert up for ever.
-        match recovery.and_then(|recovery| truth(recovery, row)) {
-            Some(false) => Verdict::Between,
-            _ => Verdict::Over,
         }
     }
 
@@ -553,6 +628,33 @@ pub fn rule_title(declaration: &Declaration, rule: &DeclaredRule) -> String {
     let labels = rule.labels.iter();
     let labels = labels.map(|(name, value)| format!("{name}={:?}", label(&value.text)));
     format!("{name}{{{}}}", Vec::from_iter(labels).join(","))
+}
+
+/// The first field of a rule that needs the state of an alert from one row to the next.
+fn field_with_state(rule: &DeclaredRule) -> Option<&'static str> {
+    let fields = [
+        ("anomaly", rule.anomaly.is_some()),
+        ("for", rule.for_ms > 0),
+        ("recover", rule.recover.is_some()),
+        ("no_data", rule.no_data.is_some_and(|it| it != NoData::Ok)),
+    ];
+    (fields.into_iter()).find_map(|(field, is_set)| is_set.then_some(field))
+}
+
+/// How a column changes as further records reach its window.
+fn trend(source: &Plan, columns: &Columns, slot: usize) -> Option<Trend> {
+    use AggregateFunction::{ApproxCountDistinct, Count, CountDistinct, Increase, Max, Min, Sum};
+    let Some(at) = slot.checked_sub(columns.first_value()) else {
+        return Some(Trend::Constant);
+    };
+    let ResultSource::Aggregate(at) = source.results.columns.get(at)?.source else {
+        return None;
+    };
+    match source.aggregates.get(at)?.function {
+        Count | CountDistinct | ApproxCountDistinct | Sum | Increase | Max => Some(Trend::Rising),
+        Min => Some(Trend::Falling),
+        _ => None,
+    }
 }
 
 /// Says if a second threshold lies on the wrong side of the first one.
@@ -597,9 +699,11 @@ pub(super) fn annotations(
 }
 
 mod signature {
-    use crate::types::canonical::canonical;
+    use crate::types::canonical::{canonical, record};
 
     canonical! { struct super::Rule { alert, position, labels, condition, value } }
-    canonical! { enum super::Condition { Threshold { holds, recovery }, Anomaly { season } } }
-    canonical! { debug super::Season }
+    canonical! { enum super::Condition {
+        Threshold { holds, recovery };
+        super::Condition::Anomaly { model, .. } => format!("Anomaly{}", record(&[("season", model)])),
+    } }
 }

@@ -1,13 +1,14 @@
 //! Tests what is found in made-up series, with anomalies planted in them, and how many alerts are
-//! false. `docs/reference/alerts.md` has the figures, and the command that prints them.
+//! false, if a rule names their season.
 
 #[allow(dead_code)]
 #[path = "../../../../../protocol/fuzz/src/random.rs"]
-mod random;
+pub(super) mod random;
 
 use std::f64::consts::TAU;
 
-use super::baseline::{Baseline, Season, Usual};
+use super::baseline::Usual;
+use super::seasonal::{Season, Seasonal};
 use crate::windowing::window::Window;
 use random::Random;
 
@@ -192,7 +193,7 @@ fn score(series: &Series, sensitivity: f64, seeds: std::ops::Range<u64>) -> Scor
 fn add_score(series: &Series, sensitivity: f64, seed: u64, score: &mut Score) {
     let mut random = Random(seed);
     let season = Season::new(series.season_ms, WINDOW_MS).unwrap();
-    let mut baseline = Baseline::default();
+    let mut baseline = Seasonal::default();
     let (mut drift, mut unusual_for, mut last_false_ms) = (0.0, 0, i64::MIN / 2);
     // The first one comes after two weeks.
     let mut planted = (0, 2 * WEEK_MS, Anomaly::Stopped);
@@ -242,30 +243,6 @@ fn add_score(series: &Series, sensitivity: f64, seed: u64, score: &mut Score) {
     assert!(baseline.bytes() < 4096, "{}", baseline.bytes());
 }
 
-/// Prints the tables of `docs/reference/alerts.md`.
-#[test]
-#[ignore = "prints tables for the documentation"]
-fn precision_and_recall() {
-    for sensitivity in [3.0, 4.0] {
-        println!("\nsensitivity: {sensitivity}\n");
-        println!(
-            "| values of 5 minutes | stopped | halved | tripled | drift | precision | false |"
-        );
-        println!("|---|---|---|---|---|---|---|");
-        for series in series() {
-            let score = score(&series, sensitivity, 1..21);
-            let recall = ANOMALIES.map(|anomaly| format!("{:.0} %", 100.0 * score.recall(anomaly)));
-            println!(
-                "| {} | {} | {:.0} % | {:.1} |",
-                series.name,
-                recall.join(" | "),
-                100.0 * score.precision(),
-                score.false_a_month()
-            );
-        }
-    }
-}
-
 #[test]
 fn outages_and_jumps_are_found_and_most_alerts_are_right() {
     for series in series() {
@@ -288,7 +265,7 @@ fn outages_and_jumps_are_found_and_most_alerts_are_right() {
 #[test]
 fn a_season_and_a_half_day_are_learned_before_anything_is_judged() {
     let season = Season::new(DAY_MS, HOUR_MS).unwrap();
-    let mut baseline = Baseline::default();
+    let mut baseline = Seasonal::default();
     let mut left = Vec::new();
     for hour in 0..40 {
         let window = Window::new(hour * HOUR_MS, (hour + 1) * HOUR_MS).unwrap();
@@ -304,7 +281,7 @@ fn a_season_and_a_half_day_are_learned_before_anything_is_judged() {
 #[test]
 fn a_level_that_has_changed_for_good_is_usual_after_half_a_day() {
     let season = Season::new(WEEK_MS, WINDOW_MS).unwrap();
-    let mut baseline = Baseline::default();
+    let mut baseline = Seasonal::default();
     let mut random = Random(5);
     let change_ms = 3 * WEEK_MS;
     let mut last_unusual_ms = 0;
@@ -331,7 +308,7 @@ fn a_level_that_has_changed_for_good_is_usual_after_half_a_day() {
 #[test]
 fn temperatures_below_zero_have_a_band_too() {
     let season = Season::new(DAY_MS, WINDOW_MS).unwrap();
-    let mut baseline = Baseline::default();
+    let mut baseline = Seasonal::default();
     let mut random = Random(7);
     let mut unusual = 0;
     for number in 0..7 * DAY_MS / WINDOW_MS {
@@ -352,13 +329,13 @@ fn a_baseline_goes_on_where_another_has_stopped() {
     use crate::types::codec::Reader;
 
     let season = Season::new(DAY_MS, HOUR_MS).unwrap();
-    let (mut baseline, mut other) = (Baseline::default(), Baseline::default());
+    let (mut baseline, mut other) = (Seasonal::default(), Seasonal::default());
     for hour in 0..100 {
         let window = Window::new(hour * HOUR_MS, (hour + 1) * HOUR_MS).unwrap();
         let mut bytes = Vec::new();
         other.save(&mut bytes);
         let mut reader = Reader::new("baseline", &bytes);
-        other = Baseline::restore(&mut reader).unwrap();
+        other = Seasonal::restore(&mut reader).unwrap();
         reader.finish().unwrap();
         for baseline in [&mut baseline, &mut other] {
             baseline.learn(&season, window, (hour % 24) as f64 + 3.0);

@@ -83,6 +83,21 @@ pub struct AlertState {
 }
 
 impl AlertState {
+    /// An alert that fires, and is kept up to a time.
+    pub(super) fn fired(since_ms: i64, fired_at_ms: i64, kept_to_ms: i64) -> AlertState {
+        AlertState {
+            phase: Phase::Firing,
+            since_ms,
+            fired_at_ms,
+            kept_to_ms,
+        }
+    }
+
+    /// True if it has fired on the early result of a window that ends after this time.
+    pub(super) fn is_ahead_of(self, time_ms: Option<i64>) -> bool {
+        self.phase.is_up() && Some(self.kept_to_ms) > time_ms
+    }
+
     /// The state after one more window.
     #[must_use]
     pub fn after(self, patience: Patience, window: Window, verdict: Verdict) -> AlertState {

@@ -47,8 +47,8 @@ impl RowAlerts {
         self.row = row.map(Box::from);
     }
 
-    pub fn has_row(&self) -> bool {
-        self.row.is_some()
+    pub fn row(&self) -> Option<&str> {
+        self.row.as_deref()
     }
 
     /// The tick at which to evaluate the row next, unless it changes before.
@@ -81,6 +81,7 @@ impl RowAlerts {
             for (at, (rule, RuleAlert { alert, was_over })) in rules.iter().zip(alerts).enumerate()
             {
                 let verdict = row.map_or(Verdict::Over, |_| verdicts.get(at));
+                let verdict = rule.verdict_in(alert.now.phase, verdict);
                 let state = alert.now.at(rule.patience, now_ms, *was_over, verdict);
                 (alert.now, *was_over) = (state, verdict == Verdict::Over);
                 if row.is_none() && state.phase == Phase::Inactive {

@@ -8,7 +8,7 @@ use crate::compiled::plan::alerts::compile_rules;
 use crate::types::codec::Reader;
 use crate::types::value::Value;
 
-const SOURCE: &str = "\
+pub(super) const SOURCE: &str = "\
 topic: orders-per-minute
 from: { topic: orders }
 time: record
@@ -22,7 +22,7 @@ fn declaration(text: &str) -> Declaration {
 }
 
 /// Compiles rules, which are written as the items of a list.
-fn rules_over(source: &str, rules: &str) -> Result<Rules, Vec<String>> {
+pub(super) fn rules_over(source: &str, rules: &str) -> Result<Rules, Vec<String>> {
     let text = format!(
         "topic: shop-alerts\nfrom: {{ topic: orders-per-minute }}\nnotify: [ops]\nrules:\n{rules}"
     );
@@ -37,19 +37,19 @@ fn rules_over(source: &str, rules: &str) -> Result<Rules, Vec<String>> {
 }
 
 /// One shop and its judge.
-struct Shop {
-    rules: Rules,
-    group: Vec<u8>,
-    judge: Judge,
-    said: Vec<Said>,
+pub(super) struct Shop {
+    pub(super) rules: Rules,
+    pub(super) group: Vec<u8>,
+    pub(super) judge: Judge,
+    pub(super) said: Vec<Said>,
 }
 
 impl Shop {
-    fn new(rules: &str) -> Shop {
+    pub(super) fn new(rules: &str) -> Shop {
         Shop::over(SOURCE, rules)
     }
 
-    fn over(source: &str, rules: &str) -> Shop {
+    pub(super) fn over(source: &str, rules: &str) -> Shop {
         let mut group = Vec::new();
         Value::String("amber".into()).encode(&mut group);
         Shop {
@@ -60,17 +60,17 @@ impl Shop {
         }
     }
 
-    fn window(minute: i64) -> Window {
+    pub(super) fn window(minute: i64) -> Window {
         Window::new(minute * 60_000, (minute + 1) * 60_000).unwrap()
     }
 
     /// Judges a minute with this revenue in one order, and returns what is said.
-    fn takes(&mut self, minute: i64, revenue: i64) -> Vec<String> {
+    pub(super) fn takes(&mut self, minute: i64, revenue: i64) -> Vec<String> {
         let result = json!({ "shop": "amber", "orders": 1, "revenue": revenue });
         self.judge(minute, Some(&result))
     }
 
-    fn judge(&mut self, minute: i64, result: Option<&Json>) -> Vec<String> {
+    pub(super) fn judge(&mut self, minute: i64, result: Option<&Json>) -> Vec<String> {
         let result = result.map(Json::to_string);
         let window = Shop::window(minute);
         let before = self.said.len();
@@ -86,7 +86,7 @@ impl Shop {
     }
 
     /// Judges all minutes up to this one, without orders.
-    fn is_silent_to(&mut self, minute: i64) -> Vec<String> {
+    pub(super) fn is_silent_to(&mut self, minute: i64) -> Vec<String> {
         let mut said = Vec::new();
         while let Some(next) = self.judge.next_silent(&self.rules)
             && next.start() < minute * 60_000
@@ -96,7 +96,7 @@ impl Shop {
         said
     }
 
-    fn last(&self) -> (Json, Json) {
+    pub(super) fn last(&self) -> (Json, Json) {
         let said = self.said.last().unwrap();
         (
             serde_json::from_slice(&said.key).unwrap(),
@@ -215,12 +215,12 @@ fn silence_can_mean_something_else() {
 #[test]
 fn a_group_that_stays_silent_is_forgotten_and_its_alerts_end() {
     let mut shop = Shop::new("- { alert: Stopped, expr: orders = 0 }\n");
-    shop.rules.forget_after_ms = 180_000;
+    (shop.rules.forget_after_ms, shop.rules.declares_expiry) = (180_000, true);
     assert_eq!(shop.takes(0, 150), [""; 0]);
     let expected = ["firing after inactive", "resolved after firing"];
     assert_eq!(shop.is_silent_to(100), expected);
     let (_, value) = shop.last();
-    assert_eq!(value["reason"], "no results for 3m");
+    assert_eq!(value["reason"], "the data stopped: no results for 3m");
     assert_eq!(value["window_end"], "1970-01-01T00:04:00.000Z");
     assert_eq!(shop.judge.seen_to(), None);
 }
@@ -331,7 +331,7 @@ fn lists_are_shown_as_they_are() {
     shop.judge(0, Some(&result));
     let (_, value) = shop.last();
     assert_eq!(value["values"]["top"], top);
-    assert_eq!(value["annotations"]["top"], top.to_string());
+    assert_eq!(value["annotations"]["top"], "[map[value:hat count:2]]");
 }
 
 #[test]

@@ -10,10 +10,9 @@
 //! - **Batches.** A sender that was behind a moment ago keeps its lag, though a result is on time.
 //! - **A clock that stands or steps back.** While records revise the group's earlier windows, its
 //!   empty ones wait. If the group then skips them, they change no alert.
-//! - **Outage.** If an evaluation is overdue by the broker's clock, senders may have queues to
-//!   replay. Windows from before the recovery then change no alert for a while.
-//! - **A vanished broker.** Its producers are stuck until their requests time out, so any window
-//!   may lack records. A window waits if it raises an alert that an empty one would raise too.
+//! - **An outage of brokers.** Senders have queues to replay, or are stuck until their requests time
+//!   out, so any window may lack records. An empty window waits if it would change an alert, and
+//!   another one if it raises an alert that an empty one would raise too.
 //! - **Old records on an idle source.** The clock has passed all their windows, but the source
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!
@@ -36,11 +35,6 @@ use crate::windowing::window::Window;
 const MARGIN_WINDOWS: i64 = 2;
 /// A group whose last result in a backlog is older than this counts as stopped.
 const ASSUMED_LAG_MS_MAX: i64 = 180_000;
-/// An evaluation is overdue this long after the idle timeout, by which a quiet stream delays it.
-const OVERDUE_MS_MIN: i64 = 5_000;
-const IDLE_TIMEOUT_MS_MAX: i64 = 60_000;
-/// After an outage, senders get as long as it has lasted, up to this time.
-const RECOVERY_MS_MAX: i64 = 120_000;
 /// Timers go by event time, so a held window is looked at again at this interval.
 const RECHECK_MS: i64 = 5_000;
 
@@ -62,7 +56,7 @@ pub struct BatchTimes {
     pub(crate) clock_ms: i64,
     /// The watermark of the source's job before the batch.
     pub(crate) source_ms: i64,
-    /// True while records may be stuck in the clients of a vanished broker.
+    /// True while senders may still hold records back because of an outage of brokers.
     pub(crate) awaits_producers: bool,
 }
 
@@ -86,9 +80,6 @@ pub(crate) struct Timing {
     was_misled: bool,
     /// The verdicts on the first result of the window that waits for that reason.
     first: Option<Verdicts>,
-    /// The broker's time at which the next evaluation is expected.
-    expected_at_ms: Option<i64>,
-    recovery: Option<Recovery>,
     /// No new window is evaluated before this event time.
     held_to: Option<i64>,
     /// The end of the last window that the source has closed ahead of the clock.
@@ -103,13 +94,6 @@ pub(crate) struct Timing {
     known_since_ms: Option<i64>,
     /// Up to this time, no window is evaluated ahead of the clock.
     live_to: Option<i64>,
-}
-
-/// The time after an outage, by the broker's clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Recovery {
-    from_ms: i64,
-    until_ms: i64,
 }
 
 fn length_ms(window: Window) -> i64 {
@@ -144,31 +128,6 @@ impl Timing {
             .saturating_add(delay_ms)
             .max(self.held_to.unwrap_or(i64::MIN));
         Window::new(end.saturating_sub(length_ms(target.window)), end).unwrap_or(target.window)
-    }
-
-    /// Call this first whenever a batch reaches the group.
-    pub fn detect_outage(&mut self, rules: &Rules, times: BatchTimes) {
-        let overdue_ms = self
-            .expected_at_ms
-            .map_or(0, |it| times.clock_ms.saturating_sub(it));
-        let usual_ms = rules.source.idle_timeout_ms.min(IDLE_TIMEOUT_MS_MAX) + OVERDUE_MS_MIN;
-        // Where time only moves in bursts, a window must not be held again and again.
-        if overdue_ms > usual_ms && self.held_to.is_none() {
-            self.recovery = Some(Recovery {
-                from_ms: times.clock_ms,
-                until_ms: times
-                    .clock_ms
-                    .saturating_add(overdue_ms.min(RECOVERY_MS_MAX)),
-            });
-        }
-        self.recovery
-            .take_if(|it| !(it.from_ms..it.until_ms).contains(&times.clock_ms));
-    }
-
-    /// Call this last, with the result of [`Timing::due`].
-    pub fn expect(&mut self, due: Option<Window>, times: BatchTimes) {
-        let left_ms = due.map(|it| it.max_timestamp().saturating_sub(times.over_after).max(0));
-        self.expected_at_ms = left_ms.map(|it| times.clock_ms.saturating_add(it));
     }
 
     /// Takes the arrival of any result, to tell whether the group is live.
@@ -256,8 +215,7 @@ impl Timing {
                 0
             };
             if self.lag_ms >= kept_ms {
-                let is_outage = self.recovery.is_some() || times.awaits_producers;
-                let is_batch = behind_ms <= BATCH_MS_MAX && !is_outage;
+                let is_batch = behind_ms <= BATCH_MS_MAX && !times.awaits_producers;
                 self.lag_kept_to = is_batch.then(|| times.over_before.saturating_add(self.lag_ms));
             }
             self.lag_ms = self.lag_ms.max(kept_ms);
@@ -282,20 +240,17 @@ impl Timing {
             return true;
         }
         let is_newest = target.is_last && target.has_result;
-        let may_have_backlog = match self.recovery {
-            Some(it) if window.start() < it.from_ms => is_newest || !target.has_result,
-            _ => times.awaits_producers && target.is_last && !target.has_result,
-        };
-        if may_have_backlog && judge.would_change(rules, window, verdicts())
-            || times.awaits_producers
-                && judge.would_raise_if_empty(rules, group, window, verdicts())
+        let is_silence = target.is_last && !target.has_result;
+        if times.awaits_producers
+            && (is_silence && judge.would_change(rules, window, verdicts())
+                || judge.would_raise_if_empty(rules, group, window, verdicts()))
         {
             self.held_to = Some(over_at.saturating_add(RECHECK_MS));
             return false;
         }
         let since_ms = clock_ms - length_ms(window).clamp(REVISED_MS.0, REVISED_MS.1);
         let is_live = over_at.abs_diff(clock_ms) <= BATCH_MS_MAX.unsigned_abs();
-        if target.is_last && !target.has_result && is_live && self.revised_at_ms > Some(since_ms) {
+        if is_silence && is_live && self.revised_at_ms > Some(since_ms) {
             // The windows may have been overdue before, so only the time that they are held counts.
             let recheck_ms = RECHECK_MS.min(length_ms(window));
             self.stalled_ms += self.held_to.map_or(0, |_| recheck_ms);
@@ -325,7 +280,7 @@ impl Timing {
 
     /// ```text
     /// lag, wait, stalled signed | was misled u8 | has first u8, its verdicts wide
-    /// | expected at, recovery from, recovery until, held to, closed ahead to, lag kept to,
+    /// | three unused times, held to, closed ahead to, lag kept to,
     ///   revised at: each is set u8, the time signed
     /// | known since, live to: each signed, if it is set
     /// ```
@@ -336,11 +291,10 @@ impl Timing {
         put_bool(out, self.was_misled);
         put_bool(out, self.first.is_some());
         self.first.iter().for_each(|it| it.save(out));
-        let (from_ms, until_ms) = self.recovery.map(|it| (it.from_ms, it.until_ms)).unzip();
         for time in [
-            self.expected_at_ms,
-            from_ms,
-            until_ms,
+            None,
+            None,
+            None,
             self.held_to,
             self.closed_ahead_to,
             self.lag_kept_to,
@@ -365,11 +319,7 @@ impl Timing {
                 .bool()?
                 .then(|| Verdicts::restore(reader))
                 .transpose()?,
-            expected_at_ms: time(reader)?,
-            recovery: time(reader)?
-                .zip(time(reader)?)
-                .map(|(from_ms, until_ms)| Recovery { from_ms, until_ms }),
-            held_to: time(reader)?,
+            held_to: (0..4).try_fold(None, |_, _| time(reader))?,
             closed_ahead_to: time(reader)?,
             lag_kept_to: time(reader)?,
             revised_at_ms: time(reader)?,

@@ -327,7 +327,10 @@ impl Judge {
 fn lacks_value(rule: &Rule, sight: &Sight<'_>) -> bool {
     sight.of(rule).row.is_some_and(|row| {
         let is_null = |slot: &usize| matches!(row.field(*slot), Field::Value(Value::Null));
-        rule.expected_slots.iter().any(is_null) && rule.is_undecided(row)
+        // A lenient cast in the condition itself makes NULL of a column that is none.
+        let is_cast =
+            || rule.text.to_uppercase().contains("TRY_") && !rule.expected_slots.is_empty();
+        rule.is_undecided(row) && (rule.expected_slots.iter().any(is_null) || is_cast())
     })
 }
 

@@ -1,5 +1,6 @@
 //! Plans of alert topics: they keep the latest result of each group in each window, for the judge.
-//! Where a group can have several rows in a window, they keep them all.
+//! Where a group can have several rows in a window, they keep them all. An event without a key is a
+//! group of its own, named by its timestamp and its place in the log.
 
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ impl Plan {
         let compilation = Compilation::begin();
         let mut rules = Rules::compile_in(declaration, source, &compilation)?;
         rules.source_disorder_ms = match source.has_unordered_rows() {
+            _ if rules.follow_clock() => 0,
             true => UNORDERED,
             false if source.is_series_view() => source.result_disorder_ms(source_disorder_ms),
             false => 0,
@@ -45,6 +47,12 @@ impl Plan {
                 expression: field.compile(&mut projection).map_err(mistake)?,
             });
         }
+        let own_key = ["_timestamp", "_partition", "_offset"].into_iter();
+        for name in own_key.filter(|_| rules.are_over_unkeyed_events()) {
+            let expression = Scalar::word(&top, None, name).compile(&mut projection);
+            let (name, expression) = (name.to_owned(), expression.map_err(mistake)?);
+            group_by.push(GroupColumn { name, expression });
+        }
         let offset = Scalar::word(&top, None, "_offset");
         // A result replaces the one before it, which has a lower offset in the same partition.
         let latest = Aggregate {
@@ -61,7 +69,7 @@ impl Plan {
             },
             false => latest,
         }];
-        let is_table = source.writes_table();
+        let follows_clock = rules.follow_clock();
         Ok(Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,
@@ -90,14 +98,14 @@ impl Plan {
             aggregates,
             results: ResultColumns::default(),
             window: rules.windows.clone(),
-            // The timestamps of a table's rows are not ordered, and stand still on a quiet stream.
-            event_time: match is_table {
+            // The timestamps of such rows are not ordered, and stand still on a quiet stream.
+            event_time: match follows_clock {
                 true => EventTime::Processing,
                 false => EventTime::Record,
             },
             // The results of windows that are over come in order. Early ones come before these.
             max_out_of_orderness_ms: match source.emission {
-                _ if is_table => 0,
+                _ if follows_clock => 0,
                 Emission::OnClose => 0,
                 Emission::Every(_) | Emission::OnChange => {
                     let disorder_ms = source.max_out_of_orderness_ms.max(source_disorder_ms);
@@ -107,7 +115,7 @@ impl Plan {
             idle_timeout_ms: 0,
             // Whatever the job has reported counts. An early result may lie in the future.
             max_ahead_ms: i64::MAX,
-            allowed_lateness_ms: match is_table {
+            allowed_lateness_ms: match follows_clock {
                 true => 0,
                 false => source.result_disorder_ms(source_disorder_ms),
             },
@@ -126,6 +134,15 @@ impl Plan {
     /// True for an alert topic whose source is a table.
     pub fn has_rules_over_table(&self) -> bool {
         self.rules.as_deref().is_some_and(Rules::are_over_table)
+    }
+
+    /// The plan with its alert rules changed, if it has any.
+    #[must_use]
+    pub fn with_rules(mut self, change: impl FnOnce(&mut Rules)) -> Plan {
+        if let Some(rules) = &mut self.rules {
+            change(Arc::make_mut(rules));
+        }
+        self
     }
 
     /// The name of a group, as merge has it, given its columns as a JSON object.
@@ -221,6 +238,6 @@ pub(crate) fn compile_rules_over(
         )));
     }
     let (plan, source_disorder_ms) = source_plan()?;
-    let series = plan.into_series(source, find).map_err(refuse)?;
+    let series = plan.into_view(source, find, true).map_err(refuse)?;
     Plan::compile_rules(declaration, &series, source_disorder_ms)
 }

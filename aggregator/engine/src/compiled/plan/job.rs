@@ -362,6 +362,10 @@ impl Plan {
         let value = match self.rules {
             None => record.value,
             Some(_) if self.is_of_other_version(record) => return Ok(Reading::Skipped),
+            // An event has happened, even if its row is taken back.
+            Some(ref rules) if record.value.is_none() && rules.are_over_unkeyed_events() => {
+                return Ok(Reading::Skipped);
+            }
             // A result that was taken back has no value, but its key names the group as well.
             Some(_) => record.value.or(record.key),
         };

@@ -11,7 +11,7 @@ use crate::windowing::accumulator::counter::horizon_ms;
 use crate::windowing::incomplete::{Incomplete, LostRange};
 
 /// The functions with which a query says that a value may be NULL.
-const CONDITIONAL_CALLS: [&str; 3] = ["IF(", "TRY_", "HISTOGRAM_"];
+const CONDITIONAL_CALLS: [&str; 2] = ["IF(", "HISTOGRAM_"];
 /// Losses are marked in multiples of this, so that a job without windows has few ranges.
 const MARKED_MS_MIN: i64 = 1_000;
 

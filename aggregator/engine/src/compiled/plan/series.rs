@@ -13,7 +13,7 @@ use crate::query::declaration::StoredJob;
 use crate::query::declaration::{CHAIN_JOBS_MAX, Declaration, ResultKey, Text};
 use crate::query::expression::{AggregateCall, Expression, Scalar, value_of};
 use crate::query::logical::formula::AggregatedRows;
-use crate::query::logical::series::{Context, Series, Upstream};
+use crate::query::logical::series::{Context, RowKind, Series, Upstream};
 use crate::query::logical::{self, Firing, LogicalPlan, Operator, Role, Scan, WINDOW_COLUMNS};
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, write_json_string};
@@ -81,6 +81,16 @@ impl Plan {
     /// The plan for the readers of this job's results, which must not be run. That of an
     /// aggregation is its own. An error says why the rows are no time series, and what to add.
     pub(crate) fn into_series(self, job: &Declaration, find: FindJob<'_>) -> Result<Plan, String> {
+        self.into_view(job, find, false)
+    }
+
+    /// Like [`Plan::into_series`]. With `takes_events`, rows that are events need not be a series.
+    pub(super) fn into_view(
+        self,
+        job: &Declaration,
+        find: FindJob<'_>,
+        takes_events: bool,
+    ) -> Result<Plan, String> {
         if !self.writes_records() || self.writes_table() {
             return Ok(self);
         }
@@ -93,7 +103,8 @@ impl Plan {
             has_auto_lateness: Cell::new(false),
             delay_ms: Cell::new(0),
         };
-        let view = chain.series(&self, job).and_then(|it| self.view(it, chain));
+        let series = chain.series(&self, job, takes_events);
+        let view = series.and_then(|it| self.view(it, chain));
         view.map_err(|reason| format!("'{}' has no time series: {reason}", job.topic))
     }
 
@@ -201,6 +212,10 @@ impl Plan {
         (self.series.as_ref()).is_some_and(|view| view.series.windows.is_none())
     }
 
+    pub(crate) fn row_kind(&self) -> RowKind {
+        (self.series.as_ref()).map_or(RowKind::Sample, |view| view.series.kind)
+    }
+
     /// True if rows of one group and time stand beside each other, and do not replace each other.
     pub fn has_simultaneous_rows(&self) -> bool {
         (self.series.as_ref()).is_some_and(|view| !view.series.is_unique)
@@ -259,7 +274,7 @@ impl Plan {
 }
 
 impl Chain<'_> {
-    fn series(&self, plan: &Plan, job: &Declaration) -> Result<Series, String> {
+    fn series(&self, plan: &Plan, job: &Declaration, takes_events: bool) -> Result<Series, String> {
         let Some(logical) = plan.logical() else {
             return Err(
                 "it runs with the operators of an earlier release; help: reset it".to_owned(),
@@ -292,6 +307,7 @@ impl Chain<'_> {
             revises: plan.writes_upserts(),
             follows_clock: plan.event_time.follows_clock(),
             has_legacy_planner: plan.has_legacy_planner,
+            takes_events,
         };
         let series = logical.root.series(&context);
         // A filter forwards the revisions and the tombstones of the results that it reads.
@@ -322,7 +338,7 @@ impl Chain<'_> {
                 .fold(self.delay_ms.get(), i64::saturating_add),
         );
         match plan.writes_records() {
-            true => self.series(&plan, &job).ok(),
+            true => self.series(&plan, &job, false).ok(),
             false => Some(series_of_aggregation(&plan)),
         }
     }
@@ -348,6 +364,7 @@ fn series_of_aggregation(plan: &Plan) -> Series {
         window_in_key: Some((member(WINDOW_COLUMNS[1]), Role::WindowEnd)),
         is_unique: true,
         is_complete: plan.results.having.is_none(),
+        kind: RowKind::Sample,
     }
 }
 

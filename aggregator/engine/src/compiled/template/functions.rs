@@ -13,7 +13,7 @@ use crate::types::regexp::{RegexBudget, from_go};
 
 const NAMES: &str = "and or not eq ne lt le gt ge len index print printf urlquery toUpper toLower \
                      title trimSpace join match reReplaceAll safeHtml stringSlice date tz humanize \
-                     humanize1024 humanizeDuration humanizePercentage humanizeTimestamp";
+                     humanize1024 humanizeDuration humanizePercentage humanizeTimestamp stripPort";
 /// The characters that are percent-encoded in a URL component.
 pub const IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 /// For the functions whose result can be a multiple of their arguments.
@@ -51,7 +51,7 @@ pub(super) fn call<'m>(
         ("len", [value]) => Number(value.length()? as f64),
         ("index", [List(items), Number(at)]) if *at >= 0.0 => items.get(*at as usize)?.clone(),
         ("index", [Map(map), key]) => Value::foreign(*map.get(&*text(key)?).unwrap_or(&"")),
-        ("print", _) => join(&Value::own(""), arguments)?,
+        ("print", _) => print(arguments)?,
         ("printf", [format, values @ ..]) => printf(format, values)?,
         ("urlquery", [value]) => {
             let encoded = utf8_percent_encode(&text(value)?, IN_URL).to_string();
@@ -59,7 +59,9 @@ pub(super) fn call<'m>(
         }
         ("toUpper", [value]) => derived(text(value)?.to_uppercase()),
         ("toLower", [value]) => derived(text(value)?.to_lowercase()),
-        ("title", [value]) => derived(title(&text(value)?)),
+        ("title", [value]) => derived(capitalized(&text(value)?.to_lowercase())),
+        ("capitalize", [value]) => derived(capitalized(&text(value)?)),
+        ("stripPort", [value]) => derived(without_port(&text(value)?).to_owned()),
         ("trimSpace", [value]) => derived(text(value)?.trim().to_owned()),
         ("join", [separator, List(items)]) => join(separator, items)?,
         ("match", [pattern, value]) => Bool(patterns.get(pattern)?.is_match(&text(value)?)),
@@ -145,6 +147,33 @@ fn join<'m>(separator: &Value<'m>, items: &[Value<'m>]) -> Option<Value<'m>> {
     Some(Value::Text(pieces))
 }
 
+/// As in Go, a space separates two values of which neither is a text.
+fn print<'m>(values: &[Value<'m>]) -> Option<Value<'m>> {
+    let is_text = |value: &Value<'m>| matches!(value, Value::Text(_));
+    let runs = values.chunk_by(|one, next| !is_text(one) && !is_text(next));
+    let runs: Option<Vec<_>> = runs.map(|run| join(&Value::own(" "), run)).collect();
+    join(&Value::own(""), &runs?)
+}
+
+/// The host of `host:port` or `[host]:port`, and any other text as it is.
+fn without_port(address: &str) -> &str {
+    let host = address.rsplit_once(':').and_then(|(host, _)| {
+        let inner = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+        inner.or((!host.contains(':')).then_some(host))
+    });
+    host.unwrap_or(address)
+}
+
+/// Fails if `printf` cannot apply a format to so many values, whatever they are.
+pub(super) fn check_format(format: &str, values: usize) -> Result<(), String> {
+    let printed = printf(&Value::own(format), &vec![Value::Number(1.0); values]);
+    printed.map(drop).ok_or_else(|| {
+        "printf cannot apply its format; help: give each verb a value, and use %s, %v, %d, %q, %e, \
+         %f or %g, with a precision only on %s, %e, %f and %g"
+            .to_owned()
+    })
+}
+
 /// Unlike Go's, it converts a value that has another type than its verb.
 fn printf<'m>(format: &Value<'m>, values: &[Value<'m>]) -> Option<Value<'m>> {
     let [(format, origin)] = <[_; 1]>::try_from(format.pieces().ok()?).ok()?;
@@ -191,12 +220,12 @@ fn padded(text: String, verb: &str, flags: &str, width: usize) -> String {
     }
 }
 
-fn title(text: &str) -> String {
+fn capitalized(text: &str) -> String {
     let mut titled = String::new();
     for word in text.split_inclusive(|it: char| !it.is_alphanumeric() && !"_'".contains(it)) {
         let mut letters = word.chars();
         titled.extend(letters.next().into_iter().flat_map(char::to_uppercase));
-        titled.push_str(&letters.as_str().to_lowercase());
+        titled.push_str(letters.as_str());
     }
     titled
 }

@@ -29,6 +29,8 @@ pub struct Template {
     pub(super) nodes: Vec<Node>,
     /// Each use of a variable that the text does not declare, such as `$value` or `$labels.shop`.
     pub placeholders: Vec<String>,
+    /// Prometheus' `title` keeps the capitals inside a word, and Alertmanager's does not.
+    pub has_prometheus_title: bool,
     includes: BTreeSet<String>,
     unknown_function: Option<String>,
 }

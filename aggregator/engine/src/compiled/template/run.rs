@@ -8,6 +8,7 @@ const STEPS_MAX: usize = 250_000;
 const REGEX_STEPS: usize = 100;
 /// So much of a value counts as one more step.
 const STEP_BYTES: usize = 128;
+const NO_LIST: &str = "range needs a list, labels or annotations";
 
 /// Takes a piece of the output, and returns false once it has room for no more.
 type Write<'w> = &'w mut dyn FnMut(&str, Origin) -> bool;
@@ -20,7 +21,48 @@ impl Template {
         data: &Value<'_>,
         write: Write<'_>,
     ) -> Result<(), String> {
-        Run::new(library, data, write).nodes(&self.nodes, data, 0)
+        let mut run = Run::new(library, data, write);
+        run.has_prometheus_title = self.has_prometheus_title;
+        run.nodes(&self.nodes, data, 0)
+    }
+
+    /// Fails for a format of `printf`, or a subject of `range`, that cannot render with any data.
+    pub fn check_literals(&self) -> Result<(), String> {
+        let (mut nodes, mut exprs) = (Vec::from_iter(&self.nodes), Vec::new());
+        while let Some(node) = nodes.pop() {
+            match node {
+                Node::Text(_) => {}
+                Node::Range(Block {
+                    subject: Expr::Text(_) | Expr::Number(_) | Expr::Bool(_),
+                    ..
+                }) => return Err(NO_LIST.to_owned()),
+                Node::If(block) | Node::With(block) | Node::Range(block) => {
+                    exprs.push(&block.subject);
+                    nodes.extend(block.body.iter().chain(&block.otherwise));
+                }
+                Node::Print(it)
+                | Node::Declare(_, it)
+                | Node::Assign(_, it)
+                | Node::Include(_, it) => {
+                    exprs.push(it);
+                }
+            }
+        }
+        while let Some(expr) = exprs.pop() {
+            match expr {
+                Expr::Call(name, arguments) => {
+                    if let ("printf", [Expr::Text(format), values @ ..]) = (&**name, &arguments[..])
+                    {
+                        functions::check_format(format, values.len())?;
+                    }
+                    exprs.extend(arguments);
+                }
+                Expr::Placeholder(_, arguments) => exprs.extend(arguments),
+                Expr::Member(of, _, arguments) => exprs.extend(arguments.iter().chain([&**of])),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the template asks a sample of its data for a field that such data never has.
@@ -42,6 +84,7 @@ struct Run<'t, 'm> {
     steps: usize,
     patterns: Patterns,
     lacks_field: bool,
+    has_prometheus_title: bool,
 }
 
 impl<'t, 'm> Run<'t, 'm> {
@@ -55,6 +98,7 @@ impl<'t, 'm> Run<'t, 'm> {
             steps: 0,
             patterns: Patterns::new(),
             lacks_field: false,
+            has_prometheus_title: false,
         }
     }
 
@@ -135,7 +179,10 @@ impl<'t, 'm> Run<'t, 'm> {
                 let item = Value::foreign(*text);
                 run(&block.body, &item, &[&item, &Value::foreign(*name)])
             }),
-            _ => Err("range needs a list, labels or annotations".to_owned()),
+            (_, Value::Row(members)) => members.iter().try_for_each(|(name, item)| {
+                run(&block.body, item, &[item, &Value::foreign(name)])
+            }),
+            _ => Err(NO_LIST.to_owned()),
         }
     }
 
@@ -179,7 +226,9 @@ impl<'t, 'm> Run<'t, 'm> {
                 last
             }
             Expr::Call(name, arguments) => {
-                functions::call(name, &self.all(arguments, dot)?, &mut self.patterns)
+                let is_capitalize = name == "title" && self.has_prometheus_title;
+                let function = if is_capitalize { "capitalize" } else { name };
+                functions::call(function, &self.all(arguments, dot)?, &mut self.patterns)
                     .ok_or_else(|| format!("{name} does not support its arguments"))?
             }
         };

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Zoned};
+use serde_json::Value as Json;
 
 use super::numbers::float_text;
 
@@ -28,6 +29,8 @@ pub enum Value<'m> {
     Bool(bool),
     Time(Zoned),
     List(Rc<[Value<'m>]>),
+    /// A row or a map in a result.
+    Row(Rc<[(String, Value<'m>)]>),
     Map(BTreeMap<&'m str, &'m str>),
     Pair(&'m str, &'m str),
     /// An alert or a message.
@@ -74,6 +77,17 @@ impl<'m> Value<'m> {
         }
     }
 
+    /// A value of a result. `text` gives the text of each single value in it.
+    pub fn of_json(json: &Json, text: &dyn Fn(&Json) -> String) -> Self {
+        let of = |it| Self::of_json(it, text);
+        match json {
+            Json::Null => Self::NO_DATA,
+            Json::Array(items) => Self::List(items.iter().map(of).collect()),
+            Json::Object(all) => Self::Row(all.iter().map(|it| (it.0.clone(), of(it.1))).collect()),
+            _ => Self::shown(json.as_f64(), text(json)),
+        }
+    }
+
     pub(super) fn number(&self) -> Option<f64> {
         match self {
             Self::Number(number) | Self::Rounded(number, _) => Some(*number),
@@ -101,6 +115,13 @@ impl<'m> Value<'m> {
                 let items: Result<Vec<_>, _> = items.iter().map(Self::text).collect();
                 (format!("[{}]", items?.join(" ")), Origin::Alert)
             }
+            Self::Row(members) => {
+                let entries = members
+                    .iter()
+                    .map(|(name, it)| Ok(format!("{name}:{}", it.text()?)));
+                let entries: Result<Vec<_>, String> = entries.collect();
+                (format!("map[{}]", entries?.join(" ")), Origin::Alert)
+            }
             Self::Map(map) => {
                 let entries = Vec::from_iter(map.iter().map(|(name, it)| format!("{name}:{it}")));
                 (format!("map[{}]", entries.join(" ")), Origin::Alert)
@@ -127,6 +148,7 @@ impl<'m> Value<'m> {
         match self {
             Self::Text(pieces) => pieces.iter().map(|(text, _)| 32 + text.len()).sum(),
             Self::List(items) => items.iter().map(Self::bytes).sum(),
+            Self::Row(members) => members.iter().map(|it| it.0.len() + it.1.bytes()).sum(),
             Self::Map(map) => 32 * map.len(),
             _ => 32,
         }
@@ -141,6 +163,11 @@ impl<'m> Value<'m> {
     pub fn member(&self, name: &str, arguments: &[Self]) -> Option<Self> {
         Some(match (self, name, arguments) {
             (Self::Object(fields), _, []) => fields(name)?,
+            (Self::Row(members), _, []) => {
+                let found = members.iter().find(|it| it.0 == name);
+                found.map_or(Self::NO_DATA, |it| it.1.clone())
+            }
+            (Self::NoData(_), _, []) => self.clone(),
             (Self::Pair(text, _), "Name", []) | (Self::Pair(_, text), "Value", []) => {
                 Self::foreign(*text)
             }

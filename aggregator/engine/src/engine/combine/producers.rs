@@ -44,7 +44,7 @@ impl Combiner {
         })
     }
 
-    /// Tells rules whether producers are awaited. This needs `metadata.version` 34.
+    /// Tells rules whether senders may still hold records back because of an outage.
     pub fn await_producers(&mut self, are_awaited: bool) {
         self.awaits_producers = are_awaited;
     }

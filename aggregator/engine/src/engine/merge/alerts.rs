@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
-use crate::compiled::alert::{
-    BatchTimes, Coverage, Judge, Rules, Target, Timing, Usual, Visibility,
-};
+use crate::compiled::alert::{Coverage, Judge, Rule, Rules, Target, Timing, Usual, Visibility};
 use crate::types::codec::CodecError;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
@@ -27,6 +25,8 @@ pub(super) struct AlertsOfGroup {
     timing: Option<Box<Timing>>,
     /// The group's next window is evaluated when this one is over.
     next: Option<Window>,
+    /// True from the arrival of an early result until the end of its batch.
+    has_early_result: bool,
     /// Of the results.
     bytes: usize,
 }
@@ -46,14 +46,98 @@ impl AlertsOfGroup {
         })
     }
 
-    fn find_next(&mut self, rules: &Rules, times: Option<BatchTimes>) {
+    fn find_next(&mut self, rules: &Rules) {
         self.next = self.target(rules).map(|target| match &self.timing {
             Some(timing) => timing.due(&self.judge, target),
             None => target.window,
         });
-        if let Some((timing, times)) = self.timing.as_mut().zip(times) {
-            timing.expect(self.next, times);
+    }
+
+    /// The result in a window as JSON, and whether it lacks rows. `take_row` gets each of several.
+    fn result(
+        &mut self,
+        window: Window,
+        reporter: &mut GroupReporter<'_>,
+        mut take_row: impl FnMut(i64, &str),
+    ) -> (Option<String>, bool) {
+        let mut lacks_rows = false;
+        let latest = self.results.get_mut(&window).and_then(|result| {
+            result.lend(reporter.layout, reporter.accumulators, |accumulators| {
+                lacks_rows = accumulators.iter().any(Accumulator::is_cut_list);
+                if let Some(Accumulator::List(list)) = accumulators.first() {
+                    (list.timed()).for_each(|(time_ms, row)| take_row(time_ms, &row.to_text()));
+                }
+                match accumulators.first().map(Accumulator::value) {
+                    Some(Value::String(json) | Value::List(json)) => Some(json.into_owned()),
+                    // A result that was taken back is NULL.
+                    _ => None,
+                }
+            })
+        });
+        // An unreadable row stands for those that the list has left out.
+        let latest = latest.map(|json| match json.strip_suffix(']') {
+            Some("[") if lacks_rows => r#"["?"]"#.to_owned(),
+            Some(rows) if lacks_rows => format!(r#"{rows},"?"]"#),
+            _ => json,
+        });
+        (latest, lacks_rows)
+    }
+
+    /// Evaluates the result of the next window, if that is not over yet.
+    fn fire_early(&mut self, shared: &Shared<Arc<Rules>>, reporter: &mut GroupReporter<'_>) {
+        let rules = &shared.assigner;
+        let is_open = self
+            .next
+            .is_some_and(|it| !it.is_closed_at(reporter.over_at));
+        if let Some(Target { window, .. }) = self.target(rules).filter(|_| is_open)
+            && let (Some(result), _) = self.result(window, reporter, |_, _| {})
+        {
+            let now_ms = shared.times.map_or(reporter.over_at, |it| it.clock_ms);
+            let mut said = Vec::new();
+            (self.judge).fire_early(rules, reporter.group, (window, &result), now_ms, &mut said);
+            reporter.write_all(said);
         }
+    }
+
+    /// Evaluates the next window, unless it has to wait.
+    fn evaluate(&mut self, shared: &Shared<Arc<Rules>>, reporter: &mut GroupReporter<'_>) {
+        let (rules, group) = (&shared.assigner, reporter.group);
+        let Some(target @ Target { window, .. }) = self.target(rules) else {
+            return;
+        };
+        let (mut said, has_events) = (Vec::new(), rules.has_events());
+        let (latest, lacks_rows) = self.result(window, reporter, |time_ms, row| {
+            // The judge counts the failures.
+            let _ = has_events && rules.detect(group, (time_ms, row), &mut said);
+        });
+        if let Some((timing, times)) = self.timing.as_mut().zip(shared.times) {
+            let (candidate, now) = ((target, latest.as_deref()), (reporter.over_at, times));
+            if !timing.admit((rules, &self.judge), group, candidate, now) {
+                return;
+            }
+        }
+        if let Some(result) = self.results.remove(&window) {
+            self.bytes = self.bytes.saturating_sub(result.heap_bytes());
+        }
+        let lag_ms = self.timing.as_ref().map_or(0, |timing| timing.lag_ms());
+        let next = self.results.first_key_value().map(|(next, _)| next.start());
+        let over_ms = reporter.over_at.saturating_add(1);
+        let silent_to_ms = next.map_or(over_ms.saturating_sub(lag_ms), |next| next.min(over_ms));
+        let (latest, losses) = (latest.as_deref(), shared.losses.as_ref());
+        (self.judge).judge_with(
+            (rules, losses),
+            group,
+            window,
+            latest,
+            silent_to_ms,
+            &mut said,
+        );
+        if (self.judge.take_failure() || lacks_rows)
+            && let Some(observed) = reporter.reporter.observed()
+        {
+            observed.rule_errors += 1;
+        }
+        reporter.write_all(said);
     }
 }
 
@@ -69,6 +153,7 @@ impl GroupWindows for AlertsOfGroup {
             judge: Judge::default(),
             timing: None,
             next: None,
+            has_early_result: false,
             bytes: 0,
         }
     }
@@ -83,13 +168,13 @@ impl GroupWindows for AlertsOfGroup {
         pane: Window,
         late_at: i64,
     ) -> Result<Option<Window>, CodecError> {
-        Ok((pane.is_closed_at(late_at) && !rules.has_group_time()).then_some(pane))
+        let takes_late = rules.has_group_time() || rules.iter().all(Rule::is_of_events);
+        Ok((pane.is_closed_at(late_at) && !takes_late).then_some(pane))
     }
 
     fn add(&mut self, shared: &Shared<Arc<Rules>>, pane: Window, row: Aggregates, _late_at: i64) {
         if let Some(times) = shared.times {
             let timing = self.timing.get_or_insert_default();
-            timing.detect_outage(&shared.assigner, times);
             timing.note_result(&shared.assigner, &mut self.judge, pane, times);
             if self.results.keys().next_back() <= Some(&pane) {
                 timing.note_newest(&shared.assigner, &mut self.judge, pane, times);
@@ -99,11 +184,16 @@ impl GroupWindows for AlertsOfGroup {
         let before = result.heap_bytes();
         result.merge(&shared.layout, row);
         self.bytes = (self.bytes + result.heap_bytes()).saturating_sub(before);
-        self.find_next(&shared.assigner, shared.times);
+        self.has_early_result = shared.assigner.fire_early();
+        self.find_next(&shared.assigner);
     }
 
     fn next(&self) -> Option<Window> {
-        self.next
+        match self.has_early_result {
+            // This one is over at any watermark.
+            true => Window::new(i64::MIN, i64::MIN + 1),
+            false => self.next,
+        }
     }
 
     fn has_records_in_next(&self) -> bool {
@@ -121,67 +211,13 @@ impl GroupWindows for AlertsOfGroup {
         _late_at: i64,
         reporter: &mut GroupReporter<'_>,
     ) {
-        let rules = &shared.assigner;
-        let Some(target @ Target { window, .. }) = self.target(rules) else {
-            return;
-        };
-        let mut lacks_rows = false;
-        let latest = self.results.get_mut(&window).and_then(|result| {
-            result.lend(reporter.layout, reporter.accumulators, |accumulators| {
-                lacks_rows = accumulators.iter().any(Accumulator::is_cut_list);
-                match accumulators.first().map(Accumulator::value) {
-                    Some(Value::String(json) | Value::List(json)) => Some(json.into_owned()),
-                    // A result that was taken back is NULL.
-                    _ => None,
-                }
-            })
-        });
-        // An unreadable row stands for those that the list has left out.
-        let latest = latest.map(|json| match json.strip_suffix(']') {
-            Some("[") if lacks_rows => r#"["?"]"#.to_owned(),
-            Some(rows) if lacks_rows => format!(r#"{rows},"?"]"#),
-            _ => json,
-        });
-        if let Some((timing, times)) = self.timing.as_mut().zip(shared.times) {
-            timing.detect_outage(rules, times);
-            let candidate = (target, latest.as_deref());
-            if !timing.admit(
-                (rules, &self.judge),
-                reporter.group,
-                candidate,
-                (reporter.over_at, times),
-            ) {
-                return self.find_next(rules, shared.times);
-            }
+        if !std::mem::take(&mut self.has_early_result) {
+            self.evaluate(shared, reporter);
+            self.find_next(&shared.assigner);
         }
-        if let Some(result) = self.results.remove(&window) {
-            self.bytes = self.bytes.saturating_sub(result.heap_bytes());
+        if shared.assigner.fire_early() {
+            self.fire_early(shared, reporter);
         }
-        let lag_ms = self.timing.as_ref().map_or(0, |timing| timing.lag_ms());
-        let next = self.results.first_key_value().map(|(next, _)| next.start());
-        let over_ms = reporter.over_at.saturating_add(1);
-        let silent_to_ms = next.map_or(over_ms.saturating_sub(lag_ms), |next| next.min(over_ms));
-        let mut said = Vec::new();
-        let group = reporter.group;
-        let latest = latest.as_deref();
-        let losses = shared.losses.as_ref();
-        self.judge.judge_with(
-            (rules, losses),
-            group,
-            window,
-            latest,
-            silent_to_ms,
-            &mut said,
-        );
-        if (self.judge.take_failure() || lacks_rows)
-            && let Some(observed) = reporter.reporter.observed()
-        {
-            observed.rule_errors += 1;
-        }
-        for said in said {
-            reporter.write(said.key, said.window, said.value);
-        }
-        self.find_next(rules, shared.times);
     }
 
     fn forget(&mut self, rules: &Arc<Rules>, late_at: i64, _: &[u8], _: &mut impl Archive) {
@@ -195,6 +231,9 @@ impl GroupWindows for AlertsOfGroup {
     }
 
     fn last_close(&self, rules: &Arc<Rules>) -> Option<i64> {
+        if self.judge.has_firing() {
+            return Some(i64::MAX);
+        }
         // Without its verdicts, a revision would report the group's past alerts again.
         let is_kept = rules.has_group_time() && self.judge.has_held();
         let kept_ms = if is_kept { rules.forget_after_ms } else { 0 };
@@ -240,11 +279,9 @@ impl GroupWindows for AlertsOfGroup {
                 .change_rules(rules, &rules.without_rules(), group, &mut said);
             self.clear();
         }
-        for said in said {
-            reporter.write(said.key, said.window, said.value);
-        }
+        reporter.write_all(said);
         self.timing.take_if(|_| !later.has_group_time());
-        self.find_next(later, None);
+        self.find_next(later);
     }
 
     fn bytes(&self) -> usize {
@@ -291,7 +328,7 @@ impl GroupWindows for AlertsOfGroup {
         if !reader.reader().is_empty() {
             self.timing = Some(Box::new(Timing::restore(reader.reader())?));
         }
-        self.find_next(rules, None);
+        self.find_next(rules);
         Ok(())
     }
 }

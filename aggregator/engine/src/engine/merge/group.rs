@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::operator::{Report, Reported, Reporter};
 use super::sessions::ClosedSession;
 use super::state::{StateReader, StateWriter};
-use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Rules, Said, Usual};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
@@ -219,8 +219,10 @@ impl GroupReporter<'_> {
     }
 
     /// See [`Reporter::write_record`].
-    pub fn write(&mut self, key: Vec<u8>, window: Window, value: Vec<u8>) {
-        self.reporter.write_record(key, window, value);
+    pub fn write_all(&mut self, records: Vec<Said>) {
+        for Said { key, window, value } in records {
+            self.reporter.write_record(key, window, value);
+        }
     }
 
     /// Takes back the result of a window that there is no longer.

@@ -330,7 +330,7 @@ impl Merger {
         let tree = job.tree.as_ref().filter(|tree| !tree.is_plain_window());
         let operator: Box<dyn Operator> = match (tree, job.rules.as_ref()) {
             (Some(tree), _) => Box::new(TreeOperator::new(tree, &job, internal_partition)),
-            (None, Some(rules)) if rules.are_over_table() => {
+            (None, Some(rules)) if rules.follow_clock() => {
                 Box::new(Windows::<AlertsOfRow>::new(Arc::clone(rules), layout))
             }
             (None, Some(rules)) => {

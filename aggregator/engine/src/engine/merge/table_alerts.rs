@@ -1,5 +1,7 @@
 //! Alert rules over a table. A group keeps the last change of its row in each tick until the tick
 //! is over, and its current row until that is deleted; see [`RowAlerts`].
+//!
+//! An event without a key is a group too. It is dropped at the end of its tick.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
 use crate::compiled::alert::{RowAlerts, Rules};
 use crate::types::codec::CodecError;
+use crate::types::timestamp::read_timestamp;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
@@ -26,6 +29,14 @@ pub(super) struct AlertsOfRow {
 impl AlertsOfRow {
     fn next_change(&self) -> Option<Window> {
         self.changes.keys().next().copied()
+    }
+}
+
+/// The first column in the group of an event.
+fn timestamp_of(mut group: &[u8]) -> Option<i64> {
+    match Value::decode(&mut group).ok()? {
+        Value::Int(time_ms) => Some(time_ms),
+        other => read_timestamp(&other.to_text()),
     }
 }
 
@@ -103,23 +114,24 @@ impl GroupWindows for AlertsOfRow {
         let same_to_ms = next_change.map_or(over_ms, |next| next.start().min(over_ms));
         let mut said = Vec::new();
         let group = reporter.group;
-        if !self
-            .alerts
-            .evaluate(rules, group, tick, same_to_ms, &mut said)
-            && let Some(observed) = reporter.reporter.observed()
-        {
+        let is_evaluated = match rules.are_over_table() {
+            true => (self.alerts).evaluate(rules, group, tick, same_to_ms, &mut said),
+            false => std::mem::take(&mut self.alerts).row().is_none_or(|row| {
+                let time_ms = timestamp_of(group).unwrap_or(tick.start());
+                rules.detect(&[], (time_ms, row), &mut said)
+            }),
+        };
+        if !is_evaluated && let Some(observed) = reporter.reporter.observed() {
             observed.rule_errors += 1;
         }
-        for said in said {
-            reporter.write(said.key, said.window, said.value);
-        }
+        reporter.write_all(said);
     }
 
     fn forget(&mut self, _: &Arc<Rules>, _late_at: i64, _: &[u8], _: &mut impl Archive) {}
 
     /// A row is kept even without an alert, because the rules may change.
     fn last_close(&self, _rules: &Arc<Rules>) -> Option<i64> {
-        self.alerts.has_row().then_some(i64::MAX)
+        self.alerts.row().map(|_| i64::MAX)
     }
 
     /// Combine passes on every tick after the first of these panes.
@@ -147,9 +159,7 @@ impl GroupWindows for AlertsOfRow {
             self.alerts.change_rules(rules, &none, group, &mut said);
             self.clear();
         }
-        for said in said {
-            reporter.write(said.key, said.window, said.value);
-        }
+        reporter.write_all(said);
     }
 
     fn bytes(&self) -> usize {

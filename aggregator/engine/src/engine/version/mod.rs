@@ -86,6 +86,9 @@ pub struct Version {
     /// are missing here were created later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest: Option<Offsets>,
+    /// Set for alert rules and for resets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<Declared>,
     /// The cut at which the next version takes over.
     pub end: Option<Cut>,
     /// Set if the version takes the revisions of its source.
@@ -100,6 +103,14 @@ pub struct Version {
     from_ms: Option<i64>,
     stage: Stage,
     earlier: Vec<Earlier>,
+}
+
+/// Tells the incidents that a version finds in stored records from new ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declared {
+    pub at_ms: i64,
+    /// False if no topic that leads to the job had a record yet.
+    pub has_history: bool,
 }
 
 /// How a version reads a source with upserts. It is stored, not derived, because the state means
@@ -229,6 +240,7 @@ impl Version {
             epoch: 0,
             begin,
             latest: None,
+            declared: None,
             end: None,
             revisions: None,
             clears_topic: false,
@@ -237,6 +249,11 @@ impl Version {
             stage: Stage::Running,
             earlier: Vec::new(),
         }
+    }
+
+    /// The time at which it was declared, if there were records before that.
+    pub fn history_to_ms(&self) -> Option<i64> {
+        self.declared.filter(|it| it.has_history).map(|it| it.at_ms)
     }
 
     pub fn upserts(&self) -> Option<Upserts> {

@@ -36,8 +36,6 @@ const RULE_FIELDS: [&str; 10] = [
     "labels",
     "annotations",
 ];
-/// The default of `season`.
-const WEEK_MS: i64 = 7 * 86_400_000;
 const SENSITIVITIES: std::ops::RangeInclusive<f64> = 1.0..=20.0;
 /// Names that receivers give the alert's name.
 const ALERT_NAMES: [&str; 2] = ["alert", "alertname"];
@@ -288,7 +286,7 @@ impl Reader<'_> {
         Some(Anomaly {
             of: self.text(&mapping, "of", true)?,
             direction: direction.unwrap_or_default(),
-            season_ms: season_ms.unwrap_or(WEEK_MS),
+            season_ms,
             sensitivity,
         })
     }

@@ -19,8 +19,8 @@ pub struct Rule {
     /// The alert condition, in SQL over the result columns, such as `revenue < 100`.
     #[schemars(with = "Option<String>")]
     pub expr: Option<Text>,
-    /// An alternative to `expr`: the condition is true when a value deviates from its seasonal
-    /// baseline.
+    /// An alternative to `expr`: the condition is true when a value leaves the band that its
+    /// history gives.
     pub anomaly: Option<Anomaly>,
     /// How long the condition must be true, in event time, before the alert fires, such as 3m.
     /// Default: 0s, so that it fires on the first window.
@@ -36,7 +36,8 @@ pub struct Rule {
     pub recover: Option<Text>,
     /// How a window without records is evaluated. `zero`: counts and sums are 0, and all other
     /// columns are NULL; `firing`: the condition is true; `ok`: it is false; `keep`: the alert
-    /// keeps its state. This also applies if the condition is NULL, where `zero` acts like `ok`.
+    /// keeps its state. This also applies if the condition is NULL. An alert then keeps firing,
+    /// unless you set `ok`.
     /// Default: `zero`, or `ok` for session windows and for sources that filter their results.
     pub no_data: Option<NoData>,
     /// Labels to add to the alert, in addition to its group columns.
@@ -61,11 +62,12 @@ pub struct Anomaly {
     /// Which deviations from the baseline are anomalies: `below`, `above` or `both` (default).
     #[schemars(default)]
     pub direction: Direction,
-    /// The period of the baseline: 1w (default), or 1d if all days follow the same pattern.
+    /// Compares with the same time in earlier periods of this length: 1w, or 1d if all days follow
+    /// the same pattern. Default: none, so that the band is the range of the last 28 days.
     #[schemars(rename = "season", with = "Option<String>")]
-    pub season_ms: i64,
-    /// The anomaly threshold, as a multiple of the typical deviation from the baseline. Default: 3.
-    /// A value of 4 raises fewer false alerts but misses small changes.
+    pub season_ms: Option<i64>,
+    /// Scales the width of the band. Default: 3, which with `season` is three standard deviations. A
+    /// higher value raises fewer false alerts but misses small changes.
     pub sensitivity: Option<f64>,
 }
 

@@ -199,6 +199,38 @@ impl Expression {
         None
     }
 
+    /// True if a condition cannot turn false while its fields follow their trends.
+    pub(crate) fn stays_true(&self, trend: &dyn Fn(usize) -> Option<Trend>) -> bool {
+        let trend_of = |node: &Node| match node {
+            Node::Field { slot, .. } => trend(*slot),
+            _ => {
+                let mut is_constant = true;
+                node.visit(&mut |it| {
+                    is_constant &= !matches!(it, Node::Field { slot, .. }
+                        if trend(*slot) != Some(Trend::Constant));
+                });
+                is_constant.then_some(Trend::Constant)
+            }
+        };
+        let stays_above = |high: &Node, low: &Node| {
+            trend_of(high).is_some_and(|it| it != Trend::Falling)
+                && trend_of(low).is_some_and(|it| it != Trend::Rising)
+        };
+        let mut open = vec![&self.node];
+        while let Some(node) = open.pop() {
+            use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
+            match node {
+                Node::And(parts) | Node::Or(parts) => open.extend(parts),
+                Node::Compare(Greater | GreaterOrEqual, high, low)
+                | Node::Compare(Less | LessOrEqual, low, high)
+                    if stays_above(high, low) => {}
+                _ if trend_of(node) == Some(Trend::Constant) => {}
+                _ => return false,
+            }
+        }
+        true
+    }
+
     /// Returns an error if the expression is known to be no number.
     pub fn must_be_number(&self) -> Result<(), CompileError> {
         match self.static_type {
@@ -220,6 +252,14 @@ impl Expression {
             ))),
         }
     }
+}
+
+/// The only way in which a value can change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trend {
+    Constant,
+    Rising,
+    Falling,
 }
 
 /// Why an expression could not be evaluated for a record. The record is then bad.

@@ -144,6 +144,12 @@ impl List {
         self.cut.is_none().then_some(entries)
     }
 
+    /// Each value with the event time of its record.
+    pub(crate) fn timed(&self) -> impl Iterator<Item = (i64, &Value<'static>)> {
+        let values = self.values.iter();
+        values.map(|((rank, _), value)| (rank.position.event_time, value))
+    }
+
     pub fn write_json(&self, out: &mut String) {
         out.push('[');
         for (at, value) in self.values.values().enumerate() {

@@ -108,7 +108,7 @@ pub(crate) struct RuleMark {
     pub clock_ms: i64,
     /// The watermark of the source's job before the batch. It may be ahead of the clock.
     pub source_ms: i64,
-    /// True while records may be stuck in the clients of a vanished broker. The header ends with
+    /// True while senders may hold records back after an outage of brokers. The header ends with
     /// this, from `metadata.version` 34 on.
     pub awaits_producers: bool,
 }

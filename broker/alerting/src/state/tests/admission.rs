@@ -27,6 +27,7 @@ fn raise(world: &mut World, is_posted: bool, alerts: &[(String, usize)], state: 
         ..change(&shop.to_string(), state)
     });
     world.step(Event::Read {
+        history_to_ms: None,
         topic: "alerts".to_owned(),
         place: PLACE,
         next_offset: 1,

@@ -3,6 +3,7 @@
 
 mod admission;
 mod clock;
+mod events;
 mod postings;
 mod routing;
 mod silences;
@@ -143,6 +144,7 @@ impl World {
         });
         self.next_offset += 1;
         self.step(Event::Read {
+            history_to_ms: None,
             topic: "alerts".to_owned(),
             place: PLACE,
             next_offset: self.next_offset,
@@ -287,6 +289,7 @@ impl World {
     fn incident(&self, shop: &str, duration: i64, age: i64) -> Vec<Change> {
         let times = |state| Change {
             fired_at: Some(Time::new(self.now - age - duration)),
+            window_start: Time::new(self.now - age),
             window_end: Time::new(self.now - age),
             ..change(shop, state)
         };
@@ -296,6 +299,7 @@ impl World {
     fn read_changes(&mut self, changes: Vec<Change>) {
         self.next_offset += 1;
         self.step(Event::Read {
+            history_to_ms: Some(self.now - HOUR),
             topic: "alerts".to_owned(),
             place: PLACE,
             next_offset: self.next_offset,
@@ -512,6 +516,7 @@ fn a_receiver_that_is_down_is_tried_with_growing_pauses_and_holds_up_nobody() {
     };
     let start = world.now;
     world.step(Event::Read {
+        history_to_ms: None,
         topic: "alerts".to_owned(),
         place: PLACE,
         next_offset: 1,
@@ -751,6 +756,7 @@ fn large_alerts_lose_their_details_and_are_still_told() {
         large
     });
     world.step(Event::Read {
+        history_to_ms: None,
         topic: "alerts".to_owned(),
         place: PLACE,
         next_offset: 1,

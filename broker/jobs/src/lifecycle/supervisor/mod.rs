@@ -21,11 +21,12 @@ use uuid::Uuid;
 use super::discovery::report_new_topics;
 use super::job::run_job;
 use super::prepare::{Compiled, NotYet, prepare};
+use crate::clock::next_tick;
 use crate::config::JobsConfig;
 use crate::error::JobError;
 use crate::partitions::cluster::{DerivedTopic, JobCluster, TopicInfo};
 use crate::remote::guest;
-use crate::spec::{JobContext, JobSpec};
+use crate::spec::{JobContext, JobSpec, fitted};
 use crate::status::verdict::PAUSED;
 use crate::status::{JobKey, JobState, StatusCell, StatusRegistry};
 
@@ -47,11 +48,25 @@ pub async fn supervise(
         config.clone(),
         stop.clone(),
     );
-    futures_util::future::join(
-        guests,
-        supervise_own(cluster, config, Arc::clone(&statuses), stop),
-    )
-    .await;
+    let own = supervise_own(
+        Arc::clone(&cluster),
+        config.clone(),
+        Arc::clone(&statuses),
+        stop,
+    );
+    let follow_uptime = async {
+        loop {
+            config
+                .uptime
+                .since(cluster.has_controller(), (config.clock)());
+            next_tick(SWEEP_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = follow_uptime => {}
+        _ = futures_util::future::join(guests, own) => {}
+    }
 }
 
 async fn supervise_own(
@@ -275,7 +290,17 @@ impl Supervisor {
                         source_declaration,
                     )
                     .await
-                    .map(|spec| (spec, plan)),
+                    .map(|spec| match plan.rules {
+                        Some(_) => {
+                            let plan = fitted(
+                                Plan::clone(&plan),
+                                version.history_to_ms(),
+                                spec.keeps_extremes,
+                            );
+                            (spec, Arc::new(plan))
+                        }
+                        None => (spec, plan),
+                    }),
                     Err(reason) => Err(reason),
                 }
             }

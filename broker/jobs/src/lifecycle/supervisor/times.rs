@@ -20,7 +20,7 @@ impl Supervisor {
         let Some(time) = time else {
             return Ok(TimeSpec::Records);
         };
-        if plan.rules.is_some() && !plan.has_rules_over_table() {
+        if plan.rules.as_ref().is_some_and(|it| !it.follow_clock()) {
             // Its internal topic is a change of the metadata, after which this is looked at again.
             let internal = self.internal_of(source);
             let internal = internal.ok_or_else(|| {

@@ -8,6 +8,7 @@ use streamgauge_engine::plan::Plan;
 
 use super::{MergeTask, Running};
 use crate::error::JobError;
+use crate::spec::fitted;
 use crate::state::internal::StartMark;
 
 /// Between two tries to put the task's own rules in force.
@@ -41,6 +42,8 @@ impl MergeTask {
             plan.allowed_lateness_ms = allowed_lateness_ms;
         }
         let upserts = self.plan.latest.as_ref().map(|latest| latest.upserts);
+        let history_to_ms = self.plan.rules.as_ref().and_then(|it| it.history_to_ms);
+        let plan = fitted(plan, history_to_ms, mark.keeps_extremes);
         Ok(Arc::new(plan.with_upserts(upserts)))
     }
 }

@@ -157,6 +157,7 @@ mod tests {
         let current = current.map(|change| Shown {
             recipients: Default::default(),
             runbook: None,
+            can_dismiss: false,
             topic: "alerts".to_owned(),
             change,
             silence: None,

@@ -91,7 +91,7 @@ impl Combiner {
         let state = &mut self.deduplication;
         state.bytes_max = bytes_max.min(TABLE_BYTES_MAX);
         if let Some(tree) = self.job.tree.as_ref().filter(|_| state.tables.is_empty()) {
-            let stages = self.job.stages.as_ref().map(|it| &**it);
+            let stages = self.job.stages.as_deref();
             state.tables.extend(tree.scans.iter().map(|scan| {
                 Some(Table {
                     rule: Rule::of(tree, stages, scan)?,

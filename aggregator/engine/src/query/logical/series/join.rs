@@ -53,6 +53,7 @@ impl Relation {
             _ if !is_inner && self.updates() => Key::Missing(REVISED_OUTER),
             _ => joined_key(join.kind, &sides, &equalities),
         };
+        rows.are_samples = false;
         rows.is_complete &= !is_inner && join.kind != JoinKind::Full;
         rows.follows_watermark =
             join.bound != JoinBound::None || left.follows_watermark && right.follows_watermark;

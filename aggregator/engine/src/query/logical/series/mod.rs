@@ -33,6 +33,18 @@ pub(crate) struct Series {
     pub is_unique: bool,
     /// True if a window without a row had no records.
     pub is_complete: bool,
+    pub kind: RowKind,
+}
+
+/// What a row means to an alert rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowKind {
+    /// The value of a series, from a window or from OVER. It holds until the next one.
+    Sample,
+    /// Something that happened to a key, such as a match of a pattern.
+    KeyedEvent,
+    /// An event that belongs to no series. `select *` may have passed on columns of any name.
+    Event { has_unknown_columns: bool },
 }
 
 /// The results of another job that a scan reads.
@@ -56,6 +68,8 @@ pub(crate) struct Context<'c> {
     /// True if the event times are those of a clock, so that no operator needs to order them.
     pub follows_clock: bool,
     pub has_legacy_planner: bool,
+    /// True if events without a key or an order will do.
+    pub takes_events: bool,
 }
 
 /// A value, named by the operator that makes it. Columns that only pass it on are equal to it.
@@ -99,6 +113,8 @@ struct Rows {
     /// True if no row follows a watermark that has passed it, except within a known lateness.
     follows_watermark: bool,
     is_complete: bool,
+    /// True for all rows of OVER. After a filter, none may follow that ends an alert.
+    are_samples: bool,
     aggregates: Vec<(Lineage, AggregateCall)>,
     formulas: Vec<(Lineage, Formula)>,
     /// The fields that topics without a schema are known to have.
@@ -115,6 +131,26 @@ impl Relation {
     /// Call this on the root. An error says why the rows are no time series, and what to add.
     pub fn series(&self, context: &Context<'_>) -> Result<Series, String> {
         let rows = self.rows(context).map_err(str::to_owned)?;
+        match self.keyed_series(&rows, context) {
+            Err(_) if context.takes_events && rows.are_events() => Ok(self.events(&rows)),
+            series => series,
+        }
+    }
+
+    fn events(&self, rows: &Rows) -> Series {
+        let names = self.outputs(rows).into_iter().map(|(name, _)| (name, None));
+        let has_unknown_columns =
+            !matches!(&self.operator, Operator::Project(it) if it.rest.is_empty());
+        Series {
+            values: names.collect(),
+            kind: RowKind::Event {
+                has_unknown_columns,
+            },
+            ..rows.keyed(Vec::new(), None, true)
+        }
+    }
+
+    fn keyed_series(&self, rows: &Rows, context: &Context<'_>) -> Result<Series, String> {
         if context.revises && rows.windows.is_none() {
             return Err(
                 "it revises rows that do not have the time of a window; help: aggregate the \
@@ -125,7 +161,7 @@ impl Relation {
         if !rows.follows_watermark && !context.follows_clock {
             return Err(NO_ORDER.to_owned());
         }
-        let mut columns = self.outputs(&rows);
+        let mut columns = self.outputs(rows);
         let mut series = match context.key {
             [] => rows.by_own_key(&columns, context)?,
             _ => rows.by_declared_key(&columns, context)?,
@@ -292,7 +328,15 @@ impl Rows {
             window_in_key,
             is_unique,
             is_complete: self.is_complete,
+            kind: match self.are_events() {
+                true => RowKind::KeyedEvent,
+                false => RowKind::Sample,
+            },
         }
+    }
+
+    fn are_events(&self) -> bool {
+        self.windows.is_none() && !self.are_samples
     }
 
     fn formula(&self, column: &Lineage) -> Formula {

@@ -1,6 +1,6 @@
 //! What each operator with one input makes of the key and the time of its rows.
 
-use super::{Context, Key, KeyPart, Lineage, ROLES, Rows, Upstream, member, role_named};
+use super::{Context, Key, KeyPart, Lineage, ROLES, RowKind, Rows, Upstream, member, role_named};
 use crate::formats::decode::naming::{FlowColumn, Naming};
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::logical::ColumnRef;
@@ -27,6 +27,7 @@ impl Relation {
             Operator::Fill(_) => below()?,
             Operator::Filter(_) | Operator::FirstSeen(_) => Rows {
                 is_complete: false,
+                are_samples: false,
                 ..below()?
             },
             Operator::Sort(_) => Rows {
@@ -84,6 +85,7 @@ impl Relation {
         rows.set_windows(self, series.windows, WINDOW_COLUMNS);
         (rows.window_in_key, rows.is_complete) = (series.window_in_key, series.is_complete);
         rows.follows_watermark = keeps_time;
+        rows.are_samples = series.kind == RowKind::Sample;
         Ok(if keeps_time { rows } else { rows.at_any_time() })
     }
 
@@ -228,6 +230,7 @@ impl Relation {
         }
         let mut parts = self.partition(&over.partition_by);
         rows.take_window(&mut parts);
+        rows.are_samples = true;
         rows.follows_watermark |= over.firing.is_some_and(|it| it != Firing::Continuous);
         match &mut rows.key {
             Key::Unique(_) => {}
@@ -267,6 +270,7 @@ impl Rows {
             window_in_key: None,
             follows_watermark: false,
             is_complete: false,
+            are_samples: false,
             aggregates: Vec::new(),
             formulas: Vec::new(),
             fields: Vec::new(),

@@ -3,7 +3,7 @@
 
 import { content, h, text } from '../dom.js';
 import { duration, plural } from '../format.js';
-import { now } from '../live.js';
+import { api, now, send } from '../live.js';
 import { place, set } from '../state.js';
 
 /**
@@ -18,6 +18,7 @@ import { place, set } from '../state.js';
  * @property {?string} [generator_url] An HTTP URL at the sender of a posted alert.
  * @property {Recipient[]} [receivers]
  * @property {?string} [no_receiver]
+ * @property {boolean} [can_dismiss]
  */
 
 /**
@@ -43,13 +44,20 @@ export function withDetails(row) {
     h('a', { target: '_blank', rel: 'noopener noreferrer' }, name),
   );
   const receivers = h('span', { class: 'receivers' });
-  row.append(h('p', { class: 'details' }, summary, runbook, source, receivers));
+  const problem = h('span', { 'data-warn': true, role: 'status', hidden: true });
+  const dismiss = h('button', { class: 'plain', title: 'End this alert, unless its data says that it fires' }, 'Dismiss');
+  row.append(h('p', { class: 'details' }, summary, runbook, source, receivers, dismiss, problem));
   const { update } = row;
   row.update = (a) => {
     update(a);
     // Without such an annotation, the summary repeats the condition and the value.
     const isWritten = a.annotations.summary || a.annotations.description;
     text(summary, isWritten && !row.querySelector('.value')?.textContent?.includes(a.summary) ? a.summary : '');
+    dismiss.hidden = !a.can_dismiss;
+    dismiss.onclick = () =>
+      send('POST', api(['alerts', 'dismiss']), { matchers: { ...a.all_labels, alert: a.alert } }).catch(
+        (error) => ((problem.hidden = false), text(problem, error.message)),
+      );
     runbook.hidden = !a.runbook;
     if (a.runbook) runbook.href = a.runbook;
     source.hidden = !a.generator_url;

@@ -57,6 +57,7 @@ function limitOf(a) {
   const past = ['resolved', 'recovering'].includes(a.state) && !a.anomaly ? 'no longer ' : '';
   if (a.is_blind) return past ? 'evaluated again' : isOfLostRecords(a) ? 'unreadable or late' : a.expr;
   if (a.is_posted) return '';
+  if (a.event_id) return a.expr;
   if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : '';
   if (a.reason && a.value == null) return a.reason;
   if (a.topic === LINK_ALERTS && a.labels.cause) return past ? 'gap resolved' : 'records missed';
@@ -273,20 +274,20 @@ function history(node, showMore) {
     keyed(
       body,
       changes,
-      (c) => `${c.t}${c.state}${c.alert_topic}${c.severity}${c.alert}${c.expr}${JSON.stringify(c.labels)}`,
+      (c) => `${c.t}${c.event_id ?? c.state}${c.alert_topic}${c.severity}${c.alert}${c.expr}${JSON.stringify(c.labels)}`,
       (c) =>
         h(
           'tr',
           { 'data-state': c.state },
           h('td', {}, moment(c.t)),
-          h('td', {}, icon(c.state === 'resolved' ? 'fine' : c.state), h('span', {}, c.state)),
+          h('td', {}, icon({ resolved: 'fine', event: 'firing' }[c.state] ?? c.state), h('span', {}, c.state)),
           h('td', {}, h('a', { href: viewOf(c) }, nameOf(c)), h('span', { class: 'severity' }, c.severity)),
           h('td', {}, labelsOf(c)),
           h(
             'td',
             { class: 'n' },
-            c.value != null && h('b', {}, figureOf(c, c.value)),
-            h('small', { title: c.summary }, `${c.value == null || !limitOf(c) ? '' : ', '}${limitOf(c)}`),
+            c.value != null && !c.event_id && h('b', {}, figureOf(c, c.value)),
+            h('small', { title: c.summary }, `${c.value == null || c.event_id || !limitOf(c) ? '' : ', '}${limitOf(c)}`),
           ),
         ),
     );

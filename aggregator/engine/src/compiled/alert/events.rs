@@ -1,0 +1,77 @@
+//! Evaluates rules on rows that are events: those of a filter, a deduplication, a join or a pattern.
+//!
+//! Each row that meets a rule's condition gives one record, which nothing resolves. No state is kept.
+
+use serde_json::{Map, Value as Json};
+
+use super::bounds::{ANNOTATION_BYTES_MAX, ANNOTATIONS_BYTES_MAX, truncated};
+use super::change::State;
+use super::columns::Columns;
+use super::judge::Said;
+use super::record::{Sight, Transition};
+use super::state::{AlertState, Verdict};
+use super::{Rule, Rules};
+use crate::windowing::window::Window;
+
+impl Rules {
+    pub(crate) fn has_events(&self) -> bool {
+        self.iter().any(Rule::is_of_events)
+    }
+
+    /// Adds a record for each rule whose condition a row meets. The row is JSON, and has this
+    /// timestamp. Returns false if a rule could not be evaluated.
+    pub(crate) fn detect(
+        &self,
+        group: &[u8],
+        (time_ms, json): (i64, &str),
+        said: &mut Vec<Said>,
+    ) -> bool {
+        let instant = Window::new(time_ms, time_ms.saturating_add(1));
+        let Some((mut row, window)) = self.columns.decode(json).zip(instant) else {
+            return false;
+        };
+        Columns::add_omitted_bounds(&self.source, window, &mut row);
+        let rules = || self.iter().filter(|rule| rule.is_of_events());
+        let has_failure = rules().any(|rule| rule.failure(&mut row).is_some());
+        let sight = Sight {
+            rules: self,
+            group,
+            window,
+            json: Some(json),
+            row: Some(&row),
+            deciding: &[],
+            is_silent: false,
+            has_failure,
+            usuals: &[],
+        };
+        for rule in rules().filter(|rule| rule.verdict(Some(&row), None) == Verdict::Holds) {
+            let transition = Transition {
+                state: State::Firing,
+                before: State::Inactive,
+                times: AlertState::fired(time_ms, time_ms, time_ms),
+                reason: None,
+            };
+            said.push(sight.record(rule, transition));
+        }
+        !has_failure
+    }
+}
+
+/// The `values` of an event: its row, or the start of each column if the record could not hold it.
+pub(super) fn values(row: &str) -> String {
+    if row.len() <= ANNOTATIONS_BYTES_MAX {
+        return row.to_owned();
+    }
+    let columns: Map<String, Json> = serde_json::from_str(row).unwrap_or_default();
+    let mut bytes = 0;
+    let shortened = columns.into_iter().map_while(|(name, value)| {
+        let text = super::change::text(value.clone());
+        bytes += name.len() + text.len().min(ANNOTATION_BYTES_MAX);
+        let value = match text.len() > ANNOTATION_BYTES_MAX {
+            true => Json::String(truncated(&text, ANNOTATION_BYTES_MAX)),
+            false => value,
+        };
+        (bytes <= ANNOTATIONS_BYTES_MAX).then_some((name, value))
+    });
+    Json::Object(shortened.collect()).to_string()
+}

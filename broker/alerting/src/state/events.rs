@@ -1,0 +1,76 @@
+//! Takes events into the state. Each is kept like an alert that is over, until its receivers have
+//! had it. A group keeps only the first ones of a flood, and counts the rest.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::{State, Step};
+use crate::alert::{AlertId, Change};
+use crate::due::Told;
+use crate::incident;
+use crate::policy::{Manner, RESOLVED_KEPT_MS};
+use crate::records::{Alert, GroupKey, Record};
+
+/// The events that a message shows, unless attempts have failed before it.
+pub(super) const EXAMPLES_MAX: usize = if cfg!(test) { 3 } else { 100 };
+
+impl State {
+    pub(super) fn take_events(
+        &mut self,
+        (topic, topic_id): (&str, Uuid),
+        events: Vec<Change>,
+        times @ (_, now_ms): (Option<i64>, i64),
+        step: &mut Step,
+    ) {
+        let mut tolds = BTreeMap::<GroupKey, Told>::new();
+        for mut event in events {
+            let id = AlertId::new(topic, &event);
+            if !incident::is_news(&event, self.silences.values(), times)
+                || self.inhibitor(&event).is_some()
+                || self.alerts.contains_key(&id)
+            {
+                continue;
+            }
+            self.report_missing(&event);
+            let has_room = self.admission.admits(topic_id, &event.alert);
+            let mut is_wanted = false;
+            for key in self.groups_of(&event) {
+                // An Alertmanager groups events itself.
+                if self.manner(&key) != Some(Manner::Messages) {
+                    is_wanted = true;
+                    continue;
+                }
+                let stored = self.groups.get(&key);
+                let told = (tolds.entry(key))
+                    .or_insert_with(|| stored.map(|it| it.told.clone()).unwrap_or_default());
+                let is_full =
+                    told.unnotified.len() >= EXAMPLES_MAX || told.maybe.len() >= 2 * EXAMPLES_MAX;
+                // A count needs an example to go with that no attempt has had.
+                if (is_full || !has_room) && !told.unnotified.is_empty() {
+                    told.left_out += 1;
+                    continue;
+                }
+                is_wanted = true;
+                told.maybe.extend(has_room.then_some(id));
+                told.unnotified.extend(has_room.then_some(id));
+            }
+            if is_wanted && !has_room {
+                (self.admission).leave_out(id, topic_id, &event, now_ms + RESOLVED_KEPT_MS);
+            } else if is_wanted {
+                self.shorten_if_crowded(&mut event);
+                let alert = Alert {
+                    topic: topic.to_owned(),
+                    topic_id,
+                    changed_at: now_ms,
+                    change: Arc::new(event),
+                };
+                self.write(Record::Alert(id, Some(alert)), step);
+            }
+        }
+        for (key, told) in tolds {
+            self.set_told(key, told, step);
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Rules on filters, deduplications and patterns notify of each row, through every kind of receiver.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use streamgauge_tests::broker::only_streamgauge;
+use streamgauge_tests::web_server::WebServer;
+
+use super::hook::Hook;
+use super::shop::Shop;
+
+pub const AUDIT: &str = "\
+topic: audit
+sql: SELECT * FROM calls WHERE api LIKE 'Stop%'
+---
+topic: audit-alerts
+from: { topic: audit }
+rules: [{ alert: LoggingStopped, expr: api = 'StopLogging' }]
+";
+
+pub fn open(name: &str, hook: &Hook, timing: &str) -> Shop {
+    let address = hook.address;
+    Shop::open(
+        name,
+        &format!("  ops: {{ webhook: 'http://{address}', {timing} }}\n"),
+    )
+}
+
+pub fn apply(shop: &Shop, declarations: &str) {
+    (shop.run(&["apply", "-f", "-"], declarations)).expect_success("apply");
+}
+
+pub fn produce(shop: &Shop, topic: &str, records: impl IntoIterator<Item = Value>) {
+    let lines = String::from_iter(records.into_iter().map(|it| format!("{it}\n")));
+    (shop.run(&["produce", topic], &lines)).expect_success("produce");
+}
+
+fn call(user: &str) -> Value {
+    json!({ "api": "StopLogging", "user": user })
+}
+
+/// The value of a label in each alert of a message.
+pub fn labels(message: &Value, name: &str) -> Vec<String> {
+    let alerts = message["alerts"].as_array().expect("alerts").iter();
+    Vec::from_iter(alerts.map(|it| it["labels"][name].as_str().unwrap_or_default().to_owned()))
+}
+
+#[test]
+fn each_new_row_of_a_filter_is_notified_once_unless_it_is_silenced() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let mut shop = open("alerts-events", &hook, "group_wait: 1ms");
+    produce(&shop, "calls", [call("history")]);
+    apply(&shop, AUDIT);
+    let silence = ["alert", "silence", "add", "LoggingStopped", "user=bot"];
+    shop.run(&silence, "").expect_success("alert silence add");
+    let mut fingerprints = BTreeSet::new();
+    for is_restarted in [false, false, true] {
+        if is_restarted {
+            shop.restart();
+        }
+        produce(
+            &shop,
+            "calls",
+            [call("bot"), json!({ "api": "StopInstance" }), call("eve")],
+        );
+        let message = hook.next();
+        assert_eq!(labels(&message, "user"), ["eve"]);
+        let event = &message["alerts"][0];
+        assert_eq!(
+            (&event["status"], &event["values"]),
+            (&json!("firing"), &call("eve"))
+        );
+        assert!(fingerprints.insert(event["fingerprint"].to_string()));
+    }
+    shop.until(&["alert", "history"], &["LoggingStopped", "event"]);
+    assert_eq!(shop.alerts()["firing"], 0);
+}
+
+#[test]
+fn a_flood_is_one_message_and_hides_no_other_rule() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = open("alerts-flood", &hook, "group_wait: 15s, group_by: ['...']");
+    apply(
+        &shop,
+        &AUDIT.replace("}]", "}, { alert: Root, expr: actor.type = 'root' }]"),
+    );
+    let root = json!({ "api": "StopInstance", "actor": { "type": "root" } });
+    let flood = (0..5_000).map(|at| call(&format!("user-{at}")));
+    produce(&shop, "calls", flood.chain([root]));
+    let mut counts = [hook.next(), hook.next()].map(|it| {
+        let names = labels(&it, "alertname");
+        (
+            names[0].clone(),
+            names.len(),
+            it["truncatedAlerts"].as_u64(),
+        )
+    });
+    counts.sort();
+    let expected = [("LoggingStopped", 100, 4_900), ("Root", 1, 0)];
+    assert_eq!(
+        counts,
+        expected.map(|it| (it.0.to_owned(), it.1, Some(it.2)))
+    );
+}
+
+#[test]
+fn a_new_key_and_each_match_of_a_pattern_are_events() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = open("alerts-detections", &hook, "group_wait: 1ms");
+    apply(
+        &shop,
+        "\
+topic: first-keys
+from: { topic: keys }
+distinct: { by: [key] }
+---
+topic: key-alerts
+from: { topic: first-keys }
+rules: [{ alert: NewKey, expr: 'true' }]
+---
+topic: hits
+from: { topic: logins }
+time: { idle_timeout: 1s, max_out_of_orderness: 0s }
+pattern: { by: [user], sequence: [{ 'f{3}': not ok }, { s: ok }], within: 15s }
+select: { user: user, n: count(f), line: s.line }
+---
+topic: hit-alerts
+from: { topic: hits }
+rules: [{ alert: BrokenInto, expr: n > 0, annotations: { summary: '{{ $values.line }}' } }]
+",
+    );
+    for keys in [["a", "a"], ["a", "b"]] {
+        produce(&shop, "keys", keys.map(|key| json!({ "key": key })));
+        assert_eq!(labels(&hook.next(), "key"), keys[1..]);
+    }
+    for line in ["first", "second"] {
+        let login = |ok| json!({ "user": "eve", "ok": ok, "line": line });
+        let attack = [false, false, false, true].map(|ok| format!("eve\t{}\n", login(ok)));
+        let produce = ["produce", "logins", "--key-separator", "\t"];
+        shop.run(&produce, &attack.concat())
+            .expect_success("produce");
+        assert_eq!(hook.next()["alerts"][0]["annotations"]["summary"], line);
+    }
+}
+
+#[test]
+fn slack_pagerduty_and_an_alertmanager_get_events_with_their_columns() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let servers @ [slack, pagerduty, alertmanager] = &[(); 3].map(|()| WebServer::accepting());
+    let [to_slack, to_pagerduty, to_alertmanager] = servers.each_ref().map(|it| it.address);
+    let receivers = format!(
+        "  chat: {{ slack: {{ url: 'http://{to_slack}' }}, group_wait: 1ms }}\n  \
+         pager: {{ pagerduty: {{ url: 'http://{to_pagerduty}', routing_key: k }}, group_wait: 1ms }}\n  \
+         central: {{ alertmanager: {{ url: 'http://{to_alertmanager}' }} }}\n"
+    );
+    let shop = Shop::open("alerts-event-formats", &receivers);
+    apply(&shop, AUDIT);
+    let incidents = [1, 2].map(|count| {
+        produce(&shop, "calls", [call("eve")]);
+        let chat = slack.next().json()["attachments"][0].take();
+        assert_eq!(chat["title"], "LoggingStopped (api StopLogging, user eve)");
+        assert_eq!(chat["color"], "danger");
+        let posted = alertmanager.next().json();
+        assert_eq!(posted.as_array().map(Vec::len), Some(count), "{posted}");
+        assert_eq!(posted[0]["labels"]["user"], "eve");
+        let mut event = pagerduty.next().json();
+        assert_eq!(event["event_action"], "trigger");
+        event["dedup_key"].take()
+    });
+    assert_ne!(incidents[0], incidents[1]);
+}
