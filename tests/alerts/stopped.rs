@@ -49,7 +49,8 @@ fn rule(name: &str, source: &str, more: &str) -> String {
 /// The alerts of the next messages, as `firing RuleBlind RULE` or `firing RULE`, with the summary.
 fn next_alerts(hook: &Hook, count: usize) -> BTreeMap<String, String> {
     let alerts = std::iter::repeat_with(|| hook.next()["alerts"][0].take());
-    let alerts = alerts.filter(|it| it["labels"]["alertname"] == "RuleBlind");
+    // Built-in alerts about the jobs go to the same receiver.
+    let alerts = alerts.filter(|it| !it["labels"]["alertname"].to_string().contains("Job"));
     let alerts = alerts.take(count).map(|alert| {
         let labels = &alert["labels"];
         let words = [&alert["status"], &labels["alertname"], &labels["rule"]];

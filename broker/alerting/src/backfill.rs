@@ -8,12 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_cluster::cluster::create_topics::declaration_of;
-use streamgauge_cluster::cluster::job_start::upstream_of_rules;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::image::Image;
 use streamgauge_engine::declaration::IDLE_TIMEOUT_MS;
-use streamgauge_engine::version::Versions;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::status::{JobState, JobSummary};
 use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
@@ -26,7 +22,7 @@ use super::machine::{Mailbox, Reply, Request};
 use super::reader::{Resigned, request};
 use super::records::Place;
 use super::state::Event;
-use super::topics::{AlertTopic, with_rules};
+use super::topics::{AlertTopic, history_to_ms, versions, with_rules};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A backfill that has taken this long is polled at [`SLOW_POLL_INTERVAL`].
@@ -35,24 +31,6 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A job that has read its history closes the last windows once its partitions are idle. If they
 /// never are, records with old times keep arriving, and those are no history.
 const IDLE_MS_MAX: i64 = IDLE_TIMEOUT_MS + 3_000;
-
-/// The versions of a topic's job, and of the jobs that lead to it.
-fn versions(image: &Image, topic: &str) -> Vec<Arc<Versions>> {
-    let find = |name: &str| declaration_of(image, name);
-    let rules = image.topic(topic).and_then(|it| it.configs.job());
-    let upstream = rules.iter().flat_map(|it| upstream_of_rules(it, &find));
-    let topics = upstream.chain([topic.to_owned()]);
-    Vec::from_iter(
-        topics.filter_map(|name| image.versions_of(image.topic(&name)?.topic_id).cloned()),
-    )
-}
-
-/// The time before which the incidents of an alert topic are history, during its last backfill.
-pub(crate) fn history_to_ms(image: &Image, topic: &str) -> Option<i64> {
-    let versions = versions(image, topic);
-    let all = versions.iter().flat_map(|it| it.all());
-    all.filter_map(|version| version.history_to_ms()).max()
-}
 
 /// Follows the jobs of one alert topic, one after the other. It has no I/O.
 #[derive(Debug)]

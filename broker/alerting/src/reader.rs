@@ -18,13 +18,12 @@ use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::alert::{Change, EVENT_ID, digest};
-use super::backfill;
 use super::history::{CHANGES_MAX, History};
 use super::machine::{Mailbox, Reply, Request};
 use super::receivers::Receivers;
 use super::records::Place;
 use super::state::Event;
-use super::topics::{AlertTopic, alert_topics};
+use super::topics::{AlertTopic, alert_topics, history_to_ms};
 
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Bounds the records of one read after decompression. The rest is read again.
@@ -266,7 +265,7 @@ impl Reader {
             let controller = &self.surroundings.node.controller;
             let history_to_ms = match source.next_offset < source.unread_to {
                 true => Some(clock::now_ms() - FIRST_READ_MS),
-                false => controller.read(|image| backfill::history_to_ms(image, &source.topic)),
+                false => controller.read(|image| history_to_ms(image, &source.topic)),
             };
             {
                 let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use streamgauge_cluster::cluster::create_topics::declaration_of;
+use streamgauge_cluster::cluster::job_start::upstream_of_rules;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::version::Versions;
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;
 
@@ -31,6 +34,24 @@ pub fn alert_topics(node: &Arc<Node>, others: &[String]) -> Vec<AlertTopic> {
         all.sort_by(|one, other| one.name.cmp(&other.name));
         all
     })
+}
+
+/// The versions of a topic's job, and of the jobs that lead to it.
+pub(crate) fn versions(image: &Image, topic: &str) -> Vec<Arc<Versions>> {
+    let find = |name: &str| declaration_of(image, name);
+    let rules = image.topic(topic).and_then(|it| it.configs.job());
+    let upstream = rules.iter().flat_map(|it| upstream_of_rules(it, &find));
+    let topics = upstream.chain([topic.to_owned()]);
+    Vec::from_iter(
+        topics.filter_map(|name| image.versions_of(image.topic(&name)?.topic_id).cloned()),
+    )
+}
+
+/// The time before which the incidents of an alert topic are history, during its last backfill.
+pub(crate) fn history_to_ms(image: &Image, topic: &str) -> Option<i64> {
+    let versions = versions(image, topic);
+    let all = versions.iter().flat_map(|it| it.all());
+    all.filter_map(|version| version.history_to_ms()).max()
 }
 
 /// The topics that declare alert rules, each with its declaration.

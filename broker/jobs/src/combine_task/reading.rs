@@ -84,6 +84,7 @@ impl Running<'_> {
                     &mut self.combiner,
                     &self.task.sources,
                     &self.task.times,
+                    |partition| self.producers.are_awaited(partition),
                     now_ms,
                 )
                 .map_err(combine_error)?;

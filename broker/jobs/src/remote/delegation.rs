@@ -114,12 +114,14 @@ impl Delegation {
         records.filter(|(_, records)| *records > 0).collect()
     }
 
-    /// Asks the brokers that have enough records and no request.
+    /// Asks the brokers that have enough records and no request. Partitions whose producers are
+    /// awaited are read here: a digest does not tell how far a held watermark may move later.
     pub fn ask(
         &mut self,
         combiner: &mut Combiner,
         sources: &BTreeMap<i32, Arc<dyn JobLog>>,
         times: &SourceTimes,
+        is_awaited: impl Fn(i32) -> bool,
         now_ms: i64,
     ) -> Result<(), CombineError> {
         if self.looked_at.is_none_or(|at| at.elapsed() >= PERIOD) {
@@ -134,7 +136,9 @@ impl Delegation {
                 continue;
             }
             let mut partitions = worker.partitions.clone();
-            partitions.retain(|it| combiner.may_delegate(*it) && times.may_delegate(*it));
+            partitions.retain(|it| {
+                combiner.may_delegate(*it) && times.may_delegate(*it) && !is_awaited(*it)
+            });
             let lag_of = |partition: &i32| {
                 let end = sources.get(partition)?.stable_offset();
                 let end = end.min(combiner.end_offset(*partition));

@@ -98,7 +98,7 @@ async fn of_topic(
         {
             continue;
         }
-        let silent_end_ms = source.end_ms.filter(|_| rules.evaluates_silence(&change));
+        let silent_end_ms = (source.end_ms).filter(|it| rules.evaluates_silence(&change, *it));
         let group = source.group_of(&change);
         let mut result = listed.as_ref().and_then(|listed| listed.get(&group));
         if result.is_none() && searches < SEARCHES_MAX {

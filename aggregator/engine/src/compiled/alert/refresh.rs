@@ -18,18 +18,27 @@ impl Rules {
         }
     }
 
-    /// True if the alert's rule takes a window without a result for news: for zeros, or for missing
-    /// data. Under other rules, the group's last result is the newest there is to tell.
-    pub fn evaluates_silence(&self, change: &Change) -> bool {
-        let evaluates = |rule: &Rule| rule.looks_at_silence() || rule.fires_without_data();
+    /// True if the alert's rule has a verdict on the window that ends at `end_ms`, should its group
+    /// be silent in it. Otherwise the group's last result is the newest there is to tell.
+    pub fn evaluates_silence(&self, change: &Change, end_ms: i64) -> bool {
+        let evaluates = |rule: &Rule| {
+            let zeros = self.zeros(rule, change, end_ms);
+            let row = zeros.as_ref().and_then(|it| self.columns.decode(it));
+            rule.fires_without_data() || row.is_some_and(|it| !rule.is_undecided(&it))
+        };
         self.empty.is_some() && self.rule_of(change).is_some_and(evaluates)
     }
 
     /// Gives an alert the values of the window that ends at `end_ms`, in which its group is silent.
     pub fn refresh_silent(&self, change: &mut Change, end_ms: i64) {
-        let Some(rule) = self.rule_of(change) else {
-            return;
-        };
+        if let Some(rule) = self.rule_of(change) {
+            let zeros = self.zeros(rule, change, end_ms);
+            self.refresh_by(rule, change, zeros.as_deref(), false);
+        }
+    }
+
+    /// The result that the rule assumes for a silent group.
+    fn zeros(&self, rule: &Rule, change: &Change, end_ms: i64) -> Option<String> {
         let mut group = Vec::new();
         for column in &self.source.group_by {
             let label = change.group.get(&column.name);
@@ -37,13 +46,8 @@ impl Rules {
             let value = label.map_or(Value::Null, |label| Value::String(label.as_str().into()));
             value.encode(&mut group);
         }
-        let window = self
-            .source
-            .window
-            .next_ending_after(end_ms.saturating_sub(1));
-        let window = window.filter(|_| rule.looks_at_silence());
-        let zeros = window.and_then(|window| self.silent_result(&group, window));
-        self.refresh_by(rule, change, zeros.as_deref(), false);
+        let window = (self.source.window).next_ending_after(end_ms.saturating_sub(1));
+        self.silent_result(&group, window.filter(|_| rule.looks_at_silence())?)
     }
 
     /// `None` if the rule has changed since the record was written.
@@ -113,9 +117,20 @@ mod tests {
         assert_eq!(change.summary(), "h 3 0.0933");
         assert_eq!(change.values["load"], 0.093_333_333_333_333_3);
 
-        assert!(rules.evaluates_silence(&change));
+        assert!(rules.evaluates_silence(&change, 60_000));
         rules.refresh_silent(&mut change, 60_000);
         assert_eq!(change.summary(), "h 0 no data");
+    }
+
+    #[test]
+    fn an_empty_window_that_decides_nothing_leaves_the_last_values() {
+        let source = "topic: s\nfrom: { topic: e }\ntime: record\nwindow: { tumbling: 1m }\n\
+                      aggregate: { load: avg(load) }\n";
+        let rules = "topic: a\nfrom: { topic: s }\nrules: [{ alert: High, expr: load > 5 }]";
+        let plan = compile_over("a", rules, |_| SourceTopic::of(Some(source))).unwrap();
+        let value = br#"{"alert":"High","state":"firing","expr":"load > 5","labels":{}}"#;
+        let change = Change::read(Some(b"{}"), Some(value)).unwrap().unwrap();
+        assert!(!plan.rules.unwrap().evaluates_silence(&change, 60_000));
     }
 
     #[test]

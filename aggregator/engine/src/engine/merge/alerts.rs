@@ -191,7 +191,7 @@ impl GroupWindows for AlertsOfGroup {
     fn next(&self) -> Option<Window> {
         match self.has_early_result {
             // This one is over at any watermark.
-            true => Window::new(i64::MIN, i64::MIN + 1),
+            true => Window::new(i64::MIN / 2, i64::MIN / 2 + 1),
             false => self.next,
         }
     }
