@@ -97,7 +97,10 @@ fn an_old_incident_is_sent_if_its_records_are_new_and_not_if_they_were_there() {
     shop.until_logged("have evaluated their history");
     for oven in ["late", "later"] {
         produce(&shop, "readings", day(oven));
-        assert_eq!(next(&hook), format!("resolved Hot {oven}"));
+        // The notifier may read the start of the incident before its end.
+        let mut heard = std::iter::repeat_with(|| next(&hook));
+        let end = heard.find(|it| *it != format!("firing Hot {oven}"));
+        assert_eq!(end, Some(format!("resolved Hot {oven}")));
         shop.restart();
     }
 }

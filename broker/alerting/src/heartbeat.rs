@@ -55,7 +55,7 @@ async fn beat(mailbox: Mailbox, receivers: Arc<Receivers>, name: String, interva
     };
     loop {
         let probe = Request::built_in_changes(Vec::new());
-        if ask(mailbox.upgrade(), probe.into()).await.is_err() {
+        if ask(mailbox.upgrade(), probe).await.is_err() {
             sleep(interval.min(RETRY_DELAY)).await;
             continue;
         }
@@ -86,7 +86,7 @@ async fn beat(mailbox: Mailbox, receivers: Arc<Receivers>, name: String, interva
         };
         // If this fails, the next heartbeat reports on the receiver.
         let report = Request::Event(Event::Attempted(outcome, feedback));
-        drop(ask(mailbox.upgrade(), report.into()).await);
+        drop(ask(mailbox.upgrade(), report).await);
         sleep_until(began + pause).await;
     }
 }

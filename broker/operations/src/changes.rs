@@ -65,7 +65,7 @@ impl Planned {
             (planned.change.is_new, planned.change.configs) = (true, configs);
             return Ok(planned);
         };
-        let old_job = before.job().and_then(|text| catalogue::declaration(text));
+        let old_job = before.job().and_then(catalogue::declaration);
         let was_declared = |name: &str| {
             old_job
                 .as_ref()
@@ -90,7 +90,7 @@ impl Planned {
             .change
             .configs
             .get(AGGREGATION)
-            .and_then(|text| catalogue::declaration(text));
+            .and_then(catalogue::declaration);
         if let Some((old, new)) = old_job.zip(new_job) {
             planned.effects.extend(ended_rules(&old, &new));
         }
@@ -273,7 +273,7 @@ pub async fn create_batch(
         let job = change
             .configs
             .get(AGGREGATION)
-            .and_then(|it| catalogue::declaration(it));
+            .and_then(catalogue::declaration);
         let sources = job.iter().flat_map(|job| job.sources());
         let round = sources
             .filter_map(|it| Some(rounds.get(&*it.topic)? + 1))

@@ -308,7 +308,7 @@ async fn a_revision_is_found_after_any_number_of_later_windows() {
     let world = World::new(1);
     world
         .cluster
-        .alter("sums", &DECLARATION.replace("3m", "auto"));
+        .alter("sums", DECLARATION.replace("3m", "auto"));
     for from in (0..6_000).step_by(500) {
         world.write(
             0,

@@ -45,7 +45,7 @@ impl Simulation {
                 )));
             }
             let text = self.sources.bound(job)?.stored();
-            let job = parse(&with_defaults(text, &|it| self.sources.find(it)));
+            let job = parse(with_defaults(text, &|it| self.sources.find(it)));
             let mut job = job.map_err(|it| CommandError::Refused(it.to_string()))?;
             // The timestamp of a record is the time at which the job reads it.
             job.time.clock = job.time.clock.and(Some(Clock::Append));

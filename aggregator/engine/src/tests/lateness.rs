@@ -34,7 +34,7 @@ fn bound(query: &str) -> StoredJob {
 }
 
 fn new_job(query: &str) -> Plan {
-    compile("t", &with_defaults(bound(query), &find)).unwrap()
+    compile("t", with_defaults(bound(query), &find)).unwrap()
 }
 
 #[test]

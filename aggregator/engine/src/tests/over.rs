@@ -276,7 +276,7 @@ fn no_aggregate_is_quadratic_in_its_frame() {
         let sql = format!("SELECT {call} OVER (ORDER BY _timestamp ROWS {frame}) AS y FROM e");
         STEPS.set(0);
         let results = if is_job {
-            let plan = compile("t", &format!("topic: t\nsql: {sql}")).unwrap();
+            let plan = compile("t", format!("topic: t\nsql: {sql}")).unwrap();
             trees::run(&plan, &sent(&rows), usize::MAX, 1).results.len()
         } else {
             let topics = Topics::from([("e".to_owned(), rows.iter().map(record).collect())]);

@@ -70,7 +70,7 @@ fn spelled(time: i64, spelling: usize) -> String {
 
 /// The sorted rows with their times as numbers, and whether a column has several spellings.
 fn rows(statement: &str, records: &[Sent]) -> (Vec<String>, bool) {
-    let plan = compile("t", &format!("topic: t\nsql: |\n  {statement}\n"));
+    let plan = compile("t", format!("topic: t\nsql: |\n  {statement}\n"));
     let outputs = final_rows(
         &plan.unwrap_or_else(|it| panic!("{statement}: {it}")),
         records,

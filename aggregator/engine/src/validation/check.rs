@@ -412,7 +412,7 @@ mod tests {
         let old = crate::migrate::of_first_release(&counted);
         let plan = compile("t", &old).unwrap();
         assert!(plan.keeps_latest_only() && !plan.reports_by_clock());
-        let in_hours = compile("t", &TEXT.replace("1m", "168h")).unwrap();
+        let in_hours = compile("t", TEXT.replace("1m", "168h")).unwrap();
         assert_eq!(plan.window, in_hours.window);
         assert!(compile("t", &counted).is_err());
         let find = |_: &str| SourceTopic::Plain;

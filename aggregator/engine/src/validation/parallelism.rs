@@ -211,7 +211,7 @@ mod tests {
         let windows = format!("{TOTALS}window: {{ tumbling: 1m }}\n");
         assert_eq!(partitions(&windows, 1, Some(6)), None);
         assert_eq!(
-            partitions(&StateFormat::LEGACY.apply_to(TOTALS), 1, Some(6)),
+            partitions(StateFormat::LEGACY.apply_to(TOTALS), 1, Some(6)),
             None
         );
     }
@@ -239,9 +239,9 @@ mod tests {
         }
         // Earlier releases took any value in a script, and none in YAML.
         for (count, expected) in [("0", 6), ("auto", 6), ("65", 64)] {
-            assert_eq!(partitions(&script(count), 1, Some(6)), Some(expected));
-            assert_eq!(parse(&script(count)).unwrap().warnings.len(), 1);
-            let mistake = parse(&yaml(count)).unwrap_err().to_string();
+            assert_eq!(partitions(script(count), 1, Some(6)), Some(expected));
+            assert_eq!(parse(script(count)).unwrap().warnings.len(), 1);
+            let mistake = parse(yaml(count)).unwrap_err().to_string();
             assert!(mistake.contains("from 1 to 64"), "{mistake}");
         }
     }

@@ -467,5 +467,5 @@ fn all_regular_expressions_of_a_declaration_share_a_limit() {
         let error = compile("t", &text).map(drop).unwrap_err();
         assert!(error.contains("need more than 32 MiB together"), "{error}");
     }
-    assert!(compile("t", &select(10)).is_ok());
+    assert!(compile("t", select(10)).is_ok());
 }

@@ -166,7 +166,7 @@ fn a_vanished_field_makes_only_the_rules_blind_that_depend_on_it() {
             format!("{text}time: record\naggregate: {{ {columns} }}").into(),
         )
     };
-    let rules = parse(&RULES.replace("n < 1", "c < 1")).unwrap();
+    let rules = parse(RULES.replace("n < 1", "c < 1")).unwrap();
     let plans = Plans::of([
         job("minutes", "access", "a: sum(v), b: 2 * count(coupon)"),
         job("hours", "minutes", "n: sum(a), c: sum(b)"),
@@ -409,7 +409,7 @@ fn missed_input_of_a_joined_job_blinds_all_rules_and_a_skipped_rule_only_itself(
 #[test]
 fn a_rule_without_the_alert_is_not_called_healthy() {
     let mut world = World::default();
-    let rules = parse(&format!("{RULES}blind_alert: false\n")).unwrap();
+    let rules = parse(format!("{RULES}blind_alert: false\n")).unwrap();
     for _ in 0..30 {
         let jobs = world.jobs(0, Behaviour::Stands(JobState::Paused));
         world.poll(&rules, &jobs);

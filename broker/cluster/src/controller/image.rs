@@ -916,7 +916,7 @@ mod tests {
     #[test]
     fn each_version_of_a_hundred_jobs_stays_compiled_until_its_topic_is_removed() {
         let text = |id, n| format!("topic: j{id}\nfrom: {{ topic: s }}\nwhere: n > {n}\n");
-        let plan = |id, n| Arc::downgrade(&catalogue::plan(&text(id, n)).unwrap());
+        let plan = |id, n| Arc::downgrade(&catalogue::plan(text(id, n)).unwrap());
         let (mut image, mut plans) = (Image::default(), Vec::new());
         for id in 1..=100 {
             let topic_id = Uuid::from_u128(id);

@@ -319,14 +319,14 @@ impl History {
                 (self.is_steady, self.has_changed) = (false, true);
                 assert!(
                     self.cluster
-                        .add_version("sums", &self.declaration(), 0, Begin::Pending)
+                        .add_version("sums", self.declaration(), 0, Begin::Pending)
                 );
             }
             _ => {
                 let earliest = Begin::Reset(Position::Earliest);
                 assert!(
                     self.cluster
-                        .add_version("sums", &self.declaration(), 0, earliest)
+                        .add_version("sums", self.declaration(), 0, earliest)
                 );
                 let all = self.fates.values_mut().flatten();
                 all.filter(|it| **it == Fate::Missed)
@@ -450,7 +450,7 @@ fn a_gap_outlives_a_change_and_shows_while_the_job_is_paused() {
         drop(cluster.partition("in", 0).delete_records(102));
         cluster.set_paused("out", false);
         wait_until(|| account().missed > 0, &statuses).await;
-        assert!(cluster.add_version("out", &windows("2s"), 0, Begin::Pending));
+        assert!(cluster.add_version("out", windows("2s"), 0, Begin::Pending));
         wait_until(|| job().version == 2, &statuses).await;
         cluster.set_paused("out", true);
     });

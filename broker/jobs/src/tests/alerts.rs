@@ -308,7 +308,7 @@ fn alerts_and_later_jobs_follow_the_versions_of_their_source() {
             send("b", 40).await;
             cluster.add_version(
                 "counts",
-                &counts(time).replace("(*)", "(k), m: max(k)"),
+                counts(time).replace("(*)", "(k), m: max(k)"),
                 1,
                 Begin::Pending,
             );
@@ -320,7 +320,7 @@ fn alerts_and_later_jobs_follow_the_versions_of_their_source() {
             );
             cluster.add_version(
                 "counts",
-                &counts(time).replace("tumbling: 1s", "tumbling: 2s"),
+                counts(time).replace("tumbling: 1s", "tumbling: 2s"),
                 0,
                 Begin::Pending,
             );

@@ -192,7 +192,7 @@ fn results_and_rollups_converge_in_any_order_through_kills_and_resets() {
                 if at == 8 && seed % 7 == 6 {
                     cluster.add_version(
                         "sums",
-                        &declaration(query, AUTO),
+                        declaration(query, AUTO),
                         0,
                         Begin::Reset(Position::Earliest),
                     );
@@ -273,7 +273,7 @@ fn each_window_equals_its_query_or_is_marked_until_a_reset_repairs_it() {
                 (1..=BROKERS).for_each(|id| lives.start(id));
             }
             brokers.heal();
-            let plan = compile("sums", &declaration(query, "")).unwrap();
+            let plan = compile("sums", declaration(query, "")).unwrap();
             let is_marked = |result: &Value| {
                 let end = read_timestamp(result["window_end"].as_str().unwrap()).unwrap();
                 let (stored, mut marked) = (marked(&cluster), Incomplete::default());
@@ -459,7 +459,7 @@ fn a_revision_that_misses_the_copy_in_an_old_partition_is_marked_until_a_reset()
     world.live(|_, _, _| async {
         sleep(Duration::from_secs(5)).await;
         let before = values();
-        assert!(cluster.add_version("sums", &declaration(SUMS, AUTO), 3, Begin::Pending));
+        assert!(cluster.add_version("sums", declaration(SUMS, AUTO), 3, Begin::Pending));
         sleep(Duration::from_secs(5)).await;
         cluster.recompute("sums", &declaration(SUMS, AUTO));
         sleep(Duration::from_secs(20)).await;

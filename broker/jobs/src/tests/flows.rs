@@ -142,7 +142,7 @@ fn history(seed: u64, migrates: bool) {
     let job = || cluster.derived_topic(topic).unwrap();
     if migrates {
         cluster.hold_migrations(true);
-        cluster.alter(topic, &StateFormat::LEGACY.apply_to(&job().declaration));
+        cluster.alter(topic, StateFormat::LEGACY.apply_to(&job().declaration));
     }
     let sources = ["events", "others"];
     runtime().block_on(async {
@@ -217,7 +217,7 @@ fn a_job_keeps_the_legacy_planner_while_it_is_paused_or_if_its_table_has_lost_ro
         send(&world.cluster, topic, 0, BASE_MS, 1);
     }
     for (topic, fields) in [&jobs()[1], &jobs()[3]] {
-        let text = StateFormat::LEGACY.apply_to(&format!("topic: {topic}\n{FROM}\n{fields}"));
+        let text = StateFormat::LEGACY.apply_to(format!("topic: {topic}\n{FROM}\n{fields}"));
         world.cluster.create_job(topic, 1, &text);
     }
     world.cluster.hold_migrations(true);
@@ -436,7 +436,7 @@ fn a_lookup_by_processing_time_finds_every_row_for_a_backlog() {
         declare(&cluster, "found", 1, sql);
         if seed % 2 == 1 {
             let declaration = cluster.derived_topic("found").unwrap().declaration;
-            cluster.alter("found", &StateFormat::LEGACY.apply_to(&declaration));
+            cluster.alter("found", StateFormat::LEGACY.apply_to(&declaration));
         }
         runtime().block_on(async {
             let brokers = MemoryBrokers::new(Arc::clone(&cluster), 3, seed);

@@ -38,7 +38,7 @@ fn times(world: &mut World, order: u64) -> Vec<i64> {
 /// A job whose sources have these times. It reads four records for each flush.
 fn world(seed: u64, sources: usize, derived: usize, order: u64, more: &str) -> World {
     let mut world = World::new(seed, sources, derived);
-    world.cluster.alter("sums", &declaration(more));
+    world.cluster.alter("sums", declaration(more));
     for (at, times) in times(&mut world, order).chunks(4).enumerate() {
         world.send(at % sources, times.iter().copied());
     }
@@ -160,7 +160,7 @@ fn unordered_history_that_does_not_fit_waits_and_names_the_cause() {
         }
     });
     world.cluster.crash(|| 0);
-    world.cluster.alter("sums", &declaration(""));
+    world.cluster.alter("sums", declaration(""));
     finish(world);
 }
 
@@ -176,7 +176,7 @@ fn a_later_record_is_late_until_a_reset_and_a_declared_bound_holds_for_history()
         assert_eq!(world.places("sums-late").len(), 1);
         assert_eq!(total(world, "sums"), 2 * SECONDS);
         let earliest = Begin::Reset(Position::Earliest);
-        assert!((world.cluster).add_version("sums", &declaration(""), 0, earliest));
+        assert!((world.cluster).add_version("sums", declaration(""), 0, earliest));
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert_eq!(world.places("sums-late").len(), 1);
         assert_eq!(total(world, "sums"), 2 * SECONDS + 1);

@@ -86,7 +86,7 @@ fn a_batch_that_is_interrupted_at_the_limit_goes_on_when_that_is_raised() {
                 assert!(is_full() && job().merges[&0].state_bytes < 6_000_000);
                 if is_last_life {
                     cluster.set_state_bytes_max(usize::MAX);
-                    cluster.alter("out", &format!("topic: out\n{declaration}"));
+                    cluster.alter("out", format!("topic: out\n{declaration}"));
                     wait_until(|| !numbers(&cluster, "out").is_empty(), &statuses).await;
                     assert_eq!((job().state, job().restarts), (JobState::Running, 0));
                 }

@@ -558,7 +558,7 @@ fn a_compatible_change_takes_effect_without_loss() {
             tokio::time::sleep(Duration::from_millis(150)).await;
             cluster.alter(
                 "sums",
-                &DECLARATION.replace("300ms", &format!("{}ms", 300 + round)),
+                DECLARATION.replace("300ms", &format!("{}ms", 300 + round)),
             );
             tokio::time::sleep(Duration::from_millis(150)).await;
         });

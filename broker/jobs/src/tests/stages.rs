@@ -174,7 +174,7 @@ fn rows_of_other_keys_keep_their_order_through_changes_of_leaders_and_crashes() 
 }
 
 fn run_with_crashes(seed: u64, query: &Query) {
-    let mut world = world_of(seed, &query.declaration());
+    let mut world = world_of(seed, query.declaration());
     let (cluster, mut sent) = (Arc::clone(&world.cluster), Sent::default());
     for round in 0..20 {
         sent.round(&cluster, round, &mut world.random);
@@ -283,7 +283,7 @@ fn a_later_stage_at_its_limit_shows_as_lag_and_goes_on_when_the_limit_is_raised(
             Some(PARALLELISM)
         })
     };
-    let world = world_of(0, &limited(100));
+    let world = world_of(0, limited(100));
     let cluster = &world.cluster;
     world.live(|statuses, _, _| async move {
         let job = || statuses.job("out").unwrap_or_default();
@@ -310,7 +310,7 @@ fn a_later_stage_at_its_limit_shows_as_lag_and_goes_on_when_the_limit_is_raised(
         let told = first.derived_time(0, i64::MIN).await.unwrap();
         assert!(told.watermark_ms < stuck.combine.watermark_ms);
 
-        cluster.alter("out", &limited(1_000));
+        cluster.alter("out", limited(1_000));
         let is_through = |job: JobStatus| {
             job.state == JobState::Running && job.account.is_some_and(|it| it.processed == 600)
         };
@@ -323,7 +323,7 @@ fn a_later_stage_at_its_limit_shows_as_lag_and_goes_on_when_the_limit_is_raised(
 #[test]
 fn a_job_whose_later_stage_hangs_reports_a_standstill_although_the_first_goes_on() {
     let query = &STAGED[1];
-    let world = world_of(0, &query.declaration());
+    let world = world_of(0, query.declaration());
     let cluster = &world.cluster;
     world.live(|statuses, _, _| async move {
         let job = || statuses.job("out").unwrap();
@@ -355,7 +355,7 @@ fn a_job_whose_later_stage_hangs_reports_a_standstill_although_the_first_goes_on
 #[test]
 fn a_stage_that_is_far_behind_holds_back_the_one_before_it() {
     let query = &STAGED[1];
-    let mut world = world_of(0, &query.declaration());
+    let mut world = world_of(0, query.declaration());
     world.policy = Default::default();
     let cluster = &world.cluster;
     world.live(|statuses, _, _| async move {
@@ -384,7 +384,7 @@ fn a_stage_that_is_far_behind_holds_back_the_one_before_it() {
 #[test]
 fn the_clock_ends_the_windows_of_all_stages_and_an_idle_job_appends_nothing() {
     let query = &WINDOWS[0];
-    let mut world = world_of(0, &query.declaration().replace("1h", "1s"));
+    let mut world = world_of(0, query.declaration().replace("1h", "1s"));
     world.policy = Default::default();
     let cluster = &world.cluster;
     world.live(|_, _, _| async move {
@@ -403,7 +403,7 @@ fn the_clock_ends_the_windows_of_all_stages_and_an_idle_job_appends_nothing() {
 
 #[test]
 fn an_internal_topic_with_other_stages_is_not_taken_over_by_a_job_of_the_same_name() {
-    let world = world_of(0, &STAGED[1].declaration());
+    let world = world_of(0, STAGED[1].declaration());
     let cluster = &world.cluster;
     send(cluster, "events", 0, BASE_MS, 1, Some(5));
     for text in [

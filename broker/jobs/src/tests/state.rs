@@ -43,7 +43,7 @@ fn a_declaration_that_means_something_else_leaves_the_state_alone() {
     }
     world.finish();
     let cluster = Arc::clone(&world.cluster);
-    cluster.alter("sums", &DECLARATION.replace("sum(v)", "max(v)"));
+    cluster.alter("sums", DECLARATION.replace("sum(v)", "max(v)"));
     world.live(|statuses, _, _| async move {
         let reason = wait_for(&statuses, JobState::Failed).await.reason.unwrap();
         assert!(reason.contains("differs in aggregate"), "{reason}");
@@ -145,7 +145,7 @@ fn a_pause_ends_once_the_last_source_is_past_the_window() {
     let world = World::new(5, 2, 1);
     let cluster = Arc::clone(&world.cluster);
     // Otherwise the window would end without the other source.
-    cluster.alter("sums", &DECLARATION.replace("400ms", "1h"));
+    cluster.alter("sums", DECLARATION.replace("400ms", "1h"));
     cluster.set_state_bytes_max(100);
     world.live(|statuses, _, _| async move {
         for _ in 0..2 {
@@ -206,7 +206,7 @@ fn a_job_past_its_own_limit_waits_until_its_declaration_raises_it() {
         let mut world = World::new(5, 1, 1);
         let cluster = Arc::clone(&world.cluster);
         let limited = |limit| format!("{DECLARATION}limits: {{ {field}: {limit} }}\n");
-        cluster.alter("sums", &limited(low));
+        cluster.alter("sums", limited(low));
         world.live(|statuses, _, _| async move {
             // The last batch ends the window, which does not help at this limit.
             for (time_ms, groups) in [(0, 20), (0, 21), (10_000, 1)] {
@@ -221,7 +221,7 @@ fn a_job_past_its_own_limit_waits_until_its_declaration_raises_it() {
                 reason.contains(&format!("limits.{field} is 19; apply")),
                 "{reason}"
             );
-            cluster.alter("sums", &limited(high));
+            cluster.alter("sums", limited(high));
             wait_until(
                 || statuses.job("sums").unwrap().summary().results >= 21,
                 &statuses,

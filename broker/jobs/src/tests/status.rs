@@ -170,7 +170,7 @@ fn a_late_record_is_shown_with_the_watermark_that_it_missed() {
         assert_eq!(latest.watermark_ms, closed_ms - 300 - 1);
 
         // An operator who has raised the setting is not told to do so again.
-        cluster.alter("sums", &DECLARATION.replace("300ms", "400ms"));
+        cluster.alter("sums", DECLARATION.replace("300ms", "400ms"));
         let job = status_when(&statuses, |job| job.latest_late.is_none()).await;
         assert_eq!(job.summary().late, 1);
     });
@@ -206,7 +206,7 @@ fn a_declaration_that_this_version_refuses_is_listed_with_its_mistakes() {
     let world = World::new(1, 1, 1);
     world
         .cluster
-        .alter("sums", &DECLARATION.replace("sum(v)", "summ(v)"));
+        .alter("sums", DECLARATION.replace("sum(v)", "summ(v)"));
     world.live(|statuses, _, _| async move {
         let job = status_when(&statuses, |job| job.state == JobState::Failed).await;
         assert!(job.reason.unwrap().contains("summ"));

@@ -224,7 +224,7 @@ pub(super) fn history(
                 false => Begin::Reset(Position::Earliest),
             };
             if let Some(next) = next(random)
-                && cluster.add_version("out", &declare(next), 0, begin)
+                && cluster.add_version("out", declare(next), 0, begin)
             {
                 query = next;
             }

@@ -24,7 +24,7 @@ fn history(
     println!("seed {seed}");
     let mut world = World::new(seed, 1 + seed as usize % 3, 1 + seed as usize / 3 % 2);
     let cluster = Arc::clone(&world.cluster);
-    cluster.alter("sums", &declare(1));
+    cluster.alter("sums", declare(1));
     runtime().block_on(async {
         let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1 + (seed / 6 % 3) as i32, seed);
         let mut lives = Lives::start_all(&brokers, &world);
@@ -39,7 +39,7 @@ fn history(
                         usize::from(version == 2 && seed.is_multiple_of(5)),
                     );
                     version +=
-                        u64::from(cluster.add_version("sums", &declare(version + 1), more, begin));
+                        u64::from(cluster.add_version("sums", declare(version + 1), more, begin));
                 }
                 _ => cluster.set_paused("sums", false),
             }
@@ -335,7 +335,7 @@ fn a_job_at_its_limit_hands_over_to_a_version_with_a_higher_one() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         assert!(lives.running().is_none(), "the limit is reached");
-        cluster.add_version("sums", &counts(2, "tumbling: 1s"), 0, Begin::Pending);
+        cluster.add_version("sums", counts(2, "tumbling: 1s"), 0, Begin::Pending);
         lives
             .wait_until("the handover", |lives| {
                 lives.running().is_some_and(|job| job.version == 2)
@@ -348,7 +348,7 @@ fn a_job_at_its_limit_hands_over_to_a_version_with_a_higher_one() {
 fn live_results_go_on_while_a_reset_is_behind() {
     let mut world = World::new(1, 1, 1);
     let cluster = Arc::clone(&world.cluster);
-    cluster.alter("sums", &counts(1, "tumbling: 1s"));
+    cluster.alter("sums", counts(1, "tumbling: 1s"));
     runtime().block_on(async {
         let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1, 1);
         brokers.heal();
@@ -358,7 +358,7 @@ fn live_results_go_on_while_a_reset_is_behind() {
             .wait_until("the first results", |_| !results(&world).is_empty())
             .await;
         let reset = Begin::Reset(Position::Earliest);
-        assert!(cluster.add_version("sums", &counts(2, "tumbling: 1s"), 0, reset));
+        assert!(cluster.add_version("sums", counts(2, "tumbling: 1s"), 0, reset));
         // Without its internal partition, the reset cannot catch up.
         let internal = aggregation_topic("sums", 2);
         for _ in (0..1_000).take_while(|_| cluster.topic(&internal).is_none()) {

@@ -150,7 +150,7 @@ fn run(sql: &str, records: &[Record]) -> Vec<ResultRecord> {
         let value = json!({ "shop": shop, "host": host, "x": x, "y": y }).to_string();
         batch.push(T0 + minute * MINUTE, None, Some(value.as_bytes()), &[]);
     }
-    let plan = compile("t", &job("t", sql)).unwrap();
+    let plan = compile("t", job("t", sql)).unwrap();
     let mut trial = Trial::new(plan, &[0], T0 + MINUTES * MINUTE);
     trial.add(0, &batch.build().unwrap()).unwrap();
     trial.end(0).unwrap();

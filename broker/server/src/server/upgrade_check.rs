@@ -70,7 +70,7 @@ pub(super) async fn check(
         }
         if let Some(obstacle) = standings.iter().find_map(|(peer, it)| it.obstacle(*peer)) {
             let cause = format!("{obstacle}, so this broker has not changed its data directory");
-            return Err(ServeError::Upgrade(with_help(&cause, &way_forward())));
+            return Err(ServeError::Upgrade(with_help(&cause, way_forward())));
         }
         if !standings.values().any(|it| *it == Standing::Starting) || Instant::now() >= deadline {
             return Ok(());

@@ -62,13 +62,13 @@ fn options(question: &Question) -> Result<PanelOptions, Problem> {
         let given = given.filter(|(name, value)| name == wanted && !value.is_empty());
         given.map(|(_, value)| value.clone()).collect()
     };
-    let mut options = PanelOptions::default();
-    options.kind = choice(question, "type", ChartType::NAMED)?;
-    options.reduce = choice(question, "reduce", ChartReduce::NAMED)?;
-    options.columns = all("column");
-    options.by = question.parameter("by").map(|_| all("by"));
-    options.compare_ms = compare_ms(question)?;
-    Ok(options)
+    Ok(PanelOptions {
+        kind: choice(question, "type", ChartType::NAMED)?,
+        reduce: choice(question, "reduce", ChartReduce::NAMED)?,
+        columns: all("column"),
+        by: question.parameter("by").map(|_| all("by")),
+        compare_ms: compare_ms(question)?,
+    })
 }
 
 fn compare_ms(question: &Question) -> Result<Option<i64>, Problem> {

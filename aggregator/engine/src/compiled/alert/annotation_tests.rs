@@ -18,7 +18,7 @@ fn declaration(template: &str) -> String {
 
 /// The annotation of the shop `amber`, for a result whose column `v` has this value.
 fn rendered(template: &str, value: Json) -> String {
-    let plan = compile_over("a", &declaration(template), |_| {
+    let plan = compile_over("a", declaration(template), |_| {
         SourceTopic::of(Some(SOURCE))
     });
     let rules = plan.unwrap().rules.unwrap();
@@ -55,7 +55,7 @@ fn released_templates_render_as_before() {
     ] {
         assert_eq!(rendered(template, value), expected, "{template}");
     }
-    parse(&declaration("{{ $labels.1² }} {{ $values.größe }}")).unwrap();
+    parse(declaration("{{ $labels.1² }} {{ $values.größe }}")).unwrap();
     let long = rendered(&"{{ $labels.shop }}ü".repeat(1_000), json!(1));
     assert_eq!(long, "amberü".repeat(584) + "amber…");
     let empty = "{{$labels.team}}".repeat(2_000);
@@ -77,7 +77,7 @@ fn other_actions_are_accepted() {
         "",
     ] {
         let template = ["{{$value}}{{", action, "}}"].concat();
-        assert!(parse(&declaration(&template)).is_ok(), "{action}");
+        assert!(parse(declaration(&template)).is_ok(), "{action}");
     }
 }
 

@@ -37,6 +37,7 @@ pub(super) enum Model {
 }
 
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "the larger one is the default")]
 pub(super) enum Baseline {
     Extremes(Extremes),
     Seasonal(Seasonal),

@@ -125,10 +125,7 @@ fn in_rule(text: &str, record: &str, is_legacy: bool) -> Option<String> {
     if is_legacy {
         rules = stored::marked(&rules);
     }
-    let plan = compile_over("t", &stored::job(&rules), |_| {
-        SourceTopic::of(Some(&source))
-    })
-    .unwrap();
+    let plan = compile_over("t", stored::job(&rules), |_| SourceTopic::of(Some(&source))).unwrap();
     let columns = &plan.rules.as_ref().unwrap().columns;
     let is_about_fields = |reason: &str| {
         ["has no column", "have no members", "is not a result column"]

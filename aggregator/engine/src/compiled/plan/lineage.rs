@@ -247,7 +247,7 @@ mod tests {
             ),
         ] {
             let head = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }";
-            let plan = compile("t", &format!("{head}\ngroup_by: [k]\n{rest}")).unwrap();
+            let plan = compile("t", format!("{head}\ngroup_by: [k]\n{rest}")).unwrap();
             let span = |it: &Incomplete| it.ranges().first().map(|it| (it.from, it.to));
             let affected = plan.affected_windows(&lost);
             assert_eq!(span(&affected), Some((0, 60_000)));

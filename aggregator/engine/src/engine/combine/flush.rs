@@ -88,7 +88,7 @@ impl Combiner {
         let reports_early = self.reports_early && !self.defers_reports();
         let unheld = self.unheld_watermark(self.internals.get(index)?);
         let internal = self.internals.get_mut(index)?;
-        internal.needs_report |= internal.has_data && revises_later_windows(&*self.job);
+        internal.needs_report |= internal.has_data && revises_later_windows(&self.job);
         let report_to = over_by_clock.filter(|time| {
             let panes = &internal.open_panes;
             let is_wanted =

@@ -40,8 +40,8 @@ impl Merger {
         let (Some(old), Some(new)) = (self.job.tree.as_ref(), plan.tree.as_ref()) else {
             return;
         };
-        let before = TreeOperator::new(old, &*self.job, self.internal_partition);
-        let after = TreeOperator::new(new, &*plan, self.internal_partition);
+        let before = TreeOperator::new(old, &self.job, self.internal_partition);
+        let after = TreeOperator::new(new, &plan, self.internal_partition);
         if plan.max_ahead_ms < self.job.max_ahead_ms {
             self.forget_times_after(now_ms.saturating_add(plan.max_ahead_ms));
         }

@@ -58,7 +58,7 @@ impl Merger {
         outputs: &'a mut Outputs,
     ) -> (&'a mut dyn Operator, Results<'a>) {
         let results = Results {
-            job: &*self.job,
+            job: &self.job,
             scope: &self.scope,
             outputs,
             counters: &mut self.counters,

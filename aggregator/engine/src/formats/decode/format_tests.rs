@@ -28,7 +28,7 @@ pub(super) fn declaration(format: &str) -> String {
 
 impl Probe {
     pub fn new(format: &str, texts: &[&str], expressions: &str) -> Probe {
-        let format = check::compile("t", &declaration(format))
+        let format = check::compile("t", declaration(format))
             .unwrap()
             .source
             .format;

@@ -72,7 +72,7 @@ fn an_object_becomes_its_text() {
 
 #[test]
 fn a_name_that_avro_lacks_is_refused() {
-    let error = compile("t", &format!("{HEAD}aggregate: {{ größe: count(*) }}")).unwrap_err();
+    let error = compile("t", format!("{HEAD}aggregate: {{ größe: count(*) }}")).unwrap_err();
     assert!(
         error.contains("format: Avro cannot have the column 'größe'"),
         "{error}"

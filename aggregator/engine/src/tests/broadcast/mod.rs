@@ -154,7 +154,7 @@ impl Rig {
     }
 
     fn with_layout(query: &str, broadcasts: bool, of: impl Fn(&Plan) -> Option<Layout>) -> Rig {
-        let plan = compile("out", &format!("{HEAD}{query}"));
+        let plan = compile("out", format!("{HEAD}{query}"));
         let plan = plan.unwrap_or_else(|mistakes| panic!("{query}: {mistakes}"));
         assert!(plan.has_broadcast_joins(), "{query}");
         let layout = of(&plan).unwrap();

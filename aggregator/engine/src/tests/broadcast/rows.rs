@@ -131,7 +131,7 @@ proptest! {
 
 #[test]
 fn a_stream_passes_the_internal_topic_once_unless_the_next_key_comes_from_the_table() {
-    let plan = |query: &str| compile("out", &format!("{HEAD}{query}")).unwrap();
+    let plan = |query: &str| compile("out", format!("{HEAD}{query}")).unwrap();
     let stages = |query: &str, targets| plan(query).layout_for(4, false, targets).unwrap().stages;
     for query in [JOINED.to_owned(), sql(&format!("SELECT * FROM {ENRICHED}"))] {
         assert_eq!(
@@ -206,7 +206,7 @@ fn joined_events_that_wait_for_the_watermark_survive_a_change_in_place() {
 
 #[test]
 fn a_task_at_a_limit_tells_the_keys_of_waiting_joined_events_apart() {
-    let plan = compile("out", &format!("{HEAD}{}", deduplication("name"))).unwrap();
+    let plan = compile("out", format!("{HEAD}{}", deduplication("name"))).unwrap();
     let (tree, position) = (plan.tree.as_ref().unwrap(), Position::default());
     let keys = [1, 2].map(|number| {
         let (mut payload, mut key) = (vec![JOINED_EVENT], Vec::new());

@@ -10,7 +10,7 @@ fn a_running_flow_keeps_its_meaning() {
     let change = |old: &str, new: &str| {
         check_change(
             &compile("t", text).unwrap(),
-            &compile("t", &text.replace(old, new)).unwrap(),
+            &compile("t", text.replace(old, new)).unwrap(),
         )
     };
     assert_eq!(change("n > 1", "n>1"), Change::None);

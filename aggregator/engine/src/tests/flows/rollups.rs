@@ -315,7 +315,7 @@ fn a_revision_that_comes_after_the_window_of_another_event_time_is_late() {
 
 #[test]
 fn a_tombstone_removes_an_old_result_that_has_just_joined_an_open_session() {
-    let sessions = parse(&HOURS.replace("tumbling: 1h", "session: 90s")).unwrap();
+    let sessions = parse(HOURS.replace("tumbling: 1h", "session: 90s")).unwrap();
     let mut rig = Rig::of(plan_over(&sessions, find(&[&minutes("")])).unwrap());
     rig.now_ms = END;
     for minute in 1..9 {
@@ -347,7 +347,7 @@ fn a_result_for_a_closed_window_is_late_unless_the_source_has_been_reset() {
 
 #[test]
 fn a_rollup_knows_the_newest_result_that_it_has_read_even_if_where_drops_it() {
-    let hours = parse(&format!("{HOURS}where: total > 1\n")).unwrap();
+    let hours = parse(format!("{HOURS}where: total > 1\n")).unwrap();
     let mut rig = Rig::of(plan_over(&hours, find(&[&minutes("")])).unwrap());
     rig.combiner
         .set_disorder(0, crate::windowing::watermark::UNORDERED);
@@ -363,7 +363,7 @@ fn a_rollup_knows_the_newest_result_that_it_has_read_even_if_where_drops_it() {
 fn jobs_that_cannot_take_revisions_get_a_warning() {
     let source = minutes("");
     let warnings = |fields: &str, is_compacted: bool| {
-        let job = parse(&format!("topic: t\ntime: record\n{fields}")).unwrap();
+        let job = parse(format!("topic: t\ntime: record\n{fields}")).unwrap();
         source_warnings(&job, find(&[&source]), |_| is_compacted).join("\n")
     };
     let sum = "window: { tumbling: 1h }\naggregate: { n: count(*) }";
@@ -371,9 +371,9 @@ fn jobs_that_cannot_take_revisions_get_a_warning() {
     assert!(warnings(join, false).contains("'m' can be revised, and a join"));
     assert!(warnings("from: { topic: m }\nkey: [shop]", false).contains("its own key"));
     assert!(warnings(&format!("from: {{ topic: o }}\n{sum}"), true).contains("'o' is compacted"));
-    let by_clock = parse(&HOURS.replace("record", "processing")).unwrap();
+    let by_clock = parse(HOURS.replace("record", "processing")).unwrap();
     assert!(source_warnings(&by_clock, find(&[&source]), |_| false)[0].contains("by a clock"));
-    let by_end = parse(&HOURS.replace("record", "{ field: window_end }")).unwrap();
+    let by_end = parse(HOURS.replace("record", "{ field: window_end }")).unwrap();
     assert!(source_warnings(&by_end, find(&[&source]), |_| false)[0].contains("window_time"));
     for (fields, is_compacted) in [
         (format!("from: {{ topic: m }}\n{sum}"), true),

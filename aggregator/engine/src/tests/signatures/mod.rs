@@ -96,7 +96,7 @@ fn generated_jobs_keep_their_signatures() {
 
 #[test]
 fn a_signature_has_the_order_of_slots_and_not_the_spelling() {
-    let plan = |sql: &str| Plan::compile(&parse(&format!("topic: t\nsql: {sql}")).unwrap());
+    let plan = |sql: &str| Plan::compile(&parse(format!("topic: t\nsql: {sql}")).unwrap());
     let mut join = plan("SELECT a.x + 1 AS s, a.y FROM a JOIN b ON a.k = b.k").unwrap();
     let respelled = plan("select (a.`x`+1) s, a.y from a inner join b on (a.k = b.k)").unwrap();
     assert_eq!(join.signature(), respelled.signature());

@@ -136,7 +136,7 @@ impl Database {
 }
 
 fn job(fields: &str) -> Plan {
-    compile("t", &format!("topic: t\n{fields}")).unwrap()
+    compile("t", format!("topic: t\n{fields}")).unwrap()
 }
 
 fn check(spread: Spread, changes: &[(u8, usize, i64)], reads: &[(usize, bool)]) {

@@ -191,9 +191,7 @@ fn time_text(time: Option<&EventTime>, plan: &Plan) -> String {
         Some(EventTime::Record) => "the record's timestamp",
         Some(clock) => return clock.text(),
     };
-    let idleness = match plan.idle_timeout_ms {
-        timeout_ms => format!("idle after {}", duration(timeout_ms)),
-    };
+    let idle = duration(plan.idle_timeout_ms);
     let disorder = duration(plan.max_out_of_orderness_ms);
-    format!("{time}, up to {disorder} out of order, {idleness}")
+    format!("{time}, up to {disorder} out of order, idle after {idle}")
 }

@@ -247,7 +247,7 @@ pub fn appended_table(
     let first = unbound.first()?.clone();
     bindings.results.retain(|topic| !unbound.contains(topic));
     bindings.tables.extend(unbound);
-    let bound = catalogue::plan(&stored.with_bindings(bindings));
+    let bound = catalogue::plan(stored.with_bindings(bindings));
     let is_same = bound.is_some_and(|bound| bound.state_text() == plan.state_text());
     (!is_same).then_some(first)
 }

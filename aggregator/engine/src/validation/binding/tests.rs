@@ -171,7 +171,7 @@ fn a_topic_that_a_running_job_cannot_add_gives_a_warning() {
     ] {
         let text = format!("topic: out\nfrom: {{ topic_pattern: {from} }}\nwhere: a = 1");
         let text = bind(&text.as_str().into(), ["sales"].into_iter(), &find).unwrap();
-        let job = parse(&discovered(&text, topics)).unwrap();
+        let job = parse(discovered(&text, topics)).unwrap();
         assert_eq!(job.sources().count(), inputs, "{from}");
         let warning = pattern_warnings(&job, topics.iter().copied(), &find).concat();
         assert!(
@@ -211,7 +211,7 @@ fn a_job_that_adds_up_the_records_of_a_table_is_found() {
     let declared = "topic: out\nfrom: { topic: totals, changelog: append }\nwhere: n > 1";
     assert_eq!(appended(&declared.into()), None);
     let pattern = "topic: out\nfrom: { topic_pattern: 'sales|totals' }\nwhere: n > 1";
-    let job = parse(&bind(&pattern.into(), ["sales"].into_iter(), &find).unwrap()).unwrap();
+    let job = parse(bind(&pattern.into(), ["sales"].into_iter(), &find).unwrap()).unwrap();
     let was_plain = discover(&job, &["totals".to_owned()], &|_| SourceTopic::Plain).unwrap();
     assert_eq!(appended(&was_plain).unwrap(), "totals");
 }

@@ -14,7 +14,7 @@ fn text(topic: &str, format: &str) -> String {
 #[test]
 fn a_definition_that_is_held_is_compiled_once_among_any_number_of_others() {
     let texts = Vec::from_iter((0..4 * NEWEST_MAX).map(|at| text(&format!("held-{at}"), "json")));
-    let held = Vec::from_iter(texts.iter().map(|text| Definition::of(text)));
+    let held = Vec::from_iter(texts.iter().map(Definition::of));
     let plans = Vec::from_iter(texts.iter().map(|text| plan(text).unwrap()));
     for ((text, first), held) in texts.iter().zip(&plans).zip(&held) {
         assert!(Arc::ptr_eq(first, &plan(text).unwrap()));
@@ -50,7 +50,7 @@ fn plans_that_run_share_no_schemas() {
 
 #[test]
 fn a_view_is_made_again_only_after_a_change_of_what_it_has_looked_up() {
-    let (definition, made) = (Definition::of(&text("viewed", "json")), Cell::new(0));
+    let (definition, made) = (Definition::of(text("viewed", "json")), Cell::new(0));
     let view = |changed: &str, fits: bool| {
         let find = |topic: &str| SourceTopic::of((topic == changed).then_some("changed"));
         let make = |find: &dyn Fn(&str) -> SourceTopic| {
@@ -90,7 +90,7 @@ fn rules_are_compiled_once_for_each_version_of_their_source() {
 
 #[test]
 fn only_the_stored_declaration_gets_the_stored_plan() {
-    let stored = Definition::of(&text("stored", "json"));
+    let stored = Definition::of(text("stored", "json"));
     let job = stored.job().unwrap();
     assert!(Arc::ptr_eq(&plan_of(job).unwrap(), stored.plan().unwrap()));
     let mut edited = Declaration::clone(job);

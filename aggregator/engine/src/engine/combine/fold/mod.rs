@@ -676,7 +676,7 @@ impl Combiner {
         let Some(internal) = self.internals.get_mut(partition as usize) else {
             return;
         };
-        let accumulators = accumulators_of(&*self.job, self.pending.layout(), scratch);
+        let accumulators = accumulators_of(&self.job, self.pending.layout(), scratch);
         let whole = source_record(fold.source_partition, record, self.job.keeps_late_records());
         let encoded = encode_late_candidate(
             judged_at,

@@ -144,7 +144,7 @@ impl Combiner {
             Reading::Row { event_time } => {
                 let mut row = Vec::new();
                 put_bytes(&mut row, group);
-                let alone = accumulators_of(&*fold.job, self.pending.layout(), scratch);
+                let alone = accumulators_of(&fold.job, self.pending.layout(), scratch);
                 encode_all(&alone, &mut row);
                 (event_time, fold.assigner.pane_at(event_time).and(Some(row)))
             }
