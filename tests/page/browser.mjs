@@ -168,7 +168,7 @@ const checks = {
     const list = await open([1440, 900], {}, '#/alerts?filter=item%3Dbolt');
     await until(list, says, ['.alert-filter', /^0 of 1 alert$/]);
     await list.getByLabel('Filter alerts').fill('lowstock item!=bolt');
-    await until(list, says, ['.alert .details', /not sent: the alert has no notify/]);
+    await until(list, says, ['.alert .details', /not sent: there is no receiver/]);
     check(list.url().endsWith('filter=lowstock+item%21%3Dbolt'), `the filter is not in ${list.url()}`);
     await list.context().close();
     await page.locator('.legend button').first().click();
@@ -200,6 +200,12 @@ const checks = {
     await page.goto(`${address}#/?from=1000000000000&to=1000000900000`);
     await page.getByRole('button', { name: 'Go to the results' }).click();
     await until(page, says, ['.panel .beside', /^current rowsbolt40/]);
+
+    const low = JSON.stringify({ item: 'pin', n: 1 });
+    await fetch(`${address}topics/moves`, { method: 'POST', headers: { 'content-type': 'application/x-ndjson' }, body: low });
+    await page.goto(`${address}#/alerts?filter=item%3Dpin`);
+    await page.getByRole('button', { name: 'Dismiss' }).click();
+    await page.getByRole('button', { name: 'Dismiss' }).waitFor({ state: 'hidden' });
   },
 
   dashboards: () => dashboards({ address, complaints, open, shoot, check, until, looksWell, says }),

@@ -13,6 +13,7 @@ time: { field: at }
 group_by: [shop, country]
 window: { tumbling: 1m }
 aggregate: { orders: count(*), revenue: sum(amount), mean: avg(amount) }
+configs: { retention.ms: 3024000000 }
 ---
 topic: disks
 from: { topic: orders }

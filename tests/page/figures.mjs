@@ -195,7 +195,7 @@ async function postedAlert({ address, page, sees, go }) {
   await sees('.alert-filter', /^1 of 5 alerts$/);
   await sees('.alert', /^TargetDowncriticalinstance <b>db:9100for .*The database is not scraped/);
   assert.equal(await page.getByRole('link', { name: 'Source' }).getAttribute('href'), `${address}graph`);
-  await page.locator('.alert button').click();
+  await page.locator('.alert button', { hasText: 'Silence' }).click();
   await sees('.matched', /^1 active alert matches/);
   await page.locator('dialog[open] .main').click();
   await sees('.alert[data-state=silenced]', /^TargetDown/);

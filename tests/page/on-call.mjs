@@ -66,7 +66,7 @@ async function silences({ address, check, shoot }, { page, sees, button }) {
   await sees('h1', /^4 alerts are firing$/);
 
   // The age is the alert's, and the end is the silence's.
-  await page.locator('.alert', { hasText: '<b>"elm' }).getByRole('button').click();
+  await page.locator('.alert', { hasText: '<b>"elm' }).getByRole('button', { name: 'Silence' }).click();
   await sees('.matched', /^1 active alert matches/);
   await submit();
   await sees('.alert', /firing for 3\d\smin, silenced until .*not sent to ops: silenced by silence 2/);

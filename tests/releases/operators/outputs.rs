@@ -129,6 +129,8 @@ fn transitions(records: &[Record]) -> Vec<String> {
         for change in changes {
             let [before, state, value, reason, since] =
                 ["before", "state", "value", "reason", "since"].map(|name| &change[name]);
+            // Earlier releases gave this reason without its first words.
+            let reason = reason.to_string().replace("the data stopped: ", "");
             let continues = last_since.replace(since) == Some(since);
             lines.push(format!(
                 "{key} {before} to {state}, value {value}, reason {reason}, continues {continues}"
