@@ -178,12 +178,13 @@ fn await_reported_outage(local: &Local, hook: &WebServer) {
 #[track_caller]
 fn await_link_down(hook: &WebServer, status: &str) {
     let message = retry(|| {
-        let latest = hook.received().pop().map(|request| request.json());
+        // The receiver gets the alerts of the rules too.
+        let mut messages = hook.received().into_iter().map(|request| request.json());
+        let latest = messages.rfind(|it| it["alerts"][0]["labels"]["alertname"] == "LinkDown");
         let latest = latest.filter(|message| message["status"] == status);
         latest.ok_or(format!("no notification is {status}"))
     });
     let labels = &message["alerts"][0]["labels"];
-    assert_eq!(labels["alertname"], "LinkDown", "{message}");
     assert_eq!(labels["link"], "main", "{message}");
     assert_eq!(labels["severity"], "critical", "{message}");
 }

@@ -237,17 +237,7 @@ pub async fn set_paused(
         AGGREGATION_PAUSED.to_owned(),
         is_paused.then(|| "true".to_owned()),
     )];
-    // Only if it is set, because older brokers do not know this config.
-    let configs = client.describe_topic_configs(topic).await?;
-    let reason = configs.into_iter().find(|config| {
-        config.name == AGGREGATION_PAUSED_REASON
-            && config.value.as_ref().is_some_and(|text| !text.is_empty())
-    });
-    changes.extend(
-        reason
-            .filter(|_| !is_paused)
-            .map(|config| (config.name, None)),
-    );
+    changes.extend((!is_paused).then(|| (AGGREGATION_PAUSED_REASON.to_owned(), None)));
     client.alter_topic_configs(topic, &changes, false).await?;
     Ok(())
 }

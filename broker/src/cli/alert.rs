@@ -88,9 +88,7 @@ struct Alerts {
 #[derive(Debug, Deserialize)]
 struct Unevaluated {
     topic: String,
-    rule: String,
-    /// Missing in earlier releases.
-    title: Option<String>,
+    title: String,
     reason: String,
 }
 
@@ -199,9 +197,7 @@ fn notes(alerts: &Alerts, now_ms: i64) -> Vec<String> {
     notes.extend(alerts.unevaluated.iter().map(|it| {
         let note = format!(
             "rule {} of {} is not evaluated: {}",
-            it.title.as_ref().unwrap_or(&it.rule),
-            it.topic,
-            it.reason
+            it.title, it.topic, it.reason
         );
         printable(&note)
     }));

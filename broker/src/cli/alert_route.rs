@@ -40,7 +40,7 @@ pub(super) struct CheckArgs {
     file: PathBuf,
 }
 
-/// The answer to `GET /api/alerts/route`. Listed alerts have it too, except in earlier releases.
+/// The answer to `GET /api/alerts/route`. Listed alerts have it too.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Recipients {

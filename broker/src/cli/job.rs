@@ -91,8 +91,7 @@ async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
     let jobs = jobs.to_string();
     let (verdicts, jobs): (Vec<Assessed>, Vec<JobSummary>) =
         (parse(jobs.as_bytes())?, parse(jobs.as_bytes())?);
-    let verdicts = verdicts.into_iter().zip(&jobs);
-    let verdicts = Vec::from_iter(verdicts.map(|(it, job)| it.verdict(job)));
+    let verdicts = Vec::from_iter(verdicts.into_iter().map(|it| it.verdict));
     print(&table(&list_rows(&jobs, &verdicts)))?;
     for (job, verdict) in jobs.into_iter().zip(verdicts) {
         if let Some(help) = verdict.help {
@@ -106,17 +105,10 @@ async fn list(args: &AnswerArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The field that the HTTP API adds to a job. Brokers of earlier releases lack it.
-#[derive(Default, Deserialize)]
+/// The field that the HTTP API adds to a job.
+#[derive(Deserialize)]
 struct Assessed {
-    verdict: Option<Verdict>,
-}
-
-impl Assessed {
-    fn verdict(self, job: &JobSummary) -> Verdict {
-        self.verdict
-            .unwrap_or_else(|| Verdict::of(job, job.watermark_delay_ms, false))
-    }
+    verdict: Verdict,
 }
 
 /// The unreadable and the late records of a job's current version.
@@ -131,7 +123,7 @@ async fn describe(args: &DescribeArgs) -> Result<(), CommandError> {
         Format::Json => print_json(&json),
         Format::Text => {
             let job: JobStatus = parse(&json)?;
-            let verdict = parse::<Assessed>(&json)?.verdict(&job.summary());
+            let verdict = parse::<Assessed>(&json)?.verdict;
             print(&description(&job, &verdict))
         }
     }
@@ -553,7 +545,10 @@ mod tests {
 
     #[test]
     fn a_description_names_reasons_examples_and_the_partition_that_is_waited_for() {
-        let text = description(&job(), &Assessed::default().verdict(&job().summary()));
+        let text = description(
+            &job(),
+            &Verdict::of(&job().summary(), job().summary().watermark_delay_ms, false),
+        );
         for part in [
             "lag: 4 records\n",
             "  time: a number (4)\n    what to do: set time.unit\n",
@@ -574,7 +569,7 @@ mod tests {
             reason: Some("one\ntwo".to_owned()),
             ..JobStatus::default()
         };
-        let verdict = Assessed::default().verdict(&job.summary());
+        let verdict = Verdict::of(&job.summary(), job.summary().watermark_delay_ms, false);
         let text = description(&job, &verdict);
         assert!(
             text.contains("state: waiting\nreason: one\n  two\nsource: -\n"),

@@ -96,7 +96,6 @@ struct Silences {
 #[derive(Debug, Deserialize)]
 struct Silence {
     id: u64,
-    /// Brokers of earlier releases do not send it.
     #[serde(default)]
     state: String,
     conditions: Vec<String>,
@@ -245,7 +244,6 @@ fn period(args: &AddArgs, from: i64, until: i64) -> String {
 }
 
 async fn list(args: &ListArgs) -> Result<(), CommandError> {
-    // Brokers of earlier releases have only the second route.
     let target = match args.all {
         true => "/api/silences",
         false => "/api/alerts?limit=0",

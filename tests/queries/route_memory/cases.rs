@@ -93,6 +93,7 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("GET /api/alerts/history?RANGE", Empty, 200),
     ("GET /api/alerts/route?label=Any", Form, 400),
     ("POST /api/alerts/test", Rules, 200),
+    ("POST /api/alerts/dismiss", Names("\"matchers\""), 400),
     ("POST /api/receivers/r/test", Tree, 404),
     ("POST /api/silences/preview", Names("\"hours\":1,\"matchers\""), 400),
     ("POST /api/silences", Silence, 200),

@@ -236,8 +236,7 @@ async fn declare(statement: &AdHoc, settings: &Settings) -> Result<Declaration, 
     .await
 }
 
-/// The warning for a derived topic that has incomplete results in the query's period. Brokers of
-/// earlier releases do not have the route.
+/// The warning for a derived topic that has incomplete results in the query's period.
 async fn incomplete(session: &mut Session, topic: &str, options: &QueryOptions) -> Option<Warning> {
     let target = format!("/api/topics/{}/incomplete", ask::encoded(topic));
     let answer = ask::call_with(session.client(), "GET", &target, None)

@@ -17,8 +17,7 @@ const FETCH_WAIT: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
 struct Job {
-    /// `None` from a broker of an earlier release.
-    producer_ids: Option<Vec<Range<i64>>>,
+    producer_ids: Vec<Range<i64>>,
 }
 
 /// Reads the topic up to its first such record, or else to its current end.
@@ -36,8 +35,6 @@ pub(super) async fn has_records(client: Client, topic: &str) -> Result<bool, Com
     // The ids are requested after the ends, so they cover every version that wrote before those.
     let target = format!("/api/jobs/{}", ask::encoded(topic));
     let job: Job = ask::parse(&ask::call_with(consumer.client(), "GET", &target, None).await?)?;
-    let too_old = || CommandError::Refused("the broker is of an earlier release".to_owned());
-    let own = job.producer_ids.ok_or_else(too_old)?;
     for (end, partition) in ends {
         consumer.unassign_all();
         consumer
@@ -45,7 +42,7 @@ pub(super) async fn has_records(client: Client, topic: &str) -> Result<bool, Com
             .await?;
         while consumer.position(&partition).is_some_and(|at| at < end) {
             for fetched in consumer.poll_batches(FETCH_WAIT).await? {
-                if has_foreign(fetched, &own, end)? {
+                if has_foreign(fetched, &job.producer_ids, end)? {
                     return Ok(true);
                 }
             }

@@ -12,11 +12,9 @@
 //!              | leftovers: count, each: watermark signed | a batch with the record, bytes
 //!          | internal partitions: count, each:
 //!              starts of panes: count, each signed | records of partials: count, each bytes
-//!          | if the start asks for it and the broker knows of it: see `observed.rs`
-//!          | likewise, for each run: records sent unsigned | filtered unsigned
-//!          | likewise: the odd values of `observed.rs`
-//!          | likewise: the counts by pane
-//!              | for each run: the skews of its leftovers, and its own, each signed
+//!          | see `observed.rs` | for each run: records sent unsigned | filtered unsigned | disorder
+//!          | the odd values of `observed.rs` | the counts by pane
+//!          | for each run: the skews of its leftovers, and its own, each signed
 //! ```
 
 use std::collections::BTreeMap;
@@ -46,22 +44,17 @@ pub struct DigestStart {
     watermark: i64,
     sources: BTreeMap<i32, SourceStart>,
     scope: Scope,
-    /// True if the combiner can read a digest that ends with [`Observed`].
-    #[serde(default)]
+    /// Both are true. Without them, a broker of 0.1.6 leaves out the end of its digest.
     observes: bool,
-    /// True if it can also read the tallies after that.
-    #[serde(default)]
     counts: bool,
-    /// The classes of values that need no exemplar, if it can also read the odd values after that.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    classes: Option<Vec<Vec<u8>>>,
+    /// The classes of values that need no exemplar.
+    classes: Vec<Vec<u8>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lookups: Option<LookupStart>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     floor: Option<i64>,
-    /// The skew of each source, if the combiner can also read the counts by pane.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    skews_ms: Option<Vec<i64>>,
+    /// The skew of each source.
+    skews_ms: Vec<i64>,
 }
 
 impl DigestStart {
@@ -96,12 +89,9 @@ pub struct Digest {
     runs: Vec<Run>,
     /// By internal partition.
     shares: Vec<Share>,
-    observed: Option<Observed>,
-    has_odd_values: bool,
-    /// By run, without the leftovers. Empty from a broker of an earlier release.
-    tallies: Vec<Tally>,
+    observed: Observed,
     /// Without the leftovers.
-    panes: Option<PaneCounts>,
+    panes: PaneCounts,
 }
 
 /// Records of one source partition that were read in a row.
@@ -112,6 +102,8 @@ struct Run {
     watermark: i64,
     is_active: bool,
     skew_ms: i64,
+    /// Without the leftovers.
+    tally: Tally,
     leftovers: Vec<Leftover>,
 }
 
@@ -137,11 +129,6 @@ pub struct Digester {
     watermark: i64,
     runs: Vec<Run>,
     leftovers: usize,
-    observes: bool,
-    has_odd_values: bool,
-    counts_panes: bool,
-    /// `None` unless the start asks for them.
-    tallies: Option<Vec<Tally>>,
 }
 
 impl Digester {
@@ -153,9 +140,8 @@ impl Digester {
         let mut combiner = Combiner::new(job, config);
         combiner.set_scope(start.scope);
         combiner.floor = start.floor;
-        let has_odd_values = start.observes && start.counts && start.classes.is_some();
-        combiner.counters.observed.exemplars.known = start.classes.unwrap_or_default();
-        let mut skews_ms = start.skews_ms.iter().flatten().copied();
+        combiner.counters.observed.exemplars.known = start.classes;
+        let mut skews_ms = start.skews_ms.into_iter();
         for (partition, from) in start.sources {
             combiner.assign_source(partition, 0, from.offset, 0);
             if let Some(source) = combiner.sources.get_mut(&partition) {
@@ -173,10 +159,6 @@ impl Digester {
             watermark: start.watermark,
             runs: Vec::new(),
             leftovers: 0,
-            observes: start.observes,
-            has_odd_values,
-            counts_panes: has_odd_values && start.skews_ms.is_some(),
-            tallies: (start.observes && start.counts).then(Vec::new),
         }
     }
 
@@ -231,15 +213,13 @@ impl Digester {
             .ok_or_else(missing)?;
         let leftovers = self.combiner.leftovers.take().unwrap_or_default();
         self.leftovers += leftovers.len();
-        if let Some(tallies) = &mut self.tallies {
-            tallies.push(std::mem::take(&mut source.tally));
-        }
         self.runs.push(Run {
             source: partition,
             to_offset: source.next_offset,
             watermark: source.state.watermark,
             is_active: !source.is_quiet,
             skew_ms: source.skew_ms,
+            tally: std::mem::take(&mut source.tally),
             leftovers,
         });
         self.sources.insert(partition, source);
@@ -261,10 +241,8 @@ impl Digester {
             rows: counters.rows_out,
             runs: self.runs,
             shares: shares.collect(),
-            observed: self.observes.then(|| counters.observed.for_digest()),
-            has_odd_values: self.has_odd_values,
-            tallies: self.tallies.unwrap_or_default(),
-            panes: self.counts_panes.then_some(panes),
+            observed: counters.observed.for_digest(),
+            panes,
         }
     }
 }
@@ -291,7 +269,7 @@ impl Combiner {
             .keys()
             .filter_map(|it| Some(self.sources.get(it)?.skew_ms));
         DigestStart {
-            skews_ms: Some(skews_ms.collect()),
+            skews_ms: skews_ms.collect(),
             internal_partitions: self.config.internal_partition_count,
             decompressed_bytes_max: self.config.decompressed_bytes_max,
             watermark: self.watermark.max(self.internal_watermark_max),
@@ -299,7 +277,7 @@ impl Combiner {
             scope: self.scope.clone(),
             observes: true,
             counts: true,
-            classes: Some(self.counters.observed.exemplars.known.clone()),
+            classes: self.counters.observed.exemplars.known.clone(),
             lookups: self.lookup_start(partitions),
             floor: self.floor,
         }
@@ -340,12 +318,8 @@ impl Combiner {
         if self.job.sends_events() {
             self.encoded_bytes += digest.rows as usize * DELTA_SAVED_BYTES;
         }
-        if let Some(panes) = &digest.panes {
-            self.counting.panes.counts().add_all(panes);
-        }
-        if let Some(observed) = digest.observed {
-            self.counters.observed.add(observed, now_ms);
-        }
+        self.counting.panes.counts().add_all(&digest.panes);
+        self.counters.observed.add(digest.observed, now_ms);
         for (internal, share) in self.internals.iter_mut().zip(digest.shares) {
             for pane in share
                 .pane_starts
@@ -361,9 +335,7 @@ impl Combiner {
         }
         // The rows stand for all runs, so no flush may come between these.
         let bytes_max = std::mem::replace(&mut self.config.pending_bytes_max, usize::MAX);
-        let mut runs = digest.runs.iter().enumerate();
-        let added =
-            runs.try_for_each(|(at, run)| self.add_run(run, digest.tallies.get(at), now_ms));
+        let added = (digest.runs.iter()).try_for_each(|run| self.add_run(run, now_ms));
         self.config.pending_bytes_max = bytes_max;
         added.map(|()| true)
     }
@@ -395,21 +367,11 @@ impl Combiner {
         })
     }
 
-    fn add_run(
-        &mut self,
-        run: &Run,
-        tally: Option<&Tally>,
-        now_ms: i64,
-    ) -> Result<(), CombineError> {
+    fn add_run(&mut self, run: &Run, now_ms: i64) -> Result<(), CombineError> {
         // The other broker's replica may have records that are gone here.
         self.expect_missed(run.source, Vec::new());
         if let Some(source) = self.sources.get_mut(&run.source) {
-            let offsets = run.to_offset.saturating_sub(source.next_offset).max(0);
-            let uncounted = Tally {
-                uncounted: (offsets as u64).saturating_sub(run.leftovers.len() as u64),
-                ..Tally::default()
-            };
-            source.tally.add(tally.unwrap_or(&uncounted));
+            source.tally.add(&run.tally);
             source.readable_to = source.readable_to.max(run.to_offset);
         }
         for leftover in &run.leftovers {
@@ -497,25 +459,17 @@ impl Digest {
             });
             put_list(out, &share.records, |out, record| put_bytes(out, record));
         });
-        if let Some(observed) = &self.observed {
-            observed.encode(out);
-        }
-        for tally in &self.tallies {
+        self.observed.encode(out);
+        for Run { tally, .. } in &self.runs {
             put_unsigned(out, tally.sent);
             put_unsigned(out, tally.filtered);
             tally.disorder.encode(out);
         }
-        if let Some(observed) = self.observed.as_ref().filter(|_| self.has_odd_values) {
-            observed.encode_odd_values(out);
-        }
-        if let Some(panes) = &self.panes {
-            panes.encode(out);
-            for run in &self.runs {
-                run.leftovers
-                    .iter()
-                    .for_each(|it| put_signed(out, it.skew_ms));
-                put_signed(out, run.skew_ms);
-            }
+        self.observed.encode_odd_values(out);
+        self.panes.encode(out);
+        for run in &self.runs {
+            (run.leftovers.iter()).for_each(|it| put_signed(out, it.skew_ms));
+            put_signed(out, run.skew_ms);
         }
     }
 
@@ -533,6 +487,7 @@ impl Digest {
                     watermark: reader.signed()?,
                     is_active: reader.bool()?,
                     skew_ms: 0,
+                    tally: Tally::default(),
                     leftovers: read_list(reader, |reader| {
                         Ok(Leftover {
                             watermark: reader.signed()?,
@@ -548,33 +503,20 @@ impl Digest {
                     records: read_list(reader, slice)?,
                 })
             })?,
-            observed: (!reader.is_empty())
-                .then(|| Observed::decode(&mut reader))
-                .transpose()?,
-            has_odd_values: false,
-            tallies: Vec::new(),
-            panes: None,
+            observed: Observed::decode(&mut reader)?,
+            panes: PaneCounts::default(),
         };
-        while !reader.is_empty() && digest.tallies.len() < digest.runs.len() {
-            digest.tallies.push(Tally {
-                sent: reader.unsigned()?,
-                filtered: reader.unsigned()?,
-                disorder: Disorder::decode(&mut reader)?,
-                ..Tally::default()
-            });
+        for Run { tally, .. } in &mut digest.runs {
+            (tally.sent, tally.filtered) = (reader.unsigned()?, reader.unsigned()?);
+            tally.disorder = Disorder::decode(&mut reader)?;
         }
-        if let Some(observed) = digest.observed.as_mut().filter(|_| !reader.is_empty()) {
-            observed.decode_odd_values(&mut reader)?;
-            digest.has_odd_values = true;
-        }
-        if !reader.is_empty() {
-            digest.panes = Some(PaneCounts::decode(&mut reader)?);
-            for run in &mut digest.runs {
-                for leftover in &mut run.leftovers {
-                    leftover.skew_ms = reader.signed()?;
-                }
-                run.skew_ms = reader.signed()?;
+        digest.observed.decode_odd_values(&mut reader)?;
+        digest.panes = PaneCounts::decode(&mut reader)?;
+        for run in &mut digest.runs {
+            for leftover in &mut run.leftovers {
+                leftover.skew_ms = reader.signed()?;
             }
+            run.skew_ms = reader.signed()?;
         }
         reader.finish().map(|()| digest)
     }

@@ -13,7 +13,7 @@ use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark}
 use crate::windowing::window::WindowAssigner;
 
 impl Combiner {
-    /// Lets batches omit the covers that have not changed. This needs `metadata.version` 33.
+    /// Lets batches omit the covers that have not changed.
     pub fn omit_unchanged_covers(&mut self) {
         self.omits_covers = true;
     }

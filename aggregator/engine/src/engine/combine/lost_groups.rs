@@ -128,7 +128,7 @@ impl Losses {
 }
 
 impl Combiner {
-    /// Begins to track lost groups. Rules then write batches that need `metadata.version` 33.
+    /// Begins to track lost groups.
     pub fn track_losses(&mut self, now_ms: i64) {
         match self.job.rules.as_ref() {
             Some(_) => _ = self.lost.mark.get_or_insert_default(),

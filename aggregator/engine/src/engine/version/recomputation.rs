@@ -29,7 +29,7 @@ impl Recomputation {
 
 impl Version {
     /// Has a reset of windows begin at a whole window, and delete the results that it does not
-    /// replace. Other versions stay as they are. This needs `metadata.version` 33.
+    /// replace. Other versions stay as they are.
     pub fn replace_results(&mut self, plan: &Plan, is_forced: bool) {
         let recomputes = matches!(&self.begin, Begin::Reset(from) if *from != Position::Latest);
         self.recomputation = (recomputes && !self.clears_topic && !plan.writes_records())

@@ -49,7 +49,7 @@ impl PartialBatchBuilder {
     }
 
     /// Like [`PartialBatchBuilder::add_event`], in ten bytes less if the event is close to the one
-    /// before. This needs `metadata.version` 32.
+    /// before.
     #[inline(always)]
     pub(crate) fn add_delta_event(&mut self, event: &Event<'_>) -> usize {
         let before = self.begin_event(KIND_DELTA_EVENTS);

@@ -86,7 +86,7 @@ struct Candidate<'a> {
 
 impl Combiner {
     /// Lets flushes drop the events that cannot win a deduplication, with a cache of so many bytes,
-    /// and 128 MiB at most. This needs `metadata.version` 33.
+    /// and 128 MiB at most.
     pub fn deduplicate(&mut self, bytes_max: usize) {
         let state = &mut self.deduplication;
         state.bytes_max = bytes_max.min(TABLE_BYTES_MAX);
