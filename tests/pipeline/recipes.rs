@@ -52,7 +52,9 @@ fn check(recipe: &str, columns: &[&str], results: Value, alert: [&str; 3]) {
             &change["labels"][columns[0]],
             &change["annotations"]["summary"],
         );
-        (change["state"] == "firing").then(|| json!([change["alert"], group, summary]))
+        // Later records repeat an alert whose data has stopped.
+        (change["state"] == "firing" && change["before"] != "firing")
+            .then(|| json!([change["alert"], group, summary]))
     });
 }
 

@@ -194,10 +194,10 @@ fn rules_charts_and_promql_read_the_rows_of_over_and_joins() {
     let (status, refusal) = ask(&store, "/api/topics/plain/chart");
     assert_eq!(status, 404);
     assert!(refusal.to_string().contains("PARTITION BY"), "{refusal}");
-    let rules = RULES[2].replace("steps", "plain");
+    let rules = (RULES[2].replace("steps", "plain")).replace("step > 10", "n > 10, for: 1m");
     let refusal = store.run("apply -f -", &rules);
     assert!(
-        refusal.stderr.contains("PARTITION BY"),
+        refusal.stderr.contains("is an event, which has no state"),
         "{}",
         refusal.stderr
     );

@@ -292,10 +292,10 @@ impl<'a> Running<'a> {
         let (jumps, now_ms) = (clock::jumps(), (task.clock)());
         combiner.track_losses(now_ms);
         let losses = task.losses(&states, now_ms);
-        // The time of rules follows the clock while they run.
-        let reported_ms = states.iter().map(|state| state.reported_to).max();
+        // The time of rules follows the clock while they run, unless their records are old.
+        let last_ms = (states.iter().map(|it| it.reported_to.max(it.batch_at_ms))).max();
         let ran_at_ms = &mut producers.recovery.ran_at_ms;
-        *ran_at_ms = ran_at_ms.or(reported_ms.filter(|it| *it > 0));
+        *ran_at_ms = ran_at_ms.or(last_ms.filter(|it| *it > 0));
         let reached_ms = states.iter().map(|state| state.watermark).max();
         let mut covers = states.iter().flat_map(|state| &state.covers);
         let is_resumed = covers.any(|(at, cover)| cover.to_offset > task.start.start_offset(*at));

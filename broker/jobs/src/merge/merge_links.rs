@@ -102,6 +102,9 @@ pub struct MergeState {
     /// See `Ledger::newest_by_source`.
     #[serde(default)]
     pub newest_by_source: Vec<(i32, i64)>,
+    /// When the last batch was sent; 0 if none has followed the checkpoint.
+    #[serde(default)]
+    pub batch_at_ms: i64,
 }
 
 /// The access of a job's other tasks to a merge task.

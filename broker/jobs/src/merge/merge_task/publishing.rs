@@ -42,6 +42,7 @@ impl Running {
                 floor: self.merger.floor(),
                 newest_ms: self.bookkeeper.ledger().newest_ms(),
                 newest_by_source: self.bookkeeper.ledger().newest_by_source(),
+                batch_at_ms: self.batch_at_ms,
             };
             drop(reply.send(state));
         }
