@@ -180,6 +180,11 @@ fn a_broker_waits_for_the_level_of_the_last_release_and_a_rollback_restarts_its_
         cluster.run_as(id, program);
         cluster.launch(id);
         cluster.wait_until_whole();
+        if program.is_some() {
+            // The commit index of the registration is stored with a later entry.
+            cluster.create_topic("rolled-back", 1);
+            cluster.wait_until_in_sync("rolled-back", STEP_TIME_MAX);
+        }
     }
     assert_eq!(fs::read_to_string(&countdown).ok(), Some(stored(0)));
     assert_eq!(level(&cluster), Some(LAST_RELEASE));
