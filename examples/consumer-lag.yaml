@@ -10,7 +10,6 @@ topic: consumer-lag
 description: The most records that a consumer group was behind in a minute.
 from: { topic: __streamgauge_metrics }
 time: { field: time, max_out_of_orderness: 10s }
-allowed_lateness: auto
 where: name = 'kafka_consumergroup_lag_sum'
 group_by: { consumer: attributes.consumergroup, topic: attributes.topic }
 window: { tumbling: 1m }

@@ -15,7 +15,6 @@ topic: dead-letters
 description: The new records of each dead-letter topic, per minute.
 from: { topic: __streamgauge_metrics }
 time: { field: time, max_out_of_orderness: 10s }
-allowed_lateness: auto
 where: name = 'kafka_server_brokertopicmetrics_messagesin_total' and attributes.topic like 'dlq.%'
 group_by: { topic: attributes.topic }
 window: { tumbling: 1m }

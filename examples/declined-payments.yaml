@@ -12,7 +12,6 @@ topic: declined-payments
 description: Payments and the share of declined ones, over the last five minutes.
 from: { topic: payments }
 time: { field: time, max_out_of_orderness: 5s }
-allowed_lateness: auto
 group_by: [country]
 window: { hopping: 5m, every: 1m }
 aggregate:

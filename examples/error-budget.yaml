@@ -12,7 +12,6 @@
 topic: error-budget
 description: The burn rate of each service, over five minutes and over an hour.
 time: { max_out_of_orderness: 2s }
-allowed_lateness: auto
 sql: |
   SELECT service, SUM(requests) OVER long AS requests_1h,
          SUM(errors) OVER short / SUM(requests) OVER short / 0.001 AS burn_5m,

@@ -18,7 +18,6 @@ topic: failed-logins
 description: Addresses with ten or more failed logins within five minutes.
 from: { topic: logins, format: json }
 time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
-allowed_lateness: auto
 where: NOT succeeded
 group_by: [address]
 window: { hopping: 5m, every: 1m }

@@ -12,7 +12,6 @@ topic: hosts
 description: 1 if node exporter has answered in the last two minutes.
 from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }  # a scrape's timeout, and Prometheus' batching
-allowed_lateness: auto                            # after an outage, its shards catch up unevenly
 where: name in ('node_exporter_build_info', 'up')
 group_by: [host]
 window: { hopping: 2m, every: 1m }
@@ -72,7 +71,6 @@ topic: host-usage
 description: The shares of CPU time and of memory that are in use.
 from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_cpu_seconds_total', 'node_memory_MemAvailable_bytes', 'node_memory_MemTotal_bytes')
@@ -109,7 +107,6 @@ topic: host-filesystems
 description: The space and the inodes of each file system.
 from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: auto
 where: >
   value is not null and name like 'node_filesystem_%'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
@@ -145,7 +142,6 @@ topic: host-forecast
 description: The free space in four hours, if it goes on as in the last hour.
 from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: auto
 where: >
   value is not null and name = 'node_filesystem_avail_bytes'
   and attributes.fstype not in ('tmpfs', 'ramfs', 'squashfs', 'erofs', 'iso9660')
@@ -173,7 +169,6 @@ topic: host-disks
 description: The throughput of each disk, and the share of time in which it is busy.
 from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: auto
 where: >
   value is not null and name in
   ('node_disk_read_bytes_total', 'node_disk_written_bytes_total', 'node_disk_io_time_seconds_total')
@@ -191,7 +186,6 @@ topic: host-network
 description: The traffic and the errors of each network interface.
 from: { topic: host-samples }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: auto
 where: >
   value is not null and name like 'node_network_%_total'
   and attributes.device <> 'lo' and attributes.device not like 'veth%'

@@ -22,7 +22,6 @@ topic: http-services
 description: Requests, errors and latency per service and minute.
 from: { topic: metrics }
 time: { field: time, max_out_of_orderness: 15s }
-allowed_lateness: auto
 where: >
   name in ('http.server.request.duration', 'http_server_request_duration_seconds',
            'http_server_request_duration_seconds_bucket',

@@ -12,7 +12,6 @@
 topic: orders-last-week
 description: Paid orders per shop and hour, beside those of a week before.
 time: { max_out_of_orderness: 5s }
-allowed_lateness: auto
 sql: |
   SELECT shop, orders, SUM(orders) OVER week_ago AS last_week
   FROM (SELECT shop, window_time, COUNT(*) AS orders

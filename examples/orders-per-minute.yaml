@@ -15,7 +15,6 @@ topic: orders-per-minute
 partitions: 4
 from: { topic: orders, format: json }
 time: { field: order_time, max_out_of_orderness: 5s, idle_timeout: 10s }
-allowed_lateness: auto
 where: status = 'paid'
 group_by: [shop, country: customer.country]
 window: { tumbling: 1m }

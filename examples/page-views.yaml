@@ -14,7 +14,6 @@ topic: page-views
 description: Views by people, and how long they stayed, per page and ten seconds.
 from: { topic: views, format: json }
 time: { field: viewed_at, unit: ms, max_out_of_orderness: 2s, idle_timeout: 5s }
-allowed_lateness: auto
 where: bot IS NOT TRUE
 group_by: [page]
 window: { tumbling: 10s }

@@ -19,7 +19,6 @@ topic: payment-fraud
 description: Cards that were used in several countries, or declined often, within ten minutes.
 from: { topic: payments, format: json }
 time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
-allowed_lateness: auto
 group_by: [card]
 window: { hopping: 10m, every: 1m }
 aggregate:

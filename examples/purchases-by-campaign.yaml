@@ -21,7 +21,6 @@ join:
   - { topic: purchases, as: p, on: c.session = p.session, within: { before: 0s, after: 30m } }
   - { table: customers, as: u, on: c.user = u.key, type: left }
 time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
-allowed_lateness: auto
 where: c.action = 'landing'
 group_by: [campaign: c.campaign, country: u.country]
 window: { tumbling: 1h }

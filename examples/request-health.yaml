@@ -15,7 +15,6 @@ topic: request-health
 description: Requests, failures and response times per service over the last minute.
 from: { topic: requests, format: json }
 time: { max_out_of_orderness: 2s, idle_timeout: 5s }
-allowed_lateness: auto
 group_by: [service]
 window: { hopping: 1m, every: 10s }
 aggregate:

@@ -16,7 +16,6 @@ topic: revenue-live
 description: Paid orders and revenue per shop, every five seconds.
 from: { topic: orders, format: json }
 time: { field: order_time, max_out_of_orderness: 2s, idle_timeout: 5s }
-allowed_lateness: auto
 where: status = 'paid'
 group_by: [shop]
 window: { tumbling: 5s }

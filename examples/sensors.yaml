@@ -17,7 +17,6 @@ topic: sensors
 description: Temperatures per sensor and minute; no measurements mean a silent sensor.
 from: { topic: measurements, format: json }
 time: { field: time, max_out_of_orderness: 5s, idle_timeout: 5s }
-allowed_lateness: auto
 group_by: [sensor]
 window: { tumbling: 1m }
 aggregate:

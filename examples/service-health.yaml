@@ -16,7 +16,6 @@ topic: service-health
 description: Requests, errors and latency per service and minute, from spans.
 from: { topic: spans }
 time: { field: time, max_out_of_orderness: 15s }  # SDKs export every 5 s
-allowed_lateness: auto
 where: kind in ('server', 'consumer')             # one span for each request that a service handles
 group_by: [service]
 window: { tumbling: 1m }

@@ -14,7 +14,6 @@ topic: shop-orders
 description: Paid orders per shop, in five minutes.
 from: { topic: orders }
 time: { field: order_time, max_out_of_orderness: 5s }
-allowed_lateness: auto
 where: status = 'paid'
 group_by: [shop]
 window: { tumbling: 5m }

@@ -18,7 +18,6 @@ topic: visitor-sessions
 description: Visits with their pages and their basket.
 from: { topic: views, format: json }
 time: { field: viewed_at, unit: ms, max_out_of_orderness: 2s, idle_timeout: 5s }
-allowed_lateness: auto
 where: bot IS NOT TRUE
 group_by: [visitor]
 window: { session: 30s, max: 12h }

@@ -23,7 +23,6 @@ from:
       { target_seconds: number, status: number, target_status: number, received: number,
         sent: number }
 time: { field: time, max_out_of_orderness: 10m }
-allowed_lateness: auto
 where: not ip_in_subnet(client, '10.0.0.0/8')    # Leaves out internal probes
 group_by:
   host: parse_url(url, 'HOST')

@@ -16,7 +16,6 @@ from: { topic: cloudtrail, unnest: Records }
 time: { field: eventTime, max_out_of_orderness: 15m }
 group_by: [userIdentity.arn]
 window: { tumbling: 5m }
-allowed_lateness: auto
 aggregate:
   calls: count(*)
   writes: count_if(not readOnly)

@@ -17,7 +17,6 @@ time:
   field: coalesce(nullif(source.ts_ms, 0), ts_ms)  # some snapshots have no time of a commit
   unit: ms
   max_out_of_orderness: 5s
-allowed_lateness: auto
 group_by:
   shop: coalesce(after.shop, before.shop)
 window: { tumbling: 1m }

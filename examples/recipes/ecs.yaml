@@ -13,7 +13,6 @@
 topic: ecs-errors
 from: { topic: ecs-logs }
 time: { field: "`@timestamp`", max_out_of_orderness: 5s }
-allowed_lateness: auto
 group_by: [service: service.name]
 window: { tumbling: 1m }
 aggregate:

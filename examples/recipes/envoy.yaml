@@ -21,7 +21,6 @@ from:
     types: { status: number, received: number, sent: number, ms: number, upstream_ms: number }
 # The time is that of a request's start, but the line is written at its end.
 time: { field: time, max_out_of_orderness: 20s }
-allowed_lateness: auto
 group_by: [authority]
 window: { tumbling: 1m }
 aggregate:

@@ -24,7 +24,6 @@ from:
         bytes: number }
 # The time is that of a request's start, but the line is written at its end.
 time: { field: time, time_zone: UTC, max_out_of_orderness: 35s }
-allowed_lateness: auto
 group_by: [backend]
 window: { tumbling: 1m }
 aggregate:

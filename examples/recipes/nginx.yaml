@@ -12,7 +12,6 @@
 topic: nginx-requests
 from: { topic: nginx-access, format: access_log }
 time: { field: time, max_out_of_orderness: 5s }
-allowed_lateness: auto
 group_by: [path]                         # NULL for a request that is not HTTP
 window: { tumbling: 1m }
 aggregate:

@@ -12,7 +12,6 @@
 topic: otlp-errors
 from: { topic: otlp-logs, format: otlp }
 time: { field: time, max_out_of_orderness: 30s }
-allowed_lateness: auto
 group_by: [service]
 window: { tumbling: 1m }
 aggregate:

@@ -13,7 +13,6 @@
 topic: ssh-failures
 from: { topic: auth-log, format: syslog }
 time: { field: time, max_out_of_orderness: 5s }
-allowed_lateness: auto
 where: app like 'sshd%' and message like 'Failed %'
 group_by:
   # Clients choose the user's name, so the address is taken from the end of the line.

@@ -12,7 +12,6 @@
 topic: host-cpu
 from: { topic: telegraf, format: influx }
 time: { field: time, max_out_of_orderness: 20s }   # Telegraf sends every 10 s
-allowed_lateness: auto
 where: measurement = 'cpu' and tags.cpu = 'cpu-total'
 group_by: [tags.host]
 window: { tumbling: 1m }

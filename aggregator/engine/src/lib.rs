@@ -23,7 +23,7 @@ mod types;
 #[cfg(test)]
 mod tests;
 
-pub use compiled::{alert, flow, layout, plan, template, tree};
+pub use compiled::{alert, flow, layout, plan, row_id, template, tree};
 pub use engine::{combine, health, loss_meter, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use parser::migrate;

@@ -339,7 +339,10 @@ impl Listing<'_> {
             if is_in_time && question.filter.takes_result(result) {
                 group.clear();
                 result.write_group(&mut group);
-                if topic.plan.has_simultaneous_rows() {
+                if topic.plan.has_simultaneous_rows() && topic.plan.has_row_ids() {
+                    group.push(',');
+                    group.push_str(&String::from_utf8_lossy(result.key.unwrap_or_default()));
+                } else if topic.plan.has_simultaneous_rows() {
                     // Each row needs a place of its own on the page.
                     group.push_str(&format!(",{partition},{:020}", result.offset));
                 }

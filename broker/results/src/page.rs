@@ -90,7 +90,8 @@ impl Page {
         let place = Place::new(self.order, window_end, group);
         let is_before = self.from.as_ref().is_some_and(|from| place < *from);
         let is_after = self.end.as_ref().is_some_and(|end| place >= *end);
-        let is_known = |found: &Found| found.offset >= offset;
+        // The revision of a single row follows the removal of the old one, with the same offset.
+        let is_known = |it: &Found| (it.offset, it.value.is_some()) >= (offset, value.is_some());
         if is_before || is_after || self.found.get(&place).is_some_and(is_known) {
             return;
         }

@@ -13,7 +13,6 @@ use streamgauge_engine::plan::Plan;
 use streamgauge_engine::trial::Outcome;
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_operations::sources::Sources;
-use streamgauge_process::clock;
 use tokio::time::Instant;
 
 use super::life::{newest_version, print_notes};
@@ -34,7 +33,7 @@ impl Tried {
     /// `is_cut` says that the sources have more records.
     pub fn new(plan: Plan, outcome: &Outcome, is_cut: bool) -> Tried {
         let count = outcome.counters.records_in;
-        let advice = outcome.on_late_records(&plan, clock::now_ms());
+        let advice = outcome.on_late_records(&plan);
         Tried {
             advice: advice.map(|advice| match is_cut {
                 true => format!("in a trial on the newest {count} records: {advice}"),

@@ -1,6 +1,6 @@
 //! `job test` and `job explain`: show what a declaration would do, and change nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -10,7 +10,6 @@ use streamgauge_engine::plan::Plan;
 use streamgauge_engine::trial::Outcome;
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
-use streamgauge_process::clock::now_ms;
 
 use super::ConnectArgs;
 use super::apply::read_documents;
@@ -120,7 +119,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         if !super::formats::warn(&args.connect, job, &plan).await {
             warn(&job.topic, &of_trial(&plan, &outcome));
         }
-        late::warn(&job.topic, outcome.on_late_records(&plan, now_ms()));
+        late::warn(&job.topic, outcome.on_late_records(&plan));
         trials.note_results(&job.topic, &outcome);
     }
     Ok(())
@@ -130,6 +129,12 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
 fn printed_results<'o>(plan: &Plan, outcome: &'o Outcome) -> Vec<&'o [u8]> {
     let results = outcome.outputs.results.iter();
     let results = results.map(|result| (result.key.as_deref(), result.value.as_deref()));
+    if plan.has_row_ids() {
+        let mut rows = Vec::from_iter(results.rev());
+        let mut keys = BTreeSet::new();
+        rows.retain(|(key, _)| keys.insert(*key));
+        return rows.into_iter().rev().filter_map(|it| it.1).collect();
+    }
     if !plan.writes_rows() {
         return results.filter_map(|(_, value)| value).collect();
     }
@@ -152,7 +157,7 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
             format!("; {results} filtered by {}", plan.result_filter())
         }
     };
-    let results = match plan.writes_rows() {
+    let results = match plan.writes_upserts() {
         true => count_text(printed_results(plan, outcome).len() as u64, "row"),
         false => count_text(outcome.outputs.results.len() as u64, "result"),
     };

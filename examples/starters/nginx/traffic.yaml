@@ -3,7 +3,6 @@ topic: nginx-traffic
 description: Requests, errors and bytes per minute.
 from: { topic: nginx-access, format: access_log }
 time: { field: time, max_out_of_orderness: 5s }
-allowed_lateness: auto
 window: { tumbling: 1m }
 aggregate:
   requests: count(*)
@@ -17,7 +16,6 @@ topic: nginx-paths
 description: Requests and server errors per path and minute.
 from: { topic: nginx-access, format: access_log }
 time: { field: time, max_out_of_orderness: 5s }
-allowed_lateness: auto
 where: status not between 400 and 499     # scanners ask for endless paths that do not exist
 group_by: [path]
 window: { tumbling: 1m }

@@ -6,7 +6,6 @@ topic: otel-hosts
 description: The shares of CPU time and of memory that are in use.
 from: { topic: otlp_metrics, format: otlp }
 time: { field: time, max_out_of_orderness: 15s }
-allowed_lateness: auto
 where: name in ('system.cpu.time', 'system.memory.usage')
 group_by:
   host: resource ->> 'host.name'
@@ -28,7 +27,6 @@ topic: otel-filesystems
 description: The share of each file system's space that is in use.
 from: { topic: otlp_metrics, format: otlp }
 time: { field: time, max_out_of_orderness: 15s }
-allowed_lateness: auto
 where: >
   name = 'system.filesystem.usage'
   and coalesce(attributes ->> 'mode', attributes ->> 'system.filesystem.mode') is distinct from 'ro'

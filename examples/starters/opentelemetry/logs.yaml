@@ -5,7 +5,6 @@ topic: otel-logs
 description: Log records and errors per service and minute.
 from: { topic: otlp_logs, format: otlp }
 time: { field: time, max_out_of_orderness: 15s }
-allowed_lateness: auto
 group_by: [service]
 window: { tumbling: 1m }
 aggregate:

@@ -6,7 +6,6 @@ topic: otel-services
 description: Requests, errors and latency per service and minute.
 from: { topic: otlp_spans, format: otlp }
 time: { field: time, max_out_of_orderness: 15s }    # SDKs export every 5 s
-allowed_lateness: auto
 where: kind in ('server', 'consumer')
 distinct: { by: [trace_id, span_id], within: 10m }  # an exporter may send a batch twice
 group_by: [service]
@@ -23,7 +22,6 @@ topic: otel-routes
 description: The same for each route.
 from: { topic: otlp_spans, format: otlp }
 time: { field: time, max_out_of_orderness: 15s }
-allowed_lateness: auto
 where: kind in ('server', 'consumer')
 distinct: { by: [trace_id, span_id], within: 10m }
 group_by: [service, route: name]                    # such as GET /orders/{id}

@@ -7,7 +7,6 @@ topic: service-requests
 description: Requests, errors and latency per service and minute.
 from: { topic: samples }
 time: { field: time, max_out_of_orderness: 15s }
-allowed_lateness: auto
 where: name in ('http_server_request_duration_seconds', 'http_server_request_duration_seconds_bucket')
 group_by: [service]                       # the name of the scrape job
 window: { tumbling: 1m }

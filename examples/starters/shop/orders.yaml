@@ -5,7 +5,6 @@ topic: shop-sales
 description: Orders, failed payments and revenue per country and minute.
 from: { topic: orders }
 time: { field: time }
-allowed_lateness: auto                       # a late order revises its minute
 distinct: { by: [id, status], within: 1h }   # a retry may send an order twice
 group_by: [country]
 window: { tumbling: 1m }

@@ -7,6 +7,7 @@ pub mod flow;
 pub mod layout;
 pub mod observed;
 pub mod plan;
+pub mod row_id;
 pub mod template;
 pub mod tree;
 pub mod upserts;

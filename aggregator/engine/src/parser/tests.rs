@@ -37,7 +37,7 @@ fn the_example_is_read_as_written() {
     assert_eq!(declaration.partitions, Some(4));
     assert_eq!(declaration.time.max_out_of_orderness_ms, 5000);
     assert_eq!(declaration.time.idle_timeout_ms, 10_000);
-    assert_eq!(declaration.time.max_ahead_ms, 3_600_000);
+    assert_eq!(declaration.time.max_ahead_ms, 7 * 86_400_000);
     assert_eq!(declaration.allowed_lateness_ms, 120_000);
     assert_eq!(
         declaration.window.clone().unwrap(),

@@ -102,7 +102,7 @@ impl Log {
             let (source, batch) = (source_id(input, 0), builder.build().unwrap());
             assert!(
                 self.combiner
-                    .add_batch(source, &batch, START_MS)
+                    .add_batch(source, &batch, START_MS + *offset)
                     .unwrap()
                     .complete
             );

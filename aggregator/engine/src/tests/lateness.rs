@@ -4,7 +4,7 @@ use super::cases::adhoc::{Topics, answer};
 use crate::compiled::plan::Plan;
 use crate::engine::health::{on_dropping, on_late_records};
 use crate::query::declaration::StoredJob;
-use crate::validation::binding::{rebind, with_defaults, with_defaults_of};
+use crate::validation::binding::{rebind, with_defaults, with_defaults_of_level_34};
 use crate::validation::check::{SourceTopic, compile};
 use crate::windowing::disorder::Disorder;
 
@@ -13,6 +13,7 @@ const SESSIONS: &str = "window: { session: 1m }\naggregate: { n: count(*) }";
 const PATTERN: &str = "pattern: { sequence: [a: v = 1, b: v = 2], within: 1m }\nselect: { v: a.v }";
 const OVER: &str = "sql: SELECT v, count(*) OVER (ORDER BY t) AS n FROM s";
 const JOIN: &str = "join: [{ topic: u, on: s.k = u.k, within: 1m }]\nselect: { k: s.k }";
+const LOOKUP: &str = "join: [{ table: u, on: s.k = u.key }]\nselect: { k: s.k }";
 const DISTINCT: &str = "distinct: { by: [k], within: 1m }\nselect: { k: k }";
 const TOTAL: &str = "sql: SELECT k, sum(n) AS n FROM rev GROUP BY k";
 const MOVING: &str =
@@ -38,86 +39,110 @@ fn new_job(query: &str) -> Plan {
 }
 
 #[test]
-fn a_new_job_revises_its_results_or_waits_for_records_to_sort() {
-    let limited =
-        format!("distinct: {{ by: [k] }}\nlimits: {{ groups_per_partition: 9 }}\n{MINUTES}");
+fn late_records_revise_a_new_job_unless_it_declares_a_lateness() {
     let regular_join =
         "forget_after: 1h\nsql: SELECT s.k, count(*) AS n FROM s JOIN u ON s.k = u.k GROUP BY s.k";
-    let outer = JOIN.replace("within", "type: left, within");
-    let (opted_out, declared) = (
-        format!("{JOIN}\nallowed_lateness: 0s"),
-        format!("{OVER}\ntime: {{ max_out_of_orderness: 0s }}"),
-    );
-    for (query, has_auto, bound_ms) in [
-        (MINUTES, true, 0),
-        (&limited, true, 0),
-        (JOIN, false, 0),
-        (DISTINCT, false, 0),
-        (&format!("{JOIN}\nallowed_lateness: auto"), true, 0),
-        (&format!("{DISTINCT}\nallowed_lateness: auto"), true, 0),
-        (TOTAL, true, 0),
-        (MOVING, true, 0),
-        (&MOVING.replace("rev", "s"), false, 5_000),
-        ("sql: SELECT k, count(*) AS n FROM s GROUP BY k", false, 0),
-        (regular_join, false, 0),
-        (SESSIONS, false, 0),
-        (&outer, false, 0),
-        (&opted_out, false, 0),
-        (PATTERN, false, 5_000),
-        (OVER, false, 5_000),
-        (&declared, false, 0),
+    let script = |connector: &str, key: &str| {
+        format!(
+            "sql: |\n  CREATE TABLE s (t TIMESTAMP(3), WATERMARK FOR t AS t);\n  \
+             CREATE TABLE t (window_start TIMESTAMP(3), window_end TIMESTAMP(3), n BIGINT{key}) \
+             WITH ('connector' = '{connector}');\n  INSERT INTO t SELECT window_start, window_end, \
+             count(*) FROM TUMBLE(TABLE s, DESCRIPTOR(t), INTERVAL '1' MINUTE) \
+             GROUP BY window_start, window_end"
+        )
+    };
+    let key = ", PRIMARY KEY (window_start, window_end) NOT ENFORCED";
+    for (query, has_floor, has_row_ids, bound_ms) in [
+        (MINUTES, true, false, 0),
+        (&format!("{MINUTES}\nlate: {{ topic: l }}"), true, false, 0),
+        (&format!("{MINUTES}\nallowed_lateness: 0s"), false, false, 0),
+        (&script("upsert-kafka", key), true, false, 0),
+        (&script("kafka", ""), false, false, 0),
+        (JOIN, true, false, 0),
+        (DISTINCT, true, false, 0),
+        (SESSIONS, true, false, 0),
+        (&SESSIONS.replace("count(*)", "increase(v)"), true, false, 0),
+        (TOTAL, true, false, 0),
+        (MOVING, true, true, 0),
+        (&MOVING.replace("rev", "s"), true, true, 5_000),
+        (
+            "sql: SELECT k, count(*) AS n FROM s GROUP BY k",
+            false,
+            false,
+            0,
+        ),
+        ("select: { k: k }", false, false, 0),
+        (regular_join, false, false, 0),
+        (&JOIN.replace("within", "type: left, within"), true, true, 0),
+        (LOOKUP, true, true, 0),
+        (
+            &LOOKUP.replace("select: { k: s.k }", MINUTES),
+            true,
+            false,
+            0,
+        ),
+        (PATTERN, true, true, 5_000),
+        (
+            &format!("{PATTERN}\nallowed_lateness: auto"),
+            true,
+            true,
+            5_000,
+        ),
+        (
+            &format!("{PATTERN}\nallowed_lateness: 0s"),
+            false,
+            false,
+            5_000,
+        ),
+        (OVER, true, true, 5_000),
+        (
+            &format!("{OVER}\ntime: {{ max_out_of_orderness: 1s }}"),
+            true,
+            true,
+            1_000,
+        ),
     ] {
         let plan = new_job(query);
-        let found = (plan.keeps_closed_windows(), plan.max_out_of_orderness_ms);
-        assert_eq!(found, (has_auto, bound_ms), "{query}");
-        assert_eq!(plan.holds_history(), query != declared, "{query}");
-    }
-}
-
-#[test]
-fn only_windows_inherit_auto() {
-    for query in [JOIN, DISTINCT, PATTERN, TOTAL, MOVING] {
-        assert_eq!(with_defaults_of(false, bound(query)), bound(query));
-    }
-}
-
-#[test]
-fn a_job_that_drops_late_records_says_which_and_why() {
-    let declared = format!("{MINUTES}\nallowed_lateness: 2m");
-    for (query, expected) in [
-        (MINUTES, None),
-        (TOTAL, None),
-        ("select: { k: k }", None),
-        (
-            PATTERN,
-            Some("over 5s late, because the results of a pattern are final"),
-        ),
-        (
-            &format!("{MOVING}\ntime: {{ max_out_of_orderness: 1s }}"),
-            Some("writes a table; to count them, set allowed_lateness: auto"),
-        ),
-        (OVER, Some("because the results of OVER are final")),
-        (JOIN, Some("a week of records on disk; to count them")),
-        (DISTINCT, Some("late duplicates on; to catch them")),
-        (
-            SESSIONS,
-            Some("late records, because revised sessions need tombstones"),
-        ),
-        (
-            &declared,
-            Some("over 2m late, as declared; to count them, set allowed_lateness: auto"),
-        ),
-    ] {
-        let note = on_dropping(&new_job(query));
-        let fits = note
-            .as_deref()
-            .zip(expected)
-            .is_none_or(|(note, part)| note.contains(part));
-        assert!(
-            fits && note.is_some() == expected.is_some(),
-            "{query}: {note:?}"
+        let found = (
+            plan.keeps_closed_windows(),
+            plan.has_row_ids(),
+            plan.max_out_of_orderness_ms,
         );
+        assert_eq!(found, (has_floor, has_row_ids, bound_ms), "{query}");
+        assert_eq!(on_dropping(&plan), None, "{query}");
     }
+}
+
+#[test]
+fn a_map_with_its_own_key_takes_back_the_results_that_are_revised() {
+    let text = "topic: t\nfrom: { topic: rev }\ntime: record\nselect: { k: k, n: n }\nkey: [k]";
+    let plan = compile(
+        "t",
+        with_defaults(rebind(&text.into(), &find).unwrap(), &find),
+    )
+    .unwrap();
+    assert!(plan.reads_as_changelog("rev") && plan.has_row_ids());
+}
+
+#[test]
+fn below_level_35_no_job_revises_single_rows() {
+    for (query, has_floor) in [
+        (JOIN, true),
+        (LOOKUP, true),
+        (PATTERN, false),
+        (OVER, false),
+    ] {
+        let stored = with_defaults_of_level_34(bound(query), &find);
+        assert!(!stored.bindings.revises_rows);
+        assert_eq!(compile("t", stored).unwrap().has_floor(), has_floor);
+    }
+}
+
+#[test]
+fn a_job_that_cannot_revise_says_so() {
+    let query = "sql: SELECT t, CURRENT_WATERMARK(t) AS w, count(*) OVER (ORDER BY t) AS n FROM s";
+    let note = on_dropping(&new_job(query)).unwrap();
+    assert!(note.starts_with("drops late records, because"), "{note}");
 }
 
 #[test]
@@ -132,7 +157,9 @@ fn no_reset_is_advised_that_would_repeat_rows() {
         (PATTERN, false),
         (JOIN, false),
     ] {
-        let advice = on_late_records(&new_job(query), 1, &disorder, 0).unwrap();
+        let plan = new_job(&format!("{query}\nallowed_lateness: 0s"));
+        let advice = on_late_records(&plan, 1, &disorder).unwrap();
+        assert!(advice.contains("remove allowed_lateness"), "{advice}");
         assert_eq!(advice.contains("job reset"), advises_reset, "{advice}");
     }
 }

@@ -51,7 +51,7 @@ impl OnDisk {
         let expires = nodes.any(|node| match &node.kind {
             Kind::FirstSeen(it) => it.within_ms.is_some(),
             Kind::Join(it) => it.kept_ms.is_some() && !it.bound.is_temporal(),
-            _ => false,
+            _ => node.is_revised,
         });
         twin.sliced = expires.then(|| Box::new(OnDisk::of(&new, true)));
         twin
@@ -108,7 +108,9 @@ impl OnDisk {
         outputs.bytes = expected.bytes;
         assert_eq!(outputs, *expected, "with state on disk");
         self.checkpoint();
-        if self.has_slices {
+        if self.has_slices && other.job.has_floor() {
+            return;
+        } else if self.has_slices {
             // Keys on disk count until their slice has ended.
             let [own, exact] = [&self.merger, other].map(|it| it.state_size().groups);
             return assert!(own >= exact && (own == 0) == (exact == 0), "{own}, {exact}");
@@ -123,11 +125,7 @@ impl OnDisk {
             let due = (!has_sessions).then(|| (it.next_due(), it.next_final()));
             let (size, times) = (it.state_size(), (due, it.holds_back_rows()));
             // The size of a job with `auto` leaves out what is on disk.
-            let size = it
-                .job
-                .auto_lateness
-                .is_none()
-                .then_some((size.groups, size.bytes));
+            let size = (!it.job.has_floor()).then_some((size.groups, size.bytes));
             (size, it.change_faults(), times)
         };
         assert_eq!(seen(&self.merger), seen(other), "with state on disk");

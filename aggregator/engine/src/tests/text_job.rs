@@ -87,6 +87,7 @@ dead_letter: {{ topic: bad }}
         // No duration of a declaration means "never", or is negative.
         plan.idle_timeout_ms = self.idle_timeout_ms.unwrap_or(i64::MAX);
         plan.max_ahead_ms = self.max_ahead_ms;
+        plan.clock_lead_ms = i64::MAX;
         Arc::new(plan)
     }
 }

@@ -298,7 +298,8 @@ impl World {
         internals: usize,
         batch: fn(i64, &[&str]) -> Bytes,
     ) -> World {
-        let job: Arc<Plan> = job.into();
+        let mut job: Arc<Plan> = job.into();
+        Arc::make_mut(&mut job).clock_lead_ms = i64::MAX;
         let combiner = Combiner::new(
             job.clone(),
             CombinerConfig::new(internals as i32, sources.len() as i32),

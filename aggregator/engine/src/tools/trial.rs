@@ -266,13 +266,9 @@ impl Outcome {
     }
 
     /// The advice of [`health::on_late_records`] for a job that reads the same records.
-    pub fn on_late_records(&self, plan: &Plan, now_ms: i64) -> Option<String> {
+    pub fn on_late_records(&self, plan: &Plan) -> Option<String> {
         let disorder = &self.counters.observed.disorder;
-        let ahead_ms = disorder.ahead.map_or(0, |record| {
-            let watermark = (record.event_time_ms).saturating_sub(plan.max_out_of_orderness_ms);
-            watermark.saturating_sub(now_ms)
-        });
-        health::on_late_records(plan, self.outputs.late.len() as u64, disorder, ahead_ms)
+        health::on_late_records(plan, self.outputs.late.len() as u64, disorder)
     }
 
     /// Fails if the records show that an aggregate takes a field for a bound of its window.

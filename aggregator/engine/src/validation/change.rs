@@ -106,7 +106,7 @@ pub fn check_change(old: &Plan, new: &Plan) -> Change {
     let same = old.rules.is_none()
         && old.max_out_of_orderness_ms == new.max_out_of_orderness_ms
         && old.holds_history() == new.holds_history()
-        && old.auto_lateness == new.auto_lateness
+        && old.keeps_closed_windows() == new.keeps_closed_windows()
         && old.idle_timeout_ms == new.idle_timeout_ms
         && old.max_ahead_ms == new.max_ahead_ms
         && old.emission == new.emission

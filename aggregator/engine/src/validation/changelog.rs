@@ -8,7 +8,8 @@
 
 use std::sync::Arc;
 
-use super::catalogue::{SourceTopic, writer_of};
+use super::binding::with_defaults;
+use super::catalogue::{self, SourceTopic, writer_of};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::{CHAIN_JOBS_MAX, Declaration, ResultKey};
 use crate::query::event_time::EventTime;
@@ -140,7 +141,7 @@ fn makes_table(job: &Declaration, plan: &Plan) -> bool {
     let has_window = key
         .iter()
         .any(|name| WINDOW_COLUMNS.contains(&name.as_str()));
-    plan.maintains_table() || plan.writes_upserts() && !key.is_empty() && !has_window
+    plan.maintains_table() || plan.writes_rows() && !key.is_empty() && !has_window
 }
 
 /// How a job is to read its source; `None` if it appends.
@@ -154,7 +155,15 @@ pub fn source_warnings(
     find: impl Fn(&str) -> SourceTopic,
     is_compacted: impl Fn(&str) -> bool,
 ) -> Vec<String> {
-    let Ok(plan) = super::catalogue::plan_of(declaration) else {
+    let defaults = with_defaults(declaration.stored(), &find);
+    let plan = declaration
+        .ad_hoc
+        .is_none()
+        .then(|| catalogue::plan(defaults));
+    let Some(plan) = plan
+        .flatten()
+        .or_else(|| catalogue::plan_of(declaration).ok())
+    else {
         return Vec::new();
     };
     let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
@@ -165,9 +174,7 @@ pub fn source_warnings(
             _ if plan.reads_as_changelog(topic) => continue,
             // The job asks for that; see `binding::appended_table`.
             None if is_table(topic, &find) => continue,
-            Some(_) if !plan.can_take_upserts() => {
-                revisions_are_appended(declaration, &plan, topic)
-            }
+            Some(_) if !plan.can_take_upserts() => revisions_are_appended(declaration, topic),
             Some(changelog) if changelog.is_keyed_by_group && is_compacted(topic) => format!(
                 "topic '{topic}' is compacted and has key: group, so it keeps only the last window \
                  of each group: a backlog or a reset of this job misses the others; help: declare \
@@ -203,10 +210,8 @@ fn counts_at_window_end(plan: &Plan) -> bool {
     !plan.writes_records() && expression.text() == "window_end"
 }
 
-fn revisions_are_appended(declaration: &Declaration, plan: &Plan, topic: &str) -> String {
-    let (step, remedy) = if plan.has_over_on_windows {
-        ("OVER", "set allowed_lateness: auto")
-    } else if declaration.tree.is_some() || declaration.is_table() {
+fn revisions_are_appended(declaration: &Declaration, topic: &str) -> String {
+    let (step, remedy) = if declaration.tree.is_some() || declaration.is_table() {
         ("this query", "apply it to the source records")
     } else if !declaration.join.is_empty() {
         (

@@ -40,7 +40,7 @@ fn writes_history(definition: &Definition, find: &impl Fn(&str) -> SourceTopic) 
         !plan.maintains_table()
             && (job.window.is_some()
                 || !plan.writes_records()
-                || plan.writes_upserts()
+                || plan.writes_rows()
                 || is_per_window())
     };
     definition.plan().is_none_or(|plan| is_windowed(plan))

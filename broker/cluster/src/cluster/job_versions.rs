@@ -21,6 +21,7 @@ use super::create_topics::{check_job_cycles, declaration_of};
 use super::job_detach::detach;
 use super::restored_jobs::{check_resume, unblock_for_reset};
 use crate::controller::decide::{Placement, create_partitions};
+use crate::controller::features::Feature;
 use crate::controller::image::{Image, Topic};
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
@@ -246,31 +247,32 @@ pub fn job_for(
     let old = image.topic(name).and_then(|topic| topic.configs.job());
     let job = StoredJob::new(as_written(new));
     let kept = old.as_ref().filter(|_| !is_reset);
-    if let Some(kept) = kept.and_then(|old| with_bindings_of(name, old, &job.text, partitions)) {
-        return Ok(kept);
+    if let Some(same) = kept.filter(|old| old.text == job.text) {
+        return Ok(same.clone());
     }
-    let changed = kept.filter(|_| may_change_in_place(image, name));
-    let changed = changed.and_then(|old| in_place::changed_job(name, old, &job.text, partitions));
-    if let Some(changed) = changed {
-        return Ok(changed);
+    let find = |source: &str| declaration_of(image, source);
+    let with_defaults = |job| match image.supports(Feature::RevisedRows) {
+        true => binding::with_defaults(job, &find),
+        false => binding::with_defaults_of_level_34(job, &find),
+    };
+    // Without `allowed_lateness`, an edited job counts late records, whatever it did before.
+    let has_defaults = |job: &StoredJob| {
+        parts_for_new_version(name, job, &with_defaults(job.clone()), partitions).is_empty()
+    };
+    let continued = kept.and_then(|old| with_bindings_of(name, old, &job.text, partitions));
+    let continued = continued.or_else(|| {
+        let old = kept.filter(|_| may_change_in_place(image, name))?;
+        in_place::changed_job(name, old, &job.text, partitions)
+    });
+    if let Some(continued) = continued.filter(has_defaults) {
+        return Ok(continued);
     }
     let topics = Vec::from_iter(image.topics().map(|topic| topic.name.as_str()));
-    let bound = bind(&job, topics.into_iter(), &|source| {
-        declaration_of(image, source)
-    })?;
+    let bound = bind(&job, topics.into_iter(), &find)?;
     if bound != job {
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
-    // A job from before the defaults keeps its meaning until a reset. A rollup follows its source.
-    let with_defaults = |job| binding::with_defaults(job, &|source| declaration_of(image, source));
-    let gets_defaults = kept
-        .is_none_or(|old| !old.state_format.is_legacy() && with_defaults(old.clone()) == *old)
-        && revisions_of(image, name, &bound).is_none();
-    let bound = if gets_defaults {
-        with_defaults(bound)
-    } else {
-        bound
-    };
+    let bound = with_defaults(bound);
     // A pattern that is only written differently is bound anew, but the state stays where it is.
     if let Some(old) = kept
         && parts_for_new_version(name, old, &bound, partitions).is_empty()

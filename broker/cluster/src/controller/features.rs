@@ -13,13 +13,15 @@ pub enum Feature {
     JobRecords,
     /// The daily extremes in the state of anomaly rules.
     AnomalyExtremes,
+    /// Jobs whose single rows late records revise.
+    RevisedRows,
 }
 
 impl Feature {
     /// The first level with this feature.
     pub const fn level(self) -> i16 {
         match self {
-            Self::JobRecords | Self::AnomalyExtremes => 35,
+            Self::JobRecords | Self::AnomalyExtremes | Self::RevisedRows => 35,
         }
     }
 }

@@ -43,7 +43,7 @@ fn implied(configs: &TopicConfigs) -> Vec<(&'static str, String)> {
     let job = configs.job().and_then(catalogue::declaration);
     let job = job.filter(|job| !job.configs.contains_key(CLEANUP_POLICY));
     let plan = job.as_ref().and_then(|job| catalogue::plan(job.stored()));
-    let Some((job, plan)) = job.zip(plan.filter(|it| it.writes_upserts())) else {
+    let Some((job, plan)) = job.zip(plan.filter(|it| it.writes_rows())) else {
         return Vec::new();
     };
     let allows = |name: &str, value: &str| configs.get(name).is_none_or(|own| own == value);

@@ -133,7 +133,7 @@ impl Running<'_> {
             return;
         }
         // Late records revise the windows of such a job, so only the rules on them need to wait.
-        let revises = task.plan.has_floor() && task.plan.keeps_closed_windows();
+        let revises = task.plan.keeps_closed_windows();
         let must_wait = is_outage && !revises;
         let now_ms = clock::steady_ms();
         for (&source, log) in &task.sources {

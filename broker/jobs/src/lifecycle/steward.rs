@@ -349,8 +349,8 @@ impl Steward {
             WindowAssigner::Session(_) => pane.end().saturating_sub(plan.window.reach_ms()),
             _ => pane.start(),
         });
-        let ahead_ms = state.newest_ms.filter(|_| plan.caps_watermark_at_clock());
-        of_watermarks.chain(of_panes).chain(ahead_ms).max()
+        // The watermark does not follow a record that is ahead of the clock.
+        of_watermarks.chain(of_panes).chain(state.newest_ms).max()
     }
 
     /// Lets combine follow the earlier versions, until it has reached them or the sources' ends.

@@ -318,7 +318,8 @@ impl SourceTimes {
                     }
                     _ => promise.time_ms,
                 };
-                let time_max = combiner.note_source_watermark(partition, time_ms, now_ms);
+                // The source's job may run on a broker whose clock is ahead.
+                let time_max = combiner.source_time_max(now_ms);
                 let time_ms = time_ms.min(time_max);
                 combiner.advance_watermark(partition, time_ms)?;
                 if let Some(reported_ms) = promise.reported_ms.map(|it| it.min(time_max)) {

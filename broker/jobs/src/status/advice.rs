@@ -243,17 +243,6 @@ mod tests {
     }
 
     #[test]
-    fn records_that_are_late_behind_a_watermark_in_the_future_need_a_reset() {
-        let mut job = running();
-        job.combine.watermark_ms = 1_800_000;
-        let said = advice_on_late(&mut job);
-        assert!(said.contains("30m into the future") && said.contains("--from latest"));
-        assert!(!said.contains("max_out_of_orderness"), "{said}");
-        job.reported_at_ms = 1_800_000;
-        assert!(advice_on_late(&mut job).contains("max_out_of_orderness"));
-    }
-
-    #[test]
     fn the_topics_that_would_keep_lost_records_are_suggested() {
         let mut job = running();
         let records = UnreadableRecords::default();

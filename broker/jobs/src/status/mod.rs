@@ -346,18 +346,12 @@ impl JobStatus {
         }
     }
 
-    /// The advice on late records, or on a watermark in the future, for a job with this plan.
+    /// The advice on late records for a job with this plan.
     pub fn on_late_records(&self, plan: &Plan) -> Option<String> {
         let late: u64 = self.merges.values().map(|merge| merge.late).sum();
         // A merge task reports its ledger and its counters apart.
         let late = late.max(self.account.map_or(0, |account| account.late));
-        let delay_ms = self.delay_ms(self.combine.watermark_ms).unwrap_or(0);
-        // The results of windows have times in the future, and no sender's clock is to blame.
-        let ahead_ms = match late > 0 || self.disorder.ahead.is_some() {
-            true => delay_ms.saturating_neg(),
-            false => 0,
-        };
-        streamgauge_engine::health::on_late_records(plan, late, &self.disorder, ahead_ms)
+        streamgauge_engine::health::on_late_records(plan, late, &self.disorder)
     }
 
     /// The counters behind the warnings, over all partitions.

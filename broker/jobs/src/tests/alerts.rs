@@ -128,42 +128,6 @@ fn an_alert_fires_soon_after_records_have_stopped_and_resolves_when_they_come_ag
 }
 
 #[test]
-fn a_partition_without_results_does_not_hold_back_those_ahead_of_the_clock() {
-    let rollup = "topic: sums\nfrom: { topic: counts }\ntime: record\ngroup_by: [k]\n\
-                  window: { tumbling: 2s }\naggregate: { n: sum(n) }\n";
-    for source in ["counts", "sums"] {
-        let mut world = World::new();
-        world.cluster.create("events", 1, None);
-        let counts = counts("{ field: t, unit: ms, max_out_of_orderness: 0s }");
-        world.cluster.create("counts", 3, Some(&counts));
-        world.cluster.create("sums", 3, Some(rollup));
-        let rules = RULES.replace("n = 0", "n > 0").replace("counts", source);
-        world.cluster.create("alerts", 1, Some(&rules));
-        world.live(|cluster, statuses| async move {
-            wait_until_running(&statuses, &["counts", "sums", "alerts"]).await;
-            for second in 0..10 {
-                let value = format!(
-                    "{{\"k\":\"a\",\"t\":{}}}",
-                    BASE_MS + 1_800_000 + second * 1_000
-                );
-                let record = BatchBuilder::new().record(BASE_MS, None, Some(value.as_bytes()));
-                cluster
-                    .partition("events", 0)
-                    .append_committed(record.build().unwrap());
-            }
-            // The clock is that of the simulation.
-            sleep(Duration::from_secs(10)).await;
-            let states = states(&cluster, "a");
-            assert_eq!(
-                states.last().map(String::as_str),
-                Some("firing"),
-                "{source}"
-            );
-        });
-    }
-}
-
-#[test]
 fn alerts_are_said_once_through_crashes() {
     for seed in super::brokers::seeds_with_quick(2) {
         let mut random = Random(seed);

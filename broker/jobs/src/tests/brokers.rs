@@ -31,7 +31,7 @@ pub(super) struct Lives {
 impl Lives {
     /// Starts all brokers. The clock of the jobs begins now.
     pub(super) fn start_all(brokers: &Arc<MemoryBrokers>, world: &World) -> Lives {
-        let began = tokio::time::Instant::now();
+        let (began, began_ms) = (tokio::time::Instant::now(), BASE_MS + world.lead_ms);
         let config = JobsConfig {
             reads: crate::SharedReads::in_small_chunks(),
             uptime: Default::default(),
@@ -41,7 +41,7 @@ impl Lives {
             checkpoints: world.policy,
             merger: MergerConfig::default(),
             registry: Arc::new(super::schemas::MemoryRegistry::default()),
-            clock: Arc::new(move || BASE_MS + began.elapsed().as_millis() as i64),
+            clock: Arc::new(move || began_ms + began.elapsed().as_millis() as i64),
         };
         let lives = (0..BROKERS).map(|_| Life {
             statuses: Arc::default(),

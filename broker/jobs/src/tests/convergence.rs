@@ -59,6 +59,7 @@ pub(super) fn declaration(query: &str, lateness: &str) -> String {
 /// A cluster with the job `sums`. If that is an aggregation in YAML, `totals` is its rollup.
 pub(super) fn world(seed: u64, partitions: (usize, usize), query: &str, lateness: &str) -> World {
     let mut world = World::new(seed, 1, 1);
+    world.lead_ms = 0;
     world.cluster = MemoryCluster::new();
     let (cluster, text) = (&world.cluster, declaration(query, lateness));
     compile("sums", &text).unwrap();

@@ -346,6 +346,7 @@ fn a_revision_that_counts_as_another_row_is_marked() {
     let pattern = "from: { topic: sums, as: e }\nselect: { one: a.s, other: b.s }\n\
         pattern: { by: [k], sequence: [a: s > 0, b: s > 0], within: 2s }";
     for query in [MOVING_SUM, pattern] {
+        let query = &format!("allowed_lateness: 0s\n{query}");
         let jobs = over_results(query, "max_out_of_orderness: 1m,");
         // The clock triggers the last window, so no watermark passes it.
         let first = [event(100, 0), event(1_100, 0)];

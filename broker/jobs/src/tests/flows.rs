@@ -211,7 +211,7 @@ fn flows_are_exact_while_they_leave_the_legacy_planner() {
 
 #[test]
 fn a_job_keeps_the_legacy_planner_while_it_is_paused_or_if_its_table_has_lost_rows() {
-    let mut world = times::World::new();
+    let mut world = times::World::with_lead();
     for topic in ["events", "others", "names"] {
         world.cluster.create(topic, 1, None);
         send(&world.cluster, topic, 0, BASE_MS, 1);
@@ -248,7 +248,7 @@ fn a_job_keeps_the_legacy_planner_while_it_is_paused_or_if_its_table_has_lost_ro
 #[test]
 fn a_join_by_the_key_of_its_results_is_partitioned_unless_it_began_in_one_partition() {
     for internal_partitions in [3, 1] {
-        let mut world = times::World::new();
+        let mut world = times::World::with_lead();
         for topic in ["events", "others"] {
             world.cluster.create(topic, 1, None);
             (0..9).for_each(|key| send(&world.cluster, topic, 0, BASE_MS, key));
@@ -273,7 +273,7 @@ fn a_join_by_the_key_of_its_results_is_partitioned_unless_it_began_in_one_partit
 #[test]
 fn absence_is_reported_on_time_without_a_further_record_also_after_a_restart() {
     for time in ["append", "processing", "{ idle_timeout: 1s }"] {
-        let mut world = times::World::new();
+        let mut world = times::World::with_lead();
         world.cluster.create("events", 2, None);
         let pattern = "pattern: { sequence: [x: k = 1, not y: k = 2], within: 30s }";
         declare(
@@ -299,7 +299,7 @@ fn absence_is_reported_on_time_without_a_further_record_also_after_a_restart() {
 fn a_job_over_the_records_of_a_flow_misses_none() {
     let alone = "join: [{ topic: clicks, as: o, on: e.k = o.name, within: 5s, type: left }]";
     for flow in ["where: k < 9", alone] {
-        let mut world = times::World::new();
+        let mut world = times::World::with_lead();
         world.cluster.create("clicks", 2, None);
         for number in 0..60 {
             send(
@@ -330,7 +330,7 @@ fn a_job_over_the_records_of_a_flow_misses_none() {
 
 #[test]
 fn a_job_names_the_joined_topic_that_it_waits_for_or_cannot_read() {
-    let mut world = times::World::new();
+    let mut world = times::World::with_lead();
     world.cluster.create("events", 1, None);
     let fields = "from: { topic: events }\ntime: append\njoin: [{ table: names, on: k = names.key }]\n\
                   select: [a: names.name / k]\ndead_letter: { topic: dead }";
@@ -365,7 +365,7 @@ fn a_job_names_the_joined_topic_that_it_waits_for_or_cannot_read() {
 
 #[test]
 fn a_busy_table_does_not_hold_back_a_quiet_stream() {
-    let mut world = times::World::new();
+    let mut world = times::World::with_lead();
     world.cluster.create("events", 1, None);
     world.cluster.create("names", 1, None);
     declare(
@@ -389,7 +389,7 @@ fn a_full_flow_goes_on_when_its_records_expire_unless_it_is_far_too_large() {
     let pattern = "pattern: { by: [k], sequence: [x: true, not y: true], within: 5s }";
     let join = "join: [{ topic: clicks, as: o, on: e.k = o.k, within: 5s }]";
     for (flow, percent) in [(pattern, 90), (pattern, 70), (join, 90), (join, 70)] {
-        let mut world = times::World::new();
+        let mut world = times::World::with_lead();
         // Otherwise the broker's limit moves the state to disk.
         world.cluster.hide_parts(true);
         world.cluster.create("clicks", 1, None);

@@ -180,7 +180,7 @@ fn world_with_default_lateness() -> World {
 }
 
 #[test]
-fn with_the_default_a_sender_that_is_ahead_cuts_no_window_short() {
+fn a_sender_that_is_ahead_cuts_no_window_short() {
     for ahead_ms in [600, 1_800_000] {
         let mut world = world_with_default_lateness();
         for until_ms in [3_000, 8_000] {
@@ -214,7 +214,7 @@ fn alerts_with_a_sender_ahead(ahead_ms: i64, begin_ms: i64, is_backlog: bool) ->
 }
 
 #[test]
-fn with_the_default_a_sender_that_is_ahead_does_not_page_for_its_group() {
+fn a_sender_that_is_ahead_does_not_page_for_its_group() {
     let expected = ["10 High pending", "11 High firing", "13 High resolved"];
     for ahead_ms in [1_400, 3_000, 1_800_000] {
         for begin_ms in [800, 4_000, 4_200] {
@@ -225,16 +225,16 @@ fn with_the_default_a_sender_that_is_ahead_does_not_page_for_its_group() {
 }
 
 #[test]
-fn with_the_default_timely_records_withdraw_the_outcomes_of_future_windows() {
+fn future_windows_in_a_backlog_change_no_alert() {
     let alerts = alerts_with_a_sender_ahead(1_800_000, 0, true);
-    let expected = ["10 High pending", "11 High firing", "13 High resolved"];
-    assert!(alerts.ends_with(&expected.map(String::from)), "{alerts:?}");
-    let count = |state| alerts.iter().filter(|it| it.ends_with(state)).count();
-    assert_eq!(count("firing"), count("resolved"), "{alerts:?}");
+    assert_eq!(
+        alerts,
+        ["10 High pending", "11 High firing", "13 High resolved"]
+    );
 }
 
 #[test]
-fn with_the_default_future_windows_wait_through_a_pause_of_the_timely_senders() {
+fn future_windows_wait_through_a_pause_of_the_timely_senders() {
     let mut world = world_with_default_lateness();
     run(&mut world, 14_000, |now_ms| {
         let timely = (!(6_000..11_000).contains(&now_ms)).then(|| event("shop", now_ms, 1));
@@ -246,7 +246,7 @@ fn with_the_default_future_windows_wait_through_a_pause_of_the_timely_senders() 
 }
 
 #[test]
-fn with_the_default_a_live_sender_that_fast_forwards_gets_its_alerts() {
+fn a_sender_that_fast_forwards_gets_its_alerts_when_their_time_comes() {
     let mut world = world_with_default_lateness();
     run(&mut world, 9_000, |now_ms| match now_ms {
         ..4_000 => vec![event("a", now_ms, 1)],
@@ -256,6 +256,8 @@ fn with_the_default_a_live_sender_that_fast_forwards_gets_its_alerts() {
             .collect(),
         _ => Vec::new(),
     });
+    assert_eq!(alerts(&world, "a"), [""; 0]);
+    run(&mut world, 70_000, |_| Vec::new());
     assert_eq!(
         alerts(&world, "a")[..2],
         ["51 High pending", "52 High firing"]
@@ -263,9 +265,10 @@ fn with_the_default_a_live_sender_that_fast_forwards_gets_its_alerts() {
 }
 
 #[test]
-fn with_the_default_a_record_from_the_future_makes_no_group_silent() {
+fn a_record_from_the_future_makes_no_group_silent() {
     let mut world = world_with_default_lateness();
-    run(&mut world, 16_000, |now_ms| {
+    // The job reports by the clock once its source has been idle for 10 s.
+    run(&mut world, 26_000, |now_ms| {
         let v = if (6_000..9_000).contains(&now_ms) {
             99
         } else {
@@ -288,10 +291,7 @@ fn with_the_default_a_record_from_the_future_makes_no_group_silent() {
             "13 Stopped firing"
         ]
     );
-    assert_eq!(
-        alerts(&world, "ahead"),
-        ["1801 High pending", "1801 Few firing"]
-    );
+    assert_eq!(alerts(&world, "ahead"), [""; 0]);
 }
 
 #[test]

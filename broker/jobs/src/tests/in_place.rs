@@ -208,7 +208,7 @@ fn a_total_in_a_later_stage_stays_exact_while_aggregates_come_and_go() {
 
 #[test]
 fn a_ttl_in_place_ends_the_wait_at_a_limit() {
-    let mut world = times::World::new();
+    let mut world = times::World::with_lead();
     let limited = total(COLUMNS[0], "limits: { groups_per_partition: 20 }\n");
     world.cluster.create("events", 1, None);
     world.cluster.create("out", 1, Some(&limited));

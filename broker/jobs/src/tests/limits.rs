@@ -15,7 +15,7 @@ use crate::status::JobState;
 use crate::test_util::memory::MemoryCluster;
 
 fn world(declaration: &str) -> World {
-    let world = World::new();
+    let world = World::with_lead();
     world.cluster.create("in", 1, None);
     world
         .cluster

@@ -52,6 +52,8 @@ use crate::test_util::Random;
 use crate::test_util::memory::MemoryCluster;
 
 pub(super) const BASE_MS: i64 = 1_760_000_000_000;
+/// Most tests advance event time faster than the clock, which no watermark passes.
+pub(super) const LEAD_MS: i64 = 86_400_000;
 const WINDOW_MS: i64 = 1000;
 
 pub(super) const DECLARATION: &str = "\
@@ -75,6 +77,8 @@ pub(super) struct World {
     pub(super) cluster: Arc<MemoryCluster>,
     pub(super) random: Random,
     pub(super) time_ms: i64,
+    /// How far the brokers' clock begins ahead of that time.
+    pub(super) lead_ms: i64,
     pub(super) policy: CheckpointPolicy,
     flush_interval_ms: i64,
     /// True if a second broker runs the job as well.
@@ -99,6 +103,7 @@ impl World {
             cluster,
             random: Random(seed),
             time_ms: BASE_MS,
+            lead_ms: LEAD_MS,
             policy: CheckpointPolicy {
                 applied_bytes: 600,
                 state_bytes_max: 0,
@@ -175,7 +180,7 @@ impl World {
             .unwrap();
         runtime.block_on(async {
             let began = tokio::time::Instant::now();
-            let began_ms = self.time_ms;
+            let began_ms = self.time_ms + self.lead_ms;
             let config = JobsConfig {
                 reads: crate::SharedReads::in_small_chunks(),
                 uptime: Default::default(),

@@ -49,6 +49,14 @@ impl World {
         }
     }
 
+    /// For tests whose event times do not follow the clock.
+    pub(super) fn with_lead() -> World {
+        World {
+            began_ms: BASE_MS + super::LEAD_MS,
+            ..World::new()
+        }
+    }
+
     /// Runs a broker beside `scenario`, then kills it.
     pub(super) fn live<F: Future<Output = ()>>(
         &mut self,

@@ -105,6 +105,7 @@ fn a_sleeping_job_has_each_result_as_early_as_one_that_reads_at_once() {
 #[test]
 fn by_append_times_the_clock_ends_a_window_whose_only_record_came_during_sleep() {
     let mut world = World::new(0, 1, 1);
+    world.lead_ms = 0;
     (world.cluster, world.flush_interval_ms) = (MemoryCluster::new(), 1_000);
     let cluster = &world.cluster;
     cluster.create("events", 1, None);

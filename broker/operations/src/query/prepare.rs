@@ -157,13 +157,6 @@ impl Prepared {
         Ok((prepared, plan, scans))
     }
 
-    /// Adds `allowed_lateness: auto` to the declaration.
-    pub async fn allow_lateness(&mut self) -> Result<(), OperationError> {
-        self.statement.allow_lateness();
-        self.declaration = declare(&self.statement, &self.settings).await?;
-        Ok(())
-    }
-
     async fn scans(
         &mut self,
         session: &mut Session,

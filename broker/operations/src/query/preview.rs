@@ -275,8 +275,7 @@ async fn propose_as_written(
     let mut query = Query::start(session, sql, options.clone()).await?;
     query.collect().await?;
     let mut notes = Vec::new();
-    let is_unordered = query.prepared.waits && query.summary().late > 0;
-    if is_unordered {
+    if query.prepared.waits && query.summary().late > 0 {
         drop(query);
         query = Query::start_as(session, sql, options, false).await?;
         query.collect().await?;
@@ -316,15 +315,8 @@ async fn propose_as_written(
             "The job waits {MAX_OUT_OF_ORDERNESS} for records that are out of order."
         ));
     }
-    // A rollup follows its source.
-    if !query.statement().is_script()
-        && query.plan.supports_auto_lateness()
-        && query.plan.latest.is_none()
-    {
-        query.prepared.allow_lateness().await?;
-        notes.push("Records that are up to a week late revise their windows.".to_owned());
-    } else if is_unordered {
-        notes.push("A new record is late if a later one has closed its window.".to_owned());
+    if query.plan.needs_floor() && !query.statement().is_script() {
+        notes.push("Records that are up to a week late revise their results.".to_owned());
     }
     Ok(Proposal {
         notes,

@@ -336,6 +336,30 @@ impl Table {
         });
     }
 
+    /// Like [`Table::remove`], but of simultaneous rows it removes only one with these values.
+    pub(super) fn take_back(&mut self, group: &str, end: i64, values: impl Iterator<Item = f64>) {
+        if !self.has_simultaneous_rows {
+            return self.remove(group, end);
+        }
+        let (values, width) = (Vec::from_iter(values), self.columns);
+        let is_it = |row: &[f64]| {
+            let mut pairs = row.iter().zip(&values);
+            pairs.all(|(one, other)| one == other || one.is_nan() && other.is_nan())
+        };
+        if self.block_rows.is_some() {
+            return self.change_packed(group, end, |it| it.remove_one(end, width, is_it));
+        }
+        let Some(found) = self.groups.get_mut(group) else {
+            return;
+        };
+        let first = found.windows.partition_point(|it| it.end < end);
+        let mut rows = (first..found.windows.len()).take_while(|at| found.windows[*at].end == end);
+        if let Some(at) = rows.find(|at| is_it(&found.values[at * width..][..width])) {
+            found.remove(at..at + 1, width);
+            self.rows -= 1;
+        }
+    }
+
     /// Removes a result that was taken back.
     pub fn remove(&mut self, group: &str, window_end: i64) {
         if self.block_rows.is_some() {

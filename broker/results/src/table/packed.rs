@@ -113,6 +113,24 @@ impl Packed {
         self.settle(Some(at));
     }
 
+    /// Removes one row with this end whose values are accepted. Such rows may span several blocks.
+    pub fn remove_one(&mut self, end: i64, width: usize, is_it: impl Fn(&[f64]) -> bool) {
+        let first = (self.blocks).partition_point(|block| block.extent().1 < end);
+        let blocks = self.blocks[first..].iter_mut();
+        for block in blocks.take_while(|block| block.extent().0 <= end) {
+            let rows = block.open();
+            let is_row =
+                |at: &usize| rows.ends[*at] == end && is_it(&rows.values[at * width..][..width]);
+            if let Some(at) = (0..rows.ends.len()).find(is_row) {
+                rows.ends.remove(at);
+                rows.origins.remove(at);
+                rows.values.drain(at * width..(at + 1) * width);
+                break;
+            }
+        }
+        self.settle(Some(first));
+    }
+
     /// `keeps` gets the end and the origin of each row.
     pub fn retain(&mut self, keeps: impl Fn(i64, i64) -> bool) {
         for block in &mut self.blocks {

@@ -64,7 +64,7 @@ impl Contents {
         group.clear();
         result.write_group(group);
         if result.value.is_none() {
-            return self.table.remove(group, result.window_end);
+            return (self.table).take_back(group, result.window_end, result.numbers());
         }
         if self.lacks_groups && !self.table.has_group(group) {
             return;

@@ -164,7 +164,7 @@ fn is_table(plan: &Plan, sources: &Sources) -> bool {
 
 /// The results that no later one has replaced or deleted.
 fn current_rows(plan: &Plan, results: &[ConsumedRecord]) -> Result<Vec<Value>, CommandError> {
-    let current = match plan.writes_rows() {
+    let current = match plan.writes_upserts() {
         true => Vec::from_iter(without_replaced(results, false)),
         false => Vec::from_iter(results),
     };

@@ -3,6 +3,7 @@
 //! Each row that meets a rule's condition gives one record, which nothing resolves. No state is kept.
 
 use serde_json::{Map, Value as Json};
+use streamgauge_protocol::batch::RecordRef;
 
 use super::bounds::{ANNOTATION_BYTES_MAX, ANNOTATIONS_BYTES_MAX, truncated};
 use super::change::State;
@@ -11,11 +12,31 @@ use super::judge::Said;
 use super::record::{Sight, Transition};
 use super::state::{AlertState, Verdict};
 use super::{Rule, Rules};
+use crate::compiled::row_id::replaced_row;
 use crate::windowing::window::Window;
 
 impl Rules {
     pub(crate) fn has_events(&self) -> bool {
         self.iter().any(Rule::is_of_events)
+    }
+
+    /// True for a tombstone that ends nothing, and for a revised event that has been notified.
+    pub(crate) fn ignores(&self, record: &RecordRef<'_>) -> bool {
+        let Some(value) = record.value else {
+            // An event has happened, even if its row is taken back.
+            return self.are_over_unkeyed_events() || self.source.has_simultaneous_rows();
+        };
+        let Some(before) = replaced_row(record).filter(|_| self.has_events()) else {
+            return false;
+        };
+        let json = self.source.avro.as_ref().and_then(|it| it.to_json(value));
+        let [before, now] = [before, json.as_ref().map_or(value, |it| it.as_bytes())]
+            .map(|row| self.columns.decode(std::str::from_utf8(row).ok()?));
+        let holds =
+            |rule: &Rule, row: &Option<_>| rule.verdict(row.as_ref(), None) == Verdict::Holds;
+        !self
+            .iter()
+            .any(|rule| holds(rule, &now) && !holds(rule, &before))
     }
 
     /// Adds a record for each rule whose condition a row meets. The row is JSON, and has this

@@ -297,12 +297,6 @@ impl Judge {
         }
     }
 
-    /// The same for windows whose results were evaluated before they were filled.
-    pub(super) fn withdraw_results(&mut self, rules: &Rules, from: Window) {
-        self.withdraw_silence(rules, from);
-        self.seen_to = self.seen_to.min(from.start());
-    }
-
     /// Leaves the alerts as they are through the empty windows before the next result.
     pub(super) fn skip_silence(&mut self) {
         self.asleep = Some(Verdicts::UNKNOWN);

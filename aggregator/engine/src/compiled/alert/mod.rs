@@ -262,14 +262,14 @@ impl Rules {
         slots.filter_map(name).map(str::to_owned).collect()
     }
 
-    /// True if each group is evaluated in its own time, and no result is late. The source has
-    /// `allowed_lateness: auto` then.
+    /// True if each group is evaluated in its own time, and no result is late.
     pub fn has_group_time(&self) -> bool {
         let source = &self.source;
-        source.revises_closed_windows()
-            && !source.writes_table()
-            && !source.has_irregular_rows()
-            && !matches!(source.window, WindowAssigner::Session(_))
+        let has_steps = match source.has_irregular_rows() {
+            true => source.has_row_ids(),
+            false => !source.window.is_session(),
+        };
+        source.revises_closed_windows() && !self.follow_clock() && has_steps
     }
 
     /// True if the rules are evaluated on the current rows of a table, not on windows.

@@ -1,4 +1,4 @@
-//! Decides when the windows of a group are evaluated, if the source has `allowed_lateness: auto`.
+//! Decides when the windows of a group are evaluated, if late records revise the source.
 //!
 //! The watermark follows the fastest sender. For a slower one, a window that is over may still be
 //! empty or half filled. So the group's newest window, and the empty ones after it, may wait:
@@ -16,19 +16,11 @@
 //! - **Old records on an idle source.** The clock has passed all their windows, but the source
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!
-//! The rules' time stops at the broker's clock. A source with `auto` by default may close windows
-//! beyond it, and their first results are evaluated at once. The exception is a live group, which
-//! keeps getting results up to the clock: its timely senders have yet to fill those windows.
-//! A group that is a window old stays live for up to two windows after a result that is not from
-//! the future, and any group for three minutes after it revises the current window. Outcomes of
-//! windows ahead of the clock that were evaluated before that, as from a backlog, are withdrawn.
-//!
 //! All times come from the internal log, so a replay decides the same.
 
 use super::history::Verdicts;
 use super::{Judge, Rules};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed};
-use crate::windowing::emission::Emission;
 use crate::windowing::window::Window;
 
 /// The lag is measured in whole windows, and the newest window needs one more to fill.
@@ -42,8 +34,6 @@ const RECHECK_MS: i64 = 5_000;
 const BATCH_MS_MAX: i64 = 900_000;
 /// A revision holds empty windows for the length of a window, within these bounds.
 const REVISED_MS: (i64, i64) = (1_500, 300_000);
-/// Makes any window due, and keeps their order.
-const AT_ONCE_MS: i64 = -(1 << 48);
 
 /// The times of the batch that merge applies.
 #[derive(Clone, Copy, Debug)]
@@ -54,8 +44,6 @@ pub struct BatchTimes {
     pub(crate) over_before: i64,
     pub(crate) over_after: i64,
     pub(crate) clock_ms: i64,
-    /// The watermark of the source's job before the batch.
-    pub(crate) source_ms: i64,
     /// True while senders may still hold records back because of an outage of brokers.
     pub(crate) awaits_producers: bool,
 }
@@ -82,18 +70,12 @@ pub(crate) struct Timing {
     first: Option<Verdicts>,
     /// No new window is evaluated before this event time.
     held_to: Option<i64>,
-    /// The end of the last window that the source has closed ahead of the clock.
-    closed_ahead_to: Option<i64>,
     /// The lag does not shrink for the windows that begin before this time.
     lag_kept_to: Option<i64>,
     /// The broker's time at the last revision of a window that was over.
     revised_at_ms: Option<i64>,
     /// For how long revisions have held the group's empty windows.
     stalled_ms: i64,
-    /// The broker's time at the group's first result.
-    known_since_ms: Option<i64>,
-    /// Up to this time, no window is evaluated ahead of the clock.
-    live_to: Option<i64>,
 }
 
 fn length_ms(window: Window) -> i64 {
@@ -112,11 +94,6 @@ impl Timing {
     /// The target is evaluated when the returned window is over.
     pub fn due(&self, judge: &Judge, target: Target) -> Window {
         let delay_ms = match (target.is_last, target.has_result) {
-            _ if Some(target.window.end()) <= self.closed_ahead_to => {
-                self.live_to.map_or(AT_ONCE_MS, |it| {
-                    it.saturating_sub(target.window.end()).min(0)
-                })
-            }
             _ if judge.has_judged(target.window) => return target.window,
             (true, true) => self.wait_ms,
             (true, false) => self.lag_ms,
@@ -128,35 +105,6 @@ impl Timing {
             .saturating_add(delay_ms)
             .max(self.held_to.unwrap_or(i64::MIN));
         Window::new(end.saturating_sub(length_ms(target.window)), end).unwrap_or(target.window)
-    }
-
-    /// Takes the arrival of any result, to tell whether the group is live.
-    pub fn note_result(
-        &mut self,
-        rules: &Rules,
-        judge: &mut Judge,
-        window: Window,
-        times: BatchTimes,
-    ) {
-        let (clock_ms, step_ms) = (times.clock_ms, length_ms(window));
-        let known_ms = clock_ms.saturating_sub(*self.known_since_ms.get_or_insert(clock_ms));
-        self.live_to.take_if(|it| *it <= clock_ms);
-        // A faster sender had closed the current window before this result.
-        let is_overtaken = (clock_ms..=times.source_ms).contains(&window.max_timestamp());
-        if window.start() > clock_ms || known_ms < step_ms && !is_overtaken {
-            return;
-        }
-        if is_overtaken && known_ms >= step_ms && self.live_to.is_some() {
-            self.closed_ahead_to = None;
-            judge.withdraw_results(rules, window);
-        }
-        // A script that fast-forwards its timestamps does not wait for the end of a long window.
-        let margin_ms = step_ms.saturating_mul(MARGIN_WINDOWS);
-        let live_ms = match is_overtaken && known_ms >= RECHECK_MS.min(step_ms) {
-            true => margin_ms.max(ASSUMED_LAG_MS_MAX),
-            false => margin_ms.min(known_ms.max(RECHECK_MS)),
-        };
-        self.live_to = self.live_to.max(Some(clock_ms.saturating_add(live_ms)));
     }
 
     /// Takes the arrival of a result that no result of a later window has preceded.
@@ -185,14 +133,6 @@ impl Timing {
         let behind_ms = times.over_before.saturating_sub(window.max_timestamp());
         if behind_ms < 0 {
             self.wait_ms = 0;
-            let is_filling =
-                self.known_since_ms < Some(window.start()) && window.start() <= times.clock_ms;
-            if window.max_timestamp() > times.clock_ms.max(times.source_ms)
-                && !is_filling
-                && rules.source.emission == Emission::OnClose
-            {
-                self.closed_ahead_to = Some(window.end());
-            }
             // In a backlog, all results arrive before their windows are over. A recent one may be
             // that of a slow sender.
             let is_backlog = times.over_after >= window.max_timestamp().saturating_add(step_ms);
@@ -208,12 +148,10 @@ impl Timing {
             (self.lag_ms, self.wait_ms) = (0, 0);
         } else {
             self.lag_ms = with_margin(behind_ms);
-            // If only the clock has passed the window, no other sender has cut it short.
-            self.wait_ms = if window.is_closed_at(times.watermark) {
-                self.lag_ms
-            } else {
-                0
-            };
+            // If only the clock has passed the window, no other sender has cut it short. A single
+            // row is whole in any case.
+            let is_cut = window.is_closed_at(times.watermark) && !rules.source.has_irregular_rows();
+            self.wait_ms = if is_cut { self.lag_ms } else { 0 };
             if self.lag_ms >= kept_ms {
                 let is_batch = behind_ms <= BATCH_MS_MAX && !times.awaits_producers;
                 self.lag_kept_to = is_batch.then(|| times.over_before.saturating_add(self.lag_ms));
@@ -259,11 +197,7 @@ impl Timing {
         }
         (self.held_to, self.stalled_ms) = (None, 0);
         let has_just_ended = over_at < window.max_timestamp().saturating_add(length_ms(window));
-        if is_newest
-            && self.was_misled
-            && has_just_ended
-            && Some(window.end()) > self.closed_ahead_to
-        {
+        if is_newest && self.was_misled && has_just_ended {
             self.first = self.first.or_else(|| Some(verdicts()));
             self.wait_ms = length_ms(window);
             return false;
@@ -280,9 +214,9 @@ impl Timing {
 
     /// ```text
     /// lag, wait, stalled signed | was misled u8 | has first u8, its verdicts wide
-    /// | three unused times, held to, closed ahead to, lag kept to,
+    /// | three unused times, held to, an unused one, lag kept to,
     ///   revised at: each is set u8, the time signed
-    /// | known since, live to: each signed, if it is set
+    /// | up to level 34: at most two unused times, signed
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
         put_signed(out, self.lag_ms);
@@ -296,21 +230,18 @@ impl Timing {
             None,
             None,
             self.held_to,
-            self.closed_ahead_to,
+            None,
             self.lag_kept_to,
             self.revised_at_ms,
         ] {
             put_bool(out, time.is_some());
             time.iter().for_each(|it| put_signed(out, *it));
         }
-        for time in self.known_since_ms.into_iter().chain(self.live_to) {
-            put_signed(out, time);
-        }
     }
 
     pub fn restore(reader: &mut Reader<'_>) -> Result<Timing, CodecError> {
         let time = |reader: &mut Reader<'_>| reader.bool()?.then(|| reader.signed()).transpose();
-        Ok(Timing {
+        let timing = Timing {
             lag_ms: reader.signed()?,
             wait_ms: reader.signed()?,
             stalled_ms: reader.signed()?,
@@ -320,11 +251,10 @@ impl Timing {
                 .then(|| Verdicts::restore(reader))
                 .transpose()?,
             held_to: (0..4).try_fold(None, |_, _| time(reader))?,
-            closed_ahead_to: time(reader)?,
-            lag_kept_to: time(reader)?,
+            lag_kept_to: time(reader).and_then(|_| time(reader))?,
             revised_at_ms: time(reader)?,
-            known_since_ms: (!reader.is_empty()).then(|| reader.signed()).transpose()?,
-            live_to: (!reader.is_empty()).then(|| reader.signed()).transpose()?,
-        })
+        };
+        reader.exact(reader.remaining())?;
+        Ok(timing)
     }
 }

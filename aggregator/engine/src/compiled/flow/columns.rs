@@ -60,7 +60,7 @@ impl Input {
         }
         for (_, column) in &self.columns {
             has_key |= match column {
-                InputColumn::KeyField(_) => return None,
+                InputColumn::KeyField(_) | InputColumn::Element => return None,
                 // Such a time depends on the records before.
                 InputColumn::EventTime if self.event_time.follows_clock() => return None,
                 InputColumn::Field { .. } | InputColumn::EventTime | InputColumn::WholeValue => {
@@ -164,7 +164,9 @@ impl Input {
             InputColumn::EventTime => times.iter().map(|it| Cell::of_number(*it, 0)).collect(),
             InputColumn::RawKey => Cow::Borrowed(block.keys),
             InputColumn::WholeValue => Column::default(),
-            InputColumn::KeyField(_) => unreachable!("an input with such a column wants none"),
+            InputColumn::KeyField(_) | InputColumn::Element => {
+                unreachable!("an input with such a column wants none")
+            }
         });
         columns.collect()
     }

@@ -60,6 +60,8 @@ pub(super) enum InputColumn {
     Own(Expression),
     EventTime,
     RawKey,
+    /// See [`Row::element`].
+    Element,
 }
 
 impl InputColumn {
@@ -85,7 +87,8 @@ impl InputColumn {
             },
             Origin::Own(own) => InputColumn::Own(Expression::of_node(own.clone().into())),
             Origin::EventTime => InputColumn::EventTime,
-            Origin::RawKey | Origin::RowKey => InputColumn::RawKey,
+            Origin::RawKey => InputColumn::RawKey,
+            Origin::RowKey => InputColumn::Element,
         }
     }
 }
@@ -105,6 +108,8 @@ pub(crate) struct Scratch<'a> {
     pub decoded: Option<usize>,
     /// If that input is a tree's changelog with a filter: whether the row has passed it.
     pub is_kept: Option<bool>,
+    /// See [`Row::element`].
+    pub element: usize,
 }
 
 impl<'a> Scratch<'a> {
@@ -119,6 +124,7 @@ impl<'a> Scratch<'a> {
             part: self.part,
             decoded: None,
             is_kept: None,
+            element: 0,
         }
     }
 }
@@ -269,6 +275,7 @@ impl Input {
                     .map_err(failed_in("from"))?,
                 InputColumn::EventTime => Value::Int(event_time).encode(out),
                 InputColumn::RawKey => text_or_bytes(row.record().key).encode(out),
+                InputColumn::Element => Value::Int(row.element as i64).encode(out),
             }
             check_row(out.len())?;
         }

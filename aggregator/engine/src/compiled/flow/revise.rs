@@ -65,7 +65,10 @@ impl Input {
         let both = columns_of(&fresh).zip(columns_of(event));
         for ((_, column), (fresh, of_record)) in self.columns.iter().zip(both) {
             out.extend_from_slice(match column {
-                InputColumn::KeyField(_) | InputColumn::Own(_) | InputColumn::RawKey => of_record,
+                InputColumn::KeyField(_)
+                | InputColumn::Own(_)
+                | InputColumn::RawKey
+                | InputColumn::Element => of_record,
                 _ => fresh,
             });
         }

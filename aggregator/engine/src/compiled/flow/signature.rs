@@ -14,7 +14,7 @@ canonical! { struct Input {
 } }
 canonical! { struct Source { topic, format, key_format, unnest, bad_values } }
 canonical! { enum InputColumn {
-    Field { path, is_written }, WholeValue, KeyField(path), Own(value), EventTime, RawKey,
+    Field { path, is_written }, WholeValue, KeyField(path), Own(value), EventTime, RawKey, Element,
 } }
 canonical! { enum EventTime {
     Record, Append, Processing, Field { expression, reading, window_end },

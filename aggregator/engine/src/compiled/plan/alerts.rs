@@ -87,8 +87,8 @@ impl Plan {
             has_periodic_watermarks: false,
             declares_disorder: false,
             has_default_bound: false,
-            has_over_on_windows: false,
-            auto_lateness: None,
+            has_floor: false,
+            declares_lateness: false,
             tree: None,
             stages: None,
             series: None,
@@ -115,6 +115,7 @@ impl Plan {
             idle_timeout_ms: 0,
             // Whatever the job has reported counts. An early result may lie in the future.
             max_ahead_ms: i64::MAX,
+            clock_lead_ms: 0,
             allowed_lateness_ms: match follows_clock {
                 true => 0,
                 false => source.result_disorder_ms(source_disorder_ms),

@@ -51,7 +51,7 @@ impl Plan {
 
     /// False if the job has no results while its watermark stands still.
     pub fn writes_before_watermark(&self) -> bool {
-        self.writes_upserts() || !self.frees_state_by_watermark()
+        self.writes_rows() || !self.frees_state_by_watermark()
     }
 
     /// True if the job's state grows while its watermark is held back.

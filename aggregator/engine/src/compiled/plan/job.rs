@@ -4,10 +4,10 @@ use std::borrow::Cow;
 
 use streamgauge_protocol::batch::RecordRef;
 
-use super::{Arguments, AutoLateness, Plan, ResultText};
-use crate::compiled::alert::Rules;
+use super::{Arguments, Plan, ResultText};
 use crate::compiled::flow::{self, Sink, split_source};
 use crate::compiled::observed::{self, Observed, Sample};
+use crate::compiled::row_id::replaced_row;
 use crate::formats::decode::reading::{Reading, Split};
 use crate::formats::decode::rows::{ROWS_MAX, Rows, Unread};
 use crate::formats::decode::{RecordInput, Row};
@@ -39,6 +39,11 @@ impl<'a> Scratch<'a> {
             decoded: self.decoded.reuse(),
             ..Scratch::default()
         }
+    }
+
+    /// Says that the next row is this one among those of its record.
+    pub(crate) fn set_element(&mut self, element: usize) {
+        self.decoded.element = element;
     }
 
     /// Shows the bytes that the next records are parts of. This only makes decoding faster.
@@ -74,23 +79,6 @@ impl Plan {
     pub fn reports_by_clock(&self) -> bool {
         const THOUSAND_YEARS_MS: i64 = 365_000 * 86_400_000;
         self.idle_timeout_ms < THOUSAND_YEARS_MS || self.event_time.follows_clock()
-    }
-
-    /// True if closed windows are kept down to a floor, which combine sets. The floor then takes
-    /// the place of [`Plan::late_at`]. The same for the whole life of a job.
-    pub fn has_floor(&self) -> bool {
-        self.auto_lateness.is_some()
-    }
-
-    /// False if the floor follows the watermark, so that all state counts towards the limits.
-    pub fn keeps_closed_windows(&self) -> bool {
-        (self.auto_lateness).is_some_and(|it| it != AutoLateness::Withdrawn)
-    }
-
-    /// True if no record moves the watermark past the broker's clock.
-    pub fn caps_watermark_at_clock(&self) -> bool {
-        self.auto_lateness == Some(AutoLateness::Declared)
-            || self.rules.as_deref().is_some_and(Rules::has_group_time)
     }
 
     /// True for the partitions of a table that a join looks up. They do not move the watermark.
@@ -362,12 +350,9 @@ impl Plan {
         let value = match self.rules {
             None => record.value,
             Some(_) if self.is_of_other_version(record) => return Ok(Reading::Skipped),
-            // An event has happened, even if its row is taken back.
-            Some(ref rules) if record.value.is_none() && rules.are_over_unkeyed_events() => {
-                return Ok(Reading::Skipped);
-            }
+            Some(ref rules) if rules.ignores(record) => return Ok(Reading::Skipped),
             // A result that was taken back has no value, but its key names the group as well.
-            Some(_) => record.value.or(record.key),
+            Some(_) => (record.value.or_else(|| replaced_row(record))).or(record.key),
         };
         folding.decode(partition, record, value, row)?;
         scratch.decoded = Some(number);
@@ -377,6 +362,7 @@ impl Plan {
         };
         if let (None, Some(key), Some(rules)) = (record.value, record.key, &self.rules)
             && rules.source().is_series_view()
+            && replaced_row(record).is_none()
         {
             let deleted = self.deleted_row(key);
             let (of_key, timestamp) = deleted.ok_or("the key of a tombstone names no row")?;

@@ -12,7 +12,6 @@
 mod aggregation;
 pub(crate) mod alerts;
 mod arguments;
-mod auto_lateness;
 mod bounded;
 mod columns;
 mod corrected;
@@ -23,6 +22,7 @@ mod history;
 mod job;
 mod joins;
 mod large_records;
+mod lateness;
 mod latest;
 mod legacy;
 mod lineage;
@@ -56,9 +56,9 @@ use crate::windowing::window::WindowAssigner;
 pub(crate) use crate::query::declaration::wording::{Form, Wording};
 pub(crate) use aggregation::Aggregation;
 pub(crate) use arguments::Arguments;
-pub(crate) use auto_lateness::{AutoLateness, DEFAULT_BOUND_MS};
 pub(crate) use folding::{Folding, Readings};
 pub(crate) use history::PlainTime;
+pub(crate) use lateness::DEFAULT_BOUND_MS;
 pub(crate) use series::{FindJob, SeriesView};
 pub use stored_key::{RECOMPUTED_HEADER, StoredKey};
 pub(crate) use write::ResultText;
@@ -101,11 +101,15 @@ pub struct Plan {
     /// How far, in milliseconds, a record's event time may be ahead of the broker's clock when the
     /// record is read.
     pub max_ahead_ms: i64,
+    /// How far the watermark may be ahead of that clock. Only tests with made-up times set it.
+    pub(crate) clock_lead_ms: i64,
     /// How long after the end of a window, in event time, its records still count. The same for the
     /// whole life of a job, because merge must judge a replay as it did the first time.
     pub allowed_lateness_ms: i64,
-    /// With `auto`, `allowed_lateness_ms` is 0, because nothing waits for late records.
-    pub(crate) auto_lateness: Option<AutoLateness>,
+    /// With a floor, `allowed_lateness_ms` is 0, because nothing waits for late records.
+    has_floor: bool,
+    /// True if `allowed_lateness` is a duration.
+    pub(crate) declares_lateness: bool,
     /// When results of open windows are reported.
     pub emission: Emission,
     /// If set, a group also gets results for windows without records, for this long (in
@@ -138,8 +142,6 @@ pub struct Plan {
     declares_disorder: bool,
     /// True if `max_out_of_orderness_ms` is the default of a job that sorts by time.
     has_default_bound: bool,
-    /// True if `allowed_lateness: auto` would make its OVER revise rows.
-    pub(crate) has_over_on_windows: bool,
     rows: Rows,
     /// The aggregates, in the order of the accumulators in a row.
     pub(crate) functions: Vec<AggregateFunction>,
@@ -217,14 +219,15 @@ impl Plan {
             has_periodic_watermarks: declaration.has_periodic_watermarks,
             declares_disorder: declaration.declares_disorder,
             has_default_bound: false,
-            has_over_on_windows: false,
             window,
             event_time: EventTime::Record,
             max_out_of_orderness_ms: declaration.time.max_out_of_orderness_ms,
             idle_timeout_ms: declaration.time.idle_timeout_ms,
             max_ahead_ms: declaration.time.max_ahead_ms,
+            clock_lead_ms: 0,
             allowed_lateness_ms: declaration.allowed_lateness_ms,
-            auto_lateness: None,
+            has_floor: false,
+            declares_lateness: false,
             emission: declaration.emit,
             forget_after_ms: declaration
                 .reports_empty

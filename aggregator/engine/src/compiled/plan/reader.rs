@@ -6,6 +6,7 @@ use std::sync::Arc;
 use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
 
 use super::{Plan, StoredKey};
+use crate::compiled::row_id::replaced_row;
 use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
 use crate::formats::encode::AvroResults;
 use crate::types::timestamp::read_timestamp;
@@ -51,7 +52,8 @@ pub struct StoredResult<'r> {
     /// Without windows, the millisecond after the record's timestamp.
     pub window_end: i64,
     pub key: Option<&'r [u8]>,
-    /// The JSON text; `None` if the record takes an earlier result back.
+    /// The JSON text; `None` if the record takes an earlier result back. Where rows can be
+    /// simultaneous, a revision first takes back the old one, whose numbers tell it from the others.
     pub value: Option<&'r [u8]>,
     layout: Layout,
     groups: &'r [usize],
@@ -62,7 +64,7 @@ pub struct StoredResult<'r> {
 impl Plan {
     /// True if the results have no windows, and the last one of each key is a current row.
     pub fn writes_rows(&self) -> bool {
-        self.writes_table() || self.writes_records() && self.writes_upserts()
+        self.writes_table() || self.writes_records() && self.writes_upserts() && !self.has_row_ids()
     }
 }
 
@@ -143,6 +145,23 @@ impl ResultReader {
                     .is_some_and(|it| it.is_finer_than(plan))
             {
                 continue;
+            }
+            if let Some(view) = &self.view
+                && (record.value.is_none() || view.has_simultaneous_rows())
+                && let Some(before) = replaced_row(&record)
+            {
+                let (key_of_old, value) = (Some(before), None);
+                let old = RecordRef {
+                    key: key_of_old,
+                    value,
+                    ..record
+                };
+                if let Some(result) = self.read_one(&old, &mut row) {
+                    take(&StoredResult { key, ..result });
+                }
+                if record.value.is_none() {
+                    continue;
+                }
             }
             if let Some(Some((columns, timestamp))) = deleted.get(at) {
                 record.key = Some(columns.as_bytes());

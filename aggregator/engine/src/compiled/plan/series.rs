@@ -31,8 +31,8 @@ pub(crate) type FindJob<'f> = &'f dyn Fn(&str) -> Option<(Arc<Declaration>, Arc<
 pub(crate) struct SeriesView {
     pub(super) series: Series,
     finality: Finality,
-    /// True if an earlier job has `allowed_lateness: auto`.
-    pub(super) has_auto_upstream: bool,
+    /// True if an earlier job has a floor.
+    pub(super) has_floor_upstream: bool,
     /// The declarations of the earlier jobs from which the series were derived, by topic.
     pub upstream: BTreeMap<String, StoredJob>,
 }
@@ -72,7 +72,7 @@ struct Chain<'f> {
     early: Cell<Option<Emission>>,
     /// True if an earlier job waits until windows are final.
     waits_until_final: Cell<bool>,
-    has_auto_lateness: Cell<bool>,
+    has_floor: Cell<bool>,
     /// How far the earlier jobs hold the watermark behind their records.
     delay_ms: Cell<i64>,
 }
@@ -100,7 +100,7 @@ impl Plan {
             declarations: RefCell::default(),
             early: Cell::new(None),
             waits_until_final: Cell::new(false),
-            has_auto_lateness: Cell::new(false),
+            has_floor: Cell::new(false),
             delay_ms: Cell::new(0),
         };
         let series = chain.series(&self, job, takes_events);
@@ -157,7 +157,7 @@ impl Plan {
             series: Some(Arc::new(SeriesView {
                 series,
                 finality,
-                has_auto_upstream: chain.has_auto_lateness.get(),
+                has_floor_upstream: chain.has_floor.get(),
                 upstream: chain.declarations.into_inner(),
             })),
             ..self
@@ -304,16 +304,18 @@ impl Chain<'_> {
             formulas: &formulas,
             key: &key,
             has_raw_key: logical.has_raw_key,
-            revises: plan.writes_upserts(),
+            // A revision of a row with an id names the row that it replaces.
+            revises: plan.writes_rows(),
             follows_clock: plan.event_time.follows_clock(),
             has_legacy_planner: plan.has_legacy_planner,
             takes_events,
         };
-        let series = logical.root.series(&context);
+        let root = logical.root.without_revisions();
+        let series = root.series(&context);
         // A filter forwards the revisions and the tombstones of the results that it reads.
         if plan.can_take_upserts() && reads_results.get() {
             context.revises = true;
-            return logical.root.series(&context);
+            return root.series(&context);
         }
         series
     }
@@ -329,8 +331,7 @@ impl Chain<'_> {
         }
         self.waits_until_final
             .set(self.waits_until_final.get() || plan.waits_until_final());
-        self.has_auto_lateness
-            .update(|has| has || plan.auto_lateness.is_some());
+        self.has_floor.update(|has| has || plan.has_floor);
         let delays_ms = [plan.max_out_of_orderness_ms, plan.allowed_lateness_ms];
         self.delay_ms.set(
             delays_ms

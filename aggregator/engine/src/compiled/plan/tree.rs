@@ -123,12 +123,10 @@ impl Plan {
         }
         lines.extend(tree.rewrite_ms.map(|_| "forget_after rewrites".to_owned()));
         plan.tree = Some(Arc::new(tree));
-        plan.choose_lateness(declaration)
-            .map_err(|reason| formats::mistake(declaration, "allowed_lateness", &reason))?;
-        lines.extend(
-            plan.auto_lateness
-                .map(|_| "allowed_lateness auto".to_owned()),
-        );
+        plan.choose_lateness(declaration);
+        lines.extend(plan.has_floor.then(|| "allowed_lateness auto".to_owned()));
+        let revises_rows = declaration.revises_rows();
+        lines.extend(revises_rows.then(|| "allowed_lateness revises rows".to_owned()));
         plan.state_text = lines.join("\n");
         Ok(plan)
     }
@@ -162,8 +160,10 @@ impl Plan {
             ..declaration.clone()
         };
         let text = state_text(&declaration, &logical, tree);
-        let is_auto = self.auto_lateness.is_some();
-        Some(format!("{text}\n{:?} {is_auto}", self.omitted_bounds))
+        Some(format!(
+            "{text}\n{:?} {}",
+            self.omitted_bounds, self.has_floor
+        ))
     }
 
     /// True if a result can depend on a record of any age. No other version can then take over
@@ -190,7 +190,7 @@ impl Plan {
     /// True if the results are upserts that no window ends, so that the job answers for every row
     /// of its topic.
     pub fn maintains_table(&self) -> bool {
-        self.writes_upserts() && self.has_unbounded_state()
+        self.writes_upserts() && self.has_unbounded_state() && !self.has_row_ids()
     }
 
     /// The event time after which a result of a table is no longer valid, if no tombstone says so.

@@ -121,7 +121,7 @@ impl Tree {
                     steps.push(edge.node);
                     continue;
                 }
-                Kind::Join(join) if is_plain => {
+                Kind::Join(join) if is_plain && !node.is_revised => {
                     if let Some(table) = self.table_of(edge.node, join) {
                         // A clock passes a record's time at once.
                         awaits_versions = is_sorted && !input.event_time.follows_clock();

@@ -80,6 +80,7 @@ impl Tree {
         let plan = &Arc::new(typed);
         let mut compiler = Compiler::new(declaration, schemas, plan.root.updates());
         compiler.compilation = compilation.clone();
+        compiler.tree.has_row_ids = plan.has_row_ids;
         compiler.tree.logical = Some(Arc::clone(plan));
         let aggregation = match &plan.root.operator {
             Operator::Aggregate(root) => Some(compiler.root_aggregate(&plan.root, root)),
@@ -135,6 +136,7 @@ impl<'c> Compiler<'c> {
                 shuffle: None,
                 has_one_topic: false,
                 updates,
+                has_row_ids: false,
                 rewrite_ms: None,
                 nulls_bad_values: sources.any(|source| source.bad_values == BadValues::Null),
                 columns: Vec::new(),
@@ -189,13 +191,17 @@ impl<'c> Compiler<'c> {
             }
             Operator::Join(join) => self.join(relation, join, wanted, need),
             Operator::Aggregate(aggregate) => self.aggregate(relation, aggregate, wanted),
-            Operator::Match(found) => self.pattern(input(), found, wanted),
+            Operator::Match(found) => self.pattern(relation, found, wanted),
             Operator::Rank(rank) => self.rank(input(), rank, wanted, need),
-            Operator::FirstSeen(distinct) => self.first_seen(input(), distinct, wanted, need),
+            Operator::FirstSeen(distinct) => self.first_seen(relation, distinct, wanted, need),
             Operator::Over(over) => self.over(input(), over, wanted, need),
             Operator::Fill(fill) => self.fill(input(), fill, wanted),
             Operator::Sort(keys) => self.sort(input(), keys, wanted, need),
         };
+        let mut added = self.tree.nodes[first_node..].iter_mut();
+        if let Some(own) = added.rfind(|it| relation.is_revised && !it.kind.is_stateless()) {
+            own.is_revised = true;
+        }
         for node in &mut self.tree.nodes[first_node..] {
             node.place
                 .get_or_insert_with(|| relation.place.with_text(String::new()));
@@ -265,6 +271,7 @@ impl<'c> Compiler<'c> {
         self.tree.nodes.push(Node {
             functions: kind.functions(),
             is_over_results,
+            is_revised: false,
             place: None,
             time_columns: [None; 2],
             kind,

@@ -7,6 +7,7 @@ use super::{Edge, Kind, Lateness, Output, Scan};
 use crate::compiled::flow::{Input, is_in_key};
 use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
+use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, PathStep, Projection};
 use crate::formats::format::{Format, LineFormat};
 use crate::formats::source::Source;
@@ -47,6 +48,9 @@ impl Compiler<'_> {
     ) -> Stream {
         let is_changelog = scan.changelog != ChangelogMode::Append;
         let mut slots = self.slots_over(relation);
+        let may_split =
+            |it: &Source| !it.unnest.is_empty() || Rows::of_format(&it.format).may_split();
+        let has_elements = self.declaration.revises_rows() && scan.sources.iter().any(may_split);
         let outputs = wanted.iter().map(|column| match column.1 {
             Origin::RowKey if is_changelog => Output::Added(0),
             Origin::RowKey => {
@@ -58,13 +62,17 @@ impl Compiler<'_> {
                     ("partition", own(Metadata::Partition)),
                     ("offset", Output::Offset),
                 ];
-                Output::object(Vec::from_iter(topic.into_iter().chain(place)))
+                let element = has_elements.then(|| ("element", slots.column(column.clone())));
+                Output::object(Vec::from_iter(
+                    topic.into_iter().chain(place).chain(element),
+                ))
             }
             _ => slots.column(column.clone()),
         });
         let outputs: Vec<Output> = outputs.collect();
         let needs_key = wanted.iter().any(|column| column.1 == Origin::RowKey);
-        if needs_key && scan.sources.iter().any(|source| !source.unnest.is_empty()) {
+        if needs_key && !has_elements && scan.sources.iter().any(|source| !source.unnest.is_empty())
+        {
             let reason = "the query revises single rows, but the rows of from.unnest share the key \
                           of their record; help: write CROSS JOIN UNNEST(…) in SQL instead";
             self.refuse(&relation.place, "from.unnest", reason);
@@ -129,7 +137,7 @@ impl Compiler<'_> {
             // The job that makes the results holds the watermark back until they are final.
             let ends_with_window = scan.has_results
                 && !need.is_table
-                && event_time.as_ref().is_some_and(EventTime::is_end_of_result);
+                && (scan.has_rows || event_time.as_ref().is_some_and(EventTime::is_end_of_result));
             let (changes, format) = self.changes(scan, source, &projection, &need, later_filter);
             let of_rows = Source {
                 format,

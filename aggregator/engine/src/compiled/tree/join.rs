@@ -38,7 +38,8 @@ impl Compiler<'_> {
                 )
             }
             Origin::RowKey
-                if join.bound.is_temporal() && !left.updates() || relation.applies_subquery() =>
+                if join.bound.is_temporal() && !relation.updates()
+                    || relation.applies_subquery() =>
             {
                 slots.column((0, Origin::RowKey))
             }
@@ -56,7 +57,7 @@ impl Compiler<'_> {
         let shape = (is_new && join.bound.is_temporal()).then(|| Shape::of(right, join.bound));
         let is_interleaved = is_new
             && matches!(join.bound, JoinBound::Interval { .. })
-            && (need.is_ordered && !need.waits && !relation.updates());
+            && (need.is_ordered && !need.waits && !left.updates() && !right.updates());
         let compares_times =
             matches!(join.bound, JoinBound::Interval { .. }) || shape == Some(Shape::Latest);
         let times =

@@ -89,6 +89,8 @@ pub struct Tree {
     pub(crate) has_one_topic: bool,
     /// True if results replace each other by their keys.
     pub(crate) updates: bool,
+    /// See [`LogicalPlan::has_row_ids`].
+    pub(crate) has_row_ids: bool,
     /// Set if retention deletes old results. A valid row is then written once in each period of
     /// this length in which its key has a record, even if it has not changed.
     pub(crate) rewrite_ms: Option<i64>,
@@ -153,6 +155,8 @@ pub(crate) struct Node {
     /// True above an aggregation. A value that cannot be computed is NULL there, as it is in the
     /// aggregation's own columns.
     pub is_over_results: bool,
+    /// See [`crate::query::logical::Relation::is_revised`].
+    pub is_revised: bool,
 }
 
 /// The input of a node.
@@ -304,7 +308,8 @@ pub(crate) struct Match {
     pub pattern: Arc<Pattern>,
     /// The pattern's canonical text.
     pub lines: Vec<String>,
-    /// The parts of a match that become the columns of its row, after its key.
+    /// The parts of a match that become the columns of its row. They follow its key and, if the
+    /// node is revised, the text that names its first event.
     pub paths: Vec<Vec<PathStep>>,
 }
 

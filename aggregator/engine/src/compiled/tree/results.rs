@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::compile::{Compiler, Need, Slots, Stream, Wanted};
 use super::{Calc, Kind, Output};
 use crate::compiled::flow::{Conditions, FlowCompiler, Selection};
+use crate::compiled::row_id::{ROW_ID, ROW_TIME};
 use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Origin};
 use crate::formats::encode::ColumnType;
 use crate::formats::format::Format;
@@ -143,6 +144,15 @@ impl Compiler<'_> {
             (name.clone(), self.output(&mut slots, "key", &column))
         };
         let key = match plan.key.as_slice() {
+            names if plan.has_row_ids => {
+                let mut members = Vec::from_iter(names.iter().map(&mut member));
+                if members.is_empty() {
+                    members.push(("key".to_owned(), slots.column((0, Origin::RawKey))));
+                }
+                members.push((ROW_TIME.to_owned(), Output::Time));
+                members.push((ROW_ID.to_owned(), slots.column((0, Origin::RowKey))));
+                Output::object(members)
+            }
             [] if updates => slots.column((0, Origin::RowKey)),
             [] => slots.column((0, Origin::RawKey)),
             [only] if plan.has_raw_key => member(only).1,
@@ -153,7 +163,7 @@ impl Compiler<'_> {
         // Rows that end with a window or a TTL are never retracted, so they would pile up.
         let keeps_rows =
             self.tree.has_unbounded_state() && self.declaration.forget_after_ms.is_none();
-        if updates && !plan.key.is_empty() && keeps_rows {
+        if updates && !plan.key.is_empty() && keeps_rows && !plan.has_row_ids {
             rows = self.materialize_upserts(rows);
         }
         self.add(Kind::Sink { updates }, vec![String::new(); 2], rows);

@@ -192,6 +192,7 @@ impl Tree {
             earliest_ms,
         };
         let row = &mut scratch.rows[number];
+        row.element = scratch.element;
         let event_time = match &scan.changes {
             Changes::None => {
                 input.decode(partition, record, row)?;

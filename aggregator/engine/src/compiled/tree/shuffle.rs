@@ -55,6 +55,9 @@ impl Tree {
     }
 
     pub(super) fn find_shuffle(&self) -> Option<Shuffle> {
+        if self.has_row_ids {
+            return None;
+        }
         let of_columns = self.find_shuffle_key().map(Shuffle::Columns);
         let (Kind::Match(found), true) = (&self.nodes.first()?.kind, self.is_flat) else {
             return of_columns;

@@ -71,6 +71,7 @@ impl Node {
             ("accumulators", &self.functions),
             ("delay_ms", &(self.delay_ms != 0).then_some(self.delay_ms)),
             ("is_over_results", &self.is_over_results),
+            ("is_revised", &self.is_revised),
             ("parent", &self.parent),
         ])
     }
@@ -104,7 +105,7 @@ impl Canonical for ChangeEvents {
 
 canonical! { struct Tree {
     shuffle, tagged, broadcasts, updates, rewrite_ms, nulls_bad_values, selection, join_windows,
-    has_legacy_planner, is_flat,
+    has_legacy_planner, is_flat, has_row_ids,
 } }
 canonical! { struct Scan {
     filter, ends_at_null, partials, changes, adds_key, ends_with_window, waits, lateness, view,

@@ -29,7 +29,7 @@ impl Tree {
             Kind::Join(join) if join.bound == JoinBound::None => join.kept_ms,
             _ => None,
         });
-        match self.has_unbounded_state() {
+        match self.has_unbounded_state() && !self.has_row_ids {
             true => times_to_live.max(),
             false => Some(0),
         }

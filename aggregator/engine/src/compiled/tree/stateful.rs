@@ -9,6 +9,7 @@ use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::plan::Aggregation;
 use crate::formats::decode::naming::{Metadata, Origin};
 use crate::formats::decode::{PathStep, Projection};
+use crate::query::declaration::{Window, WindowKind};
 use crate::query::expression::{Expression, NamedScalar};
 use crate::query::logical::{
     self, ColumnRef, Distinct, Firing, RankFunction, Relation, Role, WINDOW_COLUMNS,
@@ -82,7 +83,7 @@ impl Compiler<'_> {
         is_root: bool,
     ) -> (Stream, Aggregation) {
         let input = &relation.inputs[0];
-        let takes_retractions = input.updates();
+        let takes_retractions = input.updates() || self.keeps_readings(input, declared);
         let windows = declared.window.as_ref();
         let windows =
             windows.map(|window| self.assigner(window, &relation.place, takes_retractions));
@@ -104,6 +105,7 @@ impl Compiler<'_> {
             None => Need::default().unless_per_window(declared.firing),
         };
         need.partials = self.request_partials(input, declared, &windows, is_root);
+        need.partials.take_if(|_| takes_retractions);
         let (takes_partials, mut slots) = (need.partials.is_some(), self.slots_over(input));
         let mut aggregation = match takes_partials {
             true => Aggregation::default(),
@@ -133,6 +135,17 @@ impl Compiler<'_> {
             self.add_over_join(Kind::Aggregate(Arc::new(aggregate)), slots.names(), rows),
             aggregation,
         )
+    }
+
+    /// True for sessions with counters that late records revise. Only their rows tell the reading
+    /// before a session.
+    fn keeps_readings(&self, input: &Relation, declared: &logical::Aggregate) -> bool {
+        let is_session = |it: &Window| matches!(it.kind, WindowKind::Session { .. });
+        self.declaration.revises_rows() && declared.window.as_ref().is_some_and(is_session) && {
+            let mut slots = self.slots_over(input).0;
+            let own = Aggregation::compile(self.declaration, declared, &mut slots, &mut Vec::new());
+            own.functions.iter().any(|it| it.is_counter())
+        }
     }
 
     pub fn aggregate(
@@ -258,13 +271,14 @@ impl Compiler<'_> {
 
     pub fn first_seen(
         &mut self,
-        input: &Relation,
+        relation: &Relation,
         distinct: &Distinct,
         wanted: &[Wanted],
         need: Need,
     ) -> Stream {
-        // Only an opening row is the first of rows that are revised. It comes once, without a key.
-        let is_opening_row = input.updates();
+        let input = &relation.inputs[0];
+        // An opening row comes once, without a key.
+        let is_opening_row = input.updates() && !relation.is_revised;
         let mut slots = self.slots_over(input);
         let outputs =
             wanted.iter().map(
@@ -286,8 +300,13 @@ impl Compiler<'_> {
             is_exact: matches!(input.operator, logical::Operator::Sort(_)),
             ..need
         };
+        let times = match relation.is_revised {
+            true => self.time_slot(input, &mut slots),
+            false => [None; 2],
+        };
         let rows = self.relation(input, &slots.wanted(), need);
         let rows = self.add(Kind::FirstSeen(Arc::new(compiled)), slots.names(), rows);
+        self.set_time_slots(&rows, times);
         self.calc(rows, &slots, 0, outputs)
     }
 
@@ -326,10 +345,11 @@ impl Compiler<'_> {
 
     pub fn pattern(
         &mut self,
-        input: &Relation,
+        relation: &Relation,
         found: &logical::Match,
         wanted: &[Wanted],
     ) -> Stream {
+        let (input, ids) = (&relation.inputs[0], usize::from(relation.is_revised));
         let mut slots = self.slots_over(input);
         let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.mistakes);
         let pattern = Arc::new(Pattern::compile(found, &mut compiler));
@@ -338,14 +358,21 @@ impl Compiler<'_> {
         if self.tree.is_flat {
             self.tree.columns = pattern.columns();
         }
-        let rows = self.relation(input, &slots.wanted(), Need::of(Lateness::After(0)));
+        let need = Need {
+            is_exact: relation.is_revised,
+            ..Need::of(Lateness::After(0))
+        };
+        let rows = self.relation(input, &slots.wanted(), need);
         let mut paths = Vec::new();
         let outputs = wanted.iter().map(|(_, origin)| match origin {
             Origin::Path(path) => {
                 paths.push(path.clone());
-                Output::Column(paths.len())
+                Output::Column(ids + paths.len())
             }
             Origin::RawKey => Output::Column(0),
+            Origin::RowKey if relation.is_revised => {
+                Output::object([("key", Output::Column(0)), ("first", Output::Column(1))])
+            }
             Origin::RowKey => Output::object([
                 ("key", Output::Column(0)),
                 ("partition", Output::Partition),
@@ -355,7 +382,7 @@ impl Compiler<'_> {
             Origin::Own(_) => Output::Constant(Value::Null),
         });
         let outputs = outputs.collect();
-        let names = vec![String::new(); paths.len() + 1];
+        let names = vec![String::new(); ids + paths.len() + 1];
         let compiled = Match {
             pattern,
             lines,

@@ -20,32 +20,14 @@ impl Combiner {
         self.wanted_floor = self.wanted_floor.max(time_ms);
     }
 
-    /// Takes the watermark of the job that writes the source, and returns the greatest time that
-    /// may be passed on. Rules that follow a fast clock would take all other groups for silent.
-    pub fn note_source_watermark(&mut self, source: i32, watermark: i64, now_ms: i64) -> i64 {
-        // Behind such a watermark all results are revisions, which are written once a second.
-        const REVISION_DELAY_MS: i64 = 2_000;
-        if !self.has_group_time {
-            return i64::MAX;
-        }
-        self.source_watermarks.insert(source, watermark);
-        if self.pending_bytes() == 0 {
-            self.pass_source_watermark();
-        }
-        if watermark > now_ms {
-            now_ms - REVISION_DELAY_MS
-        } else {
+    /// The greatest time that the job which writes the source may pass on. Rules that follow a
+    /// fast clock would take all other groups for silent.
+    pub fn source_time_max(&self, now_ms: i64) -> i64 {
+        if self.has_group_time {
             now_ms
+        } else {
+            i64::MAX
         }
-    }
-
-    /// Call this when all results that were read have been flushed.
-    pub(super) fn pass_source_watermark(&mut self) {
-        let known = self
-            .sources
-            .keys()
-            .map(|it| self.source_watermarks.get(it).copied());
-        self.flushed_source_ms = known.min().flatten().unwrap_or(i64::MIN);
     }
 
     /// Records of the windows that are closed at the returned time are late.

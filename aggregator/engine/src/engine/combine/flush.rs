@@ -115,7 +115,6 @@ impl Combiner {
             };
         let rules = self.has_group_time.then(|| RuleMark {
             reported_to: internal.watermark.max(internal.told_to_report),
-            source_ms: self.flushed_source_ms,
             clock_ms: now_ms,
             awaits_producers: self.awaits_producers,
         });

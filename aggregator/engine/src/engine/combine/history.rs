@@ -138,7 +138,7 @@ impl Combiner {
                 watermark: source.state.watermark,
                 stragglers: None,
             });
-            self.history.defers_reports = !plan.writes_upserts();
+            self.history.defers_reports = !plan.writes_rows();
         }
     }
 
@@ -218,10 +218,7 @@ impl Combiner {
     pub fn recall(&mut self, source_partition: i32, survey: &Survey) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             let mut state = SourceWatermark::NEW;
-            let latest_ms = match self.job.caps_watermark_at_clock() {
-                true => survey.latest_usable_ms.min(source.active_at_ms),
-                false => survey.latest_usable_ms,
-            };
+            let latest_ms = survey.latest_usable_ms.min(source.active_at_ms);
             state.observe(latest_ms, source.disorder_ms);
             source.raise(state.watermark);
             self.grace.raise(state.watermark);

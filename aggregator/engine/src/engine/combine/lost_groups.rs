@@ -285,16 +285,13 @@ impl Combiner {
             for row in rows.iter().map_while(Result::ok) {
                 let ahead_ms = row.pane.start().saturating_sub(now_ms);
                 if is_ahead && ahead_ms > 0 {
-                    let is_capped = self.job.caps_watermark_at_clock();
-                    let waits = is_capped && ahead_ms > AHEAD_MS_MAX;
+                    let waits = ahead_ms > AHEAD_MS_MAX;
                     let (cause, group) = (waits.then_some(Loss::Unreadable), Some((0, row.group)));
-                    // Without the cap, rules evaluate the skipped windows too early.
-                    let time_ms = if is_capped { now_ms } else { row.pane.start() };
                     self.note_lost(Lost {
                         cause,
                         group,
                         sender: None,
-                        time_ms,
+                        time_ms: now_ms,
                         now_ms,
                     });
                     if waits {

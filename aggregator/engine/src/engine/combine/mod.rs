@@ -243,9 +243,6 @@ pub struct Combiner {
     wanted_floor: i64,
     /// See [`crate::compiled::alert::Rules::has_group_time`].
     has_group_time: bool,
-    /// For such rules: the watermark of their source's job by partition, and at the last flush.
-    source_watermarks: BTreeMap<i32, i64>,
-    flushed_source_ms: i64,
     lost: LostGroups,
     /// See [`producers`].
     awaits_producers: bool,
@@ -369,8 +366,6 @@ impl Combiner {
             grace: Grace::new(job.idle_timeout_ms()),
             floor: job.has_floor().then_some(WATERMARK_MIN),
             wanted_floor: WATERMARK_MIN,
-            source_watermarks: BTreeMap::new(),
-            flushed_source_ms: WATERMARK_MIN,
             lost: LostGroups::default(),
             awaits_producers: false,
             has_group_time: job
@@ -696,7 +691,6 @@ impl Combiner {
         let is_backlog = self.is_in_backlog(now_ms);
         self.has_straggling_upserts = false;
         let batches = self.flush_internals(is_backlog, now_ms);
-        self.pass_source_watermark();
         self.note_flushed_rows(&batches, now_ms);
         self.advance_floor();
         batches

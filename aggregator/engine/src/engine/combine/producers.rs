@@ -16,10 +16,7 @@ impl Combiner {
         };
         let disorder_ms = if is_held { UNORDERED } else { 0 };
         if std::mem::replace(&mut source.disorder_ms, disorder_ms) == UNORDERED && !is_held {
-            let newest_ms = match self.job.caps_watermark_at_clock() {
-                true => source.newest_ms.min(now_ms),
-                false => source.newest_ms,
-            };
+            let newest_ms = source.newest_ms.min(now_ms);
             let mut state = source.state;
             state.observe(newest_ms, self.job.max_out_of_orderness_ms);
             source.raise(state.watermark);

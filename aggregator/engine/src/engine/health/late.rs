@@ -2,11 +2,9 @@
 //! it, and the command that counts them.
 
 use super::count_text;
-use crate::compiled::flow::split_source;
-use crate::compiled::plan::{EventTime, Form, Plan, timestamp_text};
-use crate::query::declaration::window::duration_text;
+use crate::compiled::plan::{EventTime, Form, Plan};
 use crate::query::expression::is_bare_name;
-use crate::windowing::disorder::{Disorder, RecordAhead};
+use crate::windowing::disorder::Disorder;
 
 /// The length of each unit in milliseconds, with its names in YAML and SQL.
 const UNITS: [(i64, &str, &str); 4] = [
@@ -15,16 +13,12 @@ const UNITS: [(i64, &str, &str); 4] = [
     (60_000, "m", "MINUTE"),
     (1_000, "s", "SECOND"),
 ];
-/// A watermark that is less far ahead of the clock gets no advice.
-const AHEAD_MS_MIN: i64 = 1_000;
-/// A bound delays every result. Beyond this one, the advice is a lateness, which delays none.
-const ADVISED_BOUND_MS_MAX: i64 = 900_000;
 /// Stands for the sentences on the bound if none is known.
 const UNMEASURED: &str = "The job has not measured how late they were. If it has no bound, a \
                           recomputation takes all stored records in any order. Otherwise that \
                           finds the bound that they need";
 
-/// Stands for them with `allowed_lateness: auto`.
+/// Stands for them if the job has a floor.
 const BELOW_FLOOR: &str = "Their windows were final: closed over a week ago, dropped for lack of \
                            space, or from before a change. Only a recomputation brings them back";
 
@@ -33,104 +27,33 @@ pub fn reset_repeats_rows(plan: &Plan) -> bool {
     plan.writes_records() && !plan.writes_upserts() && plan.latest.is_none() && plan.rules.is_none()
 }
 
-/// Says which late records a job will drop, and why. `None` if it drops none, or has a topic for
-/// them.
+/// Says why a job that declares no `allowed_lateness` will drop late records all the same.
 pub fn on_dropping(plan: &Plan) -> Option<String> {
-    let mut scans = plan.tree.iter().flat_map(|tree| &tree.scans);
-    let drops = scans.any(|it| it.lateness.is_some()) || super::bounds::has_windows(plan);
-    // A rollup waits for the watermark of its source's job.
-    let is_exact =
-        plan.keeps_closed_windows() || plan.event_time.follows_clock() || plan.latest.is_some();
-    let is_opt_in = plan.stores_records_to_floor() && !plan.declares_bound();
-    if !(drops || is_opt_in) || is_exact || plan.late_topic.is_some() || plan.rules.is_some() {
-        return None;
-    }
-    let records = match (plan.max_out_of_orderness_ms).saturating_add(plan.allowed_lateness_ms) {
-        0 => "late records".to_owned(),
-        ms => format!("records that are over {} late", duration_text(ms)),
-    };
-    let auto = match plan.wording.form.has_fields() {
-        true => "allowed_lateness: auto",
-        false => "allowed_lateness: auto in a YAML file",
-    };
-    Some(match plan.final_operator() {
-        Some(_) if !drops => return None,
-        Some(_) if plan.has_over_on_windows => format!(
-            "drops {records}, because a revised OVER writes a table; to count them, set {auto}"
-        ),
-        Some(operator) => format!("drops {records}, because the results of {operator} are final"),
-        None if plan.has_sessions() && !plan.declares_bound() => format!(
-            "drops {records}, because revised sessions need tombstones; to count them, set {auto}"
-        ),
-        None if !drops => format!("may pass late duplicates on; to catch them, set {auto}"),
-        None if is_opt_in => format!(
-            "drops {records}, because it would have to keep a week of records on disk; to count \
-             them, set {auto}"
-        ),
-        None => format!("drops {records}, as declared; to count them, set {auto}"),
-    })
+    let operator = plan.final_operator().filter(|_| plan.needs_floor())?;
+    (plan.late_topic.is_none() && !plan.declares_lateness)
+        .then(|| format!("drops late records, because the results of {operator} are final"))
 }
 
-/// Advice in sentences for a job that has lost `late` records, or whose watermark is in the future
-/// by `ahead_ms`. It ends with the command, if a reset can replace the results.
-pub fn on_late_records(
-    plan: &Plan,
-    late: u64,
-    disorder: &Disorder,
-    ahead_ms: i64,
-) -> Option<String> {
-    let is_ahead =
-        ahead_ms >= AHEAD_MS_MIN && plan.can_be_late() && !plan.caps_watermark_at_clock();
+/// Advice in sentences for a job that has lost `late` records. It ends with the command, if a reset
+/// can replace the results.
+pub fn on_late_records(plan: &Plan, late: u64, disorder: &Disorder) -> Option<String> {
     // Rules can neither have a bound nor be reset.
-    if plan.rules.is_some() || late == 0 && !is_ahead {
+    if plan.rules.is_some() || late == 0 {
         return None;
     }
-    let mut sentences = Vec::new();
-    if late > 0 {
-        let records = count_text(late, "record");
-        sentences.push(format!("{records} came too late to be counted."));
-    }
-    let explains = |it: &RecordAhead| {
-        let by_ms = it.by_ms.saturating_sub(plan.max_out_of_orderness_ms);
-        is_ahead || by_ms >= AHEAD_MS_MIN.max(disorder.late_by_ms / 2)
-    };
-    let record = disorder
-        .ahead
-        .filter(explains)
-        .filter(|_| !plan.caps_watermark_at_clock());
-    sentences.extend(record.map(|record| on_record(plan, &record)));
     let reset = format!("streamgauge job reset {} --from earliest", plan.topic);
     let reset = Some(reset).filter(|_| !reset_repeats_rows(plan));
-    if is_ahead {
-        let (ahead, limit) = (seconds_text(ahead_ms), max_ahead(plan, ahead_ms));
-        let recompute = reset.map_or(".".to_owned(), |it| {
-            format!("; to count the others, apply that and run: {it}")
-        });
-        sentences.push(format!(
-            "The watermark is {ahead} into the future, so records are late until the clock reaches \
-             it, or the job is reset with --from latest. To reject records that are so far ahead, \
-             {limit}{recompute}"
-        ));
-        return Some(sentences.join(" "));
-    }
-    if let Some(record) = record {
-        let limit = max_ahead(plan, record.by_ms);
-        sentences.push(format!("To reject records that are so far ahead, {limit}."));
-    }
-    let may_revise =
-        plan.supports_auto_lateness() && !plan.has_floor() && plan.wording.form.has_fields();
-    let needs_auto =
-        may_revise && disorder.behind_ms.max(disorder.late_by_ms) > ADVISED_BOUND_MS_MAX;
-    sentences.push(match reset {
-        Some(reset) if needs_auto => format!(
-            "To let such records revise their windows, set allowed_lateness: auto, apply that and \
-             run: {reset}"
-        ),
+    let may_revise = plan.declares_lateness && plan.needs_floor();
+    let advice = match reset {
+        Some(reset) if may_revise => {
+            format!("To count such records, remove allowed_lateness, apply that and run: {reset}")
+        }
         Some(reset) => format!("{}: {reset}", on_bound(plan, disorder)),
-        None if needs_auto => "To count such records, set allowed_lateness: auto.".to_owned(),
+        None if may_revise => "To count such records, remove allowed_lateness.".to_owned(),
         None => on_bound_alone(plan, disorder),
-    });
-    Some(sentences.join(" "))
+    };
+    let records = count_text(late, "record");
+    Some(format!("{records} came too late to be counted. {advice}"))
 }
 
 /// The sentence on the bound of a job whose results no reset replaces.
@@ -203,18 +126,6 @@ impl Plan {
     }
 }
 
-fn on_record(plan: &Plan, record: &RecordAhead) -> String {
-    let (input, partition) = split_source(record.source);
-    let topic = plan.source_topics().get(input).copied().unwrap_or_default();
-    format!(
-        "The record at offset {} of partition {partition} in topic '{topic}' has the time {}, \
-         which was {} ahead of the broker's clock; check the clock of its sender.",
-        record.offset,
-        timestamp_text(record.event_time_ms),
-        seconds_text(record.by_ms),
-    )
-}
-
 /// Says how to declare a bound of at least so many milliseconds.
 fn set_bound(plan: &Plan, bound_ms: i64) -> String {
     let fits = |unit_ms: i64| bound_ms % unit_ms == 0 || bound_ms / unit_ms >= 3;
@@ -235,12 +146,6 @@ fn set_bound(plan: &Plan, bound_ms: i64) -> String {
         }
         _ => set_time_field(plan, "max_out_of_orderness", &format!("{count}{short}")),
     }
-}
-
-/// Says how to reject a record that is so far ahead.
-fn max_ahead(plan: &Plan, ahead_ms: i64) -> String {
-    let limit = if ahead_ms > 180_000 { "1m" } else { "1s" };
-    set_time_field(plan, "max_ahead", limit)
 }
 
 fn set_time_field(plan: &Plan, field: &str, value: &str) -> String {
@@ -267,8 +172,4 @@ fn time_column(plan: &Plan) -> Option<&str> {
         }
         _ => None,
     }
-}
-
-fn seconds_text(milliseconds: i64) -> String {
-    duration_text(milliseconds / 1_000 * 1_000)
 }

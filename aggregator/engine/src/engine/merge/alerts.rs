@@ -175,7 +175,6 @@ impl GroupWindows for AlertsOfGroup {
     fn add(&mut self, shared: &Shared<Arc<Rules>>, pane: Window, row: Aggregates, _late_at: i64) {
         if let Some(times) = shared.times {
             let timing = self.timing.get_or_insert_default();
-            timing.note_result(&shared.assigner, &mut self.judge, pane, times);
             if self.results.keys().next_back() <= Some(&pane) {
                 timing.note_newest(&shared.assigner, &mut self.judge, pane, times);
             }

@@ -463,7 +463,6 @@ impl Merger {
             over_before: mark.reported_to,
             over_after: mark.reported_to.max(watermark_after).max(header.report_to),
             clock_ms: mark.clock_ms,
-            source_ms: mark.source_ms,
             awaits_producers: mark.awaits_producers,
         }));
         self.operator.set_losses(marks.losses.take());

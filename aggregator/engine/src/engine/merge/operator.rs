@@ -242,6 +242,9 @@ pub enum Added {
     Late(Window),
 }
 
+/// Of a record.
+pub type Headers = Vec<(bytes::Bytes, Option<bytes::Bytes>)>;
+
 /// Takes the reports of an operator.
 pub trait Reporter {
     /// Appends the group as the key of its results has it.
@@ -279,7 +282,7 @@ pub trait Reporter {
     /// Takes back a record that a flow has written.
     ///
     /// Only this crate's operator for upserts calls this, with the merger's own reporter.
-    fn write_tombstone(&mut self, _key: &[u8], _timestamp: i64) {}
+    fn write_tombstone(&mut self, _key: &[u8], _timestamp: i64, _headers: Headers) {}
 
     /// Tells of a record with which an expression of a flow could not compute.
     fn unreadable(&mut self, reason: String, record: SourceRecord);

@@ -7,7 +7,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::budget::Amount;
 use super::exchange::{Exchange, Outbox};
-use super::operator::{Operator, Report, Reported, Reporter, StateSize, check_accuracy};
+use super::operator::{Headers, Operator, Report, Reported, Reporter, StateSize, check_accuracy};
 use super::steps::Undecided;
 use super::{
     DeadLetterRecord, LateRecord, MergeObserved, Merger, MergerCounters, Outputs, ResultRecord,
@@ -15,6 +15,7 @@ use super::{
 use crate::compiled::failures::{Failures, Inaccuracy};
 use crate::compiled::flow::Written;
 use crate::compiled::plan::{Plan, ResultText};
+use crate::compiled::row_id::partition_key;
 use crate::engine::version::Scope;
 use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
@@ -174,6 +175,9 @@ impl Results<'_> {
     fn number(&mut self, key: Option<&[u8]>) -> (usize, u64) {
         let target = match (self.sequences.len(), key) {
             (1, _) => 0,
+            (targets, Some(key)) if self.job.has_row_ids() => {
+                partition_for_key(&partition_key(key), targets as i32) as usize
+            }
             (targets, Some(key)) => partition_for_key(key, targets as i32) as usize,
             (targets, None) => (self.counters.results / KEYLESS_RUN % targets as u64) as usize,
         };
@@ -293,7 +297,7 @@ impl Reporter for Results<'_> {
         }
     }
 
-    fn write_tombstone(&mut self, key: &[u8], timestamp: i64) {
+    fn write_tombstone(&mut self, key: &[u8], timestamp: i64, headers: Headers) {
         if !self.scope.times.contains(&timestamp) {
             return;
         }
@@ -302,7 +306,7 @@ impl Reporter for Results<'_> {
         self.outputs.results.push(ResultRecord {
             key: Some(self.blocks.copy(key)),
             value: None,
-            headers: Vec::new(),
+            headers,
             timestamp,
             target,
             sequence,

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::compiled::flow::Written;
 use crate::compiled::flow::pattern::{Found, Matcher, Pattern};
 use crate::engine::merge::operator::Reporter;
 use crate::engine::merge::store::{Cell, Store, Timers};
@@ -51,17 +52,31 @@ impl Matches {
         let (Some(pattern), Some((key, found))) = (&setting.pattern, self.0.pop_front()) else {
             return false;
         };
-        if found.has_overflowed() {
-            reporter.failed(1, "the match has too many values for a list");
-        }
-        match pattern.write(&key, &found) {
-            Ok(written) => reporter.write_result_of(found.last_event(), written),
-            Err(reason) => {
-                reporter.unreadable(reason, SourceRecord::at(found.last_event(), key.to_vec()))
-            }
+        if let Some(written) = write(pattern, &key, &found, reporter) {
+            reporter.write_result_of(found.last_event(), written);
         }
         true
     }
+
+    pub fn drain(&mut self) -> impl Iterator<Item = Found> {
+        self.0.drain(..).map(|(_, found)| found)
+    }
+}
+
+/// The record of a match; `None` if it is reported as unreadable.
+pub(super) fn write(
+    pattern: &Pattern,
+    key: &[u8],
+    found: &Found,
+    reporter: &mut dyn Reporter,
+) -> Option<Written> {
+    if found.has_overflowed() {
+        reporter.failed(1, "the match has too many values for a list");
+    }
+    let report = |reason| {
+        reporter.unreadable(reason, SourceRecord::at(found.last_event(), key.to_vec()));
+    };
+    pattern.write(key, found).map_err(report).ok()
 }
 
 impl Store<Search> {
@@ -74,15 +89,30 @@ impl Store<Search> {
         matches: &mut Matches,
     ) -> Result<bool, String> {
         self.update(key, |search| {
-            search.change(setting, key, matches, |matcher, pattern, found| {
-                matcher.add(pattern, row, position, found)
-            })
+            search.add(setting, key, (row, position), matches)
         })
-        .unwrap_or(Ok(true))
     }
 }
 
 impl Search {
+    /// See [`Matcher::add`].
+    pub fn add(
+        &mut self,
+        setting: &Setting,
+        key: &[u8],
+        (row, position): (&Row<'_>, Position),
+        matches: &mut Matches,
+    ) -> Result<bool, String> {
+        let add =
+            |it: &mut Matcher, pattern: &_, found: &mut _| it.add(pattern, row, position, found);
+        self.change(setting, key, matches, add).unwrap_or(Ok(true))
+    }
+
+    /// See [`Matcher::number_from`].
+    pub fn number_from(&mut self, time: i64) {
+        self.matcher.number_from(time);
+    }
+
     /// Decides the oldest partial matches, whose time is up.
     pub fn end_first(&mut self, setting: &Setting, key: &[u8], matches: &mut Matches) {
         self.change(setting, key, matches, |matcher, pattern, found| {

@@ -190,6 +190,8 @@ impl<'a> Field<'a> {
 pub struct Row<'a> {
     pub(crate) fields: Vec<Field<'a>>,
     pub(crate) record: RecordInput<'a>,
+    /// The number of the row among those of its record, from 0.
+    pub(crate) element: usize,
     /// The topic from which the records come.
     pub(crate) topic: String,
     /// The record's headers. They may stay empty unless [`Projection::reads_headers`] is true.
@@ -297,6 +299,7 @@ impl<'a> Row<'a> {
             fields: fields.collect(),
             headers: self.headers.into_iter().map(|_| ("", None)).collect(),
             record: RecordInput::default(),
+            element: 0,
             topic: self.topic,
             errors_are_null: self.errors_are_null,
             failures: self.failures,

@@ -304,6 +304,7 @@ impl Reader<'_> {
             schema: Default::default(),
             has_periodic_watermarks: false,
             lateness,
+            is_append_only: query.settings.is_append_only,
             declares_disorder: wording.has_bound_field,
             wording,
             omitted_bounds: take(&mut query.settings.omitted_bounds),

@@ -120,10 +120,13 @@ impl Reader<'_> {
             return;
         }
         self.refuse_fields(mapping, &["emit", "empty", "forget_after"], NOT_AGGREGATED);
+        let lateness = self.find(mapping, "allowed_lateness");
         if query.pattern.is_some() {
-            let reason = "has no effect on a pattern, which takes events in their order; help: \
-                          raise time.max_out_of_orderness";
-            self.refuse_fields(mapping, &["allowed_lateness"], reason);
+            if lateness.is_some() && self.allowed_lateness(mapping).1 > 0 {
+                let reason = "of a pattern is auto or 0s; help: to wait for late records, raise \
+                              time.max_out_of_orderness";
+                self.refuse_fields(mapping, &["allowed_lateness"], reason);
+            }
         } else if query.join.is_empty() {
             let reason = "has no effect: without window, join or pattern no record is late";
             self.refuse_fields(mapping, &["allowed_lateness", "late"], reason);

@@ -160,6 +160,7 @@ impl Reader<'_> {
             schema: Default::default(),
             has_periodic_watermarks: false,
             declares_disorder: false,
+            is_append_only: false,
             lateness: Default::default(),
             omitted_bounds: Vec::new(),
             tree: None,

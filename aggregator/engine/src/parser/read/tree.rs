@@ -286,7 +286,9 @@ impl Reader<'_> {
             !is_declared && (bindings.tables.contains(topic) || bindings.results.contains(topic))
         };
         let mut joins = (1..).zip(&job.join);
+        let revises_rows = job.revises_rows();
         let needs_plan = !query.additions.is_empty()
+            || revises_rows
             || is_bound(0, &job.from)
             || joins.any(|(at, join)| join.within != Within::Table && is_bound(at, &join.source))
             || job.is_table() && (!job.join.is_empty() || job.forget_after_ms.is_some());
@@ -300,11 +302,15 @@ impl Reader<'_> {
         let checked = plan.and_then(|mut plan| {
             // By a clock, no record is late, and `auto` has no effect.
             let has_auto = job.lateness == DeclaredLateness::Auto || bindings.auto_lateness;
-            if has_auto && job.time.clock.is_none() {
-                plan.root.revise_over_windows();
+            if revises_rows {
+                plan.bind_and_revise(&bindings)?;
+            } else {
+                if has_auto && job.time.clock.is_none() {
+                    plan.root.revise_over_windows();
+                }
+                plan.root.bind(&bindings)?;
+                plan.root.settle()?;
             }
-            plan.root.bind(&bindings)?;
-            plan.root.settle()?;
             let is_newer = |mode| matches!(mode, ChangelogMode::Maxwell | ChangelogMode::Canal);
             if self.meaning.state_format.is_legacy()
                 && plan.root.scans().any(|it| is_newer(it.changelog))

@@ -56,6 +56,8 @@ pub(crate) struct Sink {
     pub(super) has_raw_key: bool,
     /// True if a record replaces the one before it with its key.
     pub(super) takes_upserts: bool,
+    /// True if Flink would refuse to write a revision to it.
+    pub(super) is_append_only: bool,
 }
 
 impl TableDefinition {
@@ -391,6 +393,7 @@ impl TableDefinition {
             has_raw_key: self.option_is("key.format", "raw") && key.len() == 1,
             key,
             takes_upserts: self.has_upserts(),
+            is_append_only: self.option("connector").is_some() && !self.has_upserts(),
         })
     }
 }

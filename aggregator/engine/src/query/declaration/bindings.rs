@@ -22,6 +22,10 @@ pub(crate) struct Bindings {
     /// These topics have the results of windows, which are final once the watermark passes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub results: BTreeSet<String>,
+    /// Those of `results` that have [single rows](crate::row_id), which no record revises once the
+    /// floor has passed their event time.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub rows: BTreeSet<String>,
     /// A version without a layout has one internal partition for each derived one, or a single one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layout: Option<BoundLayout>,
@@ -34,6 +38,9 @@ pub(crate) struct Bindings {
     /// The version has `allowed_lateness: auto` by default.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub auto_lateness: bool,
+    /// The operators of `logical/lateness.rs` revise their rows. This needs `metadata.version` 35.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub revises_rows: bool,
     /// The version sorts by time, and waits 5 s unless it declares a bound.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub default_bound: bool,

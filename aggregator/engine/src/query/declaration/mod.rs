@@ -76,7 +76,7 @@ pub(crate) const NEVER_MS: i64 = i64::MAX;
 /// The default of `time.idle_timeout`, in milliseconds.
 pub const IDLE_TIMEOUT_MS: i64 = 10_000;
 /// The default of `time.max_ahead`, in milliseconds.
-pub const MAX_AHEAD_MS: i64 = 3_600_000;
+pub const MAX_AHEAD_MS: i64 = 7 * 86_400_000;
 /// The default of `forget_after`, in milliseconds.
 pub const FORGET_AFTER_MS: i64 = 86_400_000;
 /// The most aggregates, and the most group columns, of one declaration.
@@ -223,6 +223,9 @@ pub struct Declaration {
     pub(crate) declares_disorder: bool,
     #[schemars(skip)]
     pub(crate) lateness: DeclaredLateness,
+    /// True for a Flink script whose target takes no upserts. Its default lateness is `0s`.
+    #[schemars(skip)]
+    pub(crate) is_append_only: bool,
     /// The bounds of their windows that results have only in their keys.
     #[schemars(skip)]
     pub(crate) omitted_bounds: Vec<&'static str>,
@@ -378,6 +381,11 @@ impl Default for Time {
 }
 
 impl Declaration {
+    /// See [`bindings::Bindings::revises_rows`].
+    pub(crate) fn revises_rows(&self) -> bool {
+        self.bindings.revises_rows && self.lateness != DeclaredLateness::Duration
+    }
+
     /// Fails if the declaration is too long for a topic config.
     pub fn check_length(&self) -> Result<(), String> {
         match self.text.len() {

@@ -42,7 +42,7 @@ impl Scan {
         self.sources.len() > 1 || self.topic_pattern.is_some()
     }
 
-    fn bind(&mut self, bindings: &Bindings, place: &Text) -> Result<(), PlanError> {
+    pub(super) fn bind(&mut self, bindings: &Bindings, place: &Text) -> Result<(), PlanError> {
         if let Some(pattern) = &self.topic_pattern
             && let Some(topics @ [_, ..]) = bindings.patterns.get(&pattern.text).map(Vec::as_slice)
         {
@@ -76,6 +76,7 @@ impl Scan {
             ));
         }
         self.has_results = topics().all(|topic| bindings.results.contains(topic));
+        self.has_rows = topics().all(|topic| bindings.rows.contains(topic));
         self.changelog = ChangelogMode::Upsert;
         Ok(())
     }

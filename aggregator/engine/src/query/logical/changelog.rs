@@ -13,6 +13,7 @@ impl Relation {
     pub fn updates(&self) -> bool {
         let below = || self.inputs.iter().any(Relation::updates);
         match &self.operator {
+            _ if self.is_revised => true,
             Operator::Scan(scan) => scan.changelog != ChangelogMode::Append,
             Operator::Aggregate(aggregate) => aggregate.firing != Firing::Final,
             Operator::Rank(rank) => rank.firing != Firing::Final,

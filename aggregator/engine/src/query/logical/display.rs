@@ -10,7 +10,10 @@ impl Relation {
     /// Plans with the same lines compute the same from the same scans.
     pub fn lines(&self) -> Vec<String> {
         let below = self.inputs.iter().flat_map(Relation::lines);
-        let own = self.line().replace('\n', " ");
+        let mut own = self.line().replace('\n', " ");
+        if self.is_revised {
+            own.push_str(", revised for late rows");
+        }
         let indented = below.map(|line| format!("  {line}"));
         std::iter::once(own).chain(indented).collect()
     }

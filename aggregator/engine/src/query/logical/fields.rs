@@ -107,9 +107,8 @@ impl LogicalPlan {
         }
         relation.settle()?;
         let plan = LogicalPlan {
-            root: relation,
             key,
-            has_raw_key: false,
+            ..LogicalPlan::new(relation)
         };
         plan.with_key(&job.key_columns)
     }
@@ -118,7 +117,7 @@ impl LogicalPlan {
     pub fn with_key(mut self, columns: &[Column]) -> Result<LogicalPlan, PlanError> {
         if !columns.is_empty() {
             self.key = columns.iter().map(key_name).collect::<Result<_, _>>()?;
-            self.has_raw_key = false;
+            (self.has_raw_key, self.has_primary_key) = (false, false);
         }
         Ok(self)
     }
@@ -153,11 +152,7 @@ impl Declaration {
             (None, None) => input.then(Operator::Aggregate(Aggregate::of_fields(self)), &top),
         };
         root.bind_names();
-        Arc::new(LogicalPlan {
-            root,
-            key: Vec::new(),
-            has_raw_key: false,
-        })
+        Arc::new(LogicalPlan::new(root))
     }
 
     fn condition(&self) -> Option<Scalar> {

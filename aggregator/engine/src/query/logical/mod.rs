@@ -15,6 +15,7 @@ mod fields;
 mod fill;
 pub(crate) mod flat;
 pub(crate) mod formula;
+mod lateness;
 mod names;
 mod optimize;
 mod over;
@@ -62,6 +63,10 @@ pub(crate) struct LogicalPlan {
     pub key: Vec<String>,
     /// True if the key is the value of its only column, and no JSON object.
     pub has_raw_key: bool,
+    /// True if the key is the PRIMARY KEY of a script's target, to which nothing may be added.
+    pub has_primary_key: bool,
+    /// True if only late records revise the rows; see [`crate::compiled::row_id`].
+    pub has_row_ids: bool,
 }
 
 /// An operator with its inputs.
@@ -75,6 +80,8 @@ pub(crate) struct Relation {
     pub place: Text,
     /// The typed columns, once the plan is complete. See [`Relation::derive_types`].
     pub types: Option<Vec<InputName>>,
+    /// True if a late row makes the operator retract results; see `lateness.rs`.
+    pub is_revised: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -117,6 +124,8 @@ pub(crate) struct Scan {
     pub is_changelog_declared: bool,
     /// True if the upserts are the results of another job's windows.
     pub has_results: bool,
+    /// True if they are single rows instead; see [`crate::row_id`].
+    pub has_rows: bool,
     /// The columns of PRIMARY KEY.
     pub primary_key: Vec<String>,
     /// The regular expressions for the databases and the tables whose change events count.
@@ -318,6 +327,19 @@ impl PlanError {
     }
 }
 
+impl LogicalPlan {
+    /// A plan whose results have the query's own key.
+    pub fn new(root: Relation) -> LogicalPlan {
+        LogicalPlan {
+            root,
+            key: Vec::new(),
+            has_raw_key: false,
+            has_primary_key: false,
+            has_row_ids: false,
+        }
+    }
+}
+
 impl Operator {
     /// The expressions in which a subquery can stand.
     pub fn expressions_mut(&mut self) -> Vec<&mut Scalar> {
@@ -375,6 +397,7 @@ impl Relation {
             name: name.to_owned(),
             place: place.clone(),
             types: None,
+            is_revised: false,
         }
     }
 
@@ -386,6 +409,7 @@ impl Relation {
             inputs: vec![self],
             place: place.clone(),
             types: None,
+            is_revised: false,
         }
     }
 

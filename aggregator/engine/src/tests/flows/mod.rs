@@ -58,7 +58,8 @@ impl Rig {
         Rig::with_partitions(plan, 1)
     }
 
-    pub fn with_partitions(plan: Plan, partitions: i32) -> Rig {
+    pub fn with_partitions(mut plan: Plan, partitions: i32) -> Rig {
+        plan.clock_lead_ms = i64::MAX;
         let plan = Arc::new(plan);
         let of_input =
             |input| (0..partitions).map(move |partition| (source_id(input, partition), 0));
@@ -137,7 +138,8 @@ impl Rig {
         }
     }
 
-    pub fn change_rules(&mut self, plan: Plan) {
+    pub fn change_rules(&mut self, mut plan: Plan) {
+        plan.clock_lead_ms = i64::MAX;
         self.flush();
         self.plan = Arc::new(plan);
         let outputs = self.merger.change_rules(Arc::clone(&self.plan));
@@ -148,8 +150,9 @@ impl Rig {
     }
 
     /// Converts the state, and goes on with a new combiner.
-    pub fn change_in_place(&mut self, plan: Plan) {
+    pub fn change_in_place(&mut self, mut plan: Plan) {
         self.flush();
+        plan.clock_lead_ms = i64::MAX;
         self.plan = Arc::new(plan);
         if self.plan.state_text() == self.merger.plan().state_text() {
             // Such a plan, as with reordered columns, takes effect by a restart alone.

@@ -369,7 +369,7 @@ fn jobs_that_cannot_take_revisions_get_a_warning() {
     let sum = "window: { tumbling: 1h }\naggregate: { n: count(*) }";
     let join = "from: { topic: o }\njoin: [{ topic: m, on: o.shop = m.shop, within: 1m }]";
     assert!(warnings(join, false).contains("'m' can be revised, and a join"));
-    assert!(warnings("from: { topic: m }\nkey: [shop]", false).contains("its own key"));
+    assert_eq!(warnings("from: { topic: m }\nkey: [shop]", false), "");
     assert!(warnings(&format!("from: {{ topic: o }}\n{sum}"), true).contains("'o' is compacted"));
     let by_clock = parse(HOURS.replace("record", "processing")).unwrap();
     assert!(source_warnings(&by_clock, find(&[&source]), |_| false)[0].contains("by a clock"));

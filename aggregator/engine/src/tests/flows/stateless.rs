@@ -30,12 +30,12 @@ fn a_filter_passes_records_on_as_they_are() {
 #[test]
 fn no_time_makes_a_record_wait_or_late() {
     let mut rig = Rig::new("from: { topic: s }\nselect: [twice: n * 2]");
-    for (time_ms, value) in [(900, "{'n':1}"), (9_000_000, "{'n':2}"), (5, "{'n':3}")] {
+    for (time_ms, value) in [(900, "{'n':1}"), (900_000_000, "{'n':2}"), (5, "{'n':3}")] {
         rig.send(0, time_ms, value);
     }
     assert_eq!(
         rig.results(),
-        ["900 {twice:2}", "9000000 {twice:4}", "5 {twice:6}"]
+        ["900 {twice:2}", "900000000 {twice:4}", "5 {twice:6}"]
     );
     assert_eq!(
         rig.merger.watermark(),

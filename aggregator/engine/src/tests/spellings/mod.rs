@@ -7,6 +7,7 @@
 //! By default, a job's state goes to disk in only some of its runs, and the tests of sharding have
 //! fewer runs; see [`is_full_run`].
 
+mod any_order;
 mod differences;
 mod random;
 mod runs;

@@ -26,7 +26,7 @@ use crate::types::timestamp::{read_timestamp, timestamp_text};
 use crate::windowing::watermark::END_OF_TIME;
 
 /// After all times of the tests.
-const NOW_MS: i64 = 2_000_000_000_000;
+pub const NOW_MS: i64 = 2_000_000_000_000;
 const DAY_MS: i64 = 86_400_000;
 /// The partitions of the derived topic.
 const PARTITIONS: usize = 2;
@@ -38,6 +38,8 @@ const BATCH_RECORDS: usize = 3;
 pub struct Outcome {
     /// The rows that are left after all revisions.
     pub rows: Vec<Row>,
+    /// The number of a job's records, with revisions and tombstones.
+    pub writes: usize,
     /// The topic, partition and offset of each late record.
     pub late: Vec<String>,
     /// The late records and the dead letters, in full.
@@ -71,6 +73,8 @@ pub enum Arrival {
     /// Live, but the streams fall quiet now and then. They do not end, so only the clock brings
     /// the last results.
     Quiet,
+    /// Several records come together, and the clock moves the job on in some of the pauses.
+    Bursts,
 }
 
 /// A job's combiner and mergers, arranged as in a broker.
@@ -111,6 +115,24 @@ pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival, checks: Checks) -> Out
                 }
                 runtime.read(logs, 0);
                 if arrival == Arrival::Quiet && (at % 7 == 6 || at + 1 == case.records.len()) {
+                    runtime.fall_quiet(&sources);
+                }
+            }
+        }
+        Arrival::Bursts => {
+            let mut offsets = BTreeMap::new();
+            let all = Vec::from_iter(case.records.iter().enumerate());
+            for (number, burst) in all.chunks(7).enumerate() {
+                let logs = sources.iter().map(|source| {
+                    let own = burst.iter().filter(|it| is_in(plan, case, it.0, *source));
+                    let own = Vec::from_iter(own.map(|it| it.1));
+                    let offset = offsets.entry(*source).or_insert(0);
+                    let log = (!own.is_empty()).then(|| batch(*offset, &own));
+                    *offset += own.len() as i64;
+                    (*source, VecDeque::from_iter(log))
+                });
+                runtime.read(logs.collect(), 0);
+                if number % 5 == 4 {
                     runtime.fall_quiet(&sources);
                 }
             }
@@ -325,6 +347,7 @@ impl Runtime {
         Outcome {
             rejected: Vec::from_iter(whole.chain(letters.map(|it| format!("{:?}", it.letter)))),
             rows: rows(plan, &outcome.outputs.results),
+            writes: outcome.outputs.results.len(),
             late: late.collect(),
             unreadable: outcome.fates().unreadable,
             left_out_by_where: outcome.counters.left_out_by_where(),

@@ -56,15 +56,10 @@ const INDENT: usize = 2;
 
 /// A statement that has been read.
 #[derive(Clone, Debug)]
-pub struct AdHoc(Arc<AdHocStatement>, Additions);
+pub struct AdHoc(Arc<AdHocStatement>, Lists);
 
-/// What its declaration has beside the [`Settings`].
-#[derive(Clone, Debug, Default)]
-struct Additions {
-    /// The topics whose records are lists of rows.
-    lists: Vec<String>,
-    has_auto_lateness: bool,
-}
+/// The topics whose records are lists of rows.
+type Lists = Vec<String>;
 
 /// The fields of a declaration beside its statement.
 #[derive(Clone, Debug, Default)]
@@ -86,7 +81,7 @@ impl AdHoc {
     pub fn parse_in(sql: &str, environment: &Environment) -> Result<AdHoc, Diagnostic> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         AdHocStatement::read(&sql.replace('\r', "\n"), FILE, environment)
-            .map(|read| AdHoc(Arc::new(read), Additions::default()))
+            .map(|read| AdHoc(Arc::new(read), Lists::new()))
     }
 
     /// The topics without a schema whose fields decide which table an unqualified name belongs to.
@@ -114,12 +109,7 @@ impl AdHoc {
 
     /// Makes a row of each element of a topic's records. [`Settings::formats`] must have the topic.
     pub fn unnest(&mut self, topic: &str) {
-        self.1.lists.push(topic.to_owned());
-    }
-
-    /// Gives a job that the statement is saved as `allowed_lateness: auto`.
-    pub fn allow_lateness(&mut self) {
-        self.1.has_auto_lateness = true;
+        self.1.push(topic.to_owned());
     }
 
     /// Errors have their places in the statement as it was written.
@@ -135,7 +125,7 @@ impl AdHoc {
                 file: FILE,
                 topic: self.topic(settings).to_owned(),
                 formats: settings.formats.clone(),
-                lists: self.1.lists.clone(),
+                lists: self.1.clone(),
                 max_out_of_orderness: settings.max_out_of_orderness,
             };
             return Arc::new(job).declare(&StoredJob::new(&text));
@@ -165,19 +155,13 @@ impl AdHoc {
     fn header(&self, settings: &Settings) -> String {
         let mut lines = vec![format!("topic: {}", scalar(self.topic(settings)))];
         let sources = settings.formats.iter();
-        let mut sources = sources.map(|(topic, format)| {
-            detect::source_text(topic, format, self.1.lists.contains(topic))
-        });
+        let mut sources = sources
+            .map(|(topic, format)| detect::source_text(topic, format, self.1.contains(topic)));
         lines.extend(sources.next().map(|first| format!("from: {first}")));
         let joined = Vec::from_iter(sources).join(", ");
         lines.extend((!joined.is_empty()).then(|| format!("join: [{joined}]")));
         let bound = settings.max_out_of_orderness.map(scalar);
         lines.extend(bound.map(|it| format!("time: {{ max_out_of_orderness: {it} }}")));
-        lines.extend(
-            self.1
-                .has_auto_lateness
-                .then(|| "allowed_lateness: auto".to_owned()),
-        );
         lines.join("\n") + "\nsql: |\n"
     }
 

@@ -117,8 +117,8 @@ fn differences(translator: &Translator, query: &Query) -> Vec<String> {
             "{field}: Flink drops these records; topic '{topic}' gets none."
         ))
     }));
-    let is_default = || Plan::compile(job).is_ok_and(|plan| plan.defaults_to_auto_lateness(job));
-    if job.lateness == DeclaredLateness::Auto || is_default() {
+    let is_default = job.lateness != DeclaredLateness::Duration && !job.is_append_only;
+    if is_default && Plan::compile(job).is_ok_and(|plan| plan.needs_floor()) {
         notes.push("allowed_lateness: Flink drops late records, and revises no result.".to_owned());
     }
     if translator.inputs.iter().any(|input| input.is_table) {

@@ -63,10 +63,7 @@ pub fn bind<'t>(
     topics: impl Iterator<Item = &'t str> + Clone,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<StoredJob, String> {
-    Ok(with_inherited_lateness(
-        bind_by(&from_catalogue, stored, topics, find)?,
-        find,
-    ))
+    bind_by(&from_catalogue, stored, topics, find)
 }
 
 fn bind_by<'t>(
@@ -117,53 +114,68 @@ pub fn with_retention(mut stored: StoredJob) -> StoredJob {
     stored
 }
 
-/// A version inherits `allowed_lateness: auto` from a job whose results it reads, unless it
-/// declares something about lateness itself.
-fn with_inherited_lateness(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
-    let revises = |topic: &str| {
-        let changelog = crate::changelog::Changelog::of(topic, find);
-        let origin = changelog.as_ref().and_then(|it| it.chain.first());
-        let writer = writer_of(&find(origin.map_or(topic, String::as_str)));
-        let job = writer.as_ref().and_then(|it| it.job());
-        job.is_some_and(|job| job.lateness == DeclaredLateness::Auto || job.bindings.auto_lateness)
-    };
-    match catalogue::declaration(&stored)
-        .is_some_and(|job| job.sources().any(|source| revises(&source.topic)))
-    {
-        true => with_defaults_of(false, stored),
-        false => stored,
+/// Lets late records revise the results of a new version, unless it declares a duration of
+/// lateness. If it sorts by time, it waits 5 s for its first results.
+pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
+    match with_floor(&stored, true, find) {
+        Some(revising) => with_default_bound(revising),
+        None => with_defaults_of_level_34(stored, find),
     }
 }
 
-/// If a new version declares nothing about lateness, it gets `allowed_lateness: auto`, or else waits
-/// 5 s if it sorts by time.
-pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
-    with_revising_over(&stored, find).unwrap_or_else(|| with_defaults_of(true, stored))
+/// The part of [`with_defaults`] that the last release can run.
+pub fn with_defaults_of_level_34(
+    stored: StoredJob,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> StoredJob {
+    with_default_bound(with_floor(&stored, false, find).unwrap_or(stored))
 }
 
-/// An OVER on another job's results gets `auto`, if it would otherwise count their revisions twice.
-fn with_revising_over(
+/// `None` if the job needs no floor, declares that it has none, or cannot have one.
+fn with_floor(
     stored: &StoredJob,
+    revises_rows: bool,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Option<StoredJob> {
-    let mut bindings = stored.bindings.clone();
-    if !bindings.results.is_empty() || !catalogue::plan(stored)?.has_over_on_windows {
+    let definition = Definition::of(stored);
+    let (job, plan) = definition.job().zip(definition.plan())?;
+    let is_wanted = match job.lateness {
+        DeclaredLateness::Omitted => !job.is_append_only,
+        DeclaredLateness::Auto => true,
+        DeclaredLateness::Duration => false,
+    };
+    if !is_wanted || plan.has_legacy_planner() || plan.event_time.follows_clock() {
         return None;
     }
-    bindings.auto_lateness = true;
-    let revising = rebind(&stored.with_bindings(bindings), find).ok()?;
-    let bound = Definition::of(&revising);
-    let is_default = bound.plan()?.defaults_to_auto_lateness(bound.job()?);
-    (is_default && !revising.bindings.results.is_empty()).then_some(revising)
+    let mut bindings = stored.bindings.clone();
+    bindings.auto_lateness |= job.lateness == DeclaredLateness::Omitted;
+    bindings.revises_rows |= revises_rows;
+    let mut bound = stored.with_bindings(bindings);
+    // The operators may now take the revisions of another job's results.
+    if plan.final_operator().is_some() || revises_rows {
+        bound = rebind(&bound, find).ok()?;
+    }
+    let new = catalogue::plan(&bound)?;
+    // A projection that takes revised windows already keeps their keys.
+    let needs_ids = stored.bindings.results.is_empty() || reads_row_ids(job, find);
+    let is_needed = !revises_rows
+        || plan.final_operator().is_some()
+        || new.has_revised_operator()
+        || new.has_row_ids() && needs_ids;
+    (new.has_floor() && new.needs_floor() && is_needed).then_some(bound)
 }
 
-pub(crate) fn with_defaults_of(is_new: bool, mut stored: StoredJob) -> StoredJob {
-    let definition = Definition::of(&stored);
-    if let Some((plan, job)) = definition.plan().zip(definition.job()) {
-        stored.bindings.auto_lateness |=
-            plan.defaults_to_auto_lateness(job) && (is_new || plan.can_inherit_lateness());
-        stored.bindings.default_bound |= plan.defaults_to_bound() && is_new;
-    }
+fn reads_row_ids(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> bool {
+    job.sources().any(|it| has_row_ids(&it.topic, find))
+}
+
+fn has_row_ids(topic: &str, find: &impl Fn(&str) -> SourceTopic) -> bool {
+    writer_of(&find(topic)).is_some_and(|it| it.plan().is_some_and(|plan| plan.has_row_ids()))
+}
+
+fn with_default_bound(mut stored: StoredJob) -> StoredJob {
+    let plan = catalogue::plan(&stored);
+    stored.bindings.default_bound |= plan.is_some_and(|it| it.defaults_to_bound());
     stored
 }
 
@@ -172,10 +184,7 @@ pub fn rebind(
     stored: &StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Result<StoredJob, String> {
-    Ok(with_inherited_lateness(
-        rebind_by(&from_catalogue, stored, find)?,
-        find,
-    ))
+    rebind_by(&from_catalogue, stored, find)
 }
 
 fn rebind_by(
@@ -186,6 +195,7 @@ fn rebind_by(
     let mut bindings = stored.bindings.clone();
     bindings.tables.clear();
     bindings.results.clear();
+    bindings.rows.clear();
     let appending = stored.with_bindings(bindings.clone());
     let (job, Some(before)) = declare(&appending).map_err(|it| it.to_string())? else {
         return Ok(appending);
@@ -209,12 +219,16 @@ fn rebind_by(
     };
     // Rollups and filters have a step of their own for results; see `Plan::with_upserts`.
     // The declared key of a join need not be unique, so it could not name the pair to retract.
-    let takes_any = plan.is_nested() && !plan.can_take_upserts() || plan.writes_table();
+    let is_nested = plan.is_nested() || job.revises_rows();
+    let takes_any = is_nested && !plan.can_take_upserts()
+        || plan.writes_table()
+        || job.revises_rows() && plan.writes_records() && reads_row_ids(&job, find);
     if takes_any || !job.join.is_empty() && job.key_columns.is_empty() {
         let has_results = |topic: &String| {
             Changelog::of(topic, find).is_some_and(|changelog| changelog.is_keyed_by_window())
         };
         bindings.results = sources().filter(has_results).collect();
+        bindings.rows = sources().filter(|it| has_row_ids(it, find)).collect();
     }
     if !bindings.results.is_empty() {
         // A query that cannot take revisions appends them, with a warning. So does a join that

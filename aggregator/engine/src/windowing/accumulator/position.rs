@@ -6,7 +6,7 @@ use crate::types::codec::{CodecError, Reader, put_signed};
 /// by offset. No two records have the same position, and it does not depend on when they arrive.
 ///
 /// Encoding: the fields in order, all signed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     pub event_time: i64,
     pub partition: i32,

@@ -106,8 +106,6 @@ pub(crate) struct RuleMark {
     /// The windows that end by this time were evaluated before the batch.
     pub reported_to: i64,
     pub clock_ms: i64,
-    /// The watermark of the source's job before the batch. It may be ahead of the clock.
-    pub source_ms: i64,
     /// True while senders may hold records back after an outage of brokers. The header ends with
     /// this, from `metadata.version` 34 on.
     pub awaits_producers: bool,
@@ -117,14 +115,15 @@ impl RuleMark {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         put_signed(out, self.reported_to);
         put_signed(out, self.clock_ms);
-        put_signed(out, self.source_ms);
+        // The watermark of the source's job, which does not pass the clock.
+        put_signed(out, self.clock_ms);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<RuleMark, CodecError> {
+        let (reported_to, clock_ms, _) = (reader.signed()?, reader.signed()?, reader.signed()?);
         Ok(RuleMark {
-            reported_to: reader.signed()?,
-            clock_ms: reader.signed()?,
-            source_ms: reader.signed()?,
+            reported_to,
+            clock_ms,
             awaits_producers: false,
         })
     }

@@ -62,7 +62,7 @@ impl Supervisor {
         let shared = self.plan(source);
         let shared = shared.filter(|it| was_shared || it.shares_derived_partitions());
         if let (None, Some(made_by), Some(internal)) = (disorder_ms, shared, internal)
-            && !made_by.writes_upserts()
+            && !made_by.writes_rows()
         {
             let slack_ms = plan.max_out_of_orderness_ms;
             return Ok(TimeSpec::Interleaved { internal, slack_ms });

@@ -30,6 +30,11 @@ use crate::windowing::accumulator::Position;
 /// many bytes, so that the job's limit can be checked.
 const PORTION_BYTES: usize = if cfg!(test) { 100 } else { 1 << 20 };
 
+/// See [`Matcher::number_from`]: the bits that count the events of one millisecond, and the
+/// distance from the year 0 to the epoch.
+const EVENT_BITS: u32 = 15;
+const YEAR_0_MS: i64 = 62_167_219_200_000;
+
 /// The runs of one key.
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
@@ -77,10 +82,19 @@ enum Phase {
 pub(crate) struct Found {
     /// The event time at which the match was certain.
     pub time: i64,
+    /// The number of its first event, with which no other match of the key begins.
+    first: u64,
     pub(super) registers: Registers,
 }
 
 impl Found {
+    /// Names the first event by its time and its place in that millisecond, after
+    /// [`Matcher::number_from`].
+    pub fn first_event(&self) -> String {
+        let time = (self.first >> EVENT_BITS) as i64 - YEAR_0_MS;
+        format!("{time}-{}", self.first % (1 << EVENT_BITS))
+    }
+
     /// True if an aggregate of the match is NULL because it has too many values.
     pub fn has_overflowed(&self) -> bool {
         self.registers.has_overflowed()
@@ -106,6 +120,15 @@ struct Offer<'o> {
 }
 
 impl Matcher {
+    /// Numbers the next events from their time on, so that no event of another time changes their
+    /// numbers. Events before the year 0 go on counting.
+    pub fn number_from(&mut self, time: i64) {
+        let since_ms = time
+            .saturating_add(YEAR_0_MS)
+            .clamp(0, (1 << 48) + (1 << 47));
+        self.events = self.events.max(since_ms.unsigned_abs() << EVENT_BITS);
+    }
+
     /// Takes the next event. Returns false if it must be called again with the same event. An error
     /// says why the event was not used everywhere.
     pub fn add(
@@ -223,6 +246,7 @@ impl Matcher {
             self.runs.drain(..skipped);
             found.push(Found {
                 time,
+                first: run.first,
                 registers: run.registers,
             });
         }

@@ -4,7 +4,7 @@
 //! results by their derived partition, or those of a table by its declared key.
 
 use super::Gather;
-use super::keys::Term;
+use super::keys::{Term, key_parts};
 use super::planner::{Method, Order, Planner};
 use crate::compiled::layout::Layout;
 use crate::compiled::tree::{Aggregate, Edge, Kind, Node, Output, Tree};
@@ -66,7 +66,7 @@ impl Planner<'_> {
     }
 
     fn plan_sink(&mut self, sink: usize, is_declared: bool) -> Option<Gather> {
-        if self.attempt(|planner| planner.share_writers(sink)) {
+        if !self.tree.has_row_ids && self.attempt(|planner| planner.share_writers(sink)) {
             return None;
         }
         let tree = self.tree;
@@ -75,12 +75,15 @@ impl Planner<'_> {
         let edge = Edge { node, side: 0 };
         let inputs = Vec::from_iter(tree.nodes_at(edge));
         let has_one_path = self.attempt(|planner| planner.share_result_key(edge));
-        let may_overtake = tree.updates && !has_one_path && materializer.is_none();
+        // A row with an id changes its sender only if a revision below changes its key.
+        let is_keyed = |it: &&Node| !key_parts(it, 0).is_empty();
+        let may_move = !tree.has_row_ids || tree.nodes.iter().filter(is_keyed).count() > 1;
+        let may_overtake = tree.updates && may_move && !has_one_path && materializer.is_none();
         if !has_one_path {
             inputs.iter().for_each(|input| self.plan_freely(*input));
         }
         let waits = tree.scans.iter().any(|scan| scan.waits);
-        let is_table = tree.updates && tree.has_unbounded_state();
+        let is_table = tree.updates && tree.has_unbounded_state() && !tree.has_row_ids;
         let has_scans = tree.scans_at(edge).next().is_some();
         if has_one_path && (is_table || is_declared || !waits || has_scans)
             || !has_scans && inputs.iter().all(|input| self.is_alone(*input))
@@ -187,6 +190,7 @@ impl Tree {
     pub(super) fn updates_declared_key(&self) -> bool {
         let root = self.nodes.last().map(|it| &it.kind);
         matches!(root, Some(Kind::Sink { updates: true }))
+            && !self.has_row_ids
             && self.logical.as_ref().is_some_and(|it| !it.key.is_empty())
     }
 

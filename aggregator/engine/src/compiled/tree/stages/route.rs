@@ -8,6 +8,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 
 use super::keys::{Leaf, Term, key_parts};
 use crate::compiled::flow::split_source;
+use crate::compiled::row_id::partition_key;
 use crate::compiled::tree::{Action, Calc, Change, Kind, Loaded, Node, Tree, Upsert};
 use crate::formats::decode::Field;
 use crate::types::codec::Reader;
@@ -221,6 +222,9 @@ fn target_of(tree: &Tree, position: Position, key: &Value<'_>, targets: i32) -> 
             run.rem_euclid(targets.into()) as i32
         }
         Value::Bytes(key) => partition_for_key(key, targets),
+        key if tree.has_row_ids => {
+            partition_for_key(&partition_key(key.to_text().as_bytes()), targets)
+        }
         key => partition_for_key(key.to_text().as_bytes(), targets),
     }
 }

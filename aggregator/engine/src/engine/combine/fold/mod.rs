@@ -205,10 +205,7 @@ impl Combiner {
             source_partition,
             bound_ms: self.job.max_out_of_orderness_ms.max(source.disorder_ms),
             latest_ms: now_ms.saturating_add(self.job.max_ahead_ms),
-            observed_ms_max: match self.job.caps_watermark_at_clock() {
-                true => now_ms,
-                false => i64::MAX,
-            },
+            observed_ms_max: now_ms.saturating_add(self.job.clock_lead_ms),
             always_whole: !self.is_sole(),
             takes_upserts: self.job.latest.is_some(),
             may_split: self.job.may_split(source_partition),

@@ -48,6 +48,7 @@ impl Combiner {
                         ..*record
                     };
                     group.clear();
+                    own.set_element(at);
                     let reading = self.read(fold, &row, &mut own, group);
                     bytes += group.len() + fold.job.argument_bytes(&own);
                     if bytes > SPLIT_BYTES_MAX {

@@ -183,7 +183,7 @@ proptest! {
     ) {
         let plan = bounded(&body, "1s");
         let outcome = run_times(&plan, &partitions);
-        let advice = outcome.on_late_records(&plan, NOW_MS);
+        let advice = outcome.on_late_records(&plan);
         prop_assert_eq!(advice.is_some(), !outcome.outputs.late.is_empty());
         if let Some(advice) = advice {
             let (_, rest) = advice.split_once("set time.max_out_of_orderness: ").unwrap();
@@ -219,7 +219,7 @@ fn the_bound_is_spelled_as_the_declaration_has_it() {
         (script(WINDOWS), &format!("CREATE TABLE s ({clause})")),
         (script(WINDOWS), "all stored records in any order"),
     ] {
-        let advice = on_late_records(&plan, 2, &disorder, 0).unwrap();
+        let advice = on_late_records(&plan, 2, &disorder).unwrap();
         assert!(advice.starts_with("2 records came too late"), "{advice}");
         assert!(advice.contains(wanted), "{wanted}: {advice}");
         assert!(
@@ -233,29 +233,9 @@ fn the_bound_is_spelled_as_the_declaration_has_it() {
 fn no_bound_is_advised_for_records_that_an_earlier_release_lost() {
     let unmeasured = crate::windowing::disorder::Disorder::default();
     for plan in [bounded(COUNTS, "5s"), script(WINDOWS)] {
-        let advice = on_late_records(&plan, 583, &unmeasured, 0).unwrap();
+        let advice = on_late_records(&plan, 583, &unmeasured).unwrap();
         assert!(advice.contains("has not measured"), "{advice}");
         assert!(!advice.contains("To wait for"), "{advice}");
         assert!(advice.ends_with("job reset t --from earliest"), "{advice}");
     }
-}
-
-#[test]
-fn a_record_whose_clock_runs_ahead_is_named() {
-    let plan = bounded(COUNTS, "0s");
-    let outcome = run_times(&plan, &[vec![-5, 1_800, -4, -3]]);
-    let record = "offset 1 of partition 0 in topic 's' has the time 2026-01-01T12:30:01.000Z, \
-                  which was 30m ahead";
-    for (now_ms, wanted) in [
-        (NOW_MS, "30m into the future"),
-        (NOW_MS + 3_600_000, "set allowed_lateness: auto"),
-    ] {
-        let advice = outcome.on_late_records(&plan, now_ms).unwrap();
-        for part in ["2 records", record, "set time.max_ahead: 1m", wanted] {
-            assert!(advice.contains(part), "{part}: {advice}");
-        }
-    }
-    let plan = bounded(COUNTS, "0s, max_ahead: 1m");
-    let outcome = run_times(&plan, &[vec![-5, 1_800, -4, -3]]);
-    assert_eq!(outcome.on_late_records(&plan, NOW_MS), None);
 }

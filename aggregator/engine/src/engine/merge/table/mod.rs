@@ -180,6 +180,18 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         })
     }
 
+    /// Call this before a version is put or dropped. Returns the time from which lookups may then
+    /// find other rows, and the values that find the key's present versions from that time on.
+    pub fn affected_by(&self, key: &[u8], time: i64) -> (i64, Vec<Arc<[u8]>>) {
+        let versions = self.rows.get(key).into_iter().flat_map(|it| &it.versions);
+        let before = versions.clone().take_while(|it| it.time < time).count();
+        let values = versions.skip(before.saturating_sub(1));
+        let values = values.filter_map(|it| it.indexed.clone().filter(|_| !self.is_by_key));
+        // A first version may stand in for earlier ones.
+        let has_earlier = before > 0 && self.written_from.is_none_or(|from| from < time);
+        (if has_earlier { time } else { i64::MIN }, values.collect())
+    }
+
     /// True if a lookup of this value may need a version that was dropped here.
     pub fn may_have_dropped(&self, value: &[u8], time: At, late_at: i64) -> bool {
         let is_before =

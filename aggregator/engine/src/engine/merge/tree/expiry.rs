@@ -29,6 +29,15 @@ impl Expiry {
             let window_ms = tree.outermost_windows().map_or(0, |it| it.reach_ms());
             return Expiry::Floor(reach.ms.max(window_ms));
         }
+        match &node.kind {
+            Kind::Match(it) if node.is_revised => {
+                return Expiry::Floor(it.pattern.within_ms.unwrap_or(0));
+            }
+            kind @ (Kind::Over(_) | Kind::FirstSeen(_)) if node.is_revised => {
+                return Expiry::Floor(kind.time_to_live_ms().unwrap_or(0));
+            }
+            _ => {}
+        }
         if let Some(ttl_ms) = node.kind.time_to_live_ms() {
             return match tree.forgets_duplicates(node) {
                 true => Expiry::Floor(ttl_ms),
@@ -40,7 +49,7 @@ impl Expiry {
             Kind::Aggregate(_) | Kind::Rank(_) | Kind::Over(_) if firing == Firing::PerWindow => {
                 of_windows()
             }
-            Kind::Sink { .. } if !tree.has_unbounded_state() => of_windows(),
+            Kind::Sink { .. } if tree.has_row_ids || !tree.has_unbounded_state() => of_windows(),
             Kind::Sink { .. } => Expiry::Watermark,
             Kind::Join(join) if join.lookup.is_some() => Expiry::Table,
             Kind::Join(join) => match join.bound {
@@ -71,7 +80,12 @@ impl TreeOperator {
     ) -> impl Iterator<Item = (&dyn Stage, &dyn AnyStore<Functions>, Option<ClosedShare>)> {
         let all = self.tree.nodes.iter().zip(&self.stages).zip(&self.expiries);
         let all = all.take_while(|_| self.keeps_closed);
-        all.filter_map(|((node, stage), expiry)| {
+        let logs = all.clone().filter_map(|((_, stage), _)| {
+            let log = stage.log()?;
+            let share = ClosedShare::new(log.expiry(), self.watermark, 0);
+            Some((&**stage, log, Some(share)))
+        });
+        logs.chain(all.filter_map(|((node, stage), expiry)| {
             let State::Store(store) = stage.state() else {
                 return None;
             };
@@ -82,7 +96,7 @@ impl TreeOperator {
                 Expiry::None | Expiry::Watermark => return None,
             };
             Some((&**stage, store, share))
-        })
+        }))
     }
 
     /// The cells and the bytes of the stores that count towards no limit.

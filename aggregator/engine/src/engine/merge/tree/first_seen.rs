@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use super::changes::{Changes, Head};
+use super::replay::{KeyedSequence, Row, Sequence};
 use super::{Context, Functions, Stage, prefetch, state_in};
 use crate::compiled::flow::KeyColumns;
 use crate::compiled::tree::{FirstSeen, Loaded, Node, Output};
@@ -31,7 +32,7 @@ pub(super) struct FirstSeenStage {
 
 /// The periods in which a row with the key is a duplicate, each by its last event time.
 #[derive(Debug)]
-struct Seen {
+pub(super) struct Seen {
     /// `i64::MIN` if there is none.
     last: i64,
     /// In their order. Few keys have any.
@@ -168,6 +169,33 @@ impl Stage for FirstSeenStage {
     }
 
     state_in!(Store, seen);
+}
+
+/// Deduplication by event time, for [`super::replay`].
+impl Sequence for Arc<FirstSeen> {
+    type State = Seen;
+
+    fn decoding<'s>(&'s self, node: &'s Node) -> &'s Functions {
+        &node.functions
+    }
+
+    fn kept_ms(&self) -> Option<i64> {
+        self.within_ms
+    }
+
+    fn add(&self, seen: &mut Seen, _: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
+        if let Some((position, row)) = rows.first().filter(|it| seen.last < it.0.event_time) {
+            let time = position.event_time;
+            seen.last = (self.within_ms).map_or(i64::MAX, |it| time.saturating_add(it - 1));
+            context.out.push(Head::insert(*position), &[row]);
+        }
+    }
+}
+
+impl KeyedSequence for Arc<FirstSeen> {
+    fn key(&self, head: Head, row: &Loaded<'_>, key: &mut Vec<u8>) -> Result<(), String> {
+        Output::encode_key(&self.by, row, head.position, key)
+    }
 }
 
 impl Lifetime<Seen> for FirstSeen {

@@ -1,7 +1,8 @@
 //! Temporal joins: each left row meets the versions of the right rows that were valid at its time.
 //! `merge/table` keeps the versions, and `compiled/tree/lookup.rs` says where they come from.
 //!
-//! No pair is revised. `stale.rs` marks the results of a version that comes after its lookups.
+//! A version that comes after its lookups has them [replayed](super::replay). If the job does not
+//! revise its rows, `stale.rs` marks their results instead.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -10,13 +11,15 @@ use std::sync::Arc;
 use super::changes::{Changes, Head};
 use super::join::{Progress, pad};
 use super::order::Ordered;
+use super::replay::{Replay, Row, Sequence, Stateless};
 use super::spool::Spooled;
 use super::stale::Lookups;
-use super::{Context, Functions, STEP_ROWS, Stage, state_in};
+use super::{Context, Functions, STEP_ROWS, Stage, StateMut, state_in};
 use crate::compiled::flow::{KeyColumns, split_source};
 use crate::compiled::tree::{
     Join, Loaded, Lookup, Node, Output, Rank, Route, Stages, TableOrigin, Upsert, View,
 };
+use crate::engine::merge::store::AnyStore;
 use crate::engine::merge::table::{At, Change, Found, Table};
 use crate::query::logical::{Firing, JoinBound};
 use crate::types::bounds::{ROW_BYTES_MAX, check_row};
@@ -39,8 +42,9 @@ pub(super) struct LookupStage {
     time_slot: Option<usize>,
     share: Option<Share>,
     progress: Progress,
-    /// Set for a join by event time.
+    /// A join by event time has one of these. The replay goes by the values that are looked up.
     lookups: Option<Lookups>,
+    replay: Option<Replay<Stateless>>,
     /// Memory for keys.
     keys: Vec<u8>,
 }
@@ -104,7 +108,9 @@ impl LookupStage {
             },
             share,
             progress: Progress::default(),
-            lookups: (join.bound == JoinBound::AsOfEventTime).then(Lookups::default),
+            lookups: (join.bound == JoinBound::AsOfEventTime && !node.is_revised)
+                .then(Lookups::default),
+            replay: node.is_revised.then(Replay::new),
             keys: Vec::new(),
         }
     }
@@ -170,7 +176,44 @@ impl LookupStage {
             };
             lookups.mark(value, &superseded, context.reporter);
         }
+        if let Some(replay) = &mut self.replay {
+            let value = if is_by_key {
+                Some(change.key)
+            } else {
+                change.found_by
+            };
+            invalidate(replay, &self.state.table, (change.key, time), value);
+        }
         self.state.table.put_at(at, change);
+    }
+
+    /// Passes the first left rows of an inbox on to the replay.
+    fn replay_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) {
+        let Some(replay) = &mut self.replay else {
+            return;
+        };
+        let (join, table, has_ties) = (&*self.join, &self.state.table, self.has_ties);
+        let finder = Finder {
+            join,
+            table,
+            has_ties,
+        };
+        if replay.catch_up(&finder, context) {
+            return;
+        }
+        context.feed(inbox, true, |head, row, context| {
+            let lacks_time = join.kind.keeps_left() && context.node.lacks_time(0, row.bytes);
+            if !lacks_time && !replay.admit(&finder, (head, row), context) {
+                return Ok(());
+            }
+            self.keys.clear();
+            if !lacks_time && join.keys[0].encode(&row.row, &mut self.keys)? {
+                replay.push(&self.keys, head, row.bytes);
+            } else if join.kind.keeps_left() {
+                pad(context.node, 0, head, row.bytes, context.out);
+            }
+            Ok(())
+        });
     }
 
     /// Takes a row of which `rank` would keep one for each key. The version at a time is the row
@@ -198,6 +241,9 @@ impl LookupStage {
         let beats = |stored: &[u8]| tie_of(stored).is_none_or(|rival| ordered <= rival);
         let at = exact(context.node, position.event_time, || ordered.first_nanos());
         if self.state.table.version_of(&key, at).is_none_or(beats) {
+            if let Some(replay) = &mut self.replay {
+                invalidate(replay, &self.state.table, (&key, position.event_time), None);
+            }
             self.state.table.drop_after(&key, at, beats);
             put_written(&mut tie, |out| ordered.encode(out));
             let version = Version {
@@ -216,6 +262,9 @@ impl LookupStage {
 
     /// Looks up the first left rows of an inbox. Those with plain keys are found together.
     fn look_up_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) {
+        if self.replay.is_some() {
+            return self.replay_run(inbox, context);
+        }
         let (mut ranges, mut times) =
             (Vec::with_capacity(STEP_ROWS), Vec::with_capacity(STEP_ROWS));
         let node = context.node;
@@ -281,6 +330,51 @@ impl LookupStage {
             pair(join, head, left, rights, &mut progress, context)
         });
         self.progress = progress;
+    }
+}
+
+/// Has the lookups evaluated again that a new version of a key may change. `value` finds it.
+fn invalidate(
+    replay: &mut Replay<Stateless>,
+    table: &Table<Functions>,
+    (key, time): (&[u8], i64),
+    value: Option<&[u8]>,
+) {
+    let (from, others) = table.affected_by(key, time);
+    for value in others.iter().map(|it| &**it).chain(value) {
+        replay.invalidate(value, from);
+    }
+}
+
+/// The operator for [`super::replay`].
+struct Finder<'f> {
+    join: &'f Join,
+    table: &'f Table<Functions>,
+    has_ties: bool,
+}
+
+impl Sequence for Finder<'_> {
+    type State = Stateless;
+
+    fn decoding<'s>(&'s self, _: &'s Node) -> &'s () {
+        &()
+    }
+
+    fn kept_ms(&self) -> Option<i64> {
+        Some(0)
+    }
+
+    fn add(&self, _: &mut Stateless, key: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
+        for (position, left) in rows {
+            let (node, head) = (context.node, Head::insert(*position));
+            let time = exact(node, head.time(), || node.nanos(0, head.time(), left));
+            let rights = self.table.rows_at(key, time);
+            let rights = rights.map(|stored| columns_of(stored, self.has_ties));
+            let progress = &mut Progress::default();
+            if let Err(reason) = pair(self.join, head, left, Some(rights), progress, context) {
+                context.each_row(&[(*position, left)], |_, _, _| Err(reason.clone()));
+            }
+        }
     }
 }
 
@@ -545,6 +639,15 @@ impl Stage for LookupStage {
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         if !self.state.waiting.refill() {
+            let (join, table, has_ties) = (&*self.join, &self.state.table, self.has_ties);
+            let finder = Finder {
+                join,
+                table,
+                has_ties,
+            };
+            if (self.replay.as_mut()).is_some_and(|it| it.fire(&finder, context)) {
+                return true;
+            }
             context.is_paused = !self.state.table.forget(context.clock.late_at);
             return context.is_paused;
         }
@@ -559,7 +662,19 @@ impl Stage for LookupStage {
     }
 
     fn held_bytes(&self) -> usize {
-        self.state.waiting.held_bytes()
+        self.state.waiting.held_bytes() + self.replay.as_ref().map_or(0, Replay::held_bytes)
+    }
+
+    fn log(&self) -> Option<&dyn AnyStore<Functions>> {
+        Some(&self.replay.as_ref()?.logs)
+    }
+
+    fn states_mut(&mut self) -> [StateMut<'_>; 2] {
+        let log = self.replay.as_mut().map(|it| StateMut::Store(&mut it.logs));
+        [
+            StateMut::Store(&mut self.state),
+            log.unwrap_or(StateMut::None),
+        ]
     }
 
     fn reads_values(&self) -> bool {

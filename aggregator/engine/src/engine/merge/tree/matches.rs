@@ -10,15 +10,17 @@ use std::sync::Arc;
 
 use super::changes::{Changes, Head};
 use super::order::by_exact_time;
+use super::replay::{KeyedSequence, Row, Sequence};
 use super::{Context, Functions, STEP_PAIRS, Stage, State, StateMut};
 use crate::compiled::flow::pattern::Pattern;
 use crate::compiled::flow::{split_source, write_object};
-use crate::compiled::tree::{Loaded, Match};
+use crate::compiled::tree::{Loaded, Match, Node};
 use crate::engine::merge::operator::{Extent, StateSize};
 use crate::engine::merge::queue::Queue;
-use crate::engine::merge::search::{Matches, Search, Setting};
-use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, Store, put_items};
+use crate::engine::merge::search::{self, Matches, Search, Setting};
+use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, Cell, Store, put_items};
 use crate::engine::merge::tuples::Waiting;
+use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader};
 
 const ROWS: u8 = 0;
@@ -186,6 +188,77 @@ impl Stage for MatchStage {
 
     fn state_mut(&mut self) -> StateMut<'_> {
         StateMut::Store(self)
+    }
+}
+
+/// The pattern for [`super::replay`].
+#[derive(Debug)]
+pub(super) struct Sequences {
+    pattern: Arc<Pattern>,
+    setting: Setting,
+}
+
+impl Sequences {
+    pub fn new(found: &Match) -> Sequences {
+        let MatchStage {
+            pattern, setting, ..
+        } = MatchStage::new(found);
+        Sequences { pattern, setting }
+    }
+
+    fn emit(&self, key: &[u8], mut matches: Matches, context: &mut Context<'_>) {
+        for found in matches.drain() {
+            if let Some(written) = search::write(&self.pattern, key, &found, context.reporter) {
+                context.put_match(found.last_event(), Some(&found.first_event()), &written);
+            }
+        }
+        let bad_values = self.pattern.bad_values.take();
+        if let Some(observed) = context.reporter.observed() {
+            observed.bad_values += bad_values;
+        }
+    }
+}
+
+impl Sequence for Sequences {
+    type State = Search;
+
+    fn decoding<'s>(&'s self, _: &'s Node) -> &'s Setting {
+        &self.setting
+    }
+
+    fn kept_ms(&self) -> Option<i64> {
+        self.pattern.within_ms
+    }
+
+    fn add(&self, search: &mut Search, key: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
+        let mut matches = Matches::default();
+        context.each_row(rows, |position, row, _| {
+            search.number_from(position.event_time);
+            while !search.add(&self.setting, key, (&row.row, position), &mut matches)? {}
+            Ok(())
+        });
+        self.emit(key, matches, context);
+    }
+
+    fn deadline(&self, search: &Search) -> Option<i64> {
+        search.timers()?.deadline
+    }
+
+    fn fire(&self, search: &mut Search, key: &[u8], context: &mut Context<'_>) {
+        let mut matches = Matches::default();
+        search.end_first(&self.setting, key, &mut matches);
+        self.emit(key, matches, context);
+    }
+}
+
+impl KeyedSequence for Sequences {
+    fn key(&self, _: Head, row: &Loaded<'_>, key: &mut Vec<u8>) -> Result<(), String> {
+        *key = self.pattern.key_of(&row.row, |slot| row.text(slot))?;
+        Ok(())
+    }
+
+    fn firing(&self) -> Firing {
+        Firing::PerWindow
     }
 }
 

@@ -32,6 +32,7 @@ mod prefetch;
 mod pruning;
 mod rank;
 mod reorder;
+mod replay;
 mod revised;
 mod rows;
 mod sender;
@@ -68,6 +69,7 @@ pub(super) use converter::{Converter, Times};
 use expiry::Expiry;
 use latest::FirstResults;
 use reorder::ReorderQueue;
+use replay::ReplayStage;
 pub(super) use revised::LatestOperator;
 
 /// The most rows that a node takes in one step, and the most times that it fires.
@@ -168,6 +170,16 @@ trait Stage: Debug + Send {
     /// The table of a lookup. Snapshots need more of it than its store.
     fn table(&mut self) -> Option<&mut Table<Functions>> {
         None
+    }
+
+    /// The rows that a lookup keeps beside its table, to revise their results.
+    fn log(&self) -> Option<&dyn AnyStore<Functions>> {
+        None
+    }
+
+    /// [`Stage::state_mut`] and [`Stage::log`].
+    fn states_mut(&mut self) -> [StateMut<'_>; 2] {
+        [self.state_mut(), StateMut::None]
     }
 
     /// The stage itself if it is a total, of which a query that ends needs more.
@@ -285,6 +297,8 @@ struct Context<'c> {
     /// Set by a node whose next inbox has filled up in the middle of a row. It gets the row again.
     is_row_unfinished: bool,
     pairs_tried: usize,
+    /// True if the step cannot end before the row is done.
+    is_unlimited: bool,
     /// Set by [`Stage::fire`] to let a flush in. The step then goes on with another such call, so
     /// the order of the steps is the same as without the pause.
     is_paused: bool,
@@ -329,11 +343,12 @@ impl TreeOperator {
                     }
                 }
                 Kind::Rank(rank) => Box::new(rank::RankStage::new(rank, tree.rewrite_ms)),
+                Kind::FirstSeen(it) if node.is_revised => ReplayStage::boxed(Arc::clone(it)),
                 Kind::FirstSeen(it) => {
                     Box::new(first_seen::FirstSeenStage::new(it, job.has_floor()))
                 }
                 Kind::Sort(keys) => Box::new(sort::SortStage::new(keys)),
-                Kind::Over(over) => over::stage(over),
+                Kind::Over(over) => over::stage(over, node.is_revised),
                 Kind::Fill(fill) => Box::new(fill::FillStage::new(fill)),
                 Kind::Interleave => Box::new(sort::SortStage::of_two_sides()),
                 Kind::Join(join) => match &join.lookup {
@@ -348,13 +363,16 @@ impl TreeOperator {
                     None if !join.nearest.is_empty() => Box::new(nearest::NearestStage::new(join)),
                     None => Box::new(join::JoinStage::new(node, join, job.has_floor())),
                 },
+                Kind::Match(found) if node.is_revised => {
+                    ReplayStage::boxed(matches::Sequences::new(found))
+                }
                 Kind::Match(found) => Box::new(matches::MatchStage::new(found)),
                 Kind::Sink { .. }
                     if keeps_results || gather.is_some_and(|it| it.reorders_upserts) =>
                 {
                     Box::new(upsert_order::OrderedSink::new(tree, keeps_results))
                 }
-                Kind::Sink { updates } => Box::new(sink::Sink::new(*updates, tree.rewrite_ms)),
+                Kind::Sink { updates } => Box::new(sink::Sink::new(*updates, tree)),
             }
         };
         let having = tree.last_aggregation();
@@ -536,6 +554,7 @@ impl<'c> Context<'c> {
             has_legacy_planner: tree.has_legacy_planner,
             is_row_unfinished: false,
             pairs_tried: 0,
+            is_unlimited: false,
             is_paused: false,
         }
     }
@@ -583,7 +602,7 @@ impl<'c> Context<'c> {
     }
 
     fn is_full(&self) -> bool {
-        self.out.bytes() >= INBOX_BYTES || self.pairs_tried >= STEP_PAIRS
+        !self.is_unlimited && (self.out.bytes() >= INBOX_BYTES || self.pairs_tried >= STEP_PAIRS)
     }
 
     /// Counts a row that the node's condition keeps or leaves out.

@@ -16,7 +16,7 @@ use crate::compiled::tree::{Action, BROADCAST_COUNTS, Kind, Node, Upsert};
 use crate::engine::merge::exchange::Item;
 use crate::engine::merge::groups::Fetched;
 use crate::engine::merge::operator::{Added, Due, Extent, Operator, Reporter, StateSize};
-use crate::engine::merge::store::{Backing, Cache, Cached, put_item, put_items};
+use crate::engine::merge::store::{AnyStore, Backing, Cache, Cached, put_item, put_items};
 use crate::engine::merge::{ClosedState, PaneSpill};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
@@ -39,15 +39,18 @@ const QUEUED_ROW_BYTES: usize = 256;
 impl TreeOperator {
     fn states(&self) -> impl Iterator<Item = State<'_>> {
         let tables = self.tables.iter().flatten();
-        let states = self.stages.iter().map(|stage| stage.state());
+        let states = self
+            .stages
+            .iter()
+            .flat_map(|stage| std::iter::once(stage.state()).chain(stage.log().map(State::Store)));
         let queues = self.reorders.iter().flatten();
         (states.chain(tables.map(|table| State::Store(table))))
             .chain(queues.map(|queue| State::Store(queue.store())))
     }
 
     fn states_mut(&mut self) -> impl Iterator<Item = (&Node, StateMut<'_>)> {
-        let states = self.stages.iter_mut().map(|stage| stage.state_mut());
-        let all = self.tree.nodes.iter().zip(states);
+        let all = self.tree.nodes.iter().zip(&mut self.stages);
+        let all = all.flat_map(|(node, stage)| stage.states_mut().map(|state| (node, state)));
         let tables = self.tree.scans.iter().zip(&mut self.tables);
         let tables = tables.filter_map(|(scan, table)| {
             let node = self.tree.nodes.get(scan.parent.node)?;
@@ -425,6 +428,13 @@ impl Operator for TreeOperator {
             .iter()
             .zip(self.stages.iter().zip(&self.expiries))
             .any(|(node, (stage, expiry))| {
+                if stage
+                    .log()
+                    .and_then(AnyStore::expiry)
+                    .is_some_and(|it| it <= late_at)
+                {
+                    return true;
+                }
                 // Beyond the watermark, such state is either gone or no longer counts.
                 let late_at = match expiry {
                     Expiry::Watermark | Expiry::Floor(_) => over_at,

@@ -30,6 +30,29 @@ impl Context<'_> {
         }
     }
 
+    /// Emits the row of a match. `id` is set if the node is revised.
+    pub(super) fn put_match(&mut self, source: Position, id: Option<&str>, written: &Written) {
+        let Kind::Match(found) = &self.node.kind else {
+            return;
+        };
+        let json = String::from_utf8_lossy(&written.value);
+        let head = Head::insert(Position {
+            event_time: written.timestamp,
+            ..source
+        });
+        self.out.write(head, |out| {
+            text_or_bytes(written.key.as_deref()).encode(out);
+            if let Some(id) = id {
+                Value::String(id.into()).encode(out);
+            }
+            for path in &found.paths {
+                text_at(&json, path)
+                    .map_or(Value::Null, value_of)
+                    .encode_typed(out);
+            }
+        });
+    }
+
     fn aggregate(&self) -> &Aggregate {
         match &self.node.kind {
             Kind::Aggregate(aggregate) => aggregate,
@@ -170,22 +193,7 @@ impl Reporter for Context<'_> {
     }
 
     fn write_result_of(&mut self, source: Position, written: Written) {
-        let Kind::Match(found) = &self.node.kind else {
-            return;
-        };
-        let json = String::from_utf8_lossy(&written.value);
-        let head = Head::insert(Position {
-            event_time: written.timestamp,
-            ..source
-        });
-        self.out.write(head, |out| {
-            text_or_bytes(written.key.as_deref()).encode(out);
-            for path in &found.paths {
-                text_at(&json, path)
-                    .map_or(Value::Null, value_of)
-                    .encode_typed(out);
-            }
-        });
+        self.put_match(source, None, &written);
     }
 
     fn unreadable(&mut self, reason: String, record: SourceRecord) {

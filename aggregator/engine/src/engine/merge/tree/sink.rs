@@ -7,8 +7,9 @@ use indexmap::IndexMap;
 use super::changes::Head;
 use super::{Context, Stage, is_rewrite_due};
 use crate::compiled::flow::Written;
-use crate::compiled::tree::Loaded;
-use crate::engine::merge::operator::Reporter;
+use crate::compiled::row_id::REPLACES_HEADER;
+use crate::compiled::tree::{Loaded, Tree};
+use crate::engine::merge::operator::{Headers, Reporter};
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
 
@@ -18,7 +19,9 @@ const PENDING_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug)]
 pub(super) struct Sink {
     updates: bool,
-    /// See [`crate::compiled::tree::Tree::rewrite_ms`].
+    /// See [`Tree::has_row_ids`].
+    has_row_ids: bool,
+    /// See [`Tree::rewrite_ms`].
     rewrite_ms: Option<i64>,
     /// By key.
     pending: IndexMap<Vec<u8>, Pending, RandomState>,
@@ -36,10 +39,11 @@ struct Pending {
 }
 
 impl Sink {
-    pub fn new(updates: bool, rewrite_ms: Option<i64>) -> Sink {
+    pub fn new(updates: bool, tree: &Tree) -> Sink {
         Sink {
             updates,
-            rewrite_ms,
+            has_row_ids: tree.has_row_ids,
+            rewrite_ms: tree.rewrite_ms,
             pending: IndexMap::default(),
             bytes: 0,
         }
@@ -57,10 +61,15 @@ impl Sink {
             },
         ) in self.pending.drain(..)
         {
+            if value == before && !(is_rewritten && value.is_some()) {
+                continue;
+            }
+            let replaced = before.filter(|_| self.has_row_ids);
+            let headers = replaced.map(|it| (REPLACES_HEADER.into(), Some(it.into())));
+            let headers = Vec::from_iter(headers);
             match value {
-                value if value == before && !(is_rewritten && value.is_some()) => {}
-                Some(value) => write(Some(key), value, position, reporter),
-                None => reporter.write_tombstone(&key, position.event_time),
+                Some(value) => write(Some(key), value, headers, position, reporter),
+                None => reporter.write_tombstone(&key, position.event_time, headers),
             }
         }
     }
@@ -78,13 +87,18 @@ impl Stage for Sink {
             bytes_of(row.encoded(1)),
         );
         if !self.updates {
-            write(key, value, head.position, context.reporter);
+            write(key, value, Vec::new(), head.position, context.reporter);
             return Ok(());
         }
         let key = key.unwrap_or_default();
+        // A flush between a retraction and its insert would make the revision look like a new row.
+        let is_replacing = self.has_row_ids
+            && self.bytes < 4 * PENDING_BYTES_MAX
+            && (head.is_retraction() || self.pending.contains_key(&key));
         self.bytes += key.len() + value.len() + size_of::<Pending>();
         let mut position = head.position;
-        position.event_time = head.retracted_at.unwrap_or(i64::MIN).max(head.time());
+        let changed_at = head.retracted_at.filter(|_| !self.has_row_ids);
+        position.event_time = changed_at.unwrap_or(i64::MIN).max(head.time());
         let pending = self.pending.entry(key).or_insert_with(|| Pending {
             before: head.is_retraction().then(|| value.clone()),
             value: None,
@@ -101,8 +115,10 @@ impl Stage for Sink {
         } else if pending.value.as_ref().is_none_or(|newer| *newer == value) {
             // Under a key that the job declares, the new row may come before the old one goes.
             (pending.value, pending.position) = (None, position);
+        } else if self.has_row_ids {
+            pending.before.get_or_insert(value);
         }
-        if self.bytes >= PENDING_BYTES_MAX {
+        if self.bytes >= PENDING_BYTES_MAX && !is_replacing {
             self.flush(context.reporter);
         }
         Ok(())
@@ -118,11 +134,17 @@ impl Stage for Sink {
     }
 }
 
-fn write(key: Option<Vec<u8>>, value: Vec<u8>, position: Position, reporter: &mut dyn Reporter) {
+fn write(
+    key: Option<Vec<u8>>,
+    value: Vec<u8>,
+    headers: Headers,
+    position: Position,
+    reporter: &mut dyn Reporter,
+) {
     let written = Written {
         key,
         value,
-        headers: Vec::new(),
+        headers,
         timestamp: position.event_time,
     };
     reporter.write_result_of(position, written);

@@ -62,7 +62,7 @@ enum Effect {
 impl OrderedSink {
     pub fn new(tree: &Tree, is_by_position: bool) -> OrderedSink {
         OrderedSink {
-            sink: Sink::new(true, tree.rewrite_ms),
+            sink: Sink::new(true, tree),
             keys: Store::default(),
             kept_ms: tree.retracted_within_ms(),
             is_by_position,

@@ -136,6 +136,7 @@ pub(super) fn unite(parts: Vec<Relation>, place: &Text) -> Result<Relation, Refu
         name: String::new(),
         place: place.clone(),
         types: None,
+        is_revised: false,
     })
 }
 

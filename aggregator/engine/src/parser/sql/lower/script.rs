@@ -69,14 +69,11 @@ impl Lowering<'_> {
             .as_ref()
             .map(TableDefinition::sink)
             .transpose()?;
-        let mut plan = LogicalPlan {
-            root: self.lower(&queries, true, &mut settings.warnings)?,
-            key: Vec::new(),
-            has_raw_key: false,
-        };
+        let mut plan = LogicalPlan::new(self.lower(&queries, true, &mut settings.warnings)?);
         if let Some((sink, target)) = sink.zip(first.target.as_ref()) {
             settings.topic = topic.map(|topic| target.name.with_text(topic.to_owned()));
             settings.format = Some(sink.format);
+            settings.is_append_only = sink.is_append_only;
             if target.physical().next().is_some() && !self.is_legacy() {
                 let is_omitted = |name: &&str| first.columns.iter().all(|it| it != name);
                 let bounds = WINDOW_COLUMNS[..2].iter().copied();
@@ -89,6 +86,7 @@ impl Lowering<'_> {
                         .require_append(&target.name, "a table with 'key.fields'")?;
                 }
                 (plan.key, plan.has_raw_key) = (sink.key, sink.has_raw_key);
+                plan.has_primary_key = true;
             } else if !sink.takes_upserts {
                 settings
                     .warnings

@@ -25,6 +25,8 @@ pub(crate) struct Settings {
     pub time_zone: Option<String>,
     /// True if the query fills gaps, which a job does as with `empty: zero`.
     pub reports_empty: bool,
+    /// True if the target is a table of Flink's that takes no upserts.
+    pub is_append_only: bool,
     pub warnings: Vec<Refusal>,
 }
 

@@ -6,7 +6,8 @@
 //!
 //! With a floor, a key has a cell for each *slice* of time, so that its old rows stay on disk. The
 //! number of the slice follows the key. A left row lies in the slice of its time, and a right row
-//! in each slice that can have its partners.
+//! in each slice that can have its partners. A right join swaps these roles, and a full join has no
+//! slices.
 
 mod entry;
 mod partners;
@@ -57,6 +58,8 @@ impl JoinStage {
         let [left, right] = [0, 1].map(|side| KeyColumns::of(&join.keys[side], &node.slots[side]));
         let slice_ms = match join.bound {
             JoinBound::Window => Some(1),
+            // Each row is padded once, so it must be in one cell.
+            _ if join.is_outer(0) && join.is_outer(1) => None,
             bound => {
                 (bound.length_ms()).map(|ms| SLICE_MS_MIN.max(ms.saturating_mul(SLICE_INTERVALS)))
             }
@@ -122,7 +125,7 @@ impl JoinStage {
     fn slices_of(&self, head: Head) -> Option<(i64, i64)> {
         let slice_ms = self.slice_ms?;
         let (from, to) = match head.side {
-            0 => (head.time(), head.time()),
+            side if side == usize::from(self.join.is_outer(1)) => (head.time(), head.time()),
             side => self.join.partner_times(side, head.time()),
         };
         Some((from.div_euclid(slice_ms), to.div_euclid(slice_ms)))

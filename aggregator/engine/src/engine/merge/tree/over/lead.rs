@@ -14,6 +14,7 @@ use super::Arguments;
 use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
 use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
 use crate::engine::merge::tree::changes::{Changes, Head};
+use crate::engine::merge::tree::replay::{KeyedSequence, Row, Sequence};
 use crate::engine::merge::tree::{Context, Functions, Stage, State, StateMut, prefetch};
 use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
@@ -32,7 +33,7 @@ pub(super) struct LeadStage {
 }
 
 #[derive(Debug, Default)]
-struct Partition {
+pub(super) struct Partition {
     rows: VecDeque<Waiting>,
     latest: i64,
     expiry: Option<i64>,
@@ -66,30 +67,8 @@ impl Stage for LeadStage {
     ) -> Result<(), String> {
         let (over, position) = (&*self.over, head.position);
         Output::encode_key(&over.partition_by, row, position, &mut self.key)?;
-        let arguments = over.calls.iter().map(|it| Arguments::of(it, row, position));
-        let waiting = Waiting {
-            position,
-            columns: row.bytes.into(),
-            arguments: arguments.collect::<Result<_, _>>()?,
-        };
-        self.partitions.update(&self.key, |partition| {
-            // The watermark may not have come between the two rows.
-            if partition.expiry.is_some_and(|expiry| head.time() > expiry) {
-                partition.end(over, context.out);
-            }
-            partition.latest = match partition.rows.is_empty() {
-                true => head.time(),
-                false => partition.latest.max(head.time()),
-            };
-            if head.time() < partition.latest && over.has_sorted_input {
-                context.reporter.dropped(head.time(), 1);
-            }
-            partition.expiry = (over.time_to_live_ms).map(|ms| partition.latest.saturating_add(ms));
-            partition.push(waiting);
-            if partition.rows.len() > over.successors() {
-                partition.emit_first(over, partition.latest, context.out);
-            }
-        });
+        let waiting = Waiting::new(over, position, row)?;
+        (self.partitions).update(&self.key, |partition| partition.add(over, waiting, context));
         Ok(())
     }
 
@@ -115,7 +94,64 @@ impl Stage for LeadStage {
     }
 }
 
+/// The operator for [`crate::engine::merge::tree::replay`].
+#[derive(Debug)]
+pub(super) struct Successors(pub Arc<Over>);
+
+impl Sequence for Successors {
+    type State = Partition;
+
+    fn decoding<'s>(&'s self, node: &'s Node) -> &'s Functions {
+        &node.functions
+    }
+
+    fn kept_ms(&self) -> Option<i64> {
+        self.0.time_to_live_ms
+    }
+
+    fn add(&self, state: &mut Partition, _: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
+        context.each_row(rows, |position, row, context| {
+            state.add(&self.0, Waiting::new(&self.0, position, row)?, context);
+            Ok(())
+        });
+    }
+
+    fn deadline(&self, state: &Partition) -> Option<i64> {
+        state.timers()?.expiry
+    }
+
+    fn fire(&self, state: &mut Partition, _: &[u8], context: &mut Context<'_>) {
+        state.end(&self.0, context.out);
+    }
+}
+
+impl KeyedSequence for Successors {
+    fn key(&self, head: Head, row: &Loaded<'_>, key: &mut Vec<u8>) -> Result<(), String> {
+        Output::encode_key(&self.0.partition_by, row, head.position, key)
+    }
+}
+
 impl Partition {
+    fn add(&mut self, over: &Over, row: Waiting, context: &mut Context<'_>) {
+        let time = row.position.event_time;
+        // The watermark may not have come between the two rows.
+        if self.expiry.is_some_and(|expiry| time > expiry) {
+            self.end(over, context.out);
+        }
+        self.latest = match self.rows.is_empty() {
+            true => time,
+            false => self.latest.max(time),
+        };
+        if time < self.latest && over.has_sorted_input {
+            context.reporter.dropped(time, 1);
+        }
+        self.expiry = (over.time_to_live_ms).map(|ms| self.latest.saturating_add(ms));
+        self.push(row);
+        if self.rows.len() > over.successors() {
+            self.emit_first(over, self.latest, context.out);
+        }
+    }
+
     fn push(&mut self, row: Waiting) {
         self.bytes += row.bytes();
         self.rows.push_back(row);
@@ -153,6 +189,15 @@ impl Partition {
 }
 
 impl Waiting {
+    fn new(over: &Over, position: Position, row: &Loaded<'_>) -> Result<Waiting, String> {
+        let arguments = over.calls.iter().map(|it| Arguments::of(it, row, position));
+        Ok(Waiting {
+            position,
+            columns: row.bytes.into(),
+            arguments: arguments.collect::<Result<_, _>>()?,
+        })
+    }
+
     fn bytes(&self) -> usize {
         let of_calls: usize = self.arguments.iter().map(Arguments::bytes).sum();
         4 * size_of::<Waiting>() + self.columns.len() + of_calls

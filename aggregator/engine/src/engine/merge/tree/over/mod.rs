@@ -12,6 +12,7 @@ mod stream;
 
 use std::sync::Arc;
 
+use super::replay::ReplayStage;
 use super::{Context, Stage};
 use crate::compiled::flow::failed_in;
 use crate::compiled::tree::{Loaded, Output, Over, OverCall};
@@ -21,12 +22,14 @@ use crate::windowing::accumulator::retractable::Operands;
 use crate::windowing::accumulator::sliding::Outcome;
 use crate::windowing::accumulator::{AggregateFunction, Position};
 
-pub(super) fn stage(over: &Arc<Over>) -> Box<dyn Stage> {
+pub(super) fn stage(over: &Arc<Over>, is_revised: bool) -> Box<dyn Stage> {
     if let Some(firing) = over.firing {
         return Box::new(revising::RevisingStage::new(over, firing));
     }
     match (&over.order_by, over.successors()) {
         (Some(_), _) => Box::new(bounded::BoundedStage::new(over)),
+        (None, 0) if is_revised => ReplayStage::boxed(stream::Frames(Arc::clone(over))),
+        (None, _) if is_revised => ReplayStage::boxed(lead::Successors(Arc::clone(over))),
         (None, 0) => Box::new(stream::StreamStage::new(over)),
         (None, _) => Box::new(lead::LeadStage::new(over)),
     }

@@ -12,10 +12,13 @@ use std::collections::VecDeque;
 use std::hint::black_box;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::{Arguments, Doubts};
 use crate::compiled::tree::{Loaded, Node, Output, Over, OverCall};
 use crate::engine::merge::store::{Cell, Store, Timers, put_time, read_time};
 use crate::engine::merge::tree::changes::{Changes, Head};
+use crate::engine::merge::tree::replay::{KeyedSequence, Row, Sequence};
 use crate::engine::merge::tree::{Context, Functions, Stage, State, StateMut, prefetch};
 use crate::query::logical::{Firing, FrameUnit, RankFunction, Trailing};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned, put_written};
@@ -47,7 +50,7 @@ pub(super) struct StreamStage {
 }
 
 #[derive(Debug, Default)]
-struct Partition {
+pub(super) struct Partition {
     /// One for each call.
     calls: Vec<CallState>,
     latest: i64,
@@ -93,20 +96,10 @@ impl StreamStage {
         let mut count = 0;
         for (head, parts) in self.peers.iter() {
             let mut parts = Reader::new("peer", parts);
-            let mut next = || parts.bytes().unwrap_or_default();
-            let states = self.partitions.get(next()).map_or(&[][..], |it| &it.calls);
+            let partition = self.partitions.get(parts.bytes().unwrap_or_default());
+            let states = partition.map_or(&[][..], |it| &it.calls);
             out.write(head, |out| {
-                out.extend_from_slice(next());
-                for (call, state) in self.over.calls.iter().zip(states) {
-                    match call {
-                        OverCall::Aggregate {
-                            function, frame, ..
-                        } if frame.unit == FrameUnit::Range => {
-                            self.doubts.put(&state.outcome(*function), out);
-                        }
-                        _ => out.extend_from_slice(next()),
-                    }
-                }
+                put_results(&self.over, states, parts, &mut self.doubts, out);
             });
             (count, self.emitted_to) = (count + 1, self.emitted_to.max(head.time()));
         }
@@ -152,32 +145,17 @@ impl Stage for StreamStage {
         }
         let follows_peer = self.has_emitted_peer(head.time());
         self.partitions.update(&self.key, |partition| {
-            // The watermark may not have come between the two rows.
-            if partition.expiry.is_some_and(|expiry| head.time() > expiry) {
-                partition.calls.clear();
-            }
-            let is_new = partition.calls.is_empty();
-            let is_peer = !is_new && partition.latest == head.time();
-            if is_new {
-                let new = |call| CallState::new(call, context.has_legacy_planner);
-                partition.calls = over.calls.iter().map(new).collect();
-                partition.latest = head.time();
-            }
+            let (is_peer, is_behind) = partition.begin(over, head.time(), context);
             let has_nanos = partition.calls.first().is_some_and(|it| it.nanos == nanos);
-            let is_behind = head.time() < partition.latest || is_peer && has_nanos && follows_peer;
-            if is_behind && over.has_sorted_input {
+            if (is_behind || is_peer && has_nanos && follows_peer) && over.has_sorted_input {
                 context.reporter.dropped(head.time(), 1);
             }
-            partition.latest = partition.latest.max(head.time());
             partition.expiry = (self.kept_ms).map(|ms| partition.latest.saturating_add(ms));
             self.peers.write(head, |out| {
                 put_bytes(out, &self.key);
                 put_bytes(out, row.bytes);
-                let states = over.calls.iter().zip(&mut partition.calls);
-                for ((call, state), arguments) in states.zip(self.arguments.drain(..)) {
-                    let is_peer = std::mem::replace(&mut state.nanos, nanos) == nanos && is_peer;
-                    state.add(call, arguments, is_peer, &mut self.doubts, out);
-                }
+                let arguments = self.arguments.drain(..);
+                partition.add(over, arguments, is_peer, &mut self.doubts, out);
             });
         });
         Ok(())
@@ -207,6 +185,108 @@ impl Stage for StreamStage {
 
     fn state_mut(&mut self) -> StateMut<'_> {
         StateMut::Store(&mut self.partitions)
+    }
+}
+
+/// The operator for [`crate::engine::merge::tree::replay`].
+#[derive(Debug)]
+pub(super) struct Frames(pub Arc<Over>);
+
+impl Sequence for Frames {
+    type State = Partition;
+
+    fn decoding<'s>(&'s self, node: &'s Node) -> &'s Functions {
+        &node.functions
+    }
+
+    fn kept_ms(&self) -> Option<i64> {
+        self.0.kept_ms()
+    }
+
+    fn add(&self, state: &mut Partition, _: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
+        let (over, node, mut doubts) = (&*self.0, context.node, Doubts::default());
+        let nanos_of = |(position, row): &Row<'_>| node.nanos(0, position.event_time, row);
+        for peers in rows.chunk_by(|one, next| nanos_of(one) == nanos_of(next)) {
+            let (nanos, mut parts) = (nanos_of(&peers[0]), SmallVec::<[_; 1]>::new());
+            context.each_row(peers, |position, row, context| {
+                let calls = over.calls.iter().map(|it| Arguments::of(it, row, position));
+                let arguments: SmallVec<[_; 2]> = calls.collect::<Result<_, _>>()?;
+                let arguments = arguments.into_iter().map(|it| Arguments { nanos, ..it });
+                let (is_peer, _) = state.begin(over, position.event_time, context);
+                let mut own = Vec::with_capacity(row.bytes.len() + 32);
+                put_bytes(&mut own, row.bytes);
+                state.add(over, arguments, is_peer, &mut doubts, &mut own);
+                state.expiry = self.kept_ms().map(|ms| state.latest.saturating_add(ms));
+                parts.push((position, own));
+                Ok(())
+            });
+            for (position, parts) in parts {
+                context.out.write(Head::insert(position), |out| {
+                    let parts = Reader::new("peer", &parts);
+                    put_results(over, &state.calls, parts, &mut doubts, out);
+                });
+            }
+        }
+        doubts.report(context);
+    }
+}
+
+impl KeyedSequence for Frames {
+    fn key(&self, head: Head, row: &Loaded<'_>, key: &mut Vec<u8>) -> Result<(), String> {
+        Output::encode_key(&self.0.partition_by, row, head.position, key)
+    }
+}
+
+/// Appends the columns of a row and its results. `parts` has them length-prefixed, but for the
+/// results of RANGE frames, which its peers have completed since.
+fn put_results(
+    over: &Over,
+    states: &[CallState],
+    mut parts: Reader<'_>,
+    doubts: &mut Doubts,
+    out: &mut Vec<u8>,
+) {
+    let mut next = || parts.bytes().unwrap_or_default();
+    out.extend_from_slice(next());
+    for (call, state) in over.calls.iter().zip(states) {
+        match call {
+            OverCall::Aggregate {
+                function, frame, ..
+            } if frame.unit == FrameUnit::Range => doubts.put(&state.outcome(*function), out),
+            _ => out.extend_from_slice(next()),
+        }
+    }
+}
+
+impl Partition {
+    /// Prepares for a row. Says whether the latest row so far has its time, and whether it is later.
+    #[inline]
+    fn begin(&mut self, over: &Over, time: i64, context: &Context<'_>) -> (bool, bool) {
+        // The watermark may not have come between the two rows.
+        if self.calls.is_empty() || self.expiry.is_some_and(|expiry| time > expiry) {
+            let new = |call| CallState::new(call, context.has_legacy_planner);
+            (self.calls, self.latest) = (over.calls.iter().map(new).collect(), time);
+            return (false, false);
+        }
+        let latest = self.latest;
+        self.latest = latest.max(time);
+        (latest == time, latest > time)
+    }
+
+    /// Takes the arguments of a row, and appends the results that no peer changes.
+    #[inline]
+    fn add(
+        &mut self,
+        over: &Over,
+        arguments: impl Iterator<Item = Arguments>,
+        is_peer: bool,
+        doubts: &mut Doubts,
+        out: &mut Vec<u8>,
+    ) {
+        for ((call, state), arguments) in over.calls.iter().zip(&mut self.calls).zip(arguments) {
+            let has_nanos = std::mem::replace(&mut state.nanos, arguments.nanos) == arguments.nanos;
+            state.add(call, arguments, is_peer && has_nanos, doubts, out);
+        }
     }
 }
 

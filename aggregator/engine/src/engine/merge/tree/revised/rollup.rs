@@ -104,7 +104,7 @@ impl LatestOperator {
         if let Some(key) = upsert.key {
             let may_have_passed = upsert.is_revision || upsert.timestamp <= self.forgotten_to;
             if written.is_none() && !changes.was_known && may_have_passed {
-                reporter.write_tombstone(key, upsert.timestamp);
+                reporter.write_tombstone(key, upsert.timestamp, Vec::new());
             }
             let earlier = changes
                 .retracted
@@ -114,7 +114,7 @@ impl LatestOperator {
                 let is_overwritten =
                     written.is_some() && (timestamp == time || self.keys.has_one_per_key());
                 if !is_overwritten {
-                    reporter.write_tombstone(key, timestamp);
+                    reporter.write_tombstone(key, timestamp, Vec::new());
                 }
             }
         }

@@ -1,0 +1,145 @@
+//! Decides whether late records revise a plan's results, and how long it waits for the first ones.
+//! `engine/merge/floor.rs` has the mechanism.
+
+use super::Plan;
+use crate::compiled::tree::{Elements, Kind, Node, OVERLAP_MAX, Tree};
+use crate::query::declaration::{Declaration, DeclaredLateness};
+use crate::query::logical::{Firing, JoinBound};
+use crate::windowing::window::WindowAssigner;
+
+/// How long a job that sorts by time waits for records, unless it declares a bound.
+pub(crate) const DEFAULT_BOUND_MS: i64 = 5_000;
+
+impl Plan {
+    /// Call this once the plan has its tree.
+    pub(super) fn choose_lateness(&mut self, declaration: &Declaration) {
+        let (bindings, lateness) = (&declaration.bindings, declaration.lateness);
+        let is_written = lateness == DeclaredLateness::Auto && (!self.is_table || self.is_nested());
+        // By a clock, no record is late.
+        self.has_floor = (bindings.auto_lateness || is_written)
+            && !self.event_time.follows_clock()
+            && self.allowed_lateness_ms == 0
+            && self.final_operator().is_none();
+        self.declares_lateness = lateness == DeclaredLateness::Duration;
+        if bindings.default_bound && self.defaults_to_bound() {
+            (self.max_out_of_orderness_ms, self.has_default_bound) = (DEFAULT_BOUND_MS, true);
+        }
+    }
+
+    /// True if closed windows are kept down to a floor, which combine sets. The floor then takes
+    /// the place of [`Plan::late_at`]. The same for the whole life of a version.
+    pub fn has_floor(&self) -> bool {
+        self.has_floor
+    }
+
+    /// False also if a version has been changed to `allowed_lateness: 0s`. It keeps the format of
+    /// its state, its floor follows the watermark, and all state counts towards the limits.
+    pub fn keeps_closed_windows(&self) -> bool {
+        self.has_floor && !self.declares_lateness
+    }
+
+    /// True if a late record needs state that the watermark would end.
+    pub fn needs_floor(&self) -> bool {
+        self.tree.as_deref().is_some_and(Tree::expires_by_time)
+            && !self.event_time.follows_clock()
+            && !self.has_legacy_planner
+    }
+
+    /// See [`Node::is_revised`].
+    pub(crate) fn has_revised_operator(&self) -> bool {
+        (self.tree.iter()).any(|tree| tree.nodes.iter().any(|it| it.is_revised))
+    }
+
+    /// True if the results are single rows that late records revise; see [`crate::row_id`].
+    pub fn has_row_ids(&self) -> bool {
+        self.tree.as_ref().is_some_and(|tree| tree.has_row_ids)
+    }
+
+    /// True if a new version waits for [`DEFAULT_BOUND_MS`]. The results of a job are in order.
+    pub(crate) fn defaults_to_bound(&self) -> bool {
+        let sorts = |tree: &Tree| {
+            let is_sort = |it: &Node| matches!(it.kind, Kind::Match(_)) || tree.sorts(it);
+            tree.nodes.iter().any(is_sort) && !tree.scans.iter().all(|it| it.ends_with_window)
+        };
+        self.tree.as_deref().is_some_and(sorts)
+            && !self.declares_disorder
+            && (self.max_out_of_orderness_ms == 0 || self.has_default_bound)
+            && !self.event_time.follows_clock()
+            && !self.has_legacy_planner
+    }
+
+    /// The name of an operator whose results a late record cannot correct.
+    pub(crate) fn final_operator(&self) -> Option<&'static str> {
+        let tree = self.tree.as_ref()?;
+        // The outermost operator is the one that the author has written.
+        tree.nodes.iter().rev().find_map(|node| tree.obstacle(node))
+    }
+
+    /// True if the job has `time.max_out_of_orderness`, a WATERMARK or a duration of lateness.
+    pub fn declares_bound(&self) -> bool {
+        let has_bound = self.max_out_of_orderness_ms > 0 && !self.has_default_bound;
+        self.declares_disorder || has_bound || self.declares_lateness
+    }
+
+    /// True if a result may follow those of any later time.
+    pub fn revises_closed_windows(&self) -> bool {
+        self.has_floor || self.series.as_ref().is_some_and(|it| it.has_floor_upstream)
+    }
+}
+
+impl Tree {
+    /// True if the watermark ends state that a late record would need.
+    fn expires_by_time(&self) -> bool {
+        let is_timed = self.scans.iter().any(|it| it.waits || it.ends_with_window);
+        let is_timed = is_timed || self.outermost_windows().is_some();
+        is_timed && !self.is_stateless() || self.nodes.iter().any(|it| self.forgets_duplicates(it))
+    }
+
+    /// True if the node puts rows in the order of time for an operator that needs that.
+    fn sorts(&self, node: &Node) -> bool {
+        let parent = node.parent.and_then(|edge| self.nodes.get(edge.node));
+        let is_of_lookup = parent.is_some_and(|it| matches!(it.kind, Kind::Join(_)));
+        matches!(node.kind, Kind::Sort(_)) && !is_of_lookup
+    }
+
+    fn obstacle(&self, node: &Node) -> Option<&'static str> {
+        const FINAL: &str = "windows below an operator that needs final rows";
+        let of_windows = |windows: &WindowAssigner| {
+            let overlaps = windows.reach_ms() / windows.step_ms(0)?.max(1);
+            (overlaps > OVERLAP_MAX).then_some("more than 1,000 overlapping windows")
+        };
+        match &node.kind {
+            _ if node.is_revised => None,
+            Kind::Over(it) => it
+                .firing
+                .is_none_or(|it| it == Firing::Final)
+                .then_some("OVER"),
+            Kind::Match(_) => Some("a pattern"),
+            Kind::Fill(_) => Some("gap filling"),
+            Kind::Join(it) if it.kind.keeps_left() || it.kind.keeps_right() => match it.bound {
+                JoinBound::Interval { .. } => Some("an outer interval join"),
+                JoinBound::Window if !it.updates => Some("an outer window join of records"),
+                _ => None,
+            },
+            Kind::Aggregate(it) if it.firing == Firing::Final => Some(FINAL),
+            Kind::Rank(it) if it.firing == Firing::Final => Some(FINAL),
+            Kind::Aggregate(it) if it.windows.as_ref().is_some_and(|it| it.is_session()) => {
+                (node.functions.iter().any(|it| it.is_counter()) && !it.takes_retractions)
+                    .then_some("sessions with counters")
+            }
+            Kind::Aggregate(it) => it.windows.as_ref().and_then(of_windows),
+            Kind::Windows(it) => of_windows(&it.assigner),
+            Kind::Unnest(it) => {
+                matches!(it.elements, Elements::Watermark).then_some("CURRENT_WATERMARK")
+            }
+            Kind::Sort(_) => {
+                let mut above = self.edges_from(node.parent).map(|it| &self.nodes[it.node]);
+                let is_replayed = above.find(|it| !it.kind.is_stateless());
+                (self.sorts(node) && !is_replayed.is_some_and(|it| it.is_revised))
+                    .then_some("an operator that sorts its rows by time")
+            }
+            Kind::Calc(_) | Kind::Latest { .. } | Kind::Sink { .. } => None,
+            Kind::Join(_) | Kind::Interleave | Kind::Rank(_) | Kind::FirstSeen(_) => None,
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The reporter of rows that are evaluated again, whose faults have been reported before.
+
+use crate::compiled::flow::Written;
+use crate::engine::merge::operator::{Report, Reported, Reporter};
+use crate::windowing::partial::SourceRecord;
+use crate::windowing::window::Window;
+
+pub(super) struct Muted;
+
+impl Reporter for Muted {
+    fn write_group_key(&self, _: &[u8], _: &mut String) {}
+
+    fn is_full(&self, _: usize) -> bool {
+        false
+    }
+
+    fn keeps_latest_only(&self) -> bool {
+        false
+    }
+
+    fn report(&mut self, report: Report<'_>) -> Reported {
+        report.before
+    }
+
+    fn retract(&mut self, _: &str, _: Window) {}
+
+    fn write_record(&mut self, _: Vec<u8>, _: Window, _: Vec<u8>) {}
+
+    fn write_single(&mut self, _: Written) {}
+
+    fn unreadable(&mut self, _: String, _: SourceRecord) {}
+}

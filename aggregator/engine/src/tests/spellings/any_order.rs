@@ -1,0 +1,214 @@
+//! A new job's results are those of its query over all records, in whatever order they came.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::random::{self, Random};
+use super::runs::{self, Arrival, Checks, NOW_MS, Outcome};
+use super::{Case, seeds};
+use crate::compiled::plan::Plan;
+use crate::tests::trees::Sent;
+use crate::tools::adhoc::{AdHoc, Settings};
+use crate::validation::binding::with_defaults;
+use crate::validation::check::{SourceTopic, compile};
+
+/// Each makes the columns `id, k, v, t` of those of `«»`, so that any other can follow it.
+const INNER: &str = "\
+SELECT id, k, SUM(v) OVER (PARTITION BY k ORDER BY t) AS v, t FROM «»
+SELECT id, k, SUM(v) OVER (PARTITION BY k ORDER BY t ROWS 2 PRECEDING) AS v, t FROM «»
+SELECT id, k, COUNT(*) OVER (PARTITION BY k ORDER BY t RANGE INTERVAL '3' SECOND PRECEDING) AS v, t FROM «»
+SELECT id, k, LAG(v, 2, 0) OVER (PARTITION BY k ORDER BY t) AS v, t FROM «»
+SELECT * FROM (SELECT id, k, v, t FROM «» QUALIFY ROW_NUMBER() OVER (PARTITION BY k, MOD(v, 7) ORDER BY t) = 1) WHERE id >= 0
+SELECT id, k, v, t FROM «» MATCH_RECOGNIZE (PARTITION BY k ORDER BY t MEASURES x.id AS id, y.v AS v, MATCH_ROWTIME() AS t AFTER MATCH SKIP PAST LAST ROW PATTERN (x y) WITHIN INTERVAL '6' SECOND DEFINE y AS y.v >= x.v)
+SELECT l.id, l.k, l.v, l.t FROM «» l LEFT JOIN b ON l.k = b.k AND b.t BETWEEN l.t AND l.t + INTERVAL '2' SECOND WHERE b.id IS NULL
+SELECT l.id, l.k, l.v + COALESCE(r.v, 50) AS v, l.t FROM «» l LEFT JOIN r FOR SYSTEM_TIME AS OF l.t ON l.k = r.key
+SELECT l.id, l.k, r.v, l.t FROM «» l JOIN r FOR SYSTEM_TIME AS OF l.t ON l.k = r.key AND r.v > 2
+SELECT MIN(id) AS id, k, SUM(v) AS v, window_time AS t FROM TUMBLE(TABLE «», DESCRIPTOR(t), INTERVAL '2' SECOND) GROUP BY k, window_start, window_end, window_time
+SELECT MAX(id) AS id, k, COUNT(*) AS v, window_time AS t FROM SESSION(TABLE «» PARTITION BY k, DESCRIPTOR(t), INTERVAL '1' SECOND) GROUP BY k, window_start, window_end, window_time";
+
+/// These can only come last.
+const OUTER: &str = "\
+SELECT id, LEAD(v, 2) OVER (PARTITION BY k ORDER BY t) AS v FROM «»
+SELECT id, k, v, t FROM «» MATCH_RECOGNIZE (PARTITION BY k ORDER BY t MEASURES x.id AS id, COUNT(y.v) AS v, MATCH_ROWTIME() AS t AFTER MATCH SKIP PAST LAST ROW PATTERN (x y+) WITHIN INTERVAL '4' SECOND DEFINE y AS y.v > 2)
+SELECT id, RANK() OVER (ORDER BY t) AS place, MAX(v) OVER (ORDER BY t) AS v FROM «»
+SELECT * FROM «» MATCH_RECOGNIZE (PARTITION BY k ORDER BY t MEASURES x.id AS one, y.id AS other AFTER MATCH SKIP TO NEXT ROW PATTERN (x z*? y) WITHIN INTERVAL '9' SECOND DEFINE x AS x.v < 5, y AS y.v >= 5)
+SELECT l.id, b.id AS other FROM «» l JOIN b ON l.k = b.k AND b.t BETWEEN l.t - INTERVAL '1' SECOND AND l.t + INTERVAL '2' SECOND
+SELECT l.id, b.id AS other FROM «» l RIGHT JOIN b ON l.k = b.k AND b.t BETWEEN l.t - INTERVAL '1' SECOND AND l.t + INTERVAL '2' SECOND
+SELECT l.id, b.id AS other FROM «» l FULL JOIN b ON l.k = b.k AND b.t BETWEEN l.t AND l.t + INTERVAL '1' SECOND
+SELECT l.id, r.key AS other FROM «» l LEFT JOIN r FOR SYSTEM_TIME AS OF l.t ON MOD(l.v, 10) = r.v
+SELECT l.id, n.id AS other FROM «» l LEFT JOIN (SELECT * FROM b QUALIFY ROW_NUMBER() OVER (PARTITION BY k ORDER BY t DESC) = 1) FOR SYSTEM_TIME AS OF l.t AS n ON l.k = n.k
+SELECT k, window_time AS t, COUNT(*) AS n, MAX(v) AS v FROM HOP(TABLE «», DESCRIPTOR(t), INTERVAL '2' SECOND, INTERVAL '6' SECOND) GROUP BY k, window_start, window_end, window_time
+SELECT k, window_time AS t, increase(v) AS v FROM SESSION(TABLE «» PARTITION BY k, DESCRIPTOR(t), INTERVAL '2' SECOND) GROUP BY k, window_start, window_end, window_time";
+
+fn query(seed: u64, random: &mut Random) -> String {
+    let inner = Vec::from_iter(INNER.lines());
+    let all = Vec::from_iter(INNER.lines().chain(OUTER.lines()));
+    let (mut input, mut views) = ("a".to_owned(), Vec::new());
+    // The first seeds have each operator alone.
+    for depth in 0..(seed as usize / all.len()).min(1 + random.below(2) as usize) {
+        let layer = inner[random.below(inner.len() as i64) as usize];
+        views.push(format!("s{depth} AS ({})", layer.replace("«»", &input)));
+        input = format!("s{depth}");
+    }
+    let last = all[seed as usize % all.len()].replace("«»", &input);
+    match views.is_empty() {
+        true => last,
+        false => format!("WITH {} {last}", views.join(", ")),
+    }
+}
+
+/// In the order of their arrival. A sender may be punctual, lag, upload a backlog, send in any
+/// order, or have a clock that is ahead of the broker's.
+fn records(random: &mut Random, is_in_order: bool) -> Vec<Sent> {
+    let mut records = Vec::new();
+    for sender in 0..6 {
+        let (kind, mut at_ms) = (random.below(6), 0);
+        let (topic, own_key) = (["a", "a", "a", "a", "b", "r"][sender], random.below(2) == 0);
+        for _ in 0..14 {
+            // Versions of a table with one time would go by their arrival.
+            at_ms += 100 * (random.below(25) + i64::from(topic == "r"));
+            let delay_ms = match kind {
+                0 => 7_000,
+                1 => 30_000 - at_ms,
+                2 => random.below(30_000),
+                3 if random.below(6) == 0 => random.below(20_000),
+                _ => 0,
+            };
+            let ahead_ms = if kind == 4 && at_ms > 9_000 {
+                3_000_000
+            } else {
+                0
+            };
+            let t = NOW_MS - 60_000 + at_ms + ahead_ms;
+            let k = if own_key {
+                sender as i64 % 3
+            } else {
+                random.below(3)
+            };
+            let value =
+                json!({ "id": records.len(), "k": k.to_string(), "v": random.below(10), "t": t });
+            let sent = Sent {
+                topic: topic.to_owned(),
+                time_ms: t,
+                key: Some(k.to_string().into_bytes()),
+                value: Some(value.to_string().into_bytes()),
+            };
+            records.push((if is_in_order { t } else { at_ms + delay_ms }, sent));
+        }
+    }
+    records.sort_by_key(|(arrival_ms, sent)| (*arrival_ms, sent.topic != "r"));
+    records.into_iter().map(|(_, sent)| sent).collect()
+}
+
+fn new_job(sql: &str, fields: &str) -> Plan {
+    let text = format!("topic: t\n{fields}\nsql: |\n  {sql}\n");
+    let stored = with_defaults(text.as_str().into(), &|_| SourceTopic::Plain);
+    compile("t", stored).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+/// A job adds the bounds of its windows to the selected columns.
+fn lines(outcome: &Outcome) -> Vec<String> {
+    let rows = outcome.rows.iter().map(|row| {
+        let cells = row.cells.iter().filter(|it| !it.0.starts_with("window_"));
+        format!("{:?}", BTreeMap::from_iter(cells.cloned()))
+    });
+    let mut rows = Vec::from_iter(rows);
+    rows.sort();
+    rows
+}
+
+#[test]
+fn each_nesting_of_operators_equals_its_query_whatever_the_senders_do() {
+    let mut rows = 0;
+    for seed in seeds(44, 2_200) {
+        let mut random = Random(seed);
+        let sql = query(seed, &mut random);
+        let case = Case {
+            records: records(&mut random, false),
+            partitions: 1 + random.below(2) as i32,
+            ..random::case(0)
+        };
+        let query = AdHoc::parse(&sql).unwrap();
+        let declared = query.declaration(&Settings::default());
+        let of_query = Plan::compile(&declared.unwrap_or_else(|it| panic!("{sql}: {it:?}")));
+        let expected = runs::ad_hoc(&query, of_query.unwrap(), &case).unwrap();
+        let bound = [
+            "",
+            "time: { max_out_of_orderness: 0s }",
+            "late: { topic: l }",
+        ];
+        let mut plan = new_job(&sql, bound[random.below(3) as usize]);
+        // With a layout, the tasks are killed. Without one, a twin has its state on disk.
+        if let Some(layout) = plan
+            .layout_for(3, false, 2)
+            .filter(|_| random.below(2) == 0)
+        {
+            plan = plan.with_layout(&layout).unwrap();
+        }
+        let arrival = [Arrival::Live, Arrival::Bursts][random.below(2) as usize];
+        let found = runs::as_job(&plan, &case, arrival, Checks::State(seed));
+        assert_eq!(found.rejected, [""; 0], "seed {seed}: {sql}");
+        let [found, expected] = [&found, &expected].map(lines);
+        let only = |one: &[String], other: &[String]| {
+            Vec::from_iter(one.iter().filter(|it| !other.contains(it)).cloned())
+        };
+        let (extra, missing) = (only(&found, &expected), only(&expected, &found));
+        assert!(
+            found == expected,
+            "seed {seed}: {sql}\nextra {extra:?}\nmissing {missing:?}"
+        );
+        rows += found.len();
+    }
+    assert!(rows > 0);
+}
+
+#[test]
+fn input_in_order_is_never_revised() {
+    for seed in seeds(8, 440) {
+        let mut random = Random(seed);
+        // Without a floor, sessions that touch are joined only if the watermark comes later.
+        let sql = query(seed * 5, &mut random).replace("' SECOND) GROUP", ".05' SECOND) GROUP");
+        let sql = sql.replace("'6.05'", "'6'");
+        let case = Case {
+            records: records(&mut random, true),
+            partitions: 1,
+            ..random::case(0)
+        };
+        let [revising, plain] = ["", "allowed_lateness: 0s"].map(|lateness| {
+            runs::as_job(&new_job(&sql, lateness), &case, Arrival::Live, Checks::None)
+        });
+        assert_eq!(lines(&revising), lines(&plain), "seed {seed}: {sql}");
+        assert_eq!(revising.writes, plain.writes, "seed {seed}: {sql}");
+    }
+}
+
+#[test]
+fn a_backlog_in_the_order_of_its_key_revises_nothing() {
+    let sent = |k: &str, t: i64| Sent {
+        topic: "a".to_owned(),
+        time_ms: t,
+        key: None,
+        value: Some(
+            json!({ "id": t, "k": k, "v": t % 7, "t": t })
+                .to_string()
+                .into_bytes(),
+        ),
+    };
+    let live = (0..30).map(|at| sent("live", NOW_MS - 60_000 + at * 1_001));
+    let backlog = (0..30).map(|at| sent("lorry", NOW_MS - 86_400_000 + at * 1_001));
+    let case = Case {
+        records: live.chain(backlog).collect(),
+        partitions: 1,
+        ..random::case(0)
+    };
+    for layer in INNER.lines().take(4).chain(INNER.lines().nth(5)) {
+        let plan = new_job(&layer.replace("«»", "a"), "");
+        let outcome = runs::as_job(&plan, &case, Arrival::Live, Checks::State(0));
+        assert!(
+            outcome.rows.iter().any(|it| it.cells[1].1 == "\"lorry\""),
+            "{layer}"
+        );
+        assert_eq!(outcome.writes, outcome.rows.len(), "{layer}");
+    }
+}
