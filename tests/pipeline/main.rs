@@ -14,6 +14,7 @@ mod full_state;
 mod health;
 mod history;
 mod jobs;
+mod late_rows;
 mod life;
 mod limits;
 mod recipes;

@@ -38,6 +38,7 @@ for bug in "${bugs[@]}"; do
   git checkout --quiet .
   git apply "$patches/$bug.patch"
   case $bug in
+    jobs/order-*) target=(-p streamgauge-engine --lib) filter=spellings::any_order ;;
     jobs/run-*) target=(-p streamgauge-jobs --lib) filter=tests::runs::results_are ;;
     jobs/stages-*) target=(-p streamgauge-jobs --lib) filter=tests::stages ;;
     jobs/ahead-*) target=(-p streamgauge-jobs --lib) filter=tests::backlogs ;;
@@ -64,13 +65,13 @@ for bug in "${bugs[@]}"; do
   unset SIMULATION_PAIRS
   [ "${bug#witness-}" = "$bug" ] || export SIMULATION_PAIRS=1
   code=0
-  RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds JOBS_SEEDS=$seeds GROUPS_SEEDS=$seeds \
+  RUST_BACKTRACE=0 SIMULATION_SEEDS=$seeds JOBS_SEEDS=$seeds SPELLINGS_SEEDS=$seeds GROUPS_SEEDS=$seeds \
     timeout "${SECONDS_MAX:-240}" \
     cargo test --quiet "${target[@]}" -- --nocapture --include-ignored "$filter" \
     >"$copy/run" 2>&1 || code=$?
-  # The simulator of groups prints each seed before it runs it.
-  if [ $code = 101 ] && seed=$(grep -Eo '(SIMULATION|ALERTS|RESTORES|ROUTING|SHARES|SHOPS|TIERS|JOBS|GROUPS)_SEED=[0-9]*' "$copy/run" |
-    if [ "${bug#groups/}" = "$bug" ]; then sed -n 1p; else tail -1; fi); then
+  # Two simulators print each seed before they run it.
+  if [ $code = 101 ] && seed=$(grep -Eo '(SIMULATION|ALERTS|RESTORES|ROUTING|SHARES|SHOPS|TIERS|JOBS|GROUPS|SPELLINGS)_SEED=[0-9]*' "$copy/run" |
+    if [[ $bug != groups/* && $bug != jobs/order-* ]]; then sed -n 1p; else tail -1; fi); then
     found=$((${seed#*=} + 1))
     said=$(grep -A3 -m1 'panicked at' "$copy/run" | sed -e 1d -e '/^note/d' -e '/simulation failed/d' |
       tr -s '\n ' ' ' | cut -c1-110)

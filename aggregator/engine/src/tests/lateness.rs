@@ -4,7 +4,9 @@ use super::cases::adhoc::{Topics, answer};
 use crate::compiled::plan::Plan;
 use crate::engine::health::{on_dropping, on_late_records};
 use crate::query::declaration::StoredJob;
-use crate::validation::binding::{rebind, with_defaults, with_defaults_of_level_34};
+use crate::validation::binding::{
+    rebind, with_defaults, with_defaults_of_level_34, with_stated_lateness,
+};
 use crate::validation::check::{SourceTopic, compile};
 use crate::windowing::disorder::Disorder;
 
@@ -136,6 +138,26 @@ fn below_level_35_no_job_revises_single_rows() {
         assert!(!stored.bindings.revises_rows);
         assert_eq!(compile("t", stored).unwrap().has_floor(), has_floor);
     }
+}
+
+#[test]
+fn a_stored_job_that_drops_late_records_gets_that_as_a_field() {
+    for query in [MINUTES, SESSIONS, JOIN, PATTERN, OVER, LOOKUP] {
+        let stated = with_stated_lateness(&bound(query), &find).unwrap();
+        assert_eq!(
+            stated.text.replace("allowed_lateness: 0s\n", ""),
+            *bound(query).text
+        );
+        assert_eq!(with_stated_lateness(&stated, &find), None, "{query}");
+        assert_eq!(
+            with_stated_lateness(&with_defaults(bound(query), &find), &find),
+            None
+        );
+    }
+    assert_eq!(
+        with_stated_lateness(&bound("select: { k: k }"), &find),
+        None
+    );
 }
 
 #[test]

@@ -34,6 +34,7 @@ pub(crate) mod rejoin;
 mod reopen;
 mod shared_image;
 pub mod snapshot;
+mod stated_lateness;
 pub mod store_claim;
 pub mod topic_configs;
 pub mod witnesses;

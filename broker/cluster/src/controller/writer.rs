@@ -314,6 +314,14 @@ impl Writer {
     }
 
     async fn commit(&mut self, records: Vec<MetadataRecord>) -> Result<(), Refusal> {
+        let migrations = (self.image).read(|image| super::stated_lateness::before(image, &records));
+        for migration in migrations {
+            self.append(migration).await?;
+        }
+        self.append(records).await
+    }
+
+    async fn append(&mut self, records: Vec<MetadataRecord>) -> Result<(), Refusal> {
         if records.is_empty() {
             return Ok(());
         }

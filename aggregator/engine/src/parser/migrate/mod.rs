@@ -15,6 +15,7 @@
 //! `planner` is the state format, and 1 if it is absent. The second comment marks a job of the
 //! [first release](first_release). No other module reads or writes these comments.
 
+mod fields;
 mod first_release;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ use serde_json::{Map, Value, json};
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::{StateFormat, StoredJob};
 
+pub(crate) use fields::with_fields;
 pub use first_release::of_first_release;
 
 const BINDINGS: &str = "\n# streamgauge: bindings ";

@@ -149,10 +149,9 @@ pub struct Declaration {
     /// An SQL condition on result columns. Results for which it is not true are not emitted.
     #[schemars(with = "Option<String>")]
     pub having: Option<Text>,
-    /// How long a closed window accepts late records: `auto`, for a week without delaying anything,
-    /// or a duration of event time, such as 2m. They produce a revised result with the same key and
-    /// a `revision` field. Default: `auto` for a new job without sessions that can have it, and
-    /// declares neither a bound on out-of-orderness nor `late`; otherwise 0s.
+    /// How long late records revise the results: `auto`, for a week without delaying anything, or a
+    /// duration of event time, such as 2m. A revised window has the same key and a `revision` field.
+    /// Default: `auto`.
     #[schemars(rename = "allowed_lateness", with = "Option<String>")]
     pub allowed_lateness_ms: i64,
     /// When results are emitted: `on_close` (default), when the window closes; `on_change`, also
@@ -285,9 +284,9 @@ pub struct Time {
     pub format: Option<String>,
     /// The time zone of timestamps that have none, such as Asia/Kolkata. Default: UTC.
     pub time_zone: Option<String>,
-    /// How far a record's event time can be behind the latest event time without being late, such
-    /// as 5s. Default: 5s for a new job that sorts by time, and otherwise 0s. Without this field,
-    /// the records stored when the job begins count in any order.
+    /// How long the first results wait for records that are out of order, such as 5s. Default: 5s
+    /// for a new job that sorts by time, and otherwise 0s. Without this field, they also wait for
+    /// all records that are stored when the job begins.
     #[schemars(rename = "max_out_of_orderness", with = "Option<String>")]
     pub max_out_of_orderness_ms: i64,
     /// The time without records after which a source partition is idle and no longer holds back the
@@ -295,8 +294,8 @@ pub struct Time {
     /// ended. Default: 10s.
     #[schemars(rename = "idle_timeout", with = "Option<String>")]
     pub idle_timeout_ms: i64,
-    /// How far a record's event time can be ahead of the broker's clock. A record further ahead
-    /// counts as unreadable, so that one wrong timestamp cannot close all windows. Default: 1h.
+    /// How far a record's event time can be ahead of the broker's clock. Such a record waits for its
+    /// time, and one that is further ahead counts as unreadable. Default: 7d.
     #[schemars(rename = "max_ahead", with = "Option<String>")]
     pub max_ahead_ms: i64,
 }

@@ -124,6 +124,7 @@ fn each_nesting_of_operators_equals_its_query_whatever_the_senders_do() {
     for seed in seeds(44, 2_200) {
         let mut random = Random(seed);
         let sql = query(seed, &mut random);
+        println!("seed {seed}: {sql}");
         let case = Case {
             records: records(&mut random, false),
             partitions: 1 + random.below(2) as i32,

@@ -10,8 +10,11 @@ use super::changelog::{Changelog, is_table};
 use super::check::{CompileFailure, SourceTopic, parts_for_new_version};
 use super::documents::in_lines;
 use crate::compiled::plan::Plan;
+use crate::parser::migrate::with_fields;
 use crate::query::declaration::bindings::Bindings;
-use crate::query::declaration::{Declaration, DeclaredLateness, INPUTS_MAX, StoredJob};
+use crate::query::declaration::{
+    Declaration, DeclaredLateness, INPUTS_MAX, StateFormat, StoredJob,
+};
 use patterns::matching;
 pub use patterns::{discover, has_patterns, pattern_warnings, unmatched_pattern, unread_topics};
 
@@ -129,6 +132,21 @@ pub fn with_defaults_of_level_34(
     find: &impl Fn(&str) -> SourceTopic,
 ) -> StoredJob {
     with_default_bound(with_floor(&stored, false, find).unwrap_or(stored))
+}
+
+/// The job with `allowed_lateness: 0s`, if it drops late records and a new one would not.
+pub fn with_stated_lateness(
+    stored: &StoredJob,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Option<StoredJob> {
+    let old = catalogue::plan(stored).filter(|plan| !plan.has_floor())?;
+    let new = with_defaults(StateFormat::CURRENT.apply_to(stored), find);
+    catalogue::plan(new).filter(|plan| plan.has_floor())?;
+    let stated = stored.with_text(&with_fields(&stored.text, |mut job| {
+        (job.as_object_mut()?).insert("allowed_lateness".to_owned(), "0s".into());
+        Some(job)
+    })?);
+    (catalogue::plan(&stated)?.state_text() == old.state_text()).then_some(stated)
 }
 
 /// `None` if the job needs no floor, declares that it has none, or cannot have one.
