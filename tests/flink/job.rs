@@ -132,10 +132,11 @@ impl Job {
         ["window_start", "window_end"].into_iter().chain(groups)
     }
 
-    /// The declaration. It lets all closing records through, and their results.
+    /// The declaration. It drops late records as Flink does, and lets all closing records through,
+    /// and their results.
     pub fn declaration(&self) -> String {
         let mut text = format!(
-            "topic: {}\npartitions: 2\nfrom: {{ topic: {} }}\ntime: {{ {}max_out_of_orderness: {}ms, idle_timeout: 1s }}\nwindow: {}\n",
+            "topic: {}\npartitions: 2\nfrom: {{ topic: {} }}\ntime: {{ {}max_out_of_orderness: {}ms, idle_timeout: 1s }}\nallowed_lateness: 0s\nwindow: {}\n",
             self.derived(),
             self.source(),
             match self.time {

@@ -259,7 +259,7 @@ fn advised_command(said: &str) -> Vec<&str> {
 }
 
 #[test]
-fn late_records_come_with_their_bound_and_the_command_that_counts_them() {
+fn dropped_records_come_with_the_command_that_counts_them() {
     let Some(mut user) = User::of_new_broker("health-late") else {
         return;
     };
@@ -267,29 +267,22 @@ fn late_records_come_with_their_bound_and_the_command_that_counts_them() {
     let records =
         [(6, 1), (1, 2), (7, 300)].map(|(minute, count)| record(minute, "\"a\":1").repeat(count));
     user.create("hits-in", &records.concat());
-    let bounded = |bound: &str| {
-        let time = format!("field: t, max_out_of_orderness: {bound}");
-        job("hits", "aggregate: { n: count(*) }").replace("field: t", &time)
+    let bounded = |fields: &str| {
+        let job = job("hits", &format!("aggregate: {{ n: count(*) }}\n{fields}"));
+        job.replace("field: t", "field: t, max_out_of_orderness: 1s")
     };
-    let parts = [
-        "2 records came too late",
-        "set time.max_out_of_orderness: 5m",
-    ];
+    let parts = ["2 records came too late", "remove allowed_lateness"];
     let describe = ["job", "describe", "hits"];
     let has_parts = |said: &str| parts.iter().all(|part| said.contains(part));
     for arguments in [&TEST[..], &APPLY] {
-        let said = user.run(arguments, &bounded("1s")).stderr;
+        let said = user.run(arguments, &bounded("allowed_lateness: 0s")).stderr;
         assert!(has_parts(&said), "{arguments:?}: {said}");
     }
     user.broker.stop();
     user.broker.restart();
-    user.until(&describe, "", has_parts);
+    let said = user.until(&describe, "", has_parts);
 
-    let said = user.run(&APPLY, &bounded("5m")).stderr;
-    assert!(
-        said.contains("Only a recomputation brings them back"),
-        "{said}"
-    );
+    user.run(&APPLY, &bounded(""));
     user.run(&advised_command(&said), "");
     // Until the recomputation takes over, this describes the old version, which has processed all.
     let is_recomputed = |said: &str| said.contains("late records: 0\n");
@@ -300,7 +293,7 @@ fn late_records_come_with_their_bound_and_the_command_that_counts_them() {
 }
 
 #[test]
-fn a_record_whose_clock_runs_ahead_is_named_and_can_be_rejected() {
+fn a_record_whose_clock_runs_ahead_is_named_and_makes_no_other_late() {
     let Some(user) = User::of_new_broker("health-ahead") else {
         return;
     };
@@ -313,20 +306,12 @@ fn a_record_whose_clock_runs_ahead_is_named_and_can_be_rejected() {
     user.run(&["produce", "hits-in"], &records.concat());
     let describe = ["job", "describe", "hits"];
     let parts = [
-        "1 record came too late",
-        "offset 1 of partition 0 in topic 'hits-in'",
-        "s ahead)",
-        "set time.max_ahead: 1m",
+        "offset 1 of partition 0 in topic 'hits-in' waits",
+        "processed: 3",
     ];
     let said = user.until(&describe, "", |said| {
         parts.iter().all(|part| said.contains(part))
     });
-    user.run(
-        &APPLY,
-        &declaration.replace("field: t", "field: t, max_ahead: 1m"),
-    );
-    user.run(&advised_command(&said), "");
-    let said = user.until_said(&describe, "processed: 2\n  unreadable: 1");
     assert!(!said.contains("too late"), "{said}");
 }
 

@@ -101,7 +101,11 @@ fn queries_charts_rules_and_jobs_follow_revised_rows() {
     on(&broker, &["apply", "-f", "-"], JOBS);
     send(&broker, "names", &[("09:00:00", "a", 7)]);
     send(&broker, "payments", &[("12:00:00", "x", 0)]);
-    let first = [("10:00:00", "a", 1), ("10:00:20", "a", 10), ("11:00:00", "a", 20)];
+    let first = [
+        ("10:00:00", "a", 1),
+        ("10:00:20", "a", 10),
+        ("11:00:00", "a", 20),
+    ];
     send(&broker, "events", &first);
     expect(&broker, "SELECT s FROM sums", &[1, 11, 31]);
     expect(&broker, "SELECT v FROM unpaid", &[1, 10, 20]);
@@ -111,10 +115,18 @@ fn queries_charts_rules_and_jobs_follow_revised_rows() {
 
     broker.kill();
     broker.restart();
-    let late = [("10:00:10", "a", 5), ("08:00:00", "b", 1), ("08:00:01", "b", 200)];
+    let late = [
+        ("10:00:10", "a", 5),
+        ("08:00:00", "b", 1),
+        ("08:00:01", "b", 200),
+    ];
     send(&broker, "events", &late);
     send(&broker, "payments", &[("10:00:30", "x", 10)]);
-    send(&broker, "names", &[("10:30:00", "a", 8), ("07:00:00", "b", 9)]);
+    send(
+        &broker,
+        "names",
+        &[("10:30:00", "a", 8), ("07:00:00", "b", 9)],
+    );
     expect(&broker, "SELECT s FROM sums", &[1, 1, 6, 16, 36, 201]);
     expect(&broker, "SELECT s FROM large", &[16, 36, 201]);
     expect(&broker, "SELECT rows * 1000 + peak FROM peaks", &[6_201]);
@@ -124,7 +136,11 @@ fn queries_charts_rules_and_jobs_follow_revised_rows() {
     // The row that has got another name is no second event. The earlier match is another one.
     expect(&broker, "SELECT count(*) FROM seen", &[6]);
     expect(&broker, "SELECT count(*) FROM risen", &[3]);
-    expect(&broker, "SELECT count(*) FROM high WHERE state = 'firing'", &[1]);
+    expect(
+        &broker,
+        "SELECT count(*) FROM high WHERE state = 'firing' AND no_data IS NULL",
+        &[1],
+    );
 
     let path = "/api/topics/sums/results?from=2026-03-02T00:00:00Z&to=2026-03-03T00:00:00Z";
     let listed = get_json(broker.http_address(), path);

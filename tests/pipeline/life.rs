@@ -64,7 +64,8 @@ fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
     );
     let unbounded = on(&broker, "job test -f - --last 6", COUNTS);
     assert!(unbounded.stdout.contains(":12}\n"), "{}", unbounded.stdout);
-    let bounded = COUNTS.replace("field: t", "field: t, max_out_of_orderness: 0s");
+    let bounded =
+        COUNTS.replace("field: t", "field: t, max_out_of_orderness: 0s") + "allowed_lateness: 0s\n";
     let tried = on(&broker, "job test -f - --last 6", &bounded);
     let totals: Vec<&str> = tried
         .stdout
@@ -85,7 +86,7 @@ fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
         "skipped 1 of 6 records (17 %): where: comparison: cannot compare a boolean with a number, \
          such as `true` at offset 4 of orders-0\n"
     );
-    assert!(late.contains("set time.max_out_of_orderness: 1m"), "{late}");
+    assert!(late.contains("remove allowed_lateness"), "{late}");
     assert_eq!(on(&broker, "topic list", "").stdout, "orders\n");
     let plan = on(&broker, "job explain -f -", COUNTS).expect_success("explain");
     assert!(

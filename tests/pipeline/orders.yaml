@@ -11,4 +11,5 @@ aggregate:
   smallest: min(amount)
   largest: max(amount)
   mean_amount: avg(amount)
+allowed_lateness: 0s
 late: { topic: orders-late }

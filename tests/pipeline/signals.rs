@@ -106,7 +106,7 @@ fn a_verdict_has_one_remedy_that_runs_as_printed() {
         run_with_input(command, b"", TIME_MAX).expect_success(help);
     };
     let bounded = job("sums", COUNT).replace("field: t", "field: t, max_out_of_orderness: 1s");
-    user.run(&APPLY, &bounded);
+    user.run(&APPLY, &format!("{bounded}\nallowed_lateness: 0s\n"));
     follow(
         "waiting: source topic 'sums-in' does not exist\n",
         "; if the name is right, create it: streamgauge topic create sums-in\n",

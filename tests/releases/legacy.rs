@@ -107,10 +107,14 @@ const TOPICS: [&str; 9] = [
 ];
 
 /// `quiet` now emits its open window by the clock and revises it, and its rollup computes its
-/// results anew. So only the last result of each of their windows counts.
+/// results anew. So only the last result of each of their windows counts. Unlike the release, this
+/// version does not close windows of the future.
 fn outputs(broker: &Broker) -> String {
     let mut lines: Vec<String> = Vec::new();
     for line in all_records(broker, &TOPICS).split_inclusive('\n') {
+        if line.contains(r#""window_end":"2150-"#) {
+            continue;
+        }
         let is_revised = line.starts_with("quiet ") || line.starts_with("hours ");
         let mut fields = Vec::from_iter(line.split(','));
         fields.retain(|it| !(is_revised && it.starts_with("\"revision\"")));
@@ -228,6 +232,7 @@ fn jobs_of_the_first_release_go_on_as_if_there_were_no_upgrade() {
             &format!("{WEEKS_STATED}description: still from Thursday\n"),
         );
         scenario.expect_outputs(broker);
+        assert!(!all_records(broker, &TOPICS).contains(r#""window_end":"2150-"#));
         check_change(broker);
     });
 }

@@ -51,6 +51,7 @@ pub const AGGREGATION_PAUSED: &str = "aggregation.paused";
 pub const AGGREGATION_PAUSED_REASON: &str = "aggregation.paused.reason";
 pub const AGGREGATION_RESET: &str = "aggregation.reset";
 pub const AGGREGATION_RESUME_BLOCKED: &str = "aggregation.resume.blocked";
+pub const AGGREGATION_ROW_IDS: &str = "aggregation.row.ids";
 
 /// Whether a topic setting belongs to the topic's job.
 pub fn is_job_setting(name: &str) -> bool {
@@ -90,6 +91,9 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
     topic(Definition::new(AGGREGATION_RESUME_BLOCKED, String, Some(""), Any,
         "Why resuming a restored job would change or repeat its results. The job stays paused \
          until it is reset, or this setting is deleted."), &[]),
+    topic(Definition::new(AGGREGATION_ROW_IDS, Boolean, Some("false"), Any,
+        "Whether the job writes single rows that late records revise, with row_time and row_id in \
+         their keys. The broker sets this."), &[]),
     topic(Definition::new("cleanup.policy", List, Some("delete"), EachOneOf(&["compact", "delete"]),
         "The cleanup policy: \"delete\" removes whole segments by age or size, and \"compact\" \
          retains the latest record of each key. The two can be combined."),

@@ -7,7 +7,8 @@ use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED,
 };
-use streamgauge_engine::check::{compile, parse, parts_for_new_version, reset_clears};
+use streamgauge_engine::binding::{with_bindings_of, with_defaults};
+use streamgauge_engine::check::{SourceTopic, compile, parse, parts_for_new_version, reset_clears};
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::declaration::{Clock, Declaration};
 use streamgauge_engine::health::reset_repeats_rows;
@@ -106,7 +107,10 @@ pub async fn plan(
         });
         return Ok(planned);
     };
-    let (stored, new) = (StoredJob::new(old), job.stored());
+    let with_defaults = |job| with_defaults(job, &|_| SourceTopic::Plain);
+    let stored = with_defaults(StoredJob::new(old));
+    let kept = with_bindings_of(topic, &stored, &job.text, before.partitions);
+    let new = with_defaults(kept.unwrap_or_else(|| job.stored()));
     let parts = parts_for_new_version(topic, &stored, &new, before.partitions);
     let may_hand_over = !parts.is_empty() && from.is_none();
     if may_hand_over && may_restart(client, before, old, job).await == Some(true) {
@@ -199,7 +203,7 @@ pub async fn reset_warning(
     from: &Position,
 ) -> Option<String> {
     let sources = Sources::look_up(client, std::slice::from_ref(job)).await;
-    let plan = sources.plan_as_declared(&sources.bound(job).ok()?).ok()?;
+    let plan = sources.plan(job).ok()?;
     if *from == Position::Latest || !reset_repeats_rows(&plan) {
         return None;
     }

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_client::Client;
-use streamgauge_config::AGGREGATION;
-use streamgauge_engine::binding::{bind, bound, rebind, unmatched_pattern};
+use streamgauge_config::{AGGREGATION, AGGREGATION_ROW_IDS};
+use streamgauge_engine::binding::{
+    bind, bound, declared_with_defaults, rebind, unmatched_pattern, with_defaults,
+};
 use streamgauge_engine::check::{
     CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
 };
@@ -33,6 +35,8 @@ struct Source {
     made_by: SourceTopic,
     exists: bool,
     is_compacted: bool,
+    /// True if its job is new, or revises single rows as a new one would.
+    has_defaults: bool,
 }
 
 impl Sources {
@@ -49,6 +53,7 @@ impl Sources {
             made_by: SourceTopic::Plain,
             exists: true,
             is_compacted: false,
+            has_defaults: false,
         };
         Sources {
             topics: names.map(|name| (name.to_owned(), source())).collect(),
@@ -110,6 +115,7 @@ impl Sources {
                 made_by: SourceTopic::Derived(job.stored()),
                 exists: false,
                 is_compacted: false,
+                has_defaults: true,
             };
             (job.topic.clone(), source)
         });
@@ -124,8 +130,11 @@ impl Sources {
                 let SourceTopic::Derived(job) = &source.made_by else {
                     return None;
                 };
-                let bound = self.bound_job(job).ok().filter(|bound| bound != job)?;
-                Some((topic.clone(), SourceTopic::Derived(bound)))
+                let mut bound = self.bound_job(job).ok()?;
+                if source.has_defaults {
+                    bound = with_defaults(bound, &|topic| self.find(topic));
+                }
+                (bound != *job).then(|| (topic.clone(), SourceTopic::Derived(bound)))
             });
             let changed = Vec::from_iter(changed);
             if changed.is_empty() {
@@ -154,6 +163,13 @@ impl Sources {
         bound(job, self.listed.as_deref(), &|topic| self.find(topic)).map_err(refused)
     }
 
+    /// [`Sources::bound`], with the defaults of a new version.
+    pub fn as_new(&self, job: &Declaration) -> Result<Declaration, OperationError> {
+        Ok(declared_with_defaults(self.bound(job)?, &|it| {
+            self.find(it)
+        }))
+    }
+
     pub fn find(&self, topic: &str) -> SourceTopic {
         let source = self.topics.get(topic);
         source.map_or(SourceTopic::Missing, |source| source.made_by.clone())
@@ -171,7 +187,7 @@ impl Sources {
 
     /// The plan for a trial of an aggregation or a flow.
     pub fn plan(&self, job: &Declaration) -> Result<Plan, OperationError> {
-        let mut job = self.bound(job)?;
+        let mut job = self.as_new(job)?;
         if let Some(reason) = unmatched_pattern(&job.stored()) {
             return Err(OperationError::Refused(format!("{}: {reason}", job.topic)));
         }
@@ -232,6 +248,7 @@ impl Source {
             },
             exists,
             is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
+            has_defaults: declared.is_some() || config(AGGREGATION_ROW_IDS) == Some("true"),
         }
     }
 }

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_client::Client;
-use streamgauge_engine::binding::with_defaults;
-use streamgauge_engine::check::parse;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::health::on_dropping;
 use streamgauge_engine::plan::Plan;
@@ -130,11 +128,7 @@ pub(super) async fn tell_of_dropping(
         return;
     }
     let sources = Sources::look_up(client, all).await;
-    let note = |job: &Declaration| {
-        let text = sources.bound(job).ok()?.stored();
-        let text = with_defaults(text, &|it| sources.find(it));
-        on_dropping(&sources.plan_as_declared(&parse(&text).ok()?).ok()?)
-    };
+    let note = |job: &Declaration| on_dropping(&sources.plan(job).ok()?);
     for job in new {
         print_notes(&job.topic, note(job).as_slice());
     }

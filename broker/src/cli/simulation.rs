@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use streamgauge_client::ConsumedRecord;
-use streamgauge_engine::binding::with_defaults;
-use streamgauge_engine::check::{compile_over, parse};
+use streamgauge_engine::check::compile_over;
 use streamgauge_engine::declaration::{Clock, Declaration, ResultKey};
 use streamgauge_engine::flow::{source_id, split_source};
 use streamgauge_engine::health::Fates;
@@ -44,9 +43,7 @@ impl Simulation {
                     "job {topic} reads its own results"
                 )));
             }
-            let text = self.sources.bound(job)?.stored();
-            let job = parse(with_defaults(text, &|it| self.sources.find(it)));
-            let mut job = job.map_err(|it| CommandError::Refused(it.to_string()))?;
+            let mut job = self.sources.as_new(job)?;
             // The timestamp of a record is the time at which the job reads it.
             job.time.clock = job.time.clock.and(Some(Clock::Append));
             let plan = self.sources.plan_as_declared(&job)?;

@@ -71,7 +71,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
     for job in &declarations {
         plans.push(match job.rules.len() {
             0 => {
-                let job = sources.bound(job)?;
+                let job = sources.as_new(job)?;
                 streamgauge_engine::explain::explain(&job, &sources.plan_as_declared(&job)?)
             }
             rules => format!(

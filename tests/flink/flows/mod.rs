@@ -148,7 +148,7 @@ pub async fn compare(seeds: Range<u64>, bootstrap: &str, flink: &mut Flink, sql:
 
 fn declaration(topic: &str, fields: &str) -> String {
     let time = format!("field: t, unit: ms, max_out_of_orderness: {BOUND_MS}ms, idle_timeout: 1h");
-    format!("topic: {topic}\ntime: {{ {time} }}\n{fields}\n")
+    format!("topic: {topic}\ntime: {{ {time} }}\nallowed_lateness: 0s\n{fields}\n")
 }
 
 /// Waits until a job has come to the closing records, and returns the number of its results.

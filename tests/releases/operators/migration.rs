@@ -79,13 +79,17 @@ fn wait_until_on_disk(broker: &Broker) {
     }
 }
 
-/// Neither a job that has moved nor one that stays differs from its declaration.
+/// Neither a job that has moved nor one that stays differs from its declaration, which now states
+/// its lateness.
 fn check_unchanged(broker: &Broker) {
-    for jobs in &JOBS[..2] {
-        let applied = say(broker, "apply -f -", jobs);
-        let mut lines = applied.lines();
-        assert!(lines.all(|line| line.ends_with("unchanged")), "{applied}");
-    }
+    let folder = broker.scratch_dir().join("exported");
+    let folder = folder.display();
+    say(broker, &format!("export declarations {folder}"), "");
+    let tumbling = fs::read_to_string(format!("{folder}/job-tumbling.yaml")).expect("a file");
+    assert!(tumbling.contains("allowed_lateness: 0s"), "{tumbling}");
+    let applied = say(broker, &format!("apply -f {folder}"), "");
+    let mut lines = applied.lines();
+    assert!(lines.all(|line| line.ends_with("unchanged")), "{applied}");
     for command in ["topic describe lookup", "topic describe interval-inner"] {
         let described = say(broker, command, "");
         assert!(!described.contains("# streamgauge"), "{described}");

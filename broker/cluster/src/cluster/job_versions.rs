@@ -255,9 +255,12 @@ pub fn job_for(
         true => binding::with_defaults(job, &find),
         false => binding::with_defaults_of_level_34(job, &find),
     };
-    // Without `allowed_lateness`, an edited job counts late records, whatever it did before.
+    // A job that drops late records says so, unless it is still to get that field.
+    let is_unstated = !image.supports(Feature::RevisedRows)
+        && kept.is_some_and(|old| with_defaults(old.clone()) != *old);
     let has_defaults = |job: &StoredJob| {
-        parts_for_new_version(name, job, &with_defaults(job.clone()), partitions).is_empty()
+        is_unstated
+            || parts_for_new_version(name, job, &with_defaults(job.clone()), partitions).is_empty()
     };
     let continued = kept.and_then(|old| with_bindings_of(name, old, &job.text, partitions));
     let continued = continued.or_else(|| {

@@ -1,7 +1,7 @@
 //! The cleanup policy and the retention that a job's query implies for its topic.
 
 use streamgauge_config::topic::is_true;
-use streamgauge_config::{AGGREGATION_ADOPTED, ConfigMap, RETENTION_CLOCK};
+use streamgauge_config::{AGGREGATION_ADOPTED, AGGREGATION_ROW_IDS, ConfigMap, RETENTION_CLOCK};
 use streamgauge_engine::catalogue;
 
 use super::topic_configs::TopicConfigs;
@@ -31,6 +31,15 @@ pub fn default_cleanup_policy(before: Option<&TopicConfigs>, configs: &mut Topic
     for (name, value) in implied(configs) {
         configs.entry(name.to_owned()).or_insert(value);
     }
+    // Clients see the text of a job, but not its bindings.
+    match configs
+        .job()
+        .and_then(catalogue::plan)
+        .is_some_and(|it| it.has_row_ids())
+    {
+        true => configs.insert(AGGREGATION_ROW_IDS.to_owned(), "true".to_owned()),
+        false => configs.remove(AGGREGATION_ROW_IDS),
+    };
 }
 
 /// A topic of upserts is compacted. Retention would delete the rows of a table that have not

@@ -27,6 +27,8 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
 /// The advice on records that are in no result, in the terms of the job's declaration.
 pub fn on_lost_records(job: &JobStatus, plan: &Plan) -> Vec<String> {
     let mut advice = Vec::from_iter(job.on_late_records(plan));
+    let future = streamgauge_engine::health::on_future_record;
+    advice.extend(future(plan, &job.disorder, job.reported_at_ms));
     let has_late = job.merges.values().any(|merge| merge.late > 0) && plan.rules.is_none();
     let has_unreadable = !job.unreadable.is_empty() && job.blindness.is_none();
     for (has_any, records, field, topic) in [

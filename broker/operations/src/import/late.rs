@@ -73,7 +73,7 @@ impl LateRecords {
 async fn advice(client: &mut Client, status: &JobStatus) -> Option<String> {
     let job = parse(&declaration_of(client, &status.name).await.ok()?).ok()?;
     let sources = Sources::look_up(client, std::slice::from_ref(&job)).await;
-    status.on_late_records(&sources.plan_as_declared(&job).ok()?)
+    status.on_late_records(&sources.plan(&job).ok()?)
 }
 
 async fn status(client: &mut Client, job: &str) -> Option<JobStatus> {

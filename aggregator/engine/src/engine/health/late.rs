@@ -2,9 +2,11 @@
 //! it, and the command that counts them.
 
 use super::count_text;
-use crate::compiled::plan::{EventTime, Form, Plan};
+use crate::compiled::flow::split_source;
+use crate::compiled::plan::{EventTime, Form, Plan, timestamp_text};
+use crate::query::declaration::window::duration_text;
 use crate::query::expression::is_bare_name;
-use crate::windowing::disorder::Disorder;
+use crate::windowing::disorder::{Disorder, RecordAhead};
 
 /// The length of each unit in milliseconds, with its names in YAML and SQL.
 const UNITS: [(i64, &str, &str); 4] = [
@@ -13,6 +15,8 @@ const UNITS: [(i64, &str, &str); 4] = [
     (60_000, "m", "MINUTE"),
     (1_000, "s", "SECOND"),
 ];
+/// A record that is less far ahead of the clock gets no advice.
+const AHEAD_MS_MIN: i64 = 300_000;
 /// Stands for the sentences on the bound if none is known.
 const UNMEASURED: &str = "The job has not measured how late they were. If it has no bound, a \
                           recomputation takes all stored records in any order. Otherwise that \
@@ -54,6 +58,24 @@ pub fn on_late_records(plan: &Plan, late: u64, disorder: &Disorder) -> Option<St
     };
     let records = count_text(late, "record");
     Some(format!("{records} came too late to be counted. {advice}"))
+}
+
+/// Names the record that is furthest ahead of the clock, while it waits for its time.
+pub fn on_future_record(plan: &Plan, disorder: &Disorder, now_ms: i64) -> Option<String> {
+    let waits = |it: &RecordAhead| it.event_time_ms.saturating_sub(now_ms) >= AHEAD_MS_MIN;
+    let record = disorder
+        .ahead
+        .filter(|it| waits(it) && plan.can_be_late() && plan.rules.is_none())?;
+    let (input, partition) = split_source(record.source);
+    let topic = plan.source_topics().get(input).copied().unwrap_or_default();
+    Some(format!(
+        "The record at offset {} of partition {partition} in topic '{topic}' waits for its time, {}, \
+         which was {} ahead of the broker's clock. Check the clock of its sender, or if the time \
+         has no zone, set time.time_zone.",
+        record.offset,
+        timestamp_text(record.event_time_ms),
+        duration_text(record.by_ms / 1_000 * 1_000),
+    ))
 }
 
 /// The sentence on the bound of a job whose results no reset replaces.

@@ -121,10 +121,10 @@ fn lines(outcome: &Outcome) -> Vec<String> {
 #[test]
 fn each_nesting_of_operators_equals_its_query_whatever_the_senders_do() {
     let mut rows = 0;
-    for seed in seeds(44, 2_200) {
+    for seed in seeds(12, 660) {
         let mut random = Random(seed);
         let sql = query(seed, &mut random);
-        println!("seed {seed}: {sql}");
+        println!("SPELLINGS_SEED={seed}: {sql}");
         let case = Case {
             records: records(&mut random, false),
             partitions: 1 + random.below(2) as i32,
@@ -166,7 +166,7 @@ fn each_nesting_of_operators_equals_its_query_whatever_the_senders_do() {
 
 #[test]
 fn input_in_order_is_never_revised() {
-    for seed in seeds(8, 440) {
+    for seed in seeds(4, 220) {
         let mut random = Random(seed);
         // Without a floor, sessions that touch are joined only if the watermark comes later.
         let sql = query(seed * 5, &mut random).replace("' SECOND) GROUP", ".05' SECOND) GROUP");

@@ -126,6 +126,25 @@ pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> 
     }
 }
 
+/// A [`bound`] declaration as a new version has it. That of an ad hoc query stays as it is.
+pub fn declared_with_defaults(
+    job: Declaration,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Declaration {
+    if job.ad_hoc.is_some() {
+        return job;
+    }
+    let stored = with_defaults(job.stored(), find);
+    // The declaration knows its place in its file, which the catalogue's does not.
+    match catalogue::declaration(&stored).filter(|_| stored.bindings.revises_rows) {
+        Some(revising) => Arc::unwrap_or_clone(revising),
+        None => Declaration {
+            bindings: stored.bindings,
+            ..job
+        },
+    }
+}
+
 /// The part of [`with_defaults`] that the last release can run.
 pub fn with_defaults_of_level_34(
     stored: StoredJob,
