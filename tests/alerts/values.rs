@@ -81,7 +81,7 @@ fn messages_and_lists_have_the_newest_value() {
 }
 
 #[test]
-fn a_summary_without_any_of_its_values_says_that_there_is_no_data() {
+fn a_silent_alert_keeps_its_last_values_and_one_that_ends_with_its_rule_says_so() {
     if only_streamgauge("alerts") {
         return;
     }
@@ -94,15 +94,12 @@ fn a_summary_without_any_of_its_values_says_that_there_is_no_data() {
     let shop = open("alerts-no-data", &ops);
     produce(&shop, now, "a", 20, &[131.0, 131.0]);
     produce(&shop, now, "b", 18, &[1.0, 1.0, 1.0]);
-    apply(&shop, MINUTES, ", keep_firing_for: 5m");
-    let expected = "No data in temps for host a";
-    // The alert that goes on gets this summary when it is shown, and its resolution in its record.
-    shop.until(&["alert", "list"], &[expected]);
+    apply(&shop, MINUTES, "");
     assert_eq!(hook.next()["status"], "firing");
     produce(&shop, now, "b", 15, &[1.0; 8]);
-    let resolved = hook.next();
-    assert_eq!(resolved["status"], "resolved");
-    assert_eq!(resolved["alerts"][0]["annotations"]["summary"], expected);
+    let newest = ["sql", "SELECT count(*) AS n FROM temps WHERE host = 'b'"];
+    shop.until(&newest, &["10"]);
+    shop.until(&["alert", "list"], &["host=a", "is 131"]);
 
     // An alert that ends with its rule has no values either, although there is data.
     produce(&shop, now, "b", 7, &[131.0; 3]);
@@ -129,7 +126,8 @@ fn a_recent_incident_within_one_delivery_is_notified_once_as_over() {
     let shop = open("alerts-delivery-burst", &ops);
     let incident = [1.0, 131.0, 131.0, 131.0, 131.0, 131.0, 1.0, 1.0];
     produce(&shop, now, "old", 300, &incident);
-    apply(&shop, MINUTES, ", for: 2m");
+    apply(&shop, &MINUTES.replace("1h", "1000y"), ", for: 2m");
+    shop.until_logged("have evaluated their history");
     produce(&shop, now, "recent", 20, &incident);
 
     let message = hook.next();

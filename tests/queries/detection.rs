@@ -141,16 +141,16 @@ fn a_job_of_a_query_declares_a_bound_only_if_it_waits_for_event_time() {
 }
 
 #[test]
-fn a_job_of_a_query_over_unordered_history_declares_no_bound() {
+fn a_job_of_a_query_over_unordered_history_counts_it_all() {
     let (_broker, bootstrap) = start("queries-unordered");
-    for (topic, minutes, has_bound) in [("up", [1, 3, 5], true), ("down", [5, 3, 1], false)] {
+    for (topic, minutes) in [("up", [1, 3, 5]), ("down", [5, 3, 1])] {
         let rows = minutes.map(|minute| format!("1,2026-01-01T12:0{minute}:00Z\n"));
         let file = format!("n,at\n{}", rows.concat());
         on(&bootstrap, &["produce", topic, "--partition", "0"], &file);
         let sql = format!("SELECT sum(n) FROM {topic} GROUP BY TUMBLE(at, INTERVAL '1' MINUTE)");
         let declaration = on(&bootstrap, &["sql", &sql, "--job", "kept"], "");
-        assert_eq!(declaration.contains("max_out_of_orderness"), has_bound);
-        assert!(declaration.contains("allowed_lateness: auto"));
+        assert!(declaration.contains("max_out_of_orderness: 5s"));
+        assert!(!declaration.contains("allowed_lateness"));
         let tested = on(&bootstrap, &["job", "test", "-f", "-"], &declaration);
         assert_eq!(tested.lines().count(), 3, "{declaration}");
     }

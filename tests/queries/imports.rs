@@ -132,7 +132,7 @@ fn an_import_says_when_a_job_drops_its_records() {
     )
     .expect_success("import");
     let job = "topic: m\nfrom: { topic: t }\ntime: { field: time, unit: s, max_out_of_orderness: 5s }\n\
-               window: { tumbling: 1m }\naggregate: { n: count(*) }";
+               allowed_lateness: 0s\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }";
     run(&["apply", "-f", "-"], job).expect_success("apply");
     let has_results = || {
         run(&["sql", "SELECT n FROM m"], "")

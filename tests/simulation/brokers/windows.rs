@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::error::ErrorCode;
@@ -123,7 +123,7 @@ const KEYS: [&str; 3] = ["a", "b", "c"];
 pub const CLOSING: &str = "end";
 
 /// How much later the event times of the closing records are, in milliseconds.
-const CLOSING_MS: i64 = 60_000;
+const CLOSING_MS: i64 = 15_000;
 
 /// A record of the source.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -275,6 +275,8 @@ pub async fn produce(mut client: Client, orders: Arc<Orders>, partition: i32) {
         if let (true, Some(last)) = (is_closing, batch.last_mut()) {
             CLOSING.clone_into(&mut last.key);
             last.time_ms += CLOSING_MS;
+            // No watermark passes the clock.
+            tokio::time::sleep(Duration::from_millis(CLOSING_MS.unsigned_abs())).await;
         }
         let mut records = BatchBuilder::new().producer(producer_id, 0, sequence);
         for order in &batch {

@@ -147,22 +147,11 @@ impl<'s> Query<'s> {
         sql: &str,
         options: QueryOptions,
     ) -> Result<Query<'s>, OperationError> {
-        let may_wait = options.watermarks != Watermarks::Held;
-        Query::start_as(session, sql, options, may_wait).await
-    }
-
-    /// See [`Prepared::new`] for `may_wait`.
-    async fn start_as(
-        session: &'s mut Session,
-        sql: &str,
-        options: QueryOptions,
-        may_wait: bool,
-    ) -> Result<Query<'s>, OperationError> {
         let started = Instant::now();
         options
             .check()
             .map_err(|reason| OperationError::Refused(reason.to_owned()))?;
-        let (prepared, plan, scans) = Prepared::new(session, sql, &options, may_wait).await?;
+        let (prepared, plan, scans) = Prepared::new(session, sql, &options).await?;
         let input = Box::new((plan, scans));
         let run = new_run(session, &prepared, &input, &options);
         if run.cuts_changes() {

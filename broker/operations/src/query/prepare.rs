@@ -44,12 +44,11 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// A query that `may_wait` gets [`MAX_OUT_OF_ORDERNESS`] if it can have late records.
+    /// A query whose watermarks move gets [`MAX_OUT_OF_ORDERNESS`] if it can have late records.
     pub async fn new(
         session: &mut Session,
         sql: &str,
         options: &QueryOptions,
-        may_wait: bool,
     ) -> Result<(Prepared, Plan, Vec<PartitionScan>), OperationError> {
         let text = sql.to_owned();
         let environment = match options.watermarks {
@@ -129,6 +128,7 @@ impl Prepared {
         // A bound would keep a rollup from following the revisions of its source.
         let is_derived = |topic: &String| matches!(sources.find(topic), SourceTopic::Derived(_));
         let is_rollup = plan.latest.is_some() && logs.keys().all(is_derived);
+        let may_wait = options.watermarks != Watermarks::Held;
         let waits = may_wait && !is_rollup && !statement.is_script() && plan.waits_for_event_time();
         if waits {
             settings.max_out_of_orderness = Some(MAX_OUT_OF_ORDERNESS);

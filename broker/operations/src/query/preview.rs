@@ -272,18 +272,9 @@ async fn propose_as_written(
         watermarks: Watermarks::OfJob,
         ..options
     };
-    let mut query = Query::start(session, sql, options.clone()).await?;
+    let mut query = Query::start(session, sql, options).await?;
     query.collect().await?;
     let mut notes = Vec::new();
-    if query.prepared.waits && query.summary().late > 0 {
-        drop(query);
-        query = Query::start_as(session, sql, options, false).await?;
-        query.collect().await?;
-        notes.push(format!(
-            "The stored records are more than {MAX_OUT_OF_ORDERNESS} out of order, so the job \
-             declares no bound, and counts them all."
-        ));
-    }
     if let Some(clauses) = query.statement().dropped_clauses() {
         notes.push(format!("A job does not end, so it leaves out {clauses}."));
     }
