@@ -158,6 +158,9 @@ fn a_stored_job_that_drops_late_records_gets_that_as_a_field() {
         with_stated_lateness(&bound("select: { k: k }"), &find),
         None
     );
+    let total = "topic: t\nfrom: { topic: rev }\ngroup_by: [k]\naggregate: { n: sum(n) }\n";
+    let total = rebind(&total.into(), &find).unwrap();
+    assert_eq!(with_stated_lateness(&total, &find), None);
 }
 
 #[test]
