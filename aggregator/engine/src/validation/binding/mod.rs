@@ -166,7 +166,7 @@ pub fn with_stated_lateness(
         Some(job)
     })?);
     // An export must still apply, and a total in YAML does not take the field.
-    let is_read = |job: &StoredJob| catalogue::declaration(&StoredJob::new(&job.text)).is_some();
+    let is_read = |job: &StoredJob| catalogue::declaration(StoredJob::new(&job.text)).is_some();
     if is_read(stored) && !is_read(&stated) {
         return None;
     }
