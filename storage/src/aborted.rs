@@ -47,7 +47,12 @@ struct State {
     /// `None` while the transactions are only in the file.
     entries: Option<Arc<Vec<AbortedTransaction>>>,
     unsaved: bool,
+    /// Of the file, once it has been written or verified.
+    digest: Option<Digest>,
 }
+
+/// The number of the first transactions of a file, and the checksum of their bytes.
+pub type Digest = (usize, u32);
 
 impl AbortedIndex {
     /// The index of a segment that has no file.
@@ -55,7 +60,7 @@ impl AbortedIndex {
         Self {
             state: RwLock::new(State {
                 entries: Some(Arc::default()),
-                unsaved: false,
+                ..State::default()
             }),
         }
     }
@@ -66,6 +71,7 @@ impl AbortedIndex {
             state: RwLock::new(State {
                 unsaved: !entries.is_empty(),
                 entries: Some(Arc::new(entries)),
+                digest: None,
             }),
         }
     }
@@ -133,10 +139,40 @@ impl AbortedIndex {
                 _ => return Ok(false),
             }
         };
-        replace_file(disk, path, &encode(&entries))?;
+        let bytes = encode(&entries);
+        replace_file(disk, path, &bytes)?;
         // Only the owner of the log adds and saves, so nothing was added in between.
-        self.write().unsaved = false;
+        let mut state = self.write();
+        (state.unsaved, state.digest) = (false, Some((entries.len(), crc32fast::hash(&bytes))));
         Ok(true)
+    }
+
+    pub fn digest(&self) -> Option<Digest> {
+        self.read().digest
+    }
+
+    /// Returns false, and forgets all transactions, if the file is malformed or does not begin with
+    /// the `expected` ones.
+    pub fn verify(
+        &self,
+        expected: Option<Digest>,
+        disk: &dyn Disk,
+        path: &Path,
+    ) -> io::Result<bool> {
+        let entries = match self.entries(disk, path) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+            entries => Some(entries?),
+        };
+        let digest_of = |entries: &[_]| (entries.len(), crc32fast::hash(&encode(entries)));
+        let entries = entries.filter(|entries| {
+            expected.is_none_or(|it| entries.get(..it.0).map(digest_of) == Some(it))
+        });
+        let mut state = self.write();
+        match &entries {
+            Some(entries) => state.digest = (!entries.is_empty()).then(|| digest_of(entries)),
+            None => (state.entries, state.unsaved) = (Some(Arc::default()), true),
+        }
+        Ok(entries.is_some())
     }
 
     /// Removes the transactions that end at `end_offset` or later, because the log has lost their

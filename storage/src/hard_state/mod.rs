@@ -23,6 +23,9 @@
 //! place was durable, the file is damaged, which is an error. Otherwise the rest was never synced;
 //! a crash may leave any part of it, and it is cut off. (One case cannot be told apart: damage to
 //! what the very last sync made durable, if the record that says so did not reach the disk either.)
+//! A file that is missing or cut is detected by its [`checkpoint`].
+
+pub mod checkpoint;
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -114,6 +117,10 @@ pub struct HardStates {
     /// How much of the file was durable when it got its name. The name is durable once a ticket has
     /// raised that; until then each ticket syncs it, since an earlier one may still be under way.
     named_at: u64,
+    /// The checksum of the first record, which identifies the file to its checkpoint.
+    first_crc: Option<u32>,
+    /// True once a group with other voters has a state here. A sole voter needs no checkpoint.
+    has_peers: bool,
 }
 
 impl HardStates {
@@ -121,13 +128,22 @@ impl HardStates {
     pub fn open(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self, StorageError> {
         let path = directory.join(FILE_NAME);
         let failed = |error| StorageError::io("open", &path, error);
-        disk.create_dir_all(directory).map_err(failed)?;
         let exists = disk.exists(&path).map_err(failed)?;
         let bytes = if exists {
             read_whole(&*disk, &path).map_err(failed)?
         } else {
             Vec::new()
         };
+        let first_crc = decode(&bytes).and_then(|_| crc_of(&bytes));
+        let expected = checkpoint::durable_bytes(&*disk, directory, first_crc);
+        if (bytes.len() as u64) < expected {
+            return Err(StorageError::Corrupt(Corruption {
+                file: path,
+                position: bytes.len() as u64,
+                reason: format!("it is missing or cut: bytes up to {expected} were synced"),
+            }));
+        }
+        disk.create_dir_all(directory).map_err(failed)?;
         let file = if exists {
             disk.open(&path)
         } else {
@@ -147,6 +163,8 @@ impl HardStates {
             rewrite_bytes_min: REWRITE_BYTES_MIN,
             dirty: false,
             named_at: 0,
+            first_crc,
+            has_peers: false,
         };
         let mut rest = &bytes[..];
         while let Some(record) = decode(rest) {
@@ -236,6 +254,13 @@ impl HardStates {
         if durable <= self.durable_noted {
             return;
         }
+        // Before its name is durable, a crash may take the whole file.
+        if let Some(first_crc) = self.first_crc
+            && self.has_peers
+            && durable > self.named_at
+        {
+            checkpoint::write(&*self.disk, &self.directory, first_crc, durable);
+        }
         let record = encode(durable, None, None);
         if self
             .file
@@ -251,6 +276,7 @@ impl HardStates {
         self.file
             .write_at(self.end, &[IoSlice::new(record)])
             .map_err(|error| StorageError::io("write", &self.directory.join(FILE_NAME), error))?;
+        self.first_crc = self.first_crc.or(crc_of(record));
         self.end += record.len() as u64;
         self.written = self.end;
         self.dirty = true;
@@ -262,6 +288,8 @@ impl HardStates {
         let before = match state {
             Some(state) => {
                 self.live_bytes += size(&state);
+                // The partition of a witness is negative.
+                self.has_peers |= key.partition < 0 || state.voters.len() > 1;
                 self.states.insert(key, state)
             }
             None => self.states.remove(&key),
@@ -287,11 +315,15 @@ impl HardStates {
     fn rewrite(&mut self) -> io::Result<()> {
         let path = self.directory.join(FILE_NAME);
         let temporary = path.with_extension("tmp");
-        let mut bytes: Vec<u8> = self
-            .states
-            .iter()
-            .flat_map(|(key, state)| encode(0, Some(*key), Some(state)))
-            .collect();
+        // The first record differs from that of the old file, whose checkpoint then does not apply.
+        let successor = SavedState {
+            term: self.first_crc.map_or(0, u64::from),
+            ..SavedState::default()
+        };
+        let mut bytes = encode(0, None, Some(&successor));
+        for (key, state) in &self.states {
+            bytes.extend(encode(0, Some(*key), Some(state)));
+        }
         let live_bytes = bytes.len() as u64;
         // The record is true before anybody can read it: the file is synced before it gets its
         // name.
@@ -301,6 +333,7 @@ impl HardStates {
         file.sync_data()?;
         self.disk.rename(&temporary, &path)?;
         self.file = file;
+        self.first_crc = crc_of(&bytes);
         self.end = bytes.len() as u64;
         self.written = self.end;
         self.live_bytes = live_bytes;
@@ -322,6 +355,10 @@ fn durable_behind(damaged: &[u8], position: u64) -> Option<u64> {
         .filter_map(|at| decode(&damaged[at..]))
         .map(|record| record.durable)
         .find(|durable| *durable > position)
+}
+
+fn crc_of(record: &[u8]) -> Option<u32> {
+    record.first_chunk().copied().map(u32::from_be_bytes)
 }
 
 fn has_epochs(state: &SavedState) -> bool {

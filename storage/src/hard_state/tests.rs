@@ -105,6 +105,43 @@ proptest! {
 }
 
 #[test]
+fn a_file_that_has_lost_synced_votes_of_a_witness_or_a_replica_is_corrupt() {
+    let path = Path::new("/data/raft-state");
+    let alone = SavedState {
+        voters: vec![1],
+        ..state(1)
+    };
+    for (partition, first, has_peers) in [
+        (0, state(1), true),
+        (-1, alone.clone(), true),
+        (0, alone, false),
+    ] {
+        let disk = SimDisk::new();
+        let mut states = open(&disk);
+        for term in 1..4 {
+            let state = SavedState {
+                term,
+                ..first.clone()
+            };
+            states.put(key(partition), state).unwrap();
+        }
+        let synced = states.end;
+        states.sync_ticket().unwrap().run().unwrap();
+        assert!(states.sync_ticket().is_none());
+        let is_corrupt = || {
+            let opened = HardStates::open(Arc::new(disk.clone()), Path::new("/data"));
+            matches!(opened, Err(StorageError::Corrupt(_)))
+        };
+        for length in (0..synced).rev() {
+            disk.open(path).unwrap().set_len(length).unwrap();
+            assert_eq!(is_corrupt(), has_peers, "{length}");
+        }
+        disk.remove_dir_all(Path::new("/data")).unwrap();
+        assert_eq!(is_corrupt(), has_peers);
+    }
+}
+
+#[test]
 fn damage_to_what_was_synced_is_an_error_and_nothing_is_cut() {
     let path = Path::new("/data/raft-state");
     for reopened in [false, true] {

@@ -1,16 +1,27 @@
 //! The aborted transactions of a log, which are kept by segment in an [`AbortedIndex`].
+//!
+//! Kafka's files have no checksum, and a segment without such transactions has no file. So a
+//! checkpoint lists them:
+//!
+//! ```text
+//! txnindex-checkpoint   base offset, transactions, their crc32: a line for each file | crc32
+//! ```
+//!
+//! It is never synced, and may be out of date. A file that differs from it is rebuilt from the log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind::WouldBlock;
 use std::sync::Arc;
 
+use super::checkpoints::{checked, overwrite, with_checksum};
 use super::{Log, LogReader, ReadError};
 use crate::aborted::{self, AbortedIndex, AbortedTransaction};
 use crate::error::StorageError;
 use crate::producer_state::{CompletedTransaction, TransactionResult};
-use crate::segment::{Segment, Source, base_offset_of};
+use crate::segment::{Segment, Source, base_offset_of, read_whole};
 
 pub(super) const SUFFIX: &str = "txnindex";
+pub(super) const CHECKPOINT_FILE: &str = "txnindex-checkpoint";
 
 impl Log {
     /// Notes a transaction whose end marker is committed. Readers are told of it if it was aborted.
@@ -53,28 +64,58 @@ impl Log {
                 aborted.unload();
             }
         }
-        match is_any {
-            true => self
-                .disk
-                .sync_dir(&self.directory)
-                .map_err(|error| self.io_error("sync", error)),
-            false => Ok(()),
+        if is_any {
+            let synced = self.disk.sync_dir(&self.directory);
+            synced.map_err(|error| self.io_error("sync", error))?;
         }
+        let segments = self.shared.segments.load();
+        let lines = String::from_iter(segments.iter().filter_map(|segment| {
+            let (count, crc) = segment.aborted().digest()?;
+            Some(format!("{} {count} {crc}\n", segment.base_offset()))
+        }));
+        let path = self.directory.join(CHECKPOINT_FILE);
+        // A failure only means that less damage is detected, or that a sound file is rebuilt.
+        drop(match lines.is_empty() {
+            true => self.disk.remove_file(&path),
+            false => overwrite(&*self.disk, &path, with_checksum(lines).into_bytes()),
+        });
+        Ok(())
     }
 
-    /// Drops aborted transactions that ended past the log's end. A topic with a looser flush policy
-    /// may lose its tail in a power failure; what ended there must be gone for good before the log
-    /// grows past it with other records.
-    pub(super) fn forget_lost_aborted(&self) -> Result<(), StorageError> {
-        let path = self.active.path(SUFFIX);
-        let truncated = self
-            .active
-            .aborted()
-            .truncate(self.next_offset(), &*self.disk, &path);
-        if truncated.map_err(|error| StorageError::io("read", &path, error))? {
-            self.save_aborted()?;
+    /// Forgets the aborted transactions of the segments whose file is damaged or missing. Returns
+    /// whether there are any; a replay of the whole log then finds the transactions again.
+    pub(super) fn forget_damaged_aborted(&self) -> Result<bool, StorageError> {
+        let bytes = read_whole(&*self.disk, &self.directory.join(CHECKPOINT_FILE));
+        let lines = bytes.as_deref().ok().and_then(checked).unwrap_or_default();
+        let expected = BTreeMap::from_iter(lines.lines().filter_map(|line| {
+            let (base_offset, digest) = line.split_once(' ')?;
+            let (count, crc) = digest.split_once(' ')?;
+            let digest = (count.parse().ok()?, crc.parse().ok()?);
+            Some((base_offset.parse::<i64>().ok()?, digest))
+        }));
+        let mut is_any = false;
+        for segment in self.shared.segments.load().iter() {
+            let (path, aborted) = (segment.path(SUFFIX), segment.aborted());
+            let expected = expected.get(&segment.base_offset()).copied();
+            let is_sound = aborted.verify(expected, &*self.disk, &path);
+            if !is_sound.map_err(|error| StorageError::io("read", &path, error))? {
+                tracing::warn!(path = %path.display(), "rebuilding the index of aborted transactions");
+                is_any = true;
+            }
+            if segment.is_sealed() {
+                aborted.unload();
+            }
         }
-        Ok(())
+        Ok(is_any)
+    }
+
+    /// Drops aborted transactions that ended past the log's end; returns whether there were any.
+    /// A topic with a looser flush policy may lose its tail in a power failure. Their removal must
+    /// be saved before the log grows past them with other records.
+    pub(super) fn forget_lost_aborted(&self) -> Result<bool, StorageError> {
+        let (path, aborted) = (self.active.path(SUFFIX), self.active.aborted());
+        let truncated = aborted.truncate(self.next_offset(), &*self.disk, &path);
+        truncated.map_err(|error| StorageError::io("read", &path, error))
     }
 }
 

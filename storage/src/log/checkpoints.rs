@@ -102,7 +102,7 @@ impl Log {
 
 /// Writes over a text in place, which changes neither the directory nor, as a rule, the file's
 /// length. A loss of power can tear a text of several sectors; its checksum is wrong then.
-pub(super) fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::Result<()> {
+pub(crate) fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::Result<()> {
     let file = match disk.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path)?,
         file => file?,
@@ -120,12 +120,12 @@ pub(super) fn overwrite(disk: &dyn Disk, path: &Path, mut text: Vec<u8>) -> io::
     written
 }
 
-pub(super) fn with_checksum(body: String) -> String {
+pub(crate) fn with_checksum(body: String) -> String {
     format!("{body}{:08x}\n", crc32fast::hash(body.as_bytes()))
 }
 
 /// The lines before the checksum, if that is right.
-pub(super) fn checked(bytes: &[u8]) -> Option<&str> {
+pub(crate) fn checked(bytes: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (body, crc) = text.split_at_checked(text.trim_end().rfind('\n')? + 1)?;
     (u32::from_str_radix(crc.trim(), 16) == Ok(crc32fast::hash(body.as_bytes()))).then_some(body)

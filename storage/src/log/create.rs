@@ -229,6 +229,7 @@ pub(super) fn remove_log(
         let others = [
             super::checkpoints::RECOVERY_POINT_FILE,
             compaction::CHECKPOINT_FILE,
+            super::aborted::CHECKPOINT_FILE,
             super::write_times::WRITE_TIMES_FILE,
         ];
         if is_of_log || others.contains(&name.as_str()) {

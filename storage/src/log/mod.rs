@@ -16,6 +16,7 @@
 //!   00000000000000000000.ridx       /
 //!   00000000000000000042.snapshot   producers at offset 42
 //!   00000000000000000000.txnindex   aborted transactions that end in the segment, if there are any
+//!   txnindex-checkpoint             a checksum for each of these files
 //!   places.tmp                      where the active segment's older entries lie
 //!   journal-<key>.tmp               empty; see [`crate::journal`]
 //!   leader-epoch-checkpoint, log-start-checkpoint, write-times-checkpoint, partition.metadata
@@ -23,7 +24,7 @@
 
 mod aborted;
 mod append;
-mod checkpoints;
+pub(crate) mod checkpoints;
 pub mod compaction;
 #[cfg(test)]
 mod crash_tests;

@@ -59,7 +59,8 @@ impl Log {
         let mut state = ProducerState::new();
         let mut from = self.start.offset;
         self.remove_snapshots_after(end)?;
-        self.forget_lost_aborted()?;
+        let is_damaged = self.forget_damaged_aborted()?;
+        let is_truncated = self.forget_lost_aborted()?;
         for offset in self.snapshot_offsets()?.into_iter().rev() {
             if offset < self.start.offset {
                 continue;
@@ -80,8 +81,8 @@ impl Log {
         // the caller knows.
         let log_start_offset = self.log_start_offset();
         let committed_offset = committed_offset.max(from).max(log_start_offset);
-        let replay_from = match self.producers_offset > self.start.offset {
-            // The leader's snapshot says nothing about the transactions that had ended before it.
+        let replay_from = match is_damaged || self.producers_offset > self.start.offset {
+            // A snapshot says nothing about the transactions that had ended before it.
             true => self.start.offset,
             false => from,
         };
@@ -91,6 +92,9 @@ impl Log {
             committed_offset,
         };
         self.replay_producers(&mut state, &replay, now_ms)?;
+        if is_damaged || is_truncated {
+            self.save_aborted()?;
+        }
         state.advance_log_start(log_start_offset);
         Ok(state)
     }

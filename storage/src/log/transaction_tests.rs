@@ -35,6 +35,8 @@ enum Step {
     /// Replace the log, like a replica that begins at the log's first offset with the producers of
     /// its leader.
     StartAnew,
+    /// Take a snapshot, flip, cut or remove a file of aborted transactions, and reopen the log.
+    Damage(usize),
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -44,6 +46,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => Just(Step::Snapshot),
         1 => Just(Step::Crash),
         1 => Just(Step::StartAnew),
+        1 => (0..10_000usize).prop_map(Step::Damage),
     ];
     prop::collection::vec(step, 1..120)
 }
@@ -134,6 +137,28 @@ impl Host {
         let (log, report) = Log::open(disk, &self.directory, config(), 0).unwrap();
         assert_eq!(report.corruption, None);
         assert_eq!(log.next_offset(), end);
+        self.producers = log.recover_producers(end, 0).unwrap();
+        self.log = log;
+    }
+
+    fn damage(&mut self, choice: usize) {
+        let end = self.log.next_offset();
+        (self.log.write_producer_snapshot(&self.producers, end)).unwrap();
+        let mut names = self.disk.list(&self.directory).unwrap();
+        names.retain(|name| name.ends_with(".txnindex"));
+        if let Some(name) = names.get(choice % names.len().max(1)) {
+            let path = self.directory.join(name);
+            let file = self.disk.open(&path).unwrap();
+            let length = file.len().unwrap() as usize;
+            match choice / 7 % 3 {
+                0 if length > 0 => self.disk.flip_bit(&path, choice % (length * 8)),
+                1 => file.set_len((choice % 3 * 34).min(length) as u64).unwrap(),
+                _ => self.disk.remove_file(&path).unwrap(),
+            }
+            self.is_blurred = true;
+        }
+        let (log, _) =
+            Log::open(Arc::new(self.disk.clone()), &self.directory, config(), 0).unwrap();
         self.producers = log.recover_producers(end, 0).unwrap();
         self.log = log;
     }
@@ -236,6 +261,7 @@ proptest! {
                 }
                 Step::Crash => host.crash(random),
                 Step::StartAnew => host.start_anew(),
+                Step::Damage(choice) => host.damage(choice),
             }
             host.check(&model);
         }

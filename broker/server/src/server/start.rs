@@ -35,6 +35,7 @@ use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::{CheckpointError, MetaProperties};
 use streamgauge_storage::disk::Disk;
 use streamgauge_storage::disk::reclaiming::ReclaimingDisk;
+use streamgauge_storage::hard_state;
 use streamgauge_storage::lock::{DirectoryLock, LockError};
 use streamgauge_transport::tls::{Acceptor, PeerTls};
 use streamgauge_web::http;
@@ -632,7 +633,12 @@ fn shards_count(
     // One after another, since the directories of shards are made in order, and a first start that
     // was cut short has led no partition yet.
     let mut existing = 0;
-    while disk.exists(&shard_directory(directory, existing))? {
+    let exists = |shard: std::path::PathBuf| {
+        Ok::<_, StorageError>(
+            disk.exists(&shard)? || disk.exists(&hard_state::checkpoint::path(&shard))?,
+        )
+    };
+    while exists(shard_directory(directory, existing))? {
         existing += 1;
     }
     if existing == 0 || existing == wanted {
@@ -726,6 +732,10 @@ mod tests {
         assert_eq!(count(3), 3);
         assert_eq!(count(1), 3);
         assert_eq!(count(8), 3);
+        // The checkpoint of a lost directory counts, so that opening the shard reports the loss.
+        let lost = shard_directory(directory.path(), 3);
+        std::fs::write(hard_state::checkpoint::path(&lost), "").unwrap();
+        assert_eq!(count(8), 4);
     }
 
     #[tokio::test]
