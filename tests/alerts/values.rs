@@ -113,6 +113,26 @@ fn a_silent_alert_keeps_its_last_values_and_one_that_ends_with_its_rule_says_so(
 }
 
 #[test]
+fn a_summary_without_any_of_its_values_says_that_there_is_no_data() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let (hook, now) = (Hook::start(), Timestamp::now());
+    let ops = format!(
+        "  ops: {{ webhook: 'http://{}', group_wait: 1ms }}\n",
+        hook.address
+    );
+    let shop = open("alerts-summary", &ops);
+    produce(&shop, now, "a", 20, &[1.0]);
+    produce(&shop, now, "b", 18, &[1.0; 4]);
+    let silent = " }\n- { alert: Silent, expr: temp IS NULL, \
+                  annotations: { summary: 'is {{ $values.temp }}' }";
+    apply(&shop, MINUTES, silent);
+    let summary = &hook.next()["alerts"][0]["annotations"]["summary"];
+    assert_eq!(summary, "No data in temps for host a");
+}
+
+#[test]
 fn a_recent_incident_within_one_delivery_is_notified_once_as_over() {
     if only_streamgauge("alerts") {
         return;
@@ -126,8 +146,7 @@ fn a_recent_incident_within_one_delivery_is_notified_once_as_over() {
     let shop = open("alerts-delivery-burst", &ops);
     let incident = [1.0, 131.0, 131.0, 131.0, 131.0, 131.0, 1.0, 1.0];
     produce(&shop, now, "old", 300, &incident);
-    apply(&shop, &MINUTES.replace("1h", "1000y"), ", for: 2m");
-    shop.until_logged("have evaluated their history");
+    apply(&shop, MINUTES, ", for: 2m");
     produce(&shop, now, "recent", 20, &incident);
 
     let message = hook.next();

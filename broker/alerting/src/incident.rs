@@ -15,6 +15,26 @@ pub const HELD_MS: i64 = 6 * 60_000;
 /// The `reason` of such an alert in a message.
 const REASON: &str = "it resolved before it could be notified";
 
+/// The incidents that stored records have caused; see [`super::backfill`].
+#[derive(Debug, Clone, Copy)]
+pub struct Past {
+    pub to_ms: i64,
+    /// The least event time of the records that have arrived since.
+    pub arrived_from_ms: Option<i64>,
+}
+
+impl Past {
+    fn has(self, end: &Change) -> bool {
+        // The window of an event may be empty.
+        let (start_ms, end_ms) = (
+            end.window_start.milliseconds(),
+            end.window_end.milliseconds(),
+        );
+        start_ms < self.to_ms
+            && (self.arrived_from_ms).is_none_or(|it| start_ms < it && end_ms <= it)
+    }
+}
+
 /// For how long the alert fired, in event time.
 pub fn duration_ms(end: &Change) -> i64 {
     end.window_end.milliseconds() - end.began_at().milliseconds()
@@ -22,11 +42,11 @@ pub fn duration_ms(end: &Change) -> i64 {
 
 /// True if the change is an event or ends an incident, and nobody has silenced it. Any other
 /// `reason` than these says that somebody has ended the alert. Posted alerts arrive live, so they
-/// have no such incidents. See [`super::backfill`] for `history_to_ms`.
+/// have no such incidents.
 pub fn is_news<'s>(
     end: &Change,
     mut silences: impl Iterator<Item = &'s Silence>,
-    (history_to_ms, now_ms): (Option<i64>, i64),
+    (past, now_ms): (Option<Past>, i64),
 ) -> bool {
     let (began_ms, ended_ms) = (end.began_at().milliseconds(), end.window_end.milliseconds());
     let covers = |silence: &Silence| silence.starts_at <= began_ms && ended_ms <= silence.ends_at;
@@ -34,7 +54,7 @@ pub fn is_news<'s>(
         && !is_posted(end)
         && (end.has_expired() || end.reason.as_deref().is_none_or(|it| it == RECOVERED))
         && end.fired_at.is_some()
-        && Some(end.window_start.milliseconds()) >= history_to_ms
+        && !past.is_some_and(|it| it.has(end))
         && !silences.any(|it| (it.is_active(now_ms) || covers(it)) && it.matches(end))
 }
 

@@ -84,6 +84,7 @@ use streamgauge_coordinators::coordinator::clock::Clock;
 use streamgauge_coordinators::coordinator::coordinators::Coordinators;
 use streamgauge_coordinators::coordinator::partition_log::PartitionLog;
 use streamgauge_coordinators::coordinator::runtime::RuntimeSettings;
+use streamgauge_jobs::schemas::SchemaRegistry;
 use streamgauge_jobs::{BrokerCluster, StatusRegistry};
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
@@ -188,7 +189,13 @@ impl Notifier {
 
     /// Called when this broker becomes the leader of the notifier's partition. Must be called
     /// within a tokio runtime.
-    pub fn become_leader(&self, partition: PartitionHandle, leader_epoch: i32, node: Arc<Node>) {
+    pub fn become_leader(
+        &self,
+        partition: PartitionHandle,
+        leader_epoch: i32,
+        node: Arc<Node>,
+        schemas: Arc<dyn SchemaRegistry>,
+    ) {
         let history = Arc::new(Mutex::new(History::default()));
         self.history.store(Arc::clone(&history));
         self.refresher.set_faults(BTreeMap::new());
@@ -206,7 +213,7 @@ impl Notifier {
                 tasks.spawn(blind_writer::run(node, jobs, mailbox.clone(), refresher));
             }
             tasks.spawn(read_alerts(
-                node,
+                (node, schemas),
                 mailbox.clone(),
                 receivers.clone(),
                 Arc::clone(&history),
@@ -402,7 +409,7 @@ fn test_message(receiver: &str, receivers: &Receivers, is_firing: bool, now_ms: 
 }
 
 async fn read_alerts(
-    node: Arc<Node>,
+    (node, schemas): (Arc<Node>, Arc<dyn SchemaRegistry>),
     mailbox: Mailbox,
     receivers: watch::Receiver<Arc<Receivers>>,
     history: Arc<Mutex<History>>,
@@ -411,6 +418,7 @@ async fn read_alerts(
         let surroundings = Surroundings {
             node: Arc::clone(&node),
             cluster: BrokerCluster::new(Arc::clone(&node)),
+            schemas: Arc::clone(&schemas),
             receivers: receivers.clone(),
         };
         let mut reading = JoinSet::new();

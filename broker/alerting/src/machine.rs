@@ -84,6 +84,7 @@ impl Request {
             },
             next_offset: 0,
             history_to_ms: None,
+            arrived_from_ms: None,
             changes,
         })
     }

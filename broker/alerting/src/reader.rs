@@ -12,12 +12,14 @@ use streamgauge_coordinators::coordinator::coordinators;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::{Chunk, JobLog, LogError};
+use streamgauge_jobs::schemas::SchemaRegistry;
 use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::{BatchIter, Pieces};
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::alert::{Change, EVENT_ID, digest};
+use super::backfill::Arrivals;
 use super::history::{CHANGES_MAX, History};
 use super::machine::{Mailbox, Reply, Request};
 use super::receivers::Receivers;
@@ -39,6 +41,7 @@ const FIRST_READ_MS: i64 = 3_600_000;
 pub struct Surroundings {
     pub node: Arc<Node>,
     pub cluster: BrokerCluster,
+    pub schemas: Arc<dyn SchemaRegistry>,
     pub receivers: watch::Receiver<Arc<Receivers>>,
 }
 
@@ -89,6 +92,7 @@ pub async fn read(
         positions,
         sources: BTreeMap::new(),
         topics: None,
+        arrivals: Arrivals::default(),
     };
     let changed = Arc::new(Notify::new());
     let mut has_caught_up = false;
@@ -122,6 +126,7 @@ struct Reader {
     sources: BTreeMap<Place, Source>,
     /// The topics that the notifier was told of.
     topics: Option<BTreeSet<Uuid>>,
+    arrivals: Arrivals,
 }
 
 impl Reader {
@@ -283,12 +288,22 @@ impl Reader {
             let changes = changes.into_iter();
             let new = changes.filter(|(offset, _)| *offset >= source.known_offset);
             let new: Vec<Change> = new.map(|(_, change)| change).collect();
+            let is_old = |it: &Change| Some(it.window_start.milliseconds()) < history_to_ms;
+            let arrived_from_ms = match history_to_ms.filter(|_| new.iter().any(is_old)) {
+                Some(to_ms) => {
+                    let context = (&self.surroundings, &self.mailbox);
+                    let topic = (&*source.topic, place.topic);
+                    self.arrivals.least_ms(context, topic, to_ms).await?
+                }
+                None => None,
+            };
             request(&self.mailbox, || {
                 Request::Event(Event::Read {
                     topic: source.topic.clone(),
                     place: *place,
                     next_offset: chunk.next_offset,
                     history_to_ms,
+                    arrived_from_ms,
                     changes: new.clone(),
                 })
             })

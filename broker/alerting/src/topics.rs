@@ -7,7 +7,7 @@ use streamgauge_cluster::cluster::job_start::upstream_of_rules;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::version::Versions;
+use streamgauge_engine::version::{Offsets, Versions};
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;
 
@@ -52,6 +52,15 @@ pub(crate) fn history_to_ms(image: &Image, topic: &str) -> Option<i64> {
     let versions = versions(image, topic);
     let all = versions.iter().flat_map(|it| it.all());
     all.filter_map(|version| version.history_to_ms()).max()
+}
+
+/// The ends of the sources at [`history_to_ms`].
+pub(crate) fn history_ends(image: &Image, topic: &str) -> Option<Offsets> {
+    let versions = versions(image, topic);
+    let all = versions.iter().flat_map(|it| it.all());
+    all.max_by_key(|it| it.history_to_ms())?
+        .history_ends
+        .clone()
 }
 
 /// The topics that declare alert rules, each with its declaration.

@@ -69,6 +69,7 @@ pub use merge::output::without_generation;
 pub use partitions::broker_cluster::BrokerCluster;
 pub use partitions::{cluster, log, partition_request, reader};
 pub use safeguards::{budget, crashes};
+pub use source::new_records::NewRecords;
 pub use source::schemas;
 pub use source::shared_reads::SharedReads;
 pub use state::checkpoint::CheckpointPolicy;

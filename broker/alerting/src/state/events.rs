@@ -10,6 +10,7 @@ use super::{State, Step};
 use crate::alert::{AlertId, Change};
 use crate::due::Told;
 use crate::incident;
+use crate::incident::Past;
 use crate::policy::{Manner, RESOLVED_KEPT_MS};
 use crate::records::{Alert, GroupKey, Record};
 
@@ -21,7 +22,7 @@ impl State {
         &mut self,
         (topic, topic_id): (&str, Uuid),
         events: Vec<Change>,
-        times @ (_, now_ms): (Option<i64>, i64),
+        times @ (_, now_ms): (Option<Past>, i64),
         step: &mut Step,
     ) {
         let mut tolds = BTreeMap::<GroupKey, Told>::new();

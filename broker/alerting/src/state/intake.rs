@@ -11,6 +11,7 @@ use crate::alert::{AlertId, Change, State as AlertState};
 use crate::built_in;
 use crate::footprint;
 use crate::incident;
+use crate::incident::Past;
 use crate::policy::{Manner, RESOLVED_KEPT_MS};
 use crate::posted;
 use crate::records::{Alert, GroupKey, Place, Record};
@@ -29,7 +30,7 @@ impl State {
         &mut self,
         (topic, topic_id): (&str, Uuid),
         mut changes: Vec<Change>,
-        times @ (_, now_ms): (Option<i64>, i64),
+        times @ (_, now_ms): (Option<Past>, i64),
         step: &mut Step,
     ) {
         changes.retain(|change| !self.stays_dismissed(topic, change, now_ms, step));
@@ -100,7 +101,7 @@ impl State {
 
     /// Of several changes that are read together, only the last counts for each alert, and the end
     /// of its longest new incident.
-    fn latest(&self, topic: &str, changes: Vec<Change>, times: (Option<i64>, i64)) -> Latest {
+    fn latest(&self, topic: &str, changes: Vec<Change>, times: (Option<Past>, i64)) -> Latest {
         let mut latest = Latest::new();
         for change in changes {
             let (id, change) = self.identify(topic, change);

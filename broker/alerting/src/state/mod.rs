@@ -29,6 +29,7 @@ use uuid::Uuid;
 use super::alert::{AlertId, Change};
 use super::due::{NEVER, Told};
 use super::health::{Feedback, ReceiverState};
+use super::incident::Past;
 use super::legacy::LegacyIds;
 use super::policy::{Manner, Policy};
 use super::posted::GeneratorUrls;
@@ -56,6 +57,8 @@ pub enum Event {
         next_offset: i64,
         /// What ended before this time is history, unless that [is over](Event::Backfilled).
         history_to_ms: Option<i64>,
+        /// The least event time of the records that are not history.
+        arrived_from_ms: Option<i64>,
         changes: Vec<Change>,
     },
     /// A change that the notifier has decided itself. Its alert topic may have it too.
@@ -338,10 +341,16 @@ impl State {
                 place,
                 next_offset,
                 history_to_ms,
+                arrived_from_ms,
                 changes,
             } => {
                 let ended = self.backfilled.get(&place.topic).copied();
-                let times = (history_to_ms.filter(|it| ended < Some(*it)), now_ms);
+                let past = history_to_ms.filter(|it| ended < Some(*it));
+                let past = past.map(|to_ms| Past {
+                    to_ms,
+                    arrived_from_ms,
+                });
+                let times = (past, now_ms);
                 let (events, changes) = changes.into_iter().partition(|it| it.is_event);
                 self.take((&topic, place.topic), changes, times, step);
                 self.take_events((&topic, place.topic), events, times, step);

@@ -38,7 +38,13 @@ pub fn upstream_of_rules(
     find: &dyn Fn(&str) -> SourceTopic,
 ) -> BTreeSet<String> {
     let rules = catalogue::declaration(declaration).filter(|it| !it.rules.is_empty());
-    let (mut topics, mut jobs) = (BTreeSet::new(), Vec::from_iter(rules));
+    rules.map_or_else(BTreeSet::new, |_| upstream(declaration, find))
+}
+
+/// All topics that lead to a job.
+pub fn upstream(declaration: &StoredJob, find: &dyn Fn(&str) -> SourceTopic) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    let mut jobs = Vec::from_iter(catalogue::declaration(declaration));
     while let Some(job) = jobs.pop() {
         for source in job.sources().filter(|it| topics.insert(it.topic.clone())) {
             if let SourceTopic::Derived(stored) = find(&source.topic) {
@@ -81,13 +87,17 @@ pub fn with_latest(
         let sources = latest_sources(&declaration, reset);
         (!sources.is_empty()).then(|| ends_of(image, &sources, ends))
     };
-    let upstream = Vec::from_iter(upstream_of_rules(&declaration, find));
+    let before_rules = Vec::from_iter(upstream_of_rules(&declaration, find));
+    let history_ends = |declared: Option<Declared>| {
+        let topics = || Vec::from_iter(upstream(&declaration, find));
+        (declared.filter(|it| it.has_history)).map(|_| ends_of(image, &topics(), ends))
+    };
     let declared = |has_history| Declared {
         at_ms: now_ms,
         has_history,
     };
-    let of_rules = (!upstream.is_empty()).then(|| {
-        let ends = ends_of(image, &upstream, ends).0;
+    let of_rules = (!before_rules.is_empty()).then(|| {
+        let ends = ends_of(image, &before_rules, ends).0;
         declared(ends.values().flatten().any(|end| *end > 0))
     });
     let changed = records.iter_mut().find_map(|record| match record {
@@ -105,6 +115,7 @@ pub fn with_latest(
                 ),
                 _ => (latest(None), of_rules),
             };
+            newest.history_ends = history_ends(newest.declared);
         }
         return records;
     }
@@ -117,10 +128,11 @@ pub fn with_latest(
     // A first version is stored only for this. Like every stored one, it has its own producer ids.
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
     let count = producer_ids_of(&declaration, partitions);
+    let history_ends = history_ends(of_rules);
     let mut versions = Versions::first(declaration, partitions);
     if let Some(first) = versions.newest_mut() {
         first.producer_id = Some(*next_producer_id);
-        (first.latest, first.declared) = (latest, of_rules);
+        (first.latest, first.declared, first.history_ends) = (latest, of_rules, history_ends);
     }
     *next_producer_id = next_producer_id.saturating_add(count);
     let first = [

@@ -5,6 +5,7 @@ pub(crate) mod arrivals;
 mod holes;
 pub(crate) mod losses;
 pub(crate) mod mirrors;
+pub mod new_records;
 pub(crate) mod remote_store;
 pub(crate) mod rewind;
 pub mod schemas;

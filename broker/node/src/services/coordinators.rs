@@ -87,7 +87,8 @@ impl Broker {
             |_, epoch, partition| {
                 let node = Arc::clone(&self.node);
                 self.notifier.watch_jobs(&self.jobs);
-                self.notifier.become_leader(partition, epoch, node);
+                self.notifier
+                    .become_leader(partition, epoch, node, Arc::clone(&self.schemas));
             },
             |_| self.notifier.resign(),
         );

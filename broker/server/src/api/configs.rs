@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use streamgauge_cluster::cluster::create_topics::check_job_cycles;
 use streamgauge_cluster::cluster::create_topics::declaration_of;
-use streamgauge_cluster::cluster::job_start::{latest_sources, upstream_of_rules, with_latest};
+use streamgauge_cluster::cluster::job_start::{
+    latest_sources, upstream, upstream_of_rules, with_latest,
+};
 use streamgauge_cluster::cluster::job_versions::{
     FORCE, added_partitions, job_as_bound, with_versions,
 };
@@ -213,6 +215,14 @@ fn altered_sources<'a>(
         context,
         declaration.map(|it| (topic, it)).into_iter(),
     ));
+    // Alert rules downstream tell the records that a reset recomputes from new ones.
+    if let Some(text) = declaration
+        .or(present.as_deref())
+        .filter(|_| reset.is_some())
+    {
+        let find = |name: &str| controller.read(|image| declaration_of(image, name));
+        sources.extend(upstream(&StoredJob::new(text), &find));
+    }
     sources
 }
 

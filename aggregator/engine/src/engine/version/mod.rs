@@ -59,8 +59,8 @@ pub struct Versions {
     last_number: u32,
     /// True if results may have been replaced long after their time.
     pub has_recomputed: bool,
-    /// True if versions have had different groups or windows. Below level 33, a reset then leaves
-    /// the results of the earlier ones beside its own.
+    /// True if versions have had different groups or windows. Resets from before level 33 have
+    /// then left the results of the earlier ones beside their own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_changed_keys: bool,
     /// The numbers of past resets, each with the time from which it has recomputed. Both ascend.
@@ -89,6 +89,9 @@ pub struct Version {
     /// Set for alert rules and for resets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<Declared>,
+    /// The ends of the topics that lead to the job when it was declared, if it has history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_ends: Option<Offsets>,
     /// The cut at which the next version takes over.
     pub end: Option<Cut>,
     /// Set if the version takes the revisions of its source.
@@ -241,6 +244,7 @@ impl Version {
             begin,
             latest: None,
             declared: None,
+            history_ends: None,
             end: None,
             revisions: None,
             clears_topic: false,

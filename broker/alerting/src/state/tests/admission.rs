@@ -28,6 +28,7 @@ fn raise(world: &mut World, is_posted: bool, alerts: &[(String, usize)], state: 
     });
     world.step(Event::Read {
         history_to_ms: None,
+        arrived_from_ms: None,
         topic: "alerts".to_owned(),
         place: PLACE,
         next_offset: 1,

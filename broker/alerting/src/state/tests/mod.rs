@@ -145,6 +145,7 @@ impl World {
         self.next_offset += 1;
         self.step(Event::Read {
             history_to_ms: None,
+            arrived_from_ms: None,
             topic: "alerts".to_owned(),
             place: PLACE,
             next_offset: self.next_offset,
@@ -300,6 +301,7 @@ impl World {
         self.next_offset += 1;
         self.step(Event::Read {
             history_to_ms: Some(self.now - HOUR),
+            arrived_from_ms: None,
             topic: "alerts".to_owned(),
             place: PLACE,
             next_offset: self.next_offset,
@@ -517,6 +519,7 @@ fn a_receiver_that_is_down_is_tried_with_growing_pauses_and_holds_up_nobody() {
     let start = world.now;
     world.step(Event::Read {
         history_to_ms: None,
+        arrived_from_ms: None,
         topic: "alerts".to_owned(),
         place: PLACE,
         next_offset: 1,
@@ -757,6 +760,7 @@ fn large_alerts_lose_their_details_and_are_still_told() {
     });
     world.step(Event::Read {
         history_to_ms: None,
+        arrived_from_ms: None,
         topic: "alerts".to_owned(),
         place: PLACE,
         next_offset: 1,

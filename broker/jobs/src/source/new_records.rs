@@ -1,0 +1,124 @@
+//! Finds the least event time among the records that have arrived since a job was declared. An
+//! incident from that time on may stem from them, so it is not history to an alert rule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use streamgauge_engine::check::{SourceTopic, compile_skipping_rules};
+use streamgauge_engine::combine::survey::Survey;
+use streamgauge_engine::flow::source_id;
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::Offsets;
+use streamgauge_process::clock;
+
+use super::schemas::{self, SchemaRegistry};
+use super::stretches::read_stretch;
+use crate::error::JobError;
+use crate::partitions::cluster::JobCluster;
+use crate::partitions::log::JobLog;
+
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Follows the topics at the beginning of a chain of jobs.
+#[derive(Default)]
+pub struct NewRecords {
+    partitions: Vec<Partition>,
+    least_ms: Option<i64>,
+}
+
+struct Partition {
+    /// Of a job that reads the partition, as its `source`.
+    plan: Arc<Plan>,
+    source: i32,
+    log: Arc<dyn JobLog>,
+    next_offset: i64,
+}
+
+impl NewRecords {
+    /// `ends` are those of the sources when the last job of the chain, `topic`, was declared.
+    pub fn new(cluster: &dyn JobCluster, topic: &str, ends: &Offsets) -> NewRecords {
+        let find = |name: &str| match cluster.derived_topic(name) {
+            Some(topic) => SourceTopic::Derived(topic.versions.front().declaration.clone()),
+            None => SourceTopic::Plain,
+        };
+        let (mut plans, mut names) = (BTreeMap::new(), vec![topic.to_owned()]);
+        while let Some(name) = names.pop() {
+            if !plans.contains_key(&name)
+                && let SourceTopic::Derived(stored) = find(&name)
+                && let Ok(plan) = compile_skipping_rules(&name, &stored, find)
+            {
+                names.extend(plan.source_topics().into_iter().map(str::to_owned));
+                plans.insert(name, Arc::new(plan));
+            }
+        }
+        let mut partitions = Vec::new();
+        for plan in plans.values() {
+            for (input, (source, time)) in plan.inputs().into_iter().enumerate() {
+                let is_first = time.is_some() && !plans.contains_key(&source.topic);
+                let Some(topic) = cluster.topic(&source.topic).filter(|_| is_first) else {
+                    continue;
+                };
+                let ends = ends.0.get(&topic.topic_id.to_string());
+                partitions.extend((0..topic.partitions).filter_map(|index| {
+                    Some(Partition {
+                        next_offset: ends?.get(index as usize).copied().unwrap_or(0),
+                        plan: Arc::clone(plan),
+                        source: source_id(input, index),
+                        log: cluster.log(topic.topic_id, index)?,
+                    })
+                }));
+            }
+        }
+        NewRecords {
+            partitions,
+            least_ms: None,
+        }
+    }
+
+    /// Of the records that [`NewRecords::read`] has found.
+    pub fn least_ms(&self) -> Option<i64> {
+        self.least_ms
+    }
+
+    /// Reads on to the present ends. If it fails or is cancelled, the next call continues.
+    pub async fn read(&mut self, registry: &dyn SchemaRegistry) -> Result<(), String> {
+        let mut failure = Ok(());
+        for partition in &mut self.partitions {
+            failure = failure.and(partition.read(registry, &mut self.least_ms).await);
+        }
+        failure.map_err(|error| error.to_string())
+    }
+}
+
+impl Partition {
+    async fn read(
+        &mut self,
+        registry: &dyn SchemaRegistry,
+        least_ms: &mut Option<i64>,
+    ) -> Result<(), JobError> {
+        let (plan, log) = (&self.plan, &self.log);
+        log.catch_up().await?;
+        let end = log.stable_offset();
+        self.next_offset = self.next_offset.max(log.start_offset());
+        while self.next_offset < end {
+            let chunk = log.read(self.next_offset, READ_BYTES_MAX).await?;
+            let offsets = self.next_offset..chunk.read_to(self.next_offset);
+            if offsets.is_empty() {
+                break;
+            }
+            let survey = Survey::new(plan, i64::MIN);
+            let stretch = survey.stretch(plan, self.source, offsets, clock::now_ms());
+            let stretch = stretch.decoding_all();
+            let stretch =
+                read_stretch(Arc::clone(plan), self.source, stretch, chunk.slices).await?;
+            let found = stretch.least_time().map(|(time_ms, _)| time_ms);
+            *least_ms = least_ms.iter().copied().chain(found).min();
+            self.next_offset = stretch.end_offset();
+            if let Some(id) = stretch.missing_schema() {
+                let fetched = schemas::fetch(registry, id, &plan.schemas).await;
+                fetched.map_err(JobError::Retry)?;
+            }
+        }
+        Ok(())
+    }
+}
