@@ -17,14 +17,12 @@ const JOBS: &str = "\
 topic: minutes
 from: { topic: moves }
 time: { field: t, max_out_of_orderness: 0s, idle_timeout: 1h }
-allowed_lateness: 0s
 group_by: [item]
 window: { tumbling: 1m }
 aggregate: { n: sum(n) }
 ---
 topic: recent
 partitions: 2
-allowed_lateness: 0s
 sql: |
   SELECT item, n, SUM(n) OVER (PARTITION BY item ORDER BY window_time
                                RANGE INTERVAL '2' MINUTE PRECEDING) AS last_3m

@@ -65,7 +65,7 @@ pub use rule::{Limit, Rule, rule_title};
 pub use state::{AlertState, Patience, Phase, Verdict};
 pub(crate) use table::RowAlerts;
 pub use timing::BatchTimes;
-pub(crate) use timing::{Target, Timing};
+pub(crate) use timing::{HELD_FOR_PRODUCERS, Target, Timing};
 pub use visibility::Coverage;
 pub(crate) use visibility::Visibility;
 

@@ -30,6 +30,10 @@ const ASSUMED_LAG_MS_MAX: i64 = 180_000;
 /// Timers go by event time, so a held window is looked at again at this interval.
 const RECHECK_MS: i64 = 5_000;
 
+/// The time to which windows are held while producers are awaited. No watermark reaches it, since
+/// that wait ends by the broker's clock: see [`Timing::release`].
+pub(crate) const HELD_FOR_PRODUCERS: i64 = i64::MAX / 4;
+
 /// A sender that is further behind replays a queue, and does not send batches.
 const BATCH_MS_MAX: i64 = 900_000;
 /// A revision holds empty windows for the length of a window, within these bounds.
@@ -105,6 +109,11 @@ impl Timing {
             .saturating_add(delay_ms)
             .max(self.held_to.unwrap_or(i64::MIN));
         Window::new(end.saturating_sub(length_ms(target.window)), end).unwrap_or(target.window)
+    }
+
+    /// Call this when producers are no longer awaited.
+    pub fn release(&mut self) {
+        self.held_to.take_if(|it| *it == HELD_FOR_PRODUCERS);
     }
 
     /// Takes the arrival of a result that no result of a later window has preceded.
@@ -183,7 +192,7 @@ impl Timing {
             && (is_silence && judge.would_change(rules, window, verdicts())
                 || judge.would_raise_if_empty(rules, group, window, verdicts()))
         {
-            self.held_to = Some(over_at.saturating_add(RECHECK_MS));
+            self.held_to = Some(HELD_FOR_PRODUCERS);
             return false;
         }
         let since_ms = clock_ms - length_ms(window).clamp(REVISED_MS.0, REVISED_MS.1);

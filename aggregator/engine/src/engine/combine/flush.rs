@@ -120,6 +120,7 @@ impl Combiner {
         });
         let raises_floor = self.floor > internal.sent_floor.max(Some(WATERMARK_MIN));
         let ends_backlog = internal.is_holding_back && !is_backlog;
+        let is_forced = is_forced || internal.awaits_producers && !self.awaits_producers;
         let mut covers = Vec::new();
         let mut has_news = false;
         for (partition, source) in &self.sources {
@@ -191,6 +192,7 @@ impl Combiner {
         }
         (internal.sent_at_ms, internal.sent_floor) = (Some(now_ms), self.floor);
         (internal.has_data, internal.is_holding_back) = (false, is_backlog);
+        internal.awaits_producers = self.awaits_producers;
         internal.flushed_tallies = std::mem::take(&mut internal.tallies);
         let watermark_limit = match sole {
             true => internal.watermark,

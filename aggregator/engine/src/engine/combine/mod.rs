@@ -319,6 +319,8 @@ struct Internal {
     /// True if the last batch may have had the mark of a backlog, or if a stage may wait for the
     /// rest of its flush. Merge then holds rows back until the next one.
     is_holding_back: bool,
+    /// True if merge's rules may be waiting for producers. The next batch ends that.
+    awaits_producers: bool,
     open_panes: OpenPanes,
     sent_at_ms: Option<i64>,
     /// The floor of the last batch.
@@ -436,6 +438,7 @@ impl Combiner {
         internal.sent = covers.into_iter().collect();
         let may_hold_back = marks_backlogs || internal.judged_times.is_some();
         internal.is_holding_back = may_hold_back && !internal.sent.is_empty();
+        internal.awaits_producers = self.has_group_time && !internal.sent.is_empty();
         internal.watermark = internal.watermark.max(watermark);
         for span in open_panes {
             if let Some(pane) = self.assigner.pane_at(span.start()) {

@@ -258,6 +258,11 @@ impl GroupWindows for AlertsOfGroup {
         self.judge.add_coverage(rules, name, stalled_ms, to);
     }
 
+    fn release(&mut self, rules: &Arc<Rules>) {
+        self.timing.iter_mut().for_each(|it| it.release());
+        self.find_next(rules);
+    }
+
     fn with_rules(rules: &Arc<Rules>) -> Option<Arc<Rules>> {
         Some(Arc::clone(rules))
     }

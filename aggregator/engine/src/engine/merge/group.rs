@@ -107,6 +107,9 @@ pub(super) trait GroupWindows: Debug + Send {
     /// Adds the group to [`super::Merger::coverage`].
     fn add_coverage(&self, _assigner: &Self::Assigner, _name: &[u8], _to: &mut Vec<Coverage>) {}
 
+    /// Ends the wait of alert rules for producers.
+    fn release(&mut self, _assigner: &Self::Assigner) {}
+
     /// The assigner with other alert rules; `None` if the group has none.
     fn with_rules(_rules: &Arc<Rules>) -> Option<Self::Assigner> {
         None

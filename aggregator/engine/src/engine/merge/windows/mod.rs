@@ -18,7 +18,7 @@ use super::order::KeyedGroups;
 use super::shortcut::Shortcut;
 use super::state::{StateReader, StateWriter};
 use super::unsaved::{Next, Unsaved};
-use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, HELD_FOR_PRODUCERS, Rules, Usual};
 use crate::types::codec::{CodecError, Reader, put_bytes};
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
@@ -543,6 +543,20 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
 
     fn set_times(&mut self, times: Option<BatchTimes>) {
         self.shared.times = times;
+        while times.is_some_and(|it| !it.awaits_producers)
+            && let Some(held) = self.due.last_entry()
+            && held.key().end() == HELD_FOR_PRODUCERS
+        {
+            for id in held.remove() {
+                self.note_change(id);
+                let Some((_, group)) = self.groups.load(id, &self.shared) else {
+                    continue;
+                };
+                group.release(&self.shared.assigner);
+                self.groups.store(id, &self.shared);
+                self.schedule_anew(id);
+            }
+        }
     }
 
     fn set_read_from(&mut self, time_ms: i64) {
