@@ -107,7 +107,7 @@ mod tests {
             (true, 0, job(Some(45_000), 400), 45_000, true),
             (true, 30_000, job(Some(45_000), 400), 45_000, false),
             (true, 0, job(Some(0), 90_000), 90_000, true),
-            // A broker of an earlier release has reported this job.
+            // The job has not begun to read.
             (true, 0, job(None, 0), 300_000, true),
             (false, 0, job(Some(0), 0), 300_000, true),
             (false, 280_000, job(Some(0), 0), 300_000, false),

@@ -7,6 +7,7 @@ use crate::query::declaration::StoredJob;
 use crate::validation::binding::{
     rebind, with_defaults, with_defaults_of_level_34, with_stated_lateness,
 };
+use crate::validation::catalogue;
 use crate::validation::check::{SourceTopic, compile};
 use crate::windowing::disorder::Disorder;
 
@@ -160,7 +161,11 @@ fn a_stored_job_that_drops_late_records_gets_that_as_a_field() {
     );
     let total = "topic: t\nfrom: { topic: rev }\ngroup_by: [k]\naggregate: { n: sum(n) }\n";
     let total = rebind(&total.into(), &find).unwrap();
-    assert_eq!(with_stated_lateness(&total, &find), None);
+    let stated = with_stated_lateness(&total, &find).unwrap();
+    assert!(
+        catalogue::declaration(&*stated.text).is_some(),
+        "its export applies"
+    );
 }
 
 #[test]

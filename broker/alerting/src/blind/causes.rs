@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use streamgauge_engine::health::Sight;
-use streamgauge_jobs::status::progress::Progress;
 use streamgauge_jobs::status::{JobState, JobSummary};
 
 use crate::alert::Change;
@@ -69,15 +68,11 @@ impl Causes {
 }
 
 fn has_disproved(job: &JobSummary, cause: &str) -> bool {
-    let is_ruled_out = match &job.progress {
-        // A backlog may be older than the cause.
-        Some(progress) if progress.is_catching_up => false,
-        Some(progress) => {
-            let mut possible = progress.possible_causes.iter();
-            !possible.any(|it| cause.starts_with(it.as_str()))
-        }
-        // Brokers of earlier releases look for no other cause.
-        None => cause == Progress::UNUSABLE_RECORDS,
-    };
+    // A backlog may be older than the cause.
+    let progress = job.progress.as_ref().filter(|it| !it.is_catching_up);
+    let is_ruled_out = progress.is_some_and(|progress| {
+        let mut possible = progress.possible_causes.iter();
+        !possible.any(|it| cause.starts_with(it.as_str()))
+    });
     job.sight == Sight::Sees && is_ruled_out
 }

@@ -137,11 +137,7 @@ fn progress(job: &JobSummary) -> Option<&Progress> {
 
 /// `None` if the report says nothing about it.
 fn stalled_ms(job: &JobSummary) -> Option<i64> {
-    match progress(job) {
-        Some(progress) => progress.stalled_ms,
-        // Brokers of earlier releases report only a state.
-        None => (job.state == JobState::Running).then_some(0),
-    }
+    progress(job)?.stalled_ms
 }
 
 /// A job's delay, and how much delay the jobs of its chain explain.
@@ -151,7 +147,7 @@ fn delays_ms(job: &JobSummary, chain: &[&JobSummary]) -> (i64, i64) {
         true => own.delay_ms,
         false => own.delay_ms.max(own.result_delay_ms),
     });
-    // A job does not report its windows before it reads, nor on a broker of an earlier release.
+    // A job does not report its windows before it reads.
     let is_told = |job: &&JobSummary| progress(job).is_some_and(|it| it.stalled_ms.is_some());
     let expected_ms = match chain.iter().skip(1).all(is_told) {
         true => (all().map(|it| it.expected_delay_ms)).fold(0, i64::saturating_add),

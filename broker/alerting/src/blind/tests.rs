@@ -27,6 +27,7 @@ fn jobs(sight: Sight) -> Jobs {
             state: JobState::Running,
             sight,
             blindness: (sight == Sight::Blind).then(|| Blindness::new(fates, None)),
+            progress: serde_json::from_value(json!({ "stalled_ms": 0 })).unwrap(),
             ..JobSummary::default()
         };
         (topic.to_owned(), summary)
@@ -368,19 +369,6 @@ fn the_jobs_after_a_backfill_may_be_as_far_behind_until_they_lose_ground() {
         }
         assert_eq!(world.firing.len(), firing, "{minutes}");
     }
-}
-
-#[test]
-fn waiting_for_the_results_of_a_job_on_an_earlier_release_pages_nobody() {
-    let (mut world, rules) = (World::default(), parse(RULES).unwrap());
-    for _ in 0..30 {
-        let mut jobs = world.jobs(0, Behaviour::Works);
-        jobs.get_mut("hours").unwrap().progress = None;
-        let progress = jobs.get_mut("alerts").unwrap().progress.as_mut();
-        progress.unwrap().result_delay_ms = 600_000;
-        world.poll(&rules, &jobs);
-    }
-    assert!(world.written.is_empty() && world.faults.is_empty());
 }
 
 #[test]

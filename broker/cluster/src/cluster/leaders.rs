@@ -79,8 +79,8 @@ pub struct Page {
     upto: Position,
     reached: BTreeSet<i32>,
     rows: Vec<Row>,
-    /// The sender's system clock. Earlier releases neither send nor read it.
-    pub(super) clock_ms: Option<i64>,
+    /// The sender's system clock.
+    pub(super) clock_ms: i64,
 }
 
 /// The state of this broker, for the others.
@@ -178,7 +178,7 @@ impl Table {
             .map(|(_, row)| row.clone())
             .collect();
         Page {
-            clock_ms: None,
+            clock_ms: 0,
             after,
             upto: Position {
                 incarnation: self.incarnation,

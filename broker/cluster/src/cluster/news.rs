@@ -140,7 +140,7 @@ impl Cluster {
             () = clock::current().was_set.notified() => {}
         }
         let mut page = self.table.borrow().newer_than(known);
-        page.clock_ms = Some(clock::system_ms());
+        page.clock_ms = clock::system_ms();
         serde_json::to_vec(&page).unwrap_or_default().into()
     }
 }

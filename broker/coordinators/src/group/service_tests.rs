@@ -1139,7 +1139,7 @@ async fn a_coordinator_with_a_wrong_clock_expires_no_offsets() {
     assert_eq!(commit(&lead(&wall), 5).await, 0);
     wall.set_forward(year_ms);
     clock::enter(Box::leak(Box::new(Clock::new())));
-    clock::current().hear(2, Some(clock::system_ms() - year_ms));
+    clock::current().hear(2, clock::system_ms() - year_ms);
     let next = lead(&wall);
     tokio::time::sleep(std::time::Duration::from_secs(3_600)).await;
     assert_eq!(fetch(&next).await, 5);

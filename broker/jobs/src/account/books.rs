@@ -24,7 +24,7 @@ pub struct Books {
     inputs: Vec<(Uuid, String)>,
     /// By source partition.
     start_offsets: BTreeMap<i32, i64>,
-    /// By internal partition. A merge task on a broker of an earlier release has none.
+    /// By internal partition.
     ledgers: BTreeMap<i32, Ledger>,
     losses: BTreeMap<i32, Losses>,
     /// The internal partitions after the first stage.

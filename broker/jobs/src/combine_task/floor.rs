@@ -1,4 +1,4 @@
-//! Raises the floor of a job with `allowed_lateness: auto`.
+//! Raises the floor of a job whose results late records revise.
 
 use streamgauge_engine::version::{Begin, Position, Version};
 

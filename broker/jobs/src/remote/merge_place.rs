@@ -239,10 +239,7 @@ impl MergePlace {
         links.applied.store(news.applied, Ordering::Release);
         links.set_awaited(partition, news.awaited, news.next_final);
         links.pauses.set(partition, news.pause);
-        let own = news.time.map(|time| (partition, time));
-        links
-            .times
-            .report(partition, own.into_iter().chain(news.times));
+        links.times.report(partition, news.times);
         if let Some(losses) = news.losses {
             links.status.set_losses(partition, losses);
         }

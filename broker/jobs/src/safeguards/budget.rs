@@ -15,7 +15,7 @@
 //!
 //! Caches take the memory that is left. They can always shrink, so they make no job wait. Each task
 //! with a cache may use an equal part, and what the others do not use of theirs. The closed
-//! windows of `allowed_lateness: auto` share a quarter of the disk's budget in the same way.
+//! windows that late records revise share a quarter of the disk's budget in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -247,7 +247,7 @@ impl Health {
     pub fn report_causes(&self, progress: &mut progress::Progress, plan: &Plan) {
         for (cause, sight, field) in self.signals(plan).filter(|it| it.1 != Sight::Sees) {
             let name = match cause {
-                Cause::UnusableRecords => progress::Progress::UNUSABLE_RECORDS.to_owned(),
+                Cause::UnusableRecords => "unreadable or late records".to_owned(),
                 Cause::DroppedResults => self.dropped.cause(),
                 Cause::MissedLookups => "missed lookups".to_owned(),
                 Cause::LostGroup => "blind groups".to_owned(),

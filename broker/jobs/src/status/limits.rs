@@ -18,7 +18,7 @@ const NEAR: f64 = 0.8;
 pub struct LimitStatus {
     pub state_bytes: Option<usize>,
     pub groups: Option<usize>,
-    /// The setting of the broker that has the state. Earlier versions do not say it.
+    /// The setting of the broker that has the state.
     pub broker_state_bytes: Option<usize>,
     /// What the state counts for in the memory budget of the broker's jobs.
     pub memory_bytes: usize,

@@ -139,7 +139,7 @@ pub struct JobStatus {
     pub warnings: Vec<Warning>,
     /// Advice for the operator.
     pub advice: Vec<String>,
-    /// `None` if no broker, or one of an earlier release, has reported the job.
+    /// `None` if no broker has reported the job.
     pub progress: Option<Progress>,
 }
 

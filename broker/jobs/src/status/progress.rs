@@ -78,7 +78,7 @@ pub struct Progress {
     /// See [`JobStatus::account`]. A summary has it only here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<super::Account>,
-    /// In the period of the account. `None` from an earlier release.
+    /// The filtered records in the period of the account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) filtered: Option<crate::account::Filtered>,
     /// [`JobStatus::reason`] with its commands in backticks.
@@ -94,8 +94,6 @@ pub fn unreadable_here(job: &JobStatus) -> u64 {
 }
 
 impl Progress {
-    /// The one of [`Progress::blind_causes`] that brokers without this report detect too.
-    pub const UNUSABLE_RECORDS: &str = "unreadable or late records";
     /// The beginning of the cause for a vanished field. Its name follows in backticks.
     pub const MISSING_FIELD: &str = "missing field ";
 
@@ -137,7 +135,7 @@ pub struct MergeProgress {
     /// counts. Only later batches can bring the watermark that it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub examined_to: Option<i64>,
-    /// With `allowed_lateness: auto`: the size of the closed windows that late records can revise.
+    /// The size of the closed windows that late records can revise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closed_bytes: Option<usize>,
     /// Only the windows that end by this time are final. `None` while none is.

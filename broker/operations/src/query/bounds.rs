@@ -59,7 +59,6 @@ pub(super) async fn skipping(
 pub(super) enum Surveyed {
     Enough,
     Late,
-    Unsupported,
 }
 
 /// Calls [`Skipping`] on a blocking thread, since it evaluates the query's expressions for each
@@ -114,8 +113,6 @@ pub(super) async fn survey(
             let answer = session.client().ask_leader(partition, &target).await?;
             let body = match answer.status {
                 200 => answer.body,
-                // An earlier release lacks the route, and wants all rights for an unknown one.
-                403 | 404 => return Ok(Surveyed::Unsupported),
                 status => return Err(ask::refusal(status, &answer.body)),
             };
             let add =

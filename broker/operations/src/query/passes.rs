@@ -108,7 +108,7 @@ impl Query<'_> {
         let may_skip = match surveyed {
             Ok(surveyed) => {
                 self.is_survey_late = surveyed == Surveyed::Late;
-                surveyed != Surveyed::Unsupported
+                true
             }
             Err(error) => {
                 self.warn(format!("bounds for skipping records are missing: {error}"));

@@ -20,8 +20,7 @@ pub struct Agreement {
     /// The lead of the broker's time.
     pub lead_ms: i64,
     system_lead_ms: i64,
-    /// `None` for a broker that has answered without a time.
-    others: BTreeMap<i32, Option<i64>>,
+    others: BTreeMap<i32, i64>,
     /// Since when there have been other brokers.
     others_since_ms: Option<i64>,
     pub jumps: u64,
@@ -73,7 +72,7 @@ impl Agreement {
         self.others_since_ms = self.others_since_ms.and(Some(i64::MIN));
     }
 
-    pub fn hear(&mut self, broker: i32, lead_ms: Option<i64>) {
+    pub fn hear(&mut self, broker: i32, lead_ms: i64) {
         self.others.insert(broker, lead_ms);
     }
 
@@ -132,7 +131,7 @@ impl Agreement {
     pub fn comparison(&self, own_id: i32) -> Comparison {
         let majority_ms = self.majority_ms();
         let right_ms = majority_ms.unwrap_or(self.lead_ms);
-        let others = (self.others.iter()).filter_map(|(id, lead_ms)| Some((*id, (*lead_ms)?)));
+        let others = self.others.iter().map(|(id, lead_ms)| (*id, *lead_ms));
         let all = others.chain([(own_id, self.system_lead_ms)]);
         let error = |lead_ms: i64| ClockError {
             ahead_ms: lead_ms.saturating_sub(right_ms),
@@ -155,7 +154,7 @@ impl Agreement {
     }
 
     fn leads(&self) -> impl Iterator<Item = i64> {
-        let others = self.others.values().flatten().copied();
+        let others = self.others.values().copied();
         others.chain([self.system_lead_ms])
     }
 }
@@ -172,7 +171,7 @@ mod tests {
     const JUMPS: [i64; 4] = [300_000, -2 * HOUR, 365 * 24 * HOUR, -365 * 24 * HOUR];
 
     /// Broker 1, which has heard these leads of brokers 2 and up.
-    fn among(leads: &[Option<i64>]) -> Agreement {
+    fn among(leads: &[i64]) -> Agreement {
         let mut agreement = Agreement::new();
         agreement.compare_with(&(2..).take(leads.len()).collect(), 0);
         for (broker, lead_ms) in (2..).zip(leads) {
@@ -189,7 +188,7 @@ mod tests {
     #[test]
     fn a_jump_away_from_the_others_is_not_followed_and_expires_nothing() {
         for (by_ms, others) in JUMPS.into_iter().flat_map(|it| [(it, 1), (it, 2), (it, 4)]) {
-            let mut agreement = among(&vec![Some(0); others]);
+            let mut agreement = among(&vec![0; others]);
             assert_eq!(agreement.observe(by_ms, 0), Some(by_ms));
             assert_eq!((agreement.lead_ms, agreement.jumps), (0, 0));
             assert_eq!(agreement.expires_from_ms(), i64::MAX);
@@ -202,9 +201,9 @@ mod tests {
 
     #[test]
     fn a_jump_of_the_majority_is_followed_once_it_is_heard() {
-        let mut agreement = among(&[Some(0), Some(0)]);
+        let mut agreement = among(&[0, 0]);
         agreement.observe(HOUR, 0);
-        agreement.hear(2, Some(HOUR));
+        agreement.hear(2, HOUR);
         assert_eq!(agreement.observe(HOUR, 100), None);
         assert_eq!((agreement.lead_ms, agreement.jumps), (HOUR, 1));
         assert_eq!(agreement.expires_from_ms(), 100 + SETTLE_MS);
@@ -218,7 +217,7 @@ mod tests {
             agreement.compare_with(&[2, 3].into(), 0);
             assert_eq!(agreement.expires_from_ms(), PROBATION_MS);
             for broker in [2, 3] {
-                agreement.hear(broker, Some(-by_ms));
+                agreement.hear(broker, -by_ms);
                 assert_eq!(agreement.expires_from_ms(), i64::MAX);
                 assert_eq!(agreement.behind_ms(), (-by_ms).max(0));
             }
@@ -242,18 +241,16 @@ mod tests {
 
     #[test]
     fn a_broker_without_other_clocks_follows_a_jump_and_waits_before_it_expires_by_it() {
-        for others in [&[][..], &[None, None]] {
-            for by_ms in JUMPS {
-                let mut agreement = among(others);
-                assert!(agreement.expires_from_ms() < 0);
-                agreement.observe(by_ms, 0);
-                assert_eq!(agreement.lead_ms, by_ms);
-                let wait_ms = if by_ms > 0 { PROBATION_MS } else { SETTLE_MS };
-                assert_eq!(agreement.expires_from_ms(), wait_ms);
-                agreement.observe(0, 30_000);
-                assert_eq!(agreement.expires_from_ms(), 30_000 + SETTLE_MS);
-                assert_eq!(agreement.comparison(1), Comparison::default());
-            }
+        for by_ms in JUMPS {
+            let mut agreement = among(&[]);
+            assert!(agreement.expires_from_ms() < 0);
+            agreement.observe(by_ms, 0);
+            assert_eq!(agreement.lead_ms, by_ms);
+            let wait_ms = if by_ms > 0 { PROBATION_MS } else { SETTLE_MS };
+            assert_eq!(agreement.expires_from_ms(), wait_ms);
+            agreement.observe(0, 30_000);
+            assert_eq!(agreement.expires_from_ms(), 30_000 + SETTLE_MS);
+            assert_eq!(agreement.comparison(1), Comparison::default());
         }
     }
 
@@ -268,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_removed_broker_has_no_vote() {
-        let mut agreement = among(&[Some(HOUR)]);
+        let mut agreement = among(&[HOUR]);
         assert_eq!(agreement.expires_from_ms(), i64::MAX);
         agreement.compare_with(&BTreeSet::new(), 0);
         assert!(agreement.expires_from_ms() < 0);

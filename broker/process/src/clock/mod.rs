@@ -119,10 +119,10 @@ impl Clock {
         self.update(|agreement, _| agreement.stop_waiting());
     }
 
-    /// Takes another broker's [`system_ms`] of this moment. Earlier releases tell none.
-    pub fn hear(&self, broker: i32, system_ms: Option<i64>) {
+    /// Takes another broker's [`system_ms`] of this moment.
+    pub fn hear(&self, broker: i32, system_ms: i64) {
         self.update(|agreement, steady_ms| {
-            agreement.hear(broker, system_ms.map(|it| it.saturating_sub(steady_ms)));
+            agreement.hear(broker, system_ms.saturating_sub(steady_ms));
         });
     }
 

@@ -128,7 +128,6 @@ fn add(found: &mut Found, more: Found) {
     found.timestamps = match (found.window.count, more.window.count) {
         (_, 0) => found.timestamps,
         (0, _) => more.timestamps,
-        // A broker of an earlier release reports none.
         _ => found
             .timestamps
             .zip(more.timestamps)

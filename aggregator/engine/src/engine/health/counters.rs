@@ -19,7 +19,7 @@ fn functions(plan: &Plan) -> &'static str {
 pub(super) fn missing_steps(plan: &Plan) -> Option<Warning> {
     let advice = if plan.has_legacy_counter_windows() {
         format!(
-            "the job has the planner of an earlier release. At metadata.version 32, this counts \
+            "the job has the planner of an earlier release. This counts \
              them: streamgauge job reset {} --from earliest",
             plan.topic
         )

@@ -130,7 +130,7 @@ fn within_millisecond(values: &[Value<'_>], is_joined: bool) -> Option<Warning> 
         (nanos < nanos_before || is_joined && nanos != nanos_before).then_some((before, value))
     })?;
     let remedy = "interval joins, ASOF JOIN and OVER compare all digits of plain fields, in a job \
-                  that is created or reset at metadata.version 33";
+                  that is created or reset now";
     let advice = format!(
         "{} and {} count as equal: {remedy}",
         one.to_json(),

@@ -1,4 +1,4 @@
-//! The floor of a job with `allowed_lateness: auto`.
+//! The floor of a job whose results late records revise.
 //!
 //! The watermark says when a window is emitted, and the floor when it is dropped. Only records
 //! below the floor are late. The floor never falls, and never passes the watermark.
@@ -79,7 +79,7 @@ impl Floor {
 }
 
 impl Merger {
-    /// `None` unless the job has `allowed_lateness: auto`.
+    /// `None` unless the job [has one](crate::compiled::plan::Plan::has_floor).
     pub fn floor(&self) -> Option<i64> {
         self.floor.as_ref().map(|floor| floor.time)
     }

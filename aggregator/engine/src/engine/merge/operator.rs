@@ -242,7 +242,7 @@ pub enum Added {
     Late(Window),
 }
 
-/// Of a record.
+/// The headers of a result record.
 pub type Headers = Vec<(bytes::Bytes, Option<bytes::Bytes>)>;
 
 /// Takes the reports of an operator.

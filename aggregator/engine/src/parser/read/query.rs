@@ -4,7 +4,7 @@ use super::{Kind, Mapping, Reader};
 use crate::formats::source::Source;
 use crate::parser::sql::Settings;
 use crate::query::declaration::{
-    Column, Declaration, DeclaredLateness, Join, Pattern, ResultKey, Text, Time, Window, Within,
+    Column, Declaration, Join, Pattern, ResultKey, Text, Time, Window, Within,
 };
 use crate::query::logical::{Additions, LogicalPlan, Scalar};
 use crate::windowing::emission::Emission;
@@ -120,16 +120,21 @@ impl Reader<'_> {
             return;
         }
         self.refuse_fields(mapping, &["emit", "empty", "forget_after"], NOT_AGGREGATED);
-        let lateness = self.find(mapping, "allowed_lateness");
-        if query.pattern.is_some() {
-            if lateness.is_some() && self.allowed_lateness(mapping).1 > 0 {
-                let reason = "of a pattern is auto or 0s; help: to wait for late records, raise \
-                              time.max_out_of_orderness";
-                self.refuse_fields(mapping, &["allowed_lateness"], reason);
-            }
-        } else if query.join.is_empty() {
+        if query.pattern.is_none() && query.join.is_empty() {
             let reason = "has no effect: without window, join or pattern no record is late";
-            self.refuse_fields(mapping, &["allowed_lateness", "late"], reason);
+            self.refuse_fields(mapping, &["late"], reason);
+            self.refuse_waiting(mapping, reason);
+        } else if query.pattern.is_some() {
+            let reason = "of a pattern is auto or 0s; help: to wait for late records, raise \
+                          time.max_out_of_orderness";
+            self.refuse_waiting(mapping, reason);
+        }
+    }
+
+    /// Refuses a duration of lateness. Any job may declare `auto` or `0s`.
+    fn refuse_waiting(&mut self, mapping: &Mapping<'_>, reason: &str) {
+        if self.allowed_lateness(mapping).1 > 0 {
+            self.refuse_fields(mapping, &["allowed_lateness"], reason);
         }
     }
 
@@ -137,13 +142,9 @@ impl Reader<'_> {
     pub(super) fn refuse_beside_table(&mut self, mapping: &Mapping<'_>, job: &Declaration) {
         let reason = "has no effect: the aggregation has no window";
         self.refuse_fields(mapping, &["empty"], reason);
-        match (&job.tree, job.lateness) {
-            (Some(_), _) => {}
-            // Only the cluster knows whether the source has the results of a job.
-            (None, DeclaredLateness::Auto) => {
-                self.refuse_fields(mapping, &["late"], reason);
-            }
-            (None, _) => self.refuse_fields(mapping, &["allowed_lateness", "late"], reason),
+        if job.tree.is_none() {
+            self.refuse_fields(mapping, &["late"], reason);
+            self.refuse_waiting(mapping, reason);
         }
         if job.emit == Emission::OnClose {
             self.refuse_fields(mapping, &["emit"], reason);

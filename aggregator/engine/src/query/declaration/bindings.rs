@@ -22,8 +22,8 @@ pub(crate) struct Bindings {
     /// These topics have the results of windows, which are final once the watermark passes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub results: BTreeSet<String>,
-    /// Those of `results` that have [single rows](crate::row_id), which no record revises once the
-    /// floor has passed their event time.
+    /// The topics of `results` that have [single rows](crate::row_id), which no record revises once
+    /// the floor has passed their event time.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub rows: BTreeSet<String>,
     /// A version without a layout has one internal partition for each derived one, or a single one.
@@ -35,7 +35,7 @@ pub(crate) struct Bindings {
     /// Retention may delete the rows that the TTL has ended, so the job writes valid ones again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retention: bool,
-    /// The version has `allowed_lateness: auto` by default.
+    /// Late records revise the version's results, although it does not declare that.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub auto_lateness: bool,
     /// The operators of `logical/lateness.rs` revise their rows. This needs `metadata.version` 35.

@@ -16,8 +16,7 @@
 //!  14 timestamp   milliseconds i64
 //! ```
 //!
-//! Tags 8 to 11 belong to `flow/tuple.rs`. Those from 12 on come only from expressions that need
-//! metadata.version 31.
+//! Tags 8 to 11 belong to `flow/tuple.rs`.
 
 pub(crate) mod json;
 mod spelling;

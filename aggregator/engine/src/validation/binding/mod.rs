@@ -165,11 +165,6 @@ pub fn with_stated_lateness(
         (job.as_object_mut()?).insert("allowed_lateness".to_owned(), "0s".into());
         Some(job)
     })?);
-    // An export must still apply, and a total in YAML does not take the field.
-    let is_read = |job: &StoredJob| catalogue::declaration(StoredJob::new(&job.text)).is_some();
-    if is_read(stored) && !is_read(&stated) {
-        return None;
-    }
     (catalogue::plan(&stated)?.state_text() == old.state_text()).then_some(stated)
 }
 

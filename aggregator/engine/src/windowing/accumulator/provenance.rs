@@ -4,8 +4,8 @@
 //! nothing if both are 0, or 255 | replica u32 LE | family u32 LE
 //! ```
 //!
-//! It precedes an encoded value or the kind of a point, which never begin with 255. Only calls that
-//! need metadata.version 33 have one.
+//! It precedes an encoded value or the kind of a point, which never begin with 255. The state of
+//! calls from before metadata.version 33 has none.
 
 use crate::types::codec::{CodecError, Reader};
 

@@ -5,7 +5,7 @@ use super::cleaning::LOG_PER_STATE;
 use crate::state::disk::measure_logs;
 use crate::status::limits::{BrokerLimits, DiskUse, LimitStatus, StateStorage, full_state};
 
-/// The bound on the closed windows of a job with `allowed_lateness: auto`, in each stage.
+/// The bound on the closed windows of a job that late records revise, in each stage.
 const CLOSED_BYTES_MAX: usize = 1 << 30;
 /// Closed windows are seldom read, so a task with nothing else on disk needs no larger cache.
 const CLOSED_CACHE_BYTES_MAX: usize = 16 << 20;

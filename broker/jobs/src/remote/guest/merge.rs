@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::plan::Plan;
-use streamgauge_replica::shard::derived_times::DerivedTime;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -34,7 +33,6 @@ pub enum MergeRequest {
         id: u64,
         is_held: bool,
         /// See [`MergeLinks::held_below`].
-        #[serde(default)]
         held_below: i32,
         /// Whether the answer may be [`JobError::Storage`]. Release 0.1.6 cannot read that.
         #[serde(default)]
@@ -65,18 +63,12 @@ pub struct MergeNews {
     pub status: Option<MergeStatus>,
     pub applied: i64,
     pub awaited: Option<i64>,
-    #[serde(default)]
     pub next_final: Option<i64>,
-    /// That of the derived partition with the task's number. Earlier releases know only this.
-    pub time: Option<DerivedTime>,
-    #[serde(default)]
     pub times: Times,
     pub refusals: u64,
     /// Why the task does not go on.
     pub pause: Option<String>,
-    #[serde(default)]
     pub ledger: Option<Ledger>,
-    #[serde(default)]
     pub losses: Option<Losses>,
     /// These two are told once.
     pub unreadable: BTreeMap<String, UnreadableRecords>,
@@ -271,9 +263,6 @@ impl Guest {
         let (links, partition) = (&self.links, self.setup.partition);
         let ledger = links.status.books(|books| books.ledger(partition).cloned());
         let losses = links.status.books(|books| books.losses(partition).cloned());
-        let times = links.times.of(partition);
-        let own = times.iter().find(|(derived, _)| *derived == partition);
-        let time = own.map(|(_, time)| *time);
         links.status.update(|status| MergeNews {
             ledger,
             losses,
@@ -281,8 +270,7 @@ impl Guest {
             applied: links.applied.load(Ordering::Acquire),
             awaited: links.awaited.borrow().iter().find_map(|time| *time),
             next_final: links.next_final.borrow().iter().find_map(|time| *time),
-            time,
-            times,
+            times: links.times.of(partition),
             refusals: *links.refusals.borrow(),
             pause: status.reason.clone(),
             unreadable: std::mem::take(&mut status.unreadable),

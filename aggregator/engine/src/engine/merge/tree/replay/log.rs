@@ -1,6 +1,6 @@
 //! The rows of one key and their results, in slices of time. Each slice begins with a checkpoint of
 //! the operator's state. The last one is *open*, and has the current state beside it. The others
-//! are *sealed*: only a late row reads them, and each is dropped whole once the floor has passed it.
+//! are *sealed*: only a late row reads them, and each is dropped whole below the floor.
 //!
 //! ```text
 //! key      open: key | 0        sealed: key | start i64 | 1
@@ -34,11 +34,11 @@ pub(in crate::engine::merge::tree) struct Log<S> {
 
 #[derive(Clone, Debug)]
 pub(super) struct Slice {
-    /// Empty for a new state.
+    /// The operator's state at the start of the slice; empty if it had none.
     pub checkpoint: Vec<u8>,
     pub rows: Vec<u8>,
     pub results: Vec<u8>,
-    /// Of its rows and results.
+    /// The latest event time of its rows and results.
     pub last_time: i64,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Slice {
 struct Open<S> {
     /// The time of the latest row or timer. Only a later row is in order.
     done_to: i64,
-    /// Of the key's slices in their order, unless this is its only one. The last is this one's.
+    /// The start times of the key's slices, ending with this one; empty if it is the only one.
     starts: Vec<i64>,
     state: S,
     /// The state as it was stored, until the operator has decoded it.
@@ -77,12 +77,23 @@ pub(super) fn put_row(out: &mut Vec<u8>, (position, columns): Row<'_>) {
     put_bytes(out, columns);
 }
 
+/// The rows of a slice. [`Log::decode`] has rejected malformed ones.
 pub(super) fn rows_in(bytes: &[u8]) -> impl Iterator<Item = Row<'_>> {
     let mut reader = Reader::new("rows of a slice", bytes);
     std::iter::from_fn(move || {
         let position = (!reader.is_empty()).then(|| Position::decode(&mut reader))?;
         Some((position.ok()?, reader.bytes().ok()?))
     })
+}
+
+fn read_rows(reader: &mut Reader<'_>) -> Result<Vec<u8>, CodecError> {
+    let bytes = reader.bytes()?;
+    let mut rows = Reader::new("rows of a slice", bytes);
+    while !rows.is_empty() {
+        Position::decode(&mut rows)?;
+        rows.bytes()?;
+    }
+    Ok(bytes.to_vec())
 }
 
 pub(super) fn checkpoint_of(state: &impl Cell) -> Vec<u8> {
@@ -315,8 +326,8 @@ impl<S: Cell> Cell for Log<S> {
         let slice = Slice {
             last_time: reader.signed()?,
             checkpoint: reader.bytes()?.to_vec(),
-            rows: reader.bytes()?.to_vec(),
-            results: reader.bytes()?.to_vec(),
+            rows: read_rows(reader)?,
+            results: read_rows(reader)?,
         };
         let mut open = (!reader.is_empty()).then(Open::new);
         if let Some(open) = &mut open {
