@@ -5,15 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_client::Client;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::health::on_dropping;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::trial::Outcome;
 use streamgauge_jobs::status::{JobState, JobStatus};
-use streamgauge_operations::sources::Sources;
 use tokio::time::Instant;
 
-use super::life::{newest_version, print_notes};
+use super::life::newest_version;
 use super::report::warn_about;
 
 /// The longest time that `apply` waits for a new version to read the stored records.
@@ -115,22 +112,6 @@ async fn caught_up(
             return Err(is_new.then_some(status));
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
-    }
-}
-
-/// Says of each of these new versions whether it will drop late records.
-pub(super) async fn tell_of_dropping(
-    client: &mut Client,
-    all: &[Declaration],
-    new: &[&Declaration],
-) {
-    if new.is_empty() {
-        return;
-    }
-    let sources = Sources::look_up(client, all).await;
-    let note = |job: &Declaration| on_dropping(&sources.plan(job).ok()?);
-    for job in new {
-        print_notes(&job.topic, note(job).as_slice());
     }
 }
 

@@ -2,10 +2,10 @@
 
 use super::cases::adhoc::{Topics, answer};
 use crate::compiled::plan::Plan;
-use crate::engine::health::{on_dropping, on_late_records};
+use crate::engine::health::on_late_records;
 use crate::query::declaration::StoredJob;
 use crate::validation::binding::{
-    rebind, with_defaults, with_defaults_of_level_34, with_stated_lateness,
+    check_lateness, rebind, with_defaults, with_defaults_of_level_34, with_stated_lateness,
 };
 use crate::validation::catalogue;
 use crate::validation::check::{SourceTopic, compile};
@@ -61,6 +61,18 @@ fn late_records_revise_a_new_job_unless_it_declares_a_lateness() {
         (&format!("{MINUTES}\nallowed_lateness: 0s"), false, false, 0),
         (&script("upsert-kafka", key), true, false, 0),
         (&script("kafka", ""), false, false, 0),
+        (
+            &MINUTES.replace("tumbling: 1m", "hopping: 1d, every: 1m"),
+            true,
+            false,
+            0,
+        ),
+        (
+            &format!("{LOOKUP}\nkey: {{ half: s.v / 2 }}"),
+            true,
+            true,
+            0,
+        ),
         (JOIN, true, false, 0),
         (DISTINCT, true, false, 0),
         (SESSIONS, true, false, 0),
@@ -112,7 +124,7 @@ fn late_records_revise_a_new_job_unless_it_declares_a_lateness() {
             plan.max_out_of_orderness_ms,
         );
         assert_eq!(found, (has_floor, has_row_ids, bound_ms), "{query}");
-        assert_eq!(on_dropping(&plan), None, "{query}");
+        assert_eq!(check_lateness(&with_defaults(bound(query), &find)), Ok(()));
     }
 }
 
@@ -169,10 +181,16 @@ fn a_stored_job_that_drops_late_records_gets_that_as_a_field() {
 }
 
 #[test]
-fn a_job_that_cannot_revise_says_so() {
+fn a_job_that_cannot_revise_must_ask_to_drop_late_records() {
+    let check = |query: &str| check_lateness(&with_defaults(bound(query), &find));
+    let query = "join: [{ topic: u, type: left, on: s.k = u.k, within: same window },\n\
+                 { table: w, on: s.k = w.key }]\nwindow: { tumbling: 1m }\nselect: { k: s.k }";
+    let refusal = check(query).unwrap_err();
+    assert!(refusal.ends_with("set allowed_lateness: 0s"), "{refusal}");
+    let stated = with_stated_lateness(&bound(query), &find).unwrap();
+    assert_eq!(check_lateness(&with_defaults(stated, &find)), Ok(()));
     let query = "sql: SELECT t, CURRENT_WATERMARK(t) AS w, count(*) OVER (ORDER BY t) AS n FROM s";
-    let note = on_dropping(&new_job(query)).unwrap();
-    assert!(note.starts_with("drops late records, because"), "{note}");
+    assert_eq!(check(query), Ok(()));
 }
 
 #[test]

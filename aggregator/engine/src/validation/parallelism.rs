@@ -92,9 +92,11 @@ fn choose(
     plan.layout_for(parallelism.min(DEFAULT_MAX), false, targets)
 }
 
-/// `new` with the layout of `old`, or without one if that has none.
+/// `new` with the layout of `old`, or without one if that has none, and with the form of its state.
 pub fn with_layout_of(old: &StoredJob, new: &StoredJob) -> StoredJob {
-    with(old.bindings.layout.clone(), new)
+    let mut job = with(old.bindings.layout.clone(), new);
+    job.bindings.packs_results = old.bindings.packs_results;
+    job
 }
 
 /// False if the plan of `new` cannot run in the stages that `old` has.

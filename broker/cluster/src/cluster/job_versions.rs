@@ -276,6 +276,9 @@ pub fn job_for(
         check_job_cycles(image, &BTreeMap::new(), &bound)?;
     }
     let bound = with_defaults(bound);
+    if image.supports(Feature::RevisedRows) {
+        binding::check_lateness(&bound)?;
+    }
     // A pattern that is only written differently is bound anew, but the state stays where it is.
     if let Some(old) = kept
         && parts_for_new_version(name, old, &bound, partitions).is_empty()

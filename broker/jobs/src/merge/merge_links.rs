@@ -102,7 +102,7 @@ pub struct MergeState {
     /// See `Ledger::newest_by_source`.
     #[serde(default)]
     pub newest_by_source: Vec<(i32, i64)>,
-    /// When the last batch was sent; 0 if none has followed the checkpoint.
+    /// When the last batch was sent; 0 if that is unknown.
     #[serde(default)]
     pub batch_at_ms: i64,
 }

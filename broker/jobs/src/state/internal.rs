@@ -308,6 +308,9 @@ pub struct CheckpointMeta {
     /// The runs that the snapshot lists. `None` if it is of a merger that uses no runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<Vec<RunPlace>>,
+    /// When the last applied batch was sent; 0 if that is unknown.
+    #[serde(default)]
+    pub batch_at_ms: i64,
 }
 
 /// Where the chunks of a run lie.

@@ -346,6 +346,7 @@ mod tests {
 
     fn listing(id: u64, after: Option<u64>, state_offset: i64, run: Option<i64>) -> Bytes {
         let meta = CheckpointMeta {
+            batch_at_ms: 0,
             fence: Box::default(),
             ledger: Default::default(),
             losses: Box::default(),

@@ -180,7 +180,7 @@ async fn carry_out(
     let (connect, declarations) = (&args.connect, &wanted.documents.declarations);
     let unheard = receivers::warnings(connect.unconnected()?, declarations).await;
     let mut jobs = late::Jobs::new(dry_run);
-    let (mut new_versions, mut changed) = (Vec::new(), Vec::new());
+    let mut changed = Vec::new();
     for step in steps {
         if let Action::Job {
             ref change,
@@ -192,7 +192,6 @@ async fn carry_out(
             if !change.is_new {
                 jobs.look_up(&mut client, job, is_recomputed).await;
             }
-            new_versions.extend((change.is_new || is_recomputed).then_some(job));
             changed.extend((!step.differences.is_empty()).then_some(job.topic.as_str()));
         }
     }
@@ -213,7 +212,6 @@ async fn carry_out(
     for topic in wanted.topics.iter().filter(|_| !dry_run) {
         notes::tell(&mut client, &topic.topic).await;
     }
-    late::tell_of_dropping(&mut client, declarations, &new_versions).await;
     diagnosis::after_apply(
         connect,
         &mut client,

@@ -89,6 +89,8 @@ impl Plan {
             has_default_bound: false,
             has_floor: false,
             declares_lateness: false,
+            revises_rows: false,
+            packs_results: false,
             tree: None,
             stages: None,
             series: None,

@@ -3,6 +3,7 @@
 
 use super::Plan;
 use crate::compiled::tree::{Elements, Kind, Node, OVERLAP_MAX, Tree};
+use crate::compiled::upserts::{UpsertKey, Upserts};
 use crate::query::declaration::{Declaration, DeclaredLateness};
 use crate::query::logical::{Firing, JoinBound};
 use crate::windowing::window::WindowAssigner;
@@ -15,11 +16,13 @@ impl Plan {
     pub(super) fn choose_lateness(&mut self, declaration: &Declaration) {
         let (bindings, lateness) = (&declaration.bindings, declaration.lateness);
         let is_written = lateness == DeclaredLateness::Auto && (!self.is_table || self.is_nested());
+        self.revises_rows = declaration.revises_rows();
         // By a clock, no record is late.
         self.has_floor = (bindings.auto_lateness || is_written)
             && !self.event_time.follows_clock()
             && self.allowed_lateness_ms == 0
             && self.final_operator().is_none();
+        self.packs_results = bindings.packs_results && self.has_floor;
         self.declares_lateness = lateness == DeclaredLateness::Duration;
         if bindings.default_bound && self.defaults_to_bound() {
             (self.max_out_of_orderness_ms, self.has_default_bound) = (DEFAULT_BOUND_MS, true);
@@ -36,6 +39,29 @@ impl Plan {
     /// its state, its floor follows the watermark, and all state counts towards the limits.
     pub fn keeps_closed_windows(&self) -> bool {
         self.has_floor && !self.declares_lateness
+    }
+
+    /// True if the results of other windows are kept in blocks by time, and not by their keys.
+    pub(crate) fn packs_results(&self) -> bool {
+        self.packs_results
+    }
+
+    /// True for a rollup that [packs](Plan::packs_results) its source's results. Their timestamps
+    /// must tell their windows, and no window may depend on others.
+    pub(crate) fn packs_upserts(&self) -> bool {
+        let is_timed = |it: Upserts| it.key == UpsertKey::KeyAndTimestamp && it.lag_ms.is_some();
+        self.packs_results
+            && self.is_rollup()
+            && self.latest.as_ref().is_some_and(|it| is_timed(it.upserts))
+            && !self.has_linked_windows()
+    }
+
+    /// True if a window's result depends on other windows of its group.
+    pub(crate) fn has_linked_windows(&self) -> bool {
+        self.functions.iter().any(|it| it.is_counter())
+            || self.windows().is_session()
+            || self.forget_after_ms.is_some()
+            || self.keeps_latest_only()
     }
 
     /// True if a late record needs state that the watermark would end.
@@ -72,7 +98,20 @@ impl Plan {
     pub(crate) fn final_operator(&self) -> Option<&'static str> {
         let tree = self.tree.as_ref()?;
         // The outermost operator is the one that the author has written.
-        tree.nodes.iter().rev().find_map(|node| tree.obstacle(node))
+        tree.nodes
+            .iter()
+            .rev()
+            .find_map(|node| tree.obstacle(node, self.revises_rows))
+    }
+
+    /// The operator that makes the job drop late records, unless the job has asked for that. A
+    /// query with `CURRENT_WATERMARK` has, since its results depend on the order of arrival.
+    pub(crate) fn undeclared_final_operator(&self) -> Option<&'static str> {
+        let reads_watermark = |node: &Node| matches!(&node.kind, Kind::Unnest(it) if matches!(it.elements, Elements::Watermark));
+        let is_declared =
+            self.declares_lateness || self.tree.as_ref()?.nodes.iter().any(reads_watermark);
+        self.final_operator()
+            .filter(|_| self.needs_floor() && !is_declared)
     }
 
     /// True if the job has `time.max_out_of_orderness`, a WATERMARK or a duration of lateness.
@@ -102,11 +141,13 @@ impl Tree {
         matches!(node.kind, Kind::Sort(_)) && !is_of_lookup
     }
 
-    fn obstacle(&self, node: &Node) -> Option<&'static str> {
+    /// Versions from before level 35 have no `revises_rows`.
+    fn obstacle(&self, node: &Node, revises_rows: bool) -> Option<&'static str> {
         const FINAL: &str = "windows below an operator that needs final rows";
         let of_windows = |windows: &WindowAssigner| {
             let overlaps = windows.reach_ms() / windows.step_ms(0)?.max(1);
-            (overlaps > OVERLAP_MAX).then_some("more than 1,000 overlapping windows")
+            (overlaps > OVERLAP_MAX && !revises_rows)
+                .then_some("more than 1,000 overlapping windows")
         };
         match &node.kind {
             _ if node.is_revised => None,

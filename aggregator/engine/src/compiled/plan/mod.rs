@@ -110,6 +110,9 @@ pub struct Plan {
     has_floor: bool,
     /// True if `allowed_lateness` is a duration.
     pub(crate) declares_lateness: bool,
+    /// See [`Declaration::revises_rows`].
+    revises_rows: bool,
+    packs_results: bool,
     /// When results of open windows are reported.
     pub emission: Emission,
     /// If set, a group also gets results for windows without records, for this long (in
@@ -228,6 +231,8 @@ impl Plan {
             allowed_lateness_ms: declaration.allowed_lateness_ms,
             has_floor: false,
             declares_lateness: false,
+            revises_rows: false,
+            packs_results: false,
             emission: declaration.emit,
             forget_after_ms: declaration
                 .reports_empty

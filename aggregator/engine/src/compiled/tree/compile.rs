@@ -80,7 +80,7 @@ impl Tree {
         let plan = &Arc::new(typed);
         let mut compiler = Compiler::new(declaration, schemas, plan.root.updates());
         compiler.compilation = compilation.clone();
-        compiler.tree.has_row_ids = plan.has_row_ids;
+        compiler.tree.has_row_ids = plan.has_row_ids();
         compiler.tree.logical = Some(Arc::clone(plan));
         let aggregation = match &plan.root.operator {
             Operator::Aggregate(root) => Some(compiler.root_aggregate(&plan.root, root)),

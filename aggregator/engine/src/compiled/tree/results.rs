@@ -137,14 +137,35 @@ impl Compiler<'_> {
 
     fn sink(&mut self, plan: &LogicalPlan) {
         let (root, updates) = (&plan.root, self.tree.updates);
-        let mut slots = self.slots_over(root);
-        let value = slots.column((0, Origin::Path(Vec::new())));
+        let (input, mut slots, value) = match (&root.operator, &root.inputs[..]) {
+            (Operator::Project(project), [input]) if plan.has_named_records => {
+                let (mut slots, mut members) = (self.slots_over(input), Vec::new());
+                for NamedScalar { name, expression } in &project.columns {
+                    members.push((name.clone(), self.output(&mut slots, "select", expression)));
+                }
+                for (at, it) in input.scope().into_iter().enumerate() {
+                    members.push((it.name, slots.column((at, Origin::Path(Vec::new())))));
+                }
+                (input, slots, Output::object(members))
+            }
+            (Operator::Project(project), [input]) if !plan.key_values.is_empty() => {
+                let mut slots = self.slots_over(input);
+                let value = self.projected(input, project, &[], &mut slots);
+                (input, slots, value)
+            }
+            _ => {
+                let mut slots = self.slots_over(root);
+                let value = slots.column((0, Origin::Path(Vec::new())));
+                (root, slots, value)
+            }
+        };
+        let mut values = plan.key_values.iter().cloned();
         let mut member = |name: &String| {
-            let column = Scalar::column(&root.place, &[name]);
+            let column = (values.next()).unwrap_or_else(|| Scalar::column(&root.place, &[name]));
             (name.clone(), self.output(&mut slots, "key", &column))
         };
         let key = match plan.key.as_slice() {
-            names if plan.has_row_ids => {
+            names if plan.has_row_ids() => {
                 let mut members = Vec::from_iter(names.iter().map(&mut member));
                 if members.is_empty() {
                     members.push(("key".to_owned(), slots.column((0, Origin::RawKey))));
@@ -158,12 +179,12 @@ impl Compiler<'_> {
             [only] if plan.has_raw_key => member(only).1,
             names => Output::object(names.iter().map(&mut member).collect::<Vec<_>>()),
         };
-        let rows = self.relation(root, &slots.wanted(), Need::ordered());
+        let rows = self.relation(input, &slots.wanted(), Need::ordered());
         let mut rows = self.calc(rows, &slots, 0, vec![value, key]);
         // Rows that end with a window or a TTL are never retracted, so they would pile up.
         let keeps_rows =
             self.tree.has_unbounded_state() && self.declaration.forget_after_ms.is_none();
-        if updates && !plan.key.is_empty() && keeps_rows && !plan.has_row_ids {
+        if updates && !plan.key.is_empty() && keeps_rows && !plan.has_revised_rows {
             rows = self.materialize_upserts(rows);
         }
         self.add(Kind::Sink { updates }, vec![String::new(); 2], rows);

@@ -19,6 +19,11 @@ impl Tree {
         })
     }
 
+    /// True if only late records revise the rows, whether they have ids or a PRIMARY KEY.
+    pub(crate) fn has_revised_rows(&self) -> bool {
+        self.logical.as_ref().is_some_and(|it| it.has_revised_rows)
+    }
+
     /// How long after the watermark has passed its time a row is expected to be retracted; `None`
     /// for ever.
     pub(crate) fn retracted_within_ms(&self) -> Option<i64> {
@@ -29,7 +34,7 @@ impl Tree {
             Kind::Join(join) if join.bound == JoinBound::None => join.kept_ms,
             _ => None,
         });
-        match self.has_unbounded_state() && !self.has_row_ids {
+        match self.has_unbounded_state() && !self.has_revised_rows() {
             true => times_to_live.max(),
             false => Some(0),
         }

@@ -71,7 +71,7 @@ impl Compiler<'_> {
         self.calc(rows, &slots, 0, outputs)
     }
 
-    fn projected(
+    pub(super) fn projected(
         &mut self,
         input: &Relation,
         project: &Project,

@@ -57,7 +57,7 @@ impl Tree {
     /// The TTL, if it ends all results of a table, and some of them without a tombstone.
     pub(crate) fn undeleted_rows_ms(&self) -> Option<i64> {
         if !self.updates
-            || self.has_row_ids
+            || self.has_revised_rows()
             || self
                 .scans
                 .iter()

@@ -31,13 +31,6 @@ pub fn reset_repeats_rows(plan: &Plan) -> bool {
     plan.writes_records() && !plan.writes_upserts() && plan.latest.is_none() && plan.rules.is_none()
 }
 
-/// Says why a job that declares no `allowed_lateness` will drop late records all the same.
-pub fn on_dropping(plan: &Plan) -> Option<String> {
-    let operator = plan.final_operator().filter(|_| plan.needs_floor())?;
-    (plan.late_topic.is_none() && !plan.declares_lateness)
-        .then(|| format!("drops late records, because the results of {operator} are final"))
-}
-
 /// Advice in sentences for a job that has lost `late` records. It ends with the command, if a reset
 /// can replace the results.
 pub fn on_late_records(plan: &Plan, late: u64, disorder: &Disorder) -> Option<String> {

@@ -1,9 +1,9 @@
-//! The closed windows of a job with a floor, in a store that can lie on disk.
+//! What a job with a floor keeps only for late records, such as closed windows, in a store that can
+//! lie on disk.
 //!
 //! Nearly all of them are written once and never read. So the groups that end at one time share
 //! *blocks*, to which they are appended, and a block is one cell with one timer. A full block is
-//! split by the next bits of its groups' hashes. `panes/closed.rs` and `sessions/closed.rs` say what
-//! a value is.
+//! split by the next bits of its groups' hashes. Each user says what its values are.
 //!
 //! ```text
 //! key     depth u8 | end i64 BE | the low bits of the hash u32 BE
@@ -15,7 +15,9 @@
 //! result.
 
 use super::store::{Cell, Store, Timers};
+use super::tree::Functions;
 use crate::compiled::tree::hash_bytes;
+use crate::engine::runs::HashKey;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_written};
 
 const BLOCK_BYTES_MAX: usize = if cfg!(test) { 40 } else { 4096 };
@@ -64,18 +66,33 @@ impl Blocks {
         let hash = hash_bytes(group);
         self.depth = self.leaf_depth(end, hash);
         self.store.update(&key(self.depth, end, hash), |block| {
-            let mut at = 0;
+            let (mut at, mut kept) = (0, 0);
             loop {
-                let found = entries(&block.entries[at..]).find(|(name, value, whole)| {
-                    at += whole.len();
-                    is_same(name, group) && takes(value)
-                });
-                let Some((.., whole)) = found else { return };
-                let range = at - whole.len()..at;
-                at = range.start;
-                block.entries.drain(range);
+                let next = entries(&block.entries[at..]).next();
+                let Some((name, value, whole)) = next else {
+                    return block.entries.truncate(kept);
+                };
+                let (is_taken, end) = (is_same(name, group) && takes(value), at + whole.len());
+                if !is_taken && kept < at {
+                    block.entries.copy_within(at..end, kept);
+                }
+                (kept, at) = (if is_taken { kept } else { kept + end - at }, end);
             }
         });
+    }
+
+    /// Removes the only value of a group. Without one, its block need not be written again.
+    pub fn remove(&mut self, end: i64, group: &[u8]) -> Option<Vec<u8>> {
+        let mut found = None;
+        self.read(end, group, |value| found = Some(value.to_vec()));
+        found.inspect(|_| self.take(end, group, |_| true))
+    }
+
+    /// How many times the usual limit a group's block takes, rounded up.
+    pub fn oversize(&self, end: i64, group: &[u8]) -> u64 {
+        let hash = hash_bytes(group);
+        let block = self.store.get(&key(self.leaf_depth(end, hash), end, hash));
+        block.map_or(0, |it| it.entries.len() / BLOCK_BYTES_MAX) as u64 + 1
     }
 
     /// `expiry` gives the floor at which the values of this `end` are dropped.
@@ -106,7 +123,12 @@ impl Blocks {
     }
 
     pub fn expire(&mut self, floor: i64) {
-        while !(self.store).expire_some(floor, |_, block| *block = Block::default()) {}
+        while !self.expire_some(floor) {}
+    }
+
+    /// See [`Store::expire_some`].
+    pub fn expire_some(&mut self, floor: i64) -> bool {
+        (self.store).expire_some(floor, |_, block| *block = Block::default())
     }
 
     #[inline]
@@ -130,11 +152,17 @@ impl Blocks {
         let depth = self.leaf_depth(end, hash);
         let expiry = Some(expiry());
         let overflow = self.store.update(&key(depth, end, hash), |block| {
+            // A block that has outgrown the limit has one group only.
+            let unknown = match block.entries.len() > BLOCK_BYTES_MAX {
+                true => 1,
+                false => usize::MAX,
+            };
             extend(block);
             block.expiry = expiry;
             block.is_split = block.entries.len() > BLOCK_BYTES_MAX
                 && depth < DEPTH_MAX
-                && entries(&block.entries).any(|(group, ..)| hash_bytes(group) != hash);
+                && (entries(&block.entries).take(unknown))
+                    .any(|(group, ..)| hash_bytes(group) != hash);
             block.is_split.then(|| std::mem::take(&mut block.entries))
         });
         self.depth = depth;
@@ -176,6 +204,17 @@ impl Blocks {
     }
 }
 
+/// Stands for the key of a result, which has over 100 bytes of JSON.
+pub(in crate::engine) fn digest(key: &[u8]) -> [u8; 16] {
+    let [high, low] = [0, 1].map(|half| u128::from(HashKey([half, 0]).rank(key)));
+    (high << 64 | low).to_le_bytes()
+}
+
+/// The `end` for values with arbitrary times. Those of about a second share their blocks.
+pub(super) fn end_of_block(time: i64) -> i64 {
+    time | 1023
+}
+
 #[inline]
 fn key(depth: u8, end: i64, hash: u64) -> [u8; 13] {
     let mut key = [depth; 13];
@@ -206,7 +245,7 @@ fn is_same(group: &[u8], other: &[u8]) -> bool {
 }
 
 impl Cell for Block {
-    type Context = ();
+    type Context = Functions;
 
     fn timers(&self) -> Option<Timers> {
         self.expiry.map(|_| Timers {
@@ -225,7 +264,7 @@ impl Cell for Block {
         put_bytes(out, &self.entries);
     }
 
-    fn decode((): &(), reader: &mut Reader<'_>) -> Result<Block, CodecError> {
+    fn decode(_: &Functions, reader: &mut Reader<'_>) -> Result<Block, CodecError> {
         Ok(Block {
             expiry: Some(reader.signed()?),
             is_split: reader.bool()?,
@@ -289,7 +328,7 @@ macro_rules! state_with_blocks {
         fn restore(&mut self, item: &[u8]) -> Result<(), CodecError> {
             match item {
                 [OPEN, item @ ..] => self.open.restore(item),
-                [CLOSED, item @ ..] => self.open.archive.blocks.store.restore(&(), item),
+                [CLOSED, item @ ..] => self.open.archive.blocks.store.restore(&Vec::new(), item),
                 _ => Err(Reader::new("snapshot of windows", item).invalid("an item has no owner")),
             }
         }
@@ -305,7 +344,7 @@ macro_rules! state_with_blocks {
         }
 
         fn attach(&mut self, backing: &Backing) {
-            (self.open.archive.blocks.store).attach(&(), &backing.child(CLOSED));
+            (self.open.archive.blocks.store).attach(&Vec::new(), &backing.child(CLOSED));
         }
 
         fn cached(&self) -> Cached {

@@ -42,7 +42,7 @@
 //! place of that time (`floor.rs`).
 
 mod alerts;
-mod blocks;
+pub(super) mod blocks;
 mod budget;
 mod chunked;
 mod conversion;

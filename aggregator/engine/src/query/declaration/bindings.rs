@@ -41,6 +41,9 @@ pub(crate) struct Bindings {
     /// The operators of `logical/lateness.rs` revise their rows. This needs `metadata.version` 35.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub revises_rows: bool,
+    /// The version keeps the results that it reads in blocks. This needs `metadata.version` 35.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub packs_results: bool,
     /// The version sorts by time, and waits 5 s unless it declares a bound.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub default_bound: bool,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::{
     Aggregate, ChangelogMode, Firing, Join, JoinBound, LogicalPlan, Match, NamedScalar, Operator,
     PlanError, Project, Rank, RankFunction, Relation, Scalar, Scan, ScanTime, SortKey,
+    WINDOW_COLUMNS,
 };
 use crate::formats::decode::change::Dialect;
 use crate::formats::decode::naming::Schema;
@@ -66,7 +67,12 @@ impl Additions {
 impl LogicalPlan {
     pub fn of_fields(job: &Declaration, additions: &Additions) -> Result<LogicalPlan, PlanError> {
         let top = Text::at_top();
-        if let Some(join) = job.join.iter().find(|it| it.within == Within::SameWindow) {
+        // Only this plan revises the records of such a job. Others write it with fields alone.
+        let replaces_fields = job.revises_rows() && additions.is_empty() && job.select.is_some();
+        let mut windowed = job.join.iter().filter(|it| it.within == Within::SameWindow);
+        if let Some(join) = windowed.next()
+            && !(replaces_fields && windowed.count() + 1 == job.join.len())
+        {
             return Err(PlanError::new(
                 &join.on,
                 "'same window' cannot be combined with distinct, top, several topics or a \
@@ -78,6 +84,18 @@ impl LogicalPlan {
         if let Some(distinct) = &additions.distinct {
             relation = relation.then(Operator::FirstSeen(distinct.clone()), &top);
         }
+        let is_bound = |scan: &Scan| {
+            let topics = || scan.sources.iter().map(|it| &it.topic);
+            let is_table = scan.changelog != ChangelogMode::Append;
+            !is_table
+                && topics()
+                    .any(|it| job.bindings.tables.contains(it) || job.bindings.results.contains(it))
+        };
+        let has_named_records = replaces_fields
+            && !job.join.is_empty()
+            && job.pattern.is_none()
+            && job.select.iter().all(Vec::is_empty)
+            && !relation.scans().any(is_bound);
         let mut key = Vec::new();
         relation = match (&job.pattern, &job.select) {
             (Some(pattern), _) => {
@@ -87,7 +105,22 @@ impl LogicalPlan {
                 relation.then(Operator::Match(Box::new(found)), &pattern.place)
             }
             (None, Some(columns)) => {
-                let project = selection(&relation, &job.all_named(columns));
+                // A join by `same window` adds the bounds of the window.
+                let is_added = |name: &&&str| {
+                    job.join_window().is_some() && columns.iter().all(|it| it.name != **name)
+                };
+                let bounds = WINDOW_COLUMNS[..2].iter().filter(is_added);
+                let bounds =
+                    bounds.map(|name| NamedScalar::new(*name, Scalar::column(&top, &[name])));
+                let columns = Vec::from_iter(bounds.chain(job.all_named(columns)));
+                let project = match has_named_records {
+                    true => Project {
+                        columns,
+                        rest: (0..=job.join.len()).collect(),
+                        omitted: Vec::new(),
+                    },
+                    false => selection(&relation, &columns),
+                };
                 relation.then(Operator::Project(project), &top)
             }
             (None, None) => relation.then(Operator::Aggregate(Aggregate::of_fields(job)), &top),
@@ -105,12 +138,45 @@ impl LogicalPlan {
                 .retain(|column| job.window.is_none() || column.name != "window_time");
             relation = relation.then(Operator::Project(project), &top);
         }
+        let is_selected = |key: &Column| {
+            let mut selected = job.select.iter().flatten();
+            key_name(key).is_ok() && selected.any(|it| it.name == key.name)
+        };
+        if has_named_records || replaces_fields && !job.key_columns.iter().all(is_selected) {
+            let values = job.key_columns.iter().map(|key| match is_selected(key) {
+                true => job.select.iter().flatten().find(|it| it.name == key.name),
+                false => Some(key),
+            });
+            let values = Vec::from_iter(values.flatten().map(|it| job.named(it)));
+            return Ok(LogicalPlan {
+                has_named_records,
+                ..LogicalPlan::with_computed_key(relation, values)?
+            });
+        }
         relation.settle()?;
         let plan = LogicalPlan {
             key,
             ..LogicalPlan::new(relation)
         };
         plan.with_key(&job.key_columns)
+    }
+
+    /// `root` is a projection. Over a pattern, the key needs columns of its own, which that omits.
+    fn with_computed_key(mut root: Relation, key: Vec<NamedScalar>) -> Result<Self, PlanError> {
+        let mut key_values = Vec::from_iter(key.iter().map(|it| it.expression.clone()));
+        if let Operator::Match(found) = &mut root.inputs[0].operator {
+            for (number, value) in key_values.iter_mut().enumerate() {
+                let name = format!("key {number}");
+                let value = std::mem::replace(value, Scalar::column(&root.place, &[&name]));
+                found.columns.push(NamedScalar::new(&name, value));
+            }
+        }
+        root.settle()?;
+        Ok(LogicalPlan {
+            key: key.into_iter().map(|it| it.name).collect(),
+            key_values,
+            ..LogicalPlan::new(root)
+        })
     }
 
     /// Applies the field `key`.
@@ -358,7 +424,7 @@ fn joined(job: &Declaration, additions: &Additions) -> Relation {
     relation
 }
 
-/// Without `select`, a record is passed on, and joined records are members by their names.
+/// Without `select`, all columns are passed on.
 fn selection(input: &Relation, columns: &[NamedScalar]) -> Project {
     match columns {
         [] => input.star(None, &Text::at_top()).unwrap_or_default(),

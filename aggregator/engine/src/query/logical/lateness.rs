@@ -24,11 +24,14 @@ impl LogicalPlan {
             matches!(it.operator, Scan(_) | Filter(_) | Project(_) | Unnest(_))
         });
         let has_revised = all.iter().any(|it| it.is_revised);
-        self.has_row_ids = appends && self.root.updates() && (has_revised || is_map);
-        match self.has_row_ids && self.has_primary_key {
-            true => Err(self.root.cannot_revise()),
-            false => Ok(()),
-        }
+        self.has_revised_rows = appends && self.root.updates() && (has_revised || is_map);
+        Ok(())
+    }
+
+    /// True if each row has a key of its own; see [`crate::compiled::row_id`]. Under a PRIMARY KEY,
+    /// the latest row of each key is the result instead.
+    pub fn has_row_ids(&self) -> bool {
+        self.has_revised_rows && !self.has_primary_key
     }
 }
 

@@ -65,8 +65,12 @@ pub(crate) struct LogicalPlan {
     pub has_raw_key: bool,
     /// True if the key is the PRIMARY KEY of a script's target, to which nothing may be added.
     pub has_primary_key: bool,
-    /// True if only late records revise the rows; see [`crate::compiled::row_id`].
-    pub has_row_ids: bool,
+    /// The values of a computed key, over the input of the projection at the root.
+    pub key_values: Vec<Scalar>,
+    /// True if the records that the root's projection passes on become members by their names.
+    pub has_named_records: bool,
+    /// True if only late records revise the rows.
+    pub has_revised_rows: bool,
 }
 
 /// An operator with its inputs.
@@ -335,7 +339,9 @@ impl LogicalPlan {
             key: Vec::new(),
             has_raw_key: false,
             has_primary_key: false,
-            has_row_ids: false,
+            key_values: Vec::new(),
+            has_named_records: false,
+            has_revised_rows: false,
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::compiled::plan::Plan;
 use crate::tests::trees::Sent;
 use crate::tools::adhoc::{AdHoc, Settings};
 use crate::validation::binding::with_defaults;
+use crate::validation::catalogue;
 use crate::validation::check::{SourceTopic, compile};
 
 /// Each makes the columns `id, k, v, t` of those of `«»`, so that any other can follow it.
@@ -181,6 +182,115 @@ fn input_in_order_is_never_revised() {
         });
         assert_eq!(lines(&revising), lines(&plain), "seed {seed}: {sql}");
         assert_eq!(revising.writes, plain.writes, "seed {seed}: {sql}");
+    }
+}
+
+#[test]
+fn the_default_changes_no_value_of_any_job_on_input_in_order() {
+    let (of_files, _) = super::queries(6);
+    let of_files = of_files.into_iter().map(|it| (it.declaration, it.records));
+    let random = seeds(6, 400).map(random::case);
+    for (text, mut records) in of_files.chain(random.map(|it| (it.declaration, it.records))) {
+        let stored = with_defaults(text.as_str().into(), &|_| SourceTopic::Plain);
+        let Some(plan) = catalogue::plan(&stored).filter(|_| stored.bindings.revises_rows) else {
+            continue;
+        };
+        let plain = catalogue::plan(text.as_str()).unwrap();
+        records.sort_by_key(|it| it.time_ms);
+        let case = Case {
+            records,
+            partitions: 1,
+            ..random::case(0)
+        };
+        let [found, expected] =
+            [plan, plain].map(|it| runs::as_job(&it, &case, Arrival::Live, Checks::None));
+        let cells = |outcome: &Outcome| {
+            let mut rows = Vec::from_iter(outcome.rows.iter().map(|it| it.cells.clone()));
+            rows.sort();
+            rows
+        };
+        if !expected.has_stragglers {
+            assert_eq!(cells(&found), cells(&expected), "{text}");
+        }
+    }
+}
+
+/// Jobs that no ad hoc query expresses, since their keys or their fields decide the results.
+const DECLARED: [&str; 9] = [
+    "SELECT k, id, SUM(v) OVER (PARTITION BY k ORDER BY t) AS v FROM a",
+    "SELECT CAST(MOD(id, 4) AS STRING), id, LAG(v) OVER (PARTITION BY k ORDER BY t) FROM a",
+    "SELECT a.k, a.id, a.v FROM a LEFT JOIN b ON a.k = b.k \
+     AND b.t BETWEEN a.t AND a.t + INTERVAL '1' SECOND WHERE b.id IS NULL",
+    "join: [{ table: r, type: left, on: a.k = r.key }]\nselect: { id: a.id, v: r.v }\n\
+     key: { odd: r.v % 2, id: id }",
+    "join: [{ table: r, on: a.k = r.key }]\nkey: { odd: r.v % 2 }",
+    "pattern: { by: [k], sequence: [x: v < 5, y: v >= 5], within: 5s }\nselect: { id: x.id }\n\
+     key: { last: y.v }",
+    "join: [{ topic: b, type: left, on: a.k = b.k, within: same window }]\n\
+     window: { tumbling: 2s }\nselect: { id: a.id, other: b.id, start: window_start }",
+    "join: [{ topic: b, type: full, on: a.k = b.k, within: same window }]\n\
+     window: { hopping: 2s, every: 1s }\nkey: [window_end]",
+    "group_by: [k]\nwindow: { hopping: 1001s, every: 1s }\naggregate: { v: sum(v) }\n\
+     having: v % 50 = 0",
+];
+
+fn declared_job(query: &str, lateness: &str) -> Plan {
+    let columns = "(k STRING, id BIGINT, v BIGINT, t TIMESTAMP(3), WATERMARK FOR t AS t)";
+    let text = match query.starts_with("SELECT") {
+        true => format!(
+            "sql: |\n  CREATE TABLE a {columns}; CREATE TABLE b {columns}; CREATE TABLE t (k STRING, \
+             id BIGINT, v BIGINT, PRIMARY KEY (k) NOT ENFORCED) WITH ('connector' = 'upsert-kafka'); \
+             INSERT INTO t {query}"
+        ),
+        false => format!("from: {{ topic: a }}\ntime: {{ field: t }}\n{query}"),
+    };
+    let text = format!("topic: t\n{lateness}\n{text}\n");
+    let stored = with_defaults(text.as_str().into(), &|_| SourceTopic::Plain);
+    compile("t", stored).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+#[test]
+fn a_job_with_fields_or_a_key_has_the_rows_that_it_has_on_input_in_order() {
+    for seed in seeds(8, 180) {
+        let query = DECLARED[seed as usize % DECLARED.len()];
+        let mut records = records(&mut Random(seed), false);
+        // Of rows with one time, the offset would decide which is the latest of a key.
+        let mut times = std::collections::BTreeSet::new();
+        records.retain(|it| times.insert(it.time_ms) && it.time_ms < NOW_MS);
+        let mut case = Case {
+            records,
+            partitions: 1,
+            ..random::case(0)
+        };
+        let mut plan = declared_job(query, "");
+        assert!(plan.has_floor(), "{query}");
+        if let Some(layout) = plan.layout_for(3, false, 2).filter(|_| seed % 2 == 0) {
+            plan = plan.with_layout(&layout).unwrap();
+        }
+        let found = runs::as_job(&plan, &case, Arrival::Live, Checks::State(seed));
+        case.records.sort_by_key(|it| it.time_ms);
+        let plain = declared_job(query, "allowed_lateness: 0s");
+        let expected = runs::as_job(&plain, &case, Arrival::Live, Checks::None);
+        // The key without the row's id, and the columns. Under a PRIMARY KEY, the latest row.
+        let [found, expected] = [found, expected].map(|outcome| {
+            let rows = outcome.rows.into_iter().map(|row| {
+                let key = row
+                    .key
+                    .split(",\"row_time")
+                    .next()
+                    .unwrap()
+                    .trim_end_matches('}');
+                let has_key = query.contains("key:") || query.starts_with("SELECT");
+                (has_key.then(|| key.to_owned()), row.cells)
+            });
+            let mut rows = Vec::from_iter(rows);
+            if query.starts_with("SELECT") {
+                rows = Vec::from_iter(BTreeMap::from_iter(rows));
+            }
+            rows.sort();
+            rows
+        });
+        assert_eq!(found, expected, "seed {seed}: {query}");
     }
 }
 

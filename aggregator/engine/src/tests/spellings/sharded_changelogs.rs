@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::random::{self, Random};
+use super::runs::{self, Arrival, Checks};
 use super::sharded::{Report, plan, seeds_of_forms};
 use super::{Case, seeds};
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::{UpsertKey, Upserts};
+use crate::query::declaration::StoredJob;
 use crate::tests::trees::Sent;
 use crate::tools::explain::explain;
 use crate::types::timestamp::timestamp_text;
-use crate::validation::check::parse;
+use crate::validation::check::{compile, parse};
 
 pub(super) const START_MS: i64 = 1_767_268_800_000;
 
@@ -76,6 +78,47 @@ fn rollups_agree_in_any_number_of_partitions() {
         report.check_plan(plan, &case, seed);
     }
     report.conclude(80);
+}
+
+#[test]
+fn a_rollup_has_the_same_results_whether_it_packs_those_of_its_source_or_not() {
+    let forms = Vec::from_iter(ROLLUPS.trim().lines().filter(|it| {
+        !["session", "key: group", "lateness"]
+            .iter()
+            .any(|word| it.contains(word))
+    }));
+    let upserts = Upserts {
+        key: UpsertKey::KeyAndTimestamp,
+        lag_ms: Some(0),
+    };
+    for seed in seeds(4, 200) {
+        let fields = forms[seed as usize % forms.len()]
+            .split_once(": ")
+            .unwrap()
+            .1;
+        let text = format!(
+            "topic: t\nfrom: {{ topic: m }}\ntime: record\nallowed_lateness: auto\n{}\n\
+             aggregate: {{ n: count(*), m: max(x), l: last_value(x), d: count(distinct x) }}\n",
+            fields.replace("; ", "\n")
+        );
+        let case = Case {
+            records: revisions(&mut Random(seed)),
+            ..random::case(seed)
+        };
+        let [packed, plain] = [true, false].map(|packs_results| {
+            let mut stored = StoredJob::from(text.as_str());
+            stored.bindings.packs_results = packs_results;
+            let mut plan = compile("t", stored).unwrap().with_upserts(Some(upserts));
+            assert_eq!(plan.packs_upserts(), packs_results);
+            if let Some(layout) = plan.layout_for(3, false, 2).filter(|_| seed / 4 % 2 == 1) {
+                plan = plan.with_layout(&layout).unwrap();
+            }
+            let rows = runs::as_job(&plan, &case, Arrival::Live, Checks::State(seed)).rows;
+            BTreeMap::from_iter(rows.into_iter().map(|row| (row.key, row.cells)))
+        });
+        assert!(!plain.is_empty());
+        assert_eq!(packed, plain, "seed {seed}: {text}");
+    }
 }
 
 #[test]

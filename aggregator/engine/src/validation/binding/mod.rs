@@ -120,9 +120,33 @@ pub fn with_retention(mut stored: StoredJob) -> StoredJob {
 /// Lets late records revise the results of a new version, unless it declares a duration of
 /// lateness. If it sorts by time, it waits 5 s for its first results.
 pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
-    match with_floor(&stored, true, find) {
+    let mut stored = match with_floor(&stored, true, find) {
         Some(revising) => with_default_bound(revising),
         None => with_defaults_of_level_34(stored, find),
+    };
+    let reads_results = |plan: Arc<Plan>| {
+        plan.has_floor() && (plan.is_nested() || Changelog::of(&plan.source.topic, find).is_some())
+    };
+    // A revision of a single row can have another event time.
+    stored.bindings.packs_results =
+        stored.bindings.rows.is_empty() && catalogue::plan(&stored).is_some_and(reads_results);
+    stored
+}
+
+/// Refuses a new version that would drop late records, though it declares no `allowed_lateness`.
+/// Takes the result of [`with_defaults`].
+pub fn check_lateness(stored: &StoredJob) -> Result<(), String> {
+    let definition = Definition::of(stored);
+    let is_append_only = definition.job().is_some_and(|job| job.is_append_only);
+    match definition
+        .plan()
+        .and_then(|it| it.undeclared_final_operator())
+    {
+        Some(operator) if !is_append_only => Err(format!(
+            "late records cannot revise the results of {operator} in this query; help: to drop \
+             them, set allowed_lateness: 0s"
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -160,7 +184,7 @@ pub fn with_stated_lateness(
 ) -> Option<StoredJob> {
     let old = catalogue::plan(stored).filter(|plan| !plan.has_floor())?;
     let new = with_defaults(StateFormat::CURRENT.apply_to(stored), find);
-    catalogue::plan(new).filter(|plan| plan.has_floor())?;
+    catalogue::plan(&new).filter(|plan| plan.has_floor() || check_lateness(&new).is_err())?;
     let stated = stored.with_text(&with_fields(&stored.text, |mut job| {
         (job.as_object_mut()?).insert("allowed_lateness".to_owned(), "0s".into());
         Some(job)

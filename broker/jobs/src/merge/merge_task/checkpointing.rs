@@ -138,6 +138,7 @@ impl Running {
             bookkeeper.losses.clone_from(&checkpoint.losses);
         }
         bookkeeper.finish(merger.covers(), |source| task.start.start_offset(source));
+        let batch_at_ms = checkpoint.as_ref().map_or(0, |it| it.batch_at_ms);
         let fence = checkpoint
             .map(|checkpoint| *checkpoint.fence)
             .unwrap_or_default();
@@ -159,7 +160,7 @@ impl Running {
             disk: DiskUse::default(),
             bookkeeper,
             position,
-            batch_at_ms: 0,
+            batch_at_ms,
             covered_at_ms: i64::MIN,
             waiting: Vec::new(),
             pause: None,
@@ -229,6 +230,7 @@ impl Running {
                 Some(rules) => rules.clone(),
                 None => StartMark::clone(&self.task.start),
             },
+            batch_at_ms: self.batch_at_ms,
             output_ends: self.outputs.ends(),
             output_generations: self.outputs.generations(),
             fence: Box::new(self.fence.clone()),

@@ -60,7 +60,8 @@ impl Orders {
                 planner.place_reorders(at);
             }
         }
-        planner.orders.keeps_results = planner.lacks_declared_key();
+        planner.orders.keeps_results =
+            tree.has_revised_rows() && tree.updates_declared_key() || planner.lacks_declared_key();
         planner.orders
     }
 

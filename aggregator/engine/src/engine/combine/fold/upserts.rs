@@ -14,6 +14,7 @@ use streamgauge_protocol::batch::RecordRef;
 use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, accumulators_of};
 use crate::compiled::plan::Scratch;
 use crate::engine::combine::Combiner;
+use crate::engine::merge::blocks::digest;
 use crate::formats::decode::reading::Reading;
 use crate::types::codec::put_bytes;
 use crate::types::fault::Fault;
@@ -54,9 +55,10 @@ impl Combiner {
         });
         // Such a source moves the watermark by its promises alone, so only a reset is behind it.
         let may_be_recomputed = is_chained && fold.bound_ms == UNORDERED;
+        let name = record.key.filter(|_| job.packs_upserts()).map(digest);
         let upsert = Upsert {
             may_be_recomputed,
-            key: record.key,
+            key: name.as_ref().map(|it| &it[..]).or(record.key),
             timestamp: record.timestamp,
             replaces_from: latest.replaces_from(record),
             is_revision: row.is_none()

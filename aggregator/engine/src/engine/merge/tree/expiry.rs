@@ -8,6 +8,9 @@ use crate::engine::merge::store::AnyStore;
 use crate::engine::merge::usage::ClosedShare;
 use crate::query::logical::{Firing, JoinBound};
 
+/// The bound on state down to the floor that is not sliced by time. Each checkpoint writes all of it.
+pub(super) const UNSLICED_BYTES_MAX: usize = 16 << 20;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiry {
     /// The node has no store that expires, or the job has no floor.
@@ -49,7 +52,9 @@ impl Expiry {
             Kind::Aggregate(_) | Kind::Rank(_) | Kind::Over(_) if firing == Firing::PerWindow => {
                 of_windows()
             }
-            Kind::Sink { .. } if tree.has_row_ids || !tree.has_unbounded_state() => of_windows(),
+            Kind::Sink { .. } if tree.has_revised_rows() || !tree.has_unbounded_state() => {
+                of_windows()
+            }
             Kind::Sink { .. } => Expiry::Watermark,
             Kind::Join(join) if join.lookup.is_some() => Expiry::Table,
             Kind::Join(join) => match join.bound {

@@ -63,12 +63,8 @@ impl Latest {
                     .out
                     .push(Head::retraction(position, head.time()), &[&old]);
                 memory = old;
-            } else if head.is_retraction()
-                && head.position.offset < 0
-                && head.time() <= context.clock.closed_at
-            {
-                // A session is taken back once a longer one ends, which can be after its expiry here.
-                context.reporter.dropped(head.time(), 1);
+            } else {
+                context.note_unknown_row(head);
             }
             if !head.is_retraction() {
                 context.out.push(head, &[columns]);
@@ -93,6 +89,14 @@ impl Latest {
 }
 
 impl Context<'_> {
+    /// Call this for an upsert whose key has no row. A session is taken back once a longer one
+    /// ends, which can be after its expiry here.
+    pub(super) fn note_unknown_row(&mut self, head: Head) {
+        if head.is_retraction() && head.position.offset < 0 && head.time() <= self.clock.closed_at {
+            self.reporter.dropped(head.time(), 1);
+        }
+    }
+
     /// True if no later report can revise the window of this row.
     pub(super) fn is_final(&self, head: Head) -> bool {
         head.time() <= self.clock.late_at

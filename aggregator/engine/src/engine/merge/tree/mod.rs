@@ -21,6 +21,7 @@ mod fill;
 mod first_seen;
 mod join;
 mod latest;
+mod latest_results;
 mod legacy;
 mod lookup;
 mod matches;
@@ -80,7 +81,7 @@ const STEP_PAIRS: usize = 2_048;
 const INBOX_BYTES: usize = 1 << 20;
 
 /// What a node needs to decode its state.
-type Functions = Vec<AggregateFunction>;
+pub(super) type Functions = Vec<AggregateFunction>;
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -331,7 +332,10 @@ impl TreeOperator {
                 Kind::Windows(windows) => Box::new(Arc::clone(windows)),
                 Kind::Latest { ends_with_window } => {
                     let is_over_panes = tree.windows_below(at).is_some();
-                    Box::new(latest::Latest::new(*ends_with_window, is_over_panes))
+                    match *ends_with_window && job.packs_results() {
+                        true => Box::new(latest_results::LatestResults::new(is_over_panes)),
+                        false => Box::new(latest::Latest::new(*ends_with_window, is_over_panes)),
+                    }
                 }
                 Kind::Aggregate(it) if totals::Totals::serves(it) => {
                     Box::new(totals::Totals::new(it, tree.is_lone_aggregate(), !is_paced))

@@ -12,6 +12,7 @@
 use std::cmp::Reverse;
 
 use super::changes::Head;
+use super::expiry::UNSLICED_BYTES_MAX;
 use super::sink::Sink;
 use super::{Context, Functions, Stage, state_in};
 use crate::compiled::tree::{Loaded, Tree};
@@ -30,6 +31,8 @@ pub(super) struct OrderedSink {
     kept_ms: Option<i64>,
     /// False if the row that has arrived last is the result.
     is_by_position: bool,
+    /// See [`Tree::has_revised_rows`].
+    has_revised_rows: bool,
 }
 
 /// The rows of a key that have not been retracted. The last one is the result.
@@ -66,6 +69,7 @@ impl OrderedSink {
             keys: Store::default(),
             kept_ms: tree.retracted_within_ms(),
             is_by_position,
+            has_revised_rows: is_by_position && tree.has_revised_rows(),
         }
     }
 }
@@ -123,6 +127,11 @@ impl Stage for OrderedSink {
         let (late_at, kept_ms) = (context.clock.late_at, self.kept_ms);
         context.is_paused = !(self.keys).expire_some(late_at, |_, it| it.expire(late_at, kept_ms));
         context.is_paused
+    }
+
+    /// A key's cell has all its rows down to the floor, and each flush writes it whole.
+    fn closed_bytes_max(&self) -> Option<usize> {
+        self.has_revised_rows.then_some(UNSLICED_BYTES_MAX)
     }
 
     state_in!(Store, keys);

@@ -5,11 +5,15 @@
 //! cell   records: count, each: timestamp signed | partition, offset signed | expiry signed
 //!                              | rows: count, each: event time signed | group bytes
 //! ```
+//!
+//! A rollup that packs its source's results has each cell as a value in [`Blocks`] instead.
 
 use smallvec::SmallVec;
 
 use super::rows::RowId;
+use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
+use crate::engine::merge::blocks::{Blocks, digest, end_of_block};
 use crate::engine::merge::store::{Cell, Store, Timers};
 use crate::engine::merge::tree::Functions;
 use crate::types::codec::{
@@ -17,11 +21,14 @@ use crate::types::codec::{
 };
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::Upsert;
+use crate::windowing::window::WindowAssigner;
 
 /// See the top of this file.
 #[derive(Debug)]
 pub(super) struct LatestKeys {
     pub store: Store<Records>,
+    /// With the rollup's windows, which decide when a block expires.
+    pub packed: Option<(Blocks, WindowAssigner)>,
     key: UpsertKey,
 }
 
@@ -65,9 +72,37 @@ struct Record {
 }
 
 impl LatestKeys {
-    pub fn new(key: UpsertKey) -> LatestKeys {
-        let store = Store::default();
-        LatestKeys { store, key }
+    pub fn new(job: &Plan, key: UpsertKey) -> LatestKeys {
+        LatestKeys {
+            store: Store::default(),
+            packed: (job.packs_upserts()).then(|| (Blocks::default(), job.windows())),
+            key,
+        }
+    }
+
+    fn update<T>(
+        &mut self,
+        key: &[u8],
+        timestamp: i64,
+        change: impl FnOnce(&mut Records) -> T,
+    ) -> Result<T, CodecError> {
+        let Some((blocks, windows)) = &mut self.packed else {
+            return Ok(self.store.update(key, change));
+        };
+        let (name, end) = (digest(key), end_of_block(timestamp));
+        let decode = |it: Vec<u8>| Records::decode(&Functions::new(), &mut Reader::new("key", &it));
+        let mut records = blocks
+            .remove(end, &name)
+            .map(decode)
+            .transpose()?
+            .unwrap_or_default();
+        let outcome = change(&mut records);
+        // No event time in the block is later than `window_end`, which follows the timestamp.
+        let expiry = || end.saturating_add(1).saturating_add(windows.reach_ms());
+        if !records.0.is_empty() {
+            blocks.append((end, expiry), &name, |out| records.encode(out));
+        }
+        Ok(outcome)
     }
 
     /// True if a record replaces the one with its key, whatever their timestamps.
@@ -83,7 +118,7 @@ impl LatestKeys {
         upsert: &Upsert<'_>,
         insert: Option<Insert<'_>>,
         keeps_empty: bool,
-    ) -> Option<Changes> {
+    ) -> Result<Option<Changes>, CodecError> {
         let mut key = Vec::new();
         put_optional_bytes(&mut key, upsert.key);
         match (upsert.key, self.key) {
@@ -96,7 +131,7 @@ impl LatestKeys {
             UpsertKey::Session => upsert.replaces_from..=upsert.timestamp,
             UpsertKey::Key | UpsertKey::KeyAndTimestamp => i64::MIN..=i64::MAX,
         };
-        self.store.update(&key, |Records(records)| {
+        self.update(&key, upsert.timestamp, |Records(records)| {
             let is_replaced = |record: &Record| replaced.contains(&record.timestamp);
             let order = |record: &Record| {
                 (record.partition == position.partition)
@@ -137,6 +172,9 @@ impl LatestKeys {
     /// Drops the records that have expired at `time`. `kept_until` gives a later time for a row
     /// that is still in use. See [`Store::expire_some`].
     pub fn forget(&mut self, time: i64, kept_until: impl Fn(&Inserted) -> Option<i64>) -> bool {
+        if let Some((blocks, _)) = &mut self.packed {
+            return blocks.expire_some(time);
+        }
         self.store.expire_some(time, |_, Records(records)| {
             records.retain(|record| {
                 if record.expiry <= time {

@@ -3,6 +3,7 @@
 //! window. `aggregate.rs` can do none of these, but needs less memory.
 
 mod keys;
+mod packed;
 mod rollup;
 mod rows;
 mod sessions;

@@ -34,6 +34,9 @@ use crate::windowing::window::Window;
 
 const KEYS: u8 = 0;
 const GROUPS: u8 = 1;
+const PACKED_KEYS: u8 = 2;
+const PACKED_ROWS: u8 = 3;
+const OWNERS: [u8; 4] = [KEYS, GROUPS, PACKED_KEYS, PACKED_ROWS];
 /// The item with the state that belongs to no key.
 const HEAD: u8 = 255;
 
@@ -66,7 +69,7 @@ impl LatestOperator {
             share: Share::new(job, partition),
             keeps_closed: job.keeps_closed_windows(),
             watermark: WATERMARK_MIN,
-            keys: LatestKeys::new(upserts.key),
+            keys: LatestKeys::new(job, upserts.key),
             windows: (!job.is_filter()).then(|| {
                 RetractingWindows::new(Rules {
                     windows: job.windows(),
@@ -98,7 +101,7 @@ impl LatestOperator {
             group: &[],
             expiry: upsert.timestamp,
         });
-        let Some(changes) = self.keys.upsert(event.position, upsert, insert, true) else {
+        let Some(changes) = self.keys.upsert(event.position, upsert, insert, true)? else {
             return Ok(());
         };
         if let Some(key) = upsert.key {
@@ -126,7 +129,12 @@ impl LatestOperator {
 
     fn stores(&self) -> impl Iterator<Item = &dyn AnyStore<Functions>> {
         let groups = self.windows.iter().map(|windows| &windows.groups as _);
-        std::iter::once(&self.keys.store as &dyn AnyStore<Functions>).chain(groups)
+        let keys = self.keys.packed.iter().map(|(blocks, _)| blocks);
+        let rows = self.windows.iter().flat_map(|it| &it.packed);
+        let packed = keys
+            .chain(rows.map(|it| &it.blocks))
+            .map(|it| &it.store as _);
+        (std::iter::once(&self.keys.store as &dyn AnyStore<Functions>).chain(groups)).chain(packed)
     }
 
     /// The cells and the bytes of a store that count towards no limit.
@@ -140,13 +148,19 @@ impl LatestOperator {
         (share.of(cached.cells), share.of(cached.logical_bytes))
     }
 
-    /// In the order of [`KEYS`] and [`GROUPS`].
+    /// In the order of [`OWNERS`].
     fn stores_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyStore<Functions>> {
-        let groups = self
-            .windows
-            .iter_mut()
-            .map(|windows| &mut windows.groups as _);
-        std::iter::once(&mut self.keys.store as &mut dyn AnyStore<Functions>).chain(groups)
+        let mut stores: Vec<&mut dyn AnyStore<Functions>> = vec![&mut self.keys.store];
+        if let Some(windows) = &mut self.windows {
+            stores.push(&mut windows.groups);
+            let keys = self.keys.packed.iter_mut().map(|(blocks, _)| blocks);
+            let rows = windows.packed.iter_mut().map(|it| &mut it.blocks);
+            stores.extend(
+                keys.chain(rows)
+                    .map(|it| &mut it.store as &mut dyn AnyStore<Functions>),
+            );
+        }
+        stores.into_iter()
     }
 }
 
@@ -198,7 +212,7 @@ impl Operator for LatestOperator {
         {
             reporter.dropped(event.position.event_time, 0);
         }
-        if let Some(changes) = self.keys.upsert(event.position, &upsert, insert, false) {
+        if let Some(changes) = self.keys.upsert(event.position, &upsert, insert, false)? {
             let retractions = changes.retracted.iter().map(|row| RowChange {
                 group: &row.group,
                 id: row.id,
@@ -273,9 +287,10 @@ impl Operator for LatestOperator {
         };
         let keys = self.keys.store.as_closed();
         let bytes_max = windows.closed_bytes_max().map(|bytes| bytes + keys.bytes);
+        let all = self.stores().map(|store| store.as_closed());
         ClosedState {
             bytes_max,
-            ..keys.plus(windows.groups.as_closed())
+            ..all.fold(ClosedState::default(), ClosedState::plus)
         }
     }
 
@@ -291,7 +306,7 @@ impl Operator for LatestOperator {
         if let Some(head) = self.head.take() {
             put_item(out, HEAD, &head);
         }
-        for (owner, store) in [KEYS, GROUPS].into_iter().zip(self.stores_mut()) {
+        for (owner, store) in OWNERS.into_iter().zip(self.stores_mut()) {
             while out.len() < bytes
                 && let Some(items) = store.save()
             {
@@ -331,7 +346,7 @@ impl Operator for LatestOperator {
     }
 
     fn attach(&mut self, backing: &Backing) {
-        for (owner, store) in [KEYS, GROUPS].into_iter().zip(self.stores_mut()) {
+        for (owner, store) in OWNERS.into_iter().zip(self.stores_mut()) {
             store.attach(&Functions::new(), &backing.child(owner));
         }
     }

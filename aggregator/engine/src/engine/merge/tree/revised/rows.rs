@@ -36,7 +36,7 @@ pub(super) struct RowId {
 
 impl RowId {
     /// Sorts before all rows of this time.
-    fn first_at(event_time: i64) -> RowId {
+    pub fn first_at(event_time: i64) -> RowId {
         let position = Position {
             event_time,
             partition: i32::MIN,
@@ -256,7 +256,7 @@ impl GroupRows {
 }
 
 /// Merges encoded accumulators; `None` if there are none. Each was decoded once before it was kept.
-fn total_of<'r>(
+pub(super) fn total_of<'r>(
     rules: &Rules,
     mut rows: impl Iterator<Item = &'r [u8]>,
 ) -> Option<Vec<Accumulator>> {

@@ -4,18 +4,16 @@
 //! With a floor, a group has a cell for each *slice* of time, so that closed windows are not
 //! written again. A slice has the windows that end in it. Its number follows the group in the key.
 
+use super::packed::{PackedRows, change_total};
 use super::rows::{GroupRows, Output, RowId, Rules};
 use super::sessions;
 use super::spans::Spans;
 use crate::compiled::plan::Plan;
 use crate::engine::merge::operator::{Due, Reporter};
 use crate::engine::merge::store::{AnyStore, Store};
+use crate::engine::merge::tree::expiry::UNSLICED_BYTES_MAX;
 use crate::windowing::accumulator::empty_row;
 use crate::windowing::window::{Pane, Window, WindowAssigner};
-
-/// The bound on the state of a job with a floor whose groups cannot be sliced. Each checkpoint
-/// writes all of it.
-const UNSLICED_BYTES_MAX: usize = 16 << 20;
 
 /// See the top of this file.
 #[derive(Debug)]
@@ -25,6 +23,8 @@ pub(super) struct RetractingWindows {
     /// The groups that the current round of reports has left, with their keys; the next one last.
     pending: Vec<(String, Box<[u8]>)>,
     round: Option<Round>,
+    /// Set if the groups have only the totals of their panes.
+    pub packed: Option<PackedRows>,
     /// The length of a slice, if groups have any.
     slice_ms: Option<i64>,
     /// True while the expiry after a report is paused. Nothing is reported meanwhile.
@@ -47,6 +47,7 @@ impl RetractingWindows {
             groups: Store::default(),
             pending: Vec::new(),
             round: None,
+            packed: None,
             slice_ms: None,
             is_expiring: false,
         }
@@ -54,12 +55,9 @@ impl RetractingWindows {
 
     /// Slices the groups, unless a window depends on other windows of its group.
     pub fn with_slices(mut self, job: &Plan) -> RetractingWindows {
-        let is_linked = self.rules.has_counters()
-            || self.rules.windows.is_session()
-            || self.rules.forget_after_ms.is_some()
-            || job.keeps_latest_only();
-        self.slice_ms =
-            (job.has_floor() && !is_linked).then(|| self.rules.windows.reach_ms().max(1));
+        let is_sliced = job.has_floor() && !job.has_linked_windows();
+        self.slice_ms = is_sliced.then(|| self.rules.windows.reach_ms().max(1));
+        self.packed = job.packs_upserts().then(PackedRows::default);
         self
     }
 
@@ -118,6 +116,9 @@ impl RetractingWindows {
     }
 
     pub fn insert(&mut self, group: &[u8], id: RowId, accumulators: &[u8], late_at: i64) {
+        if self.packed.is_some() {
+            return self.change_packed(group, id, Some(accumulators), late_at);
+        }
         self.update(
             group,
             id.position.event_time,
@@ -133,6 +134,9 @@ impl RetractingWindows {
     }
 
     pub fn retract(&mut self, group: &[u8], id: RowId, late_at: i64) {
+        if self.packed.is_some() {
+            return self.change_packed(group, id, None, late_at);
+        }
         self.update(
             group,
             id.position.event_time,
@@ -148,6 +152,19 @@ impl RetractingWindows {
         );
     }
 
+    fn change_packed(&mut self, group: &[u8], id: RowId, row: Option<&[u8]>, late_at: i64) {
+        let time = id.position.event_time;
+        let pane = (self.rules.windows.pane_at(time)).filter(|it| !it.last.is_closed_at(late_at));
+        let Some((packed, pane)) = self.packed.as_mut().zip(pane) else {
+            return;
+        };
+        packed.add(pane, group, id, row);
+        self.update(group, time, late_at, |rules, rows, open| {
+            change_total(rules, rows, pane.span, row);
+            rules.note_change(rows, time, row.is_some(), open);
+        });
+    }
+
     /// See [`crate::engine::merge::operator::Operator::report`]. [`Self::forget`] comes next.
     pub fn report(&mut self, due: Due, reporter: &mut dyn Reporter) -> bool {
         let mut reports = 0;
@@ -160,8 +177,10 @@ impl RetractingWindows {
                     group: group_of(&group, self.slice_ms),
                     group_key: &group_key,
                 };
-                self.groups
-                    .update(&group, |rows| self.rules.report(rows, round, &mut output));
+                self.groups.update(&group, |rows| {
+                    (self.packed.iter()).for_each(|it| it.refresh(&self.rules, output.group, rows));
+                    self.rules.report(rows, round, &mut output);
+                });
                 reports += 1;
                 if reporter.is_full(reports) {
                     return false;
@@ -177,7 +196,8 @@ impl RetractingWindows {
     /// Drops the rows of closed windows. See [`Store::expire_some`].
     pub fn forget(&mut self, late_at: i64) -> bool {
         let forget = |_: &[u8], rows: &mut GroupRows| self.rules.forget(rows, late_at);
-        self.is_expiring = !self.groups.expire_some(late_at, forget);
+        self.is_expiring = !self.groups.expire_some(late_at, forget)
+            || (self.packed.as_mut()).is_some_and(|it| !it.blocks.expire_some(late_at));
         !self.is_expiring
     }
 
