@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_client::Client;
+use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::trial::Outcome;
 use streamgauge_jobs::status::{JobState, JobStatus};
