@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
@@ -32,22 +33,22 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A job that has read its history closes the last windows once its partitions are idle. If they
 /// never are, records with old times keep arriving, and those are no history.
 const IDLE_MS_MAX: i64 = IDLE_TIMEOUT_MS + 3_000;
-/// How long one read of an alert topic may wait for the new records of its sources.
-const ARRIVALS_WAIT: Duration = Duration::from_secs(5);
+/// How long the sources of one alert topic are read before the other topics get their turn.
+const ARRIVALS_WAIT: Duration = Duration::from_secs(2);
 
 /// The records that have arrived during each backfill, with its `history_to_ms`.
 #[derive(Default)]
 pub(super) struct Arrivals(BTreeMap<Uuid, (i64, NewRecords)>);
 
 impl Arrivals {
-    /// Their least event time. Call this after reading the changes that it is to apply to: the
-    /// records that have caused these are then in their logs.
+    /// The least event time of a backfill's new records; pending while some are still to be read.
+    /// Call this after reading the changes that it is to apply to, whose records are stored by then.
     pub async fn least_ms(
         &mut self,
         (surroundings, mailbox): (&Surroundings, &Mailbox),
         (topic, topic_id): (&str, Uuid),
         to_ms: i64,
-    ) -> Result<Option<i64>, Resigned> {
+    ) -> Result<Poll<Option<i64>>, Resigned> {
         let Reply::Positions(_, ended) = request(mailbox, || Request::Positions).await? else {
             return Err(Resigned);
         };
@@ -60,11 +61,15 @@ impl Arrivals {
         });
         let ends = node.controller.read(|image| history_ends(image, topic));
         let Some(ends) = ends.filter(|_| ended.get(&topic_id) < Some(&to_ms)) else {
-            return Ok(None);
+            return Ok(Poll::Ready(None));
         };
         let new = || (to_ms, NewRecords::new(cluster, topic, &ends));
         let (_, records) = self.0.entry(topic_id).or_insert_with(new);
+        let position = records.position();
         let read = timeout(ARRIVALS_WAIT, records.read(&*surroundings.schemas)).await;
+        if read.is_err() && records.position() != position {
+            return Ok(Poll::Pending);
+        }
         if let Err(reason) = read.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
             logging::warn!(
                 topic,
@@ -72,7 +77,7 @@ impl Arrivals {
                 "new source records cannot be read, so their old incidents may count as history"
             );
         }
-        Ok(records.least_ms())
+        Ok(Poll::Ready(records.least_ms()))
     }
 }
 

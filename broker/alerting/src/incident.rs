@@ -15,7 +15,7 @@ pub const HELD_MS: i64 = 6 * 60_000;
 /// The `reason` of such an alert in a message.
 const REASON: &str = "it resolved before it could be notified";
 
-/// The incidents that stored records have caused; see [`super::backfill`].
+/// The bounds within which an incident is history; see [`super::backfill`].
 #[derive(Debug, Clone, Copy)]
 pub struct Past {
     pub to_ms: i64,

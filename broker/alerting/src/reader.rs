@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
@@ -268,10 +269,29 @@ impl Reader {
                 event.labels.insert(EVENT_ID.to_owned(), id);
             }
             let controller = &self.surroundings.node.controller;
-            let history_to_ms = match source.next_offset < source.unread_to {
+            let is_unread = source.next_offset < source.unread_to;
+            let history_to_ms = match is_unread {
                 true => Some(clock::now_ms() - FIRST_READ_MS),
                 false => controller.read(|image| history_to_ms(image, &source.topic)),
             };
+            let may_be_history = |(offset, it): &(i64, Change)| {
+                *offset >= source.known_offset
+                    && Some(it.window_start.milliseconds()) < history_to_ms
+            };
+            let mut arrived_from_ms = None;
+            if let Some(to_ms) = history_to_ms
+                && !is_unread
+                && changes.iter().any(may_be_history)
+            {
+                let (context, topic) = (
+                    (&self.surroundings, &self.mailbox),
+                    (&*source.topic, place.topic),
+                );
+                match self.arrivals.least_ms(context, topic, to_ms).await? {
+                    Poll::Ready(least_ms) => arrived_from_ms = least_ms,
+                    Poll::Pending => continue,
+                }
+            }
             {
                 let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
                 for (_, change) in &changes {
@@ -288,15 +308,6 @@ impl Reader {
             let changes = changes.into_iter();
             let new = changes.filter(|(offset, _)| *offset >= source.known_offset);
             let new: Vec<Change> = new.map(|(_, change)| change).collect();
-            let is_old = |it: &Change| Some(it.window_start.milliseconds()) < history_to_ms;
-            let arrived_from_ms = match history_to_ms.filter(|_| new.iter().any(is_old)) {
-                Some(to_ms) => {
-                    let context = (&self.surroundings, &self.mailbox);
-                    let topic = (&*source.topic, place.topic);
-                    self.arrivals.least_ms(context, topic, to_ms).await?
-                }
-                None => None,
-            };
             request(&self.mailbox, || {
                 Request::Event(Event::Read {
                     topic: source.topic.clone(),

@@ -10,7 +10,7 @@ use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_server::server::core::shard_directory;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::real::RealDisk;
-use streamgauge_storage::hard_state::{HardStates, SavedState};
+use streamgauge_storage::hard_state::{self, HardStates, SavedState};
 use streamgauge_storage::journal;
 use streamgauge_storage::lock::DirectoryLock;
 use uuid::Uuid;
@@ -56,7 +56,7 @@ impl Survivor {
         let lock = DirectoryLock::acquire(directory)?;
         let shards = (0..)
             .map(|number| shard_directory(directory, number))
-            .take_while(|shard| shard.exists());
+            .take_while(|shard| hard_state::has_existed(&RealDisk, shard).unwrap_or(false));
         let unrestored = shards
             .clone()
             .map(|shard| journal::replay(&RealDisk, &shard));

@@ -96,6 +96,11 @@ impl SavedState {
     }
 }
 
+/// True if a shard has this directory, or has lost it.
+pub fn has_existed(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
+    Ok(disk.exists(directory)? || disk.exists(&checkpoint::path(directory))?)
+}
+
 /// The hard states of one shard.
 pub struct HardStates {
     disk: Arc<dyn Disk>,

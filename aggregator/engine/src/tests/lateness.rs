@@ -140,6 +140,12 @@ fn a_map_with_its_own_key_takes_back_the_results_that_are_revised() {
 }
 
 #[test]
+fn another_computed_key_needs_another_state() {
+    let [one, other] = [2, 3].map(|by| new_job(&format!("{LOOKUP}\nkey: {{ part: s.v % {by} }}")));
+    assert_ne!(one.state_text(), other.state_text());
+}
+
+#[test]
 fn below_level_35_no_job_revises_single_rows() {
     for (query, has_floor) in [
         (JOIN, true),

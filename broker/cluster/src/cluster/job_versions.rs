@@ -280,10 +280,12 @@ pub fn job_for(
         binding::check_lateness(&bound)?;
     }
     // A pattern that is only written differently is bound anew, but the state stays where it is.
-    if let Some(old) = kept
-        && parts_for_new_version(name, old, &bound, partitions).is_empty()
-    {
-        return Ok(in_place::continuing(old, with_layout_of(old, &bound)));
+    for bound in [&bound, &with_retention(bound.clone())] {
+        if let Some(old) = kept
+            && parts_for_new_version(name, old, bound, partitions).is_empty()
+        {
+            return Ok(in_place::continuing(old, with_layout_of(old, bound)));
+        }
     }
     let declared = catalogue::declaration(&bound).and_then(|job| job.partitions);
     let targets = declared.unwrap_or(partitions);

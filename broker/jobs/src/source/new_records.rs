@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::stream::{self, StreamExt};
 use streamgauge_engine::check::{SourceTopic, compile_skipping_rules};
 use streamgauge_engine::combine::survey::Survey;
 use streamgauge_engine::flow::source_id;
@@ -18,12 +19,12 @@ use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::JobLog;
 
 const READ_BYTES_MAX: usize = 1 << 20;
+/// So many partitions are read at once.
+const READS_MAX: usize = 16;
 
 /// Follows the topics at the beginning of a chain of jobs.
-#[derive(Default)]
 pub struct NewRecords {
     partitions: Vec<Partition>,
-    least_ms: Option<i64>,
 }
 
 struct Partition {
@@ -32,6 +33,7 @@ struct Partition {
     source: i32,
     log: Arc<dyn JobLog>,
     next_offset: i64,
+    least_ms: Option<i64>,
 }
 
 impl NewRecords {
@@ -62,6 +64,7 @@ impl NewRecords {
                 partitions.extend((0..topic.partitions).filter_map(|index| {
                     Some(Partition {
                         next_offset: ends?.get(index as usize).copied().unwrap_or(0),
+                        least_ms: None,
                         plan: Arc::clone(plan),
                         source: source_id(input, index),
                         log: cluster.log(topic.topic_id, index)?,
@@ -69,33 +72,32 @@ impl NewRecords {
                 }));
             }
         }
-        NewRecords {
-            partitions,
-            least_ms: None,
-        }
+        NewRecords { partitions }
     }
 
-    /// Of the records that [`NewRecords::read`] has found.
+    /// The least event time that [`NewRecords::read`] has found.
     pub fn least_ms(&self) -> Option<i64> {
-        self.least_ms
+        self.partitions.iter().filter_map(|it| it.least_ms).min()
+    }
+
+    /// A number that changes with each record that is read.
+    pub fn position(&self) -> i64 {
+        (self.partitions.iter()).fold(0, |sum, it| sum.wrapping_add(it.next_offset))
     }
 
     /// Reads on to the present ends. If it fails or is cancelled, the next call continues.
     pub async fn read(&mut self, registry: &dyn SchemaRegistry) -> Result<(), String> {
-        let mut failure = Ok(());
-        for partition in &mut self.partitions {
-            failure = failure.and(partition.read(registry, &mut self.least_ms).await);
-        }
-        failure.map_err(|error| error.to_string())
+        let reads = Vec::from_iter(self.partitions.iter_mut().map(|it| it.read(registry)));
+        let outcomes: Vec<_> = stream::iter(reads)
+            .buffer_unordered(READS_MAX)
+            .collect()
+            .await;
+        (outcomes.into_iter()).try_for_each(|it| it.map_err(|error| error.to_string()))
     }
 }
 
 impl Partition {
-    async fn read(
-        &mut self,
-        registry: &dyn SchemaRegistry,
-        least_ms: &mut Option<i64>,
-    ) -> Result<(), JobError> {
+    async fn read(&mut self, registry: &dyn SchemaRegistry) -> Result<(), JobError> {
         let (plan, log) = (&self.plan, &self.log);
         log.catch_up().await?;
         let end = log.stable_offset();
@@ -112,7 +114,7 @@ impl Partition {
             let stretch =
                 read_stretch(Arc::clone(plan), self.source, stretch, chunk.slices).await?;
             let found = stretch.least_time().map(|(time_ms, _)| time_ms);
-            *least_ms = least_ms.iter().copied().chain(found).min();
+            self.least_ms = self.least_ms.into_iter().chain(found).min();
             self.next_offset = stretch.end_offset();
             if let Some(id) = stretch.missing_schema() {
                 let fetched = schemas::fetch(registry, id, &plan.schemas).await;

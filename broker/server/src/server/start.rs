@@ -633,12 +633,7 @@ fn shards_count(
     // One after another, since the directories of shards are made in order, and a first start that
     // was cut short has led no partition yet.
     let mut existing = 0;
-    let exists = |shard: std::path::PathBuf| {
-        Ok::<_, StorageError>(
-            disk.exists(&shard)? || disk.exists(&hard_state::checkpoint::path(&shard))?,
-        )
-    };
-    while exists(shard_directory(directory, existing))? {
+    while hard_state::has_existed(disk, &shard_directory(directory, existing))? {
         existing += 1;
     }
     if existing == 0 || existing == wanted {

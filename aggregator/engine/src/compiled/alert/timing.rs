@@ -223,7 +223,7 @@ impl Timing {
 
     /// ```text
     /// lag, wait, stalled signed | was misled u8 | has first u8, its verdicts wide
-    /// | three unused times, held to, an unused one, lag kept to,
+    /// | an unused time, held for producers, an unused one, held to, an unused one, lag kept to,
     ///   revised at: each is set u8, the time signed
     /// | up to level 34: at most two unused times, signed
     /// ```
@@ -234,11 +234,12 @@ impl Timing {
         put_bool(out, self.was_misled);
         put_bool(out, self.first.is_some());
         self.first.iter().for_each(|it| it.save(out));
+        // Release 0.1.6 would never end a hold for producers, but it ignores the second time alone.
         for time in [
             None,
+            self.held_to.filter(|it| *it == HELD_FOR_PRODUCERS),
             None,
-            None,
-            self.held_to,
+            self.held_to.filter(|it| *it != HELD_FOR_PRODUCERS),
             None,
             self.lag_kept_to,
             self.revised_at_ms,
@@ -259,7 +260,11 @@ impl Timing {
                 .bool()?
                 .then(|| Verdicts::restore(reader))
                 .transpose()?,
-            held_to: (0..4).try_fold(None, |_, _| time(reader))?,
+            held_to: {
+                let [_, second, _, held_to] =
+                    [time(reader)?, time(reader)?, time(reader)?, time(reader)?];
+                held_to.or(second.filter(|it| *it == HELD_FOR_PRODUCERS))
+            },
             lag_kept_to: time(reader).and_then(|_| time(reader))?,
             revised_at_ms: time(reader)?,
         };

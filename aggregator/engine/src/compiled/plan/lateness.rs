@@ -56,6 +56,11 @@ impl Plan {
             && !self.has_linked_windows()
     }
 
+    /// See [`Tree::updates_declared_key`].
+    pub(crate) fn updates_declared_key(&self) -> bool {
+        self.tree.as_deref().is_some_and(Tree::updates_declared_key)
+    }
+
     /// True if a window's result depends on other windows of its group.
     pub(crate) fn has_linked_windows(&self) -> bool {
         self.functions.iter().any(|it| it.is_counter())

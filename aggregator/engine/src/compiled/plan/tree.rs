@@ -268,6 +268,8 @@ fn state_text(declaration: &Declaration, logical: &LogicalPlan, tree: &Tree) -> 
             declaration.key, logical.key, logical.has_raw_key
         ),
     ];
+    let key_values = logical.key_values.iter();
+    lines.extend(key_values.map(|it| format!("key {}", it.to_text().text)));
     lines.extend(pacing_line(declaration));
     let inputs = tree.inputs.iter().zip(&tree.scans);
     for (input, _) in inputs.filter(|(_, scan)| scan.discovered.is_none()) {

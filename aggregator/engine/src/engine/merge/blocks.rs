@@ -152,8 +152,8 @@ impl Blocks {
         let depth = self.leaf_depth(end, hash);
         let expiry = Some(expiry());
         let overflow = self.store.update(&key(depth, end, hash), |block| {
-            // A block that has outgrown the limit has one group only.
-            let unknown = match block.entries.len() > BLOCK_BYTES_MAX {
+            // A block that is oversized already mostly has one group, so one entry is compared.
+            let compared = match block.entries.len() > BLOCK_BYTES_MAX {
                 true => 1,
                 false => usize::MAX,
             };
@@ -161,7 +161,7 @@ impl Blocks {
             block.expiry = expiry;
             block.is_split = block.entries.len() > BLOCK_BYTES_MAX
                 && depth < DEPTH_MAX
-                && (entries(&block.entries).take(unknown))
+                && (entries(&block.entries).take(compared))
                     .any(|(group, ..)| hash_bytes(group) != hash);
             block.is_split.then(|| std::mem::take(&mut block.entries))
         });

@@ -67,7 +67,7 @@ impl Additions {
 impl LogicalPlan {
     pub fn of_fields(job: &Declaration, additions: &Additions) -> Result<LogicalPlan, PlanError> {
         let top = Text::at_top();
-        // Only this plan revises the records of such a job. Others write it with fields alone.
+        // Without `revises_rows`, such a job has a flat plan. This one must give the same results.
         let replaces_fields = job.revises_rows() && additions.is_empty() && job.select.is_some();
         let mut windowed = job.join.iter().filter(|it| it.within == Within::SameWindow);
         if let Some(join) = windowed.next()
@@ -161,7 +161,7 @@ impl LogicalPlan {
         plan.with_key(&job.key_columns)
     }
 
-    /// `root` is a projection. Over a pattern, the key needs columns of its own, which that omits.
+    /// `root` is a projection. A pattern below it gets columns for the key, which are not projected.
     fn with_computed_key(mut root: Relation, key: Vec<NamedScalar>) -> Result<Self, PlanError> {
         let mut key_values = Vec::from_iter(key.iter().map(|it| it.expression.clone()));
         if let Operator::Match(found) = &mut root.inputs[0].operator {

@@ -216,7 +216,9 @@ fn the_default_changes_no_value_of_any_job_on_input_in_order() {
 }
 
 /// Jobs that no ad hoc query expresses, since their keys or their fields decide the results.
-const DECLARED: [&str; 9] = [
+const DECLARED: [&str; 10] = [
+    "SELECT a.k, a.id, b.v FROM a LEFT JOIN b ON a.id = b.id - 56 \
+     AND b.t BETWEEN a.t AND a.t + INTERVAL '3' SECOND",
     "SELECT k, id, SUM(v) OVER (PARTITION BY k ORDER BY t) AS v FROM a",
     "SELECT CAST(MOD(id, 4) AS STRING), id, LAG(v) OVER (PARTITION BY k ORDER BY t) FROM a",
     "SELECT a.k, a.id, a.v FROM a LEFT JOIN b ON a.k = b.k \
@@ -251,7 +253,7 @@ fn declared_job(query: &str, lateness: &str) -> Plan {
 
 #[test]
 fn a_job_with_fields_or_a_key_has_the_rows_that_it_has_on_input_in_order() {
-    for seed in seeds(8, 180) {
+    for seed in seeds(9, 200) {
         let query = DECLARED[seed as usize % DECLARED.len()];
         let mut records = records(&mut Random(seed), false);
         // Of rows with one time, the offset would decide which is the latest of a key.

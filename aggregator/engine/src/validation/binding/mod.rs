@@ -127,9 +127,14 @@ pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> 
     let reads_results = |plan: Arc<Plan>| {
         plan.has_floor() && (plan.is_nested() || Changelog::of(&plan.source.topic, find).is_some())
     };
-    // A revision of a single row can have another event time.
-    stored.bindings.packs_results =
-        stored.bindings.rows.is_empty() && catalogue::plan(&stored).is_some_and(reads_results);
+    // Packing needs one event time for each key. Single rows and declared keys may have several.
+    let has_declared_key = |topic: &String| {
+        let origin = Changelog::of(topic, find).and_then(|it| writer_of(&find(it.chain.first()?)));
+        origin.is_some_and(|it| it.plan().is_some_and(|plan| plan.updates_declared_key()))
+    };
+    stored.bindings.packs_results = stored.bindings.rows.is_empty()
+        && !stored.bindings.results.iter().any(has_declared_key)
+        && catalogue::plan(&stored).is_some_and(reads_results);
     stored
 }
 

@@ -187,7 +187,7 @@ impl Tree {
     }
 
     /// True if the sink writes upserts under a key that the job declares.
-    pub(super) fn updates_declared_key(&self) -> bool {
+    pub(crate) fn updates_declared_key(&self) -> bool {
         let root = self.nodes.last().map(|it| &it.kind);
         matches!(root, Some(Kind::Sink { updates: true }))
             && !self.has_row_ids

@@ -125,7 +125,9 @@ impl Stage for OrderedSink {
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
         self.sink.fire(context);
         let (late_at, kept_ms) = (context.clock.late_at, self.kept_ms);
-        context.is_paused = !(self.keys).expire_some(late_at, |_, it| it.expire(late_at, kept_ms));
+        context.is_paused = !(self.keys).expire_some(late_at, |_, it| {
+            it.expire(late_at, kept_ms, self.has_revised_rows)
+        });
         context.is_paused
     }
 
@@ -170,10 +172,15 @@ impl Rows {
     }
 
     /// The result is kept as long as any other row, so that none of those is taken for the result.
-    fn expire(&mut self, late_at: i64, kept_ms: Option<i64>) {
+    /// With `keeps_final`, so is the latest final row, which may become the result again.
+    fn expire(&mut self, late_at: i64, kept_ms: Option<i64>, keeps_final: bool) {
         let is_kept = |row: &Row| row.expiry(kept_ms).is_none_or(|time| time > late_at);
+        let first_kept = self.rows.iter().position(is_kept).filter(|_| keeps_final);
         let last = self.rows.pop();
-        self.rows.retain(is_kept);
+        match first_kept {
+            Some(first) => drop(self.rows.drain(..first.saturating_sub(1))),
+            None => self.rows.retain(is_kept),
+        }
         let has_others = !self.rows.is_empty();
         (self.rows).extend(last.filter(|row| has_others || is_kept(row)));
         let expiries = self.rows.iter().filter_map(|row| row.expiry(kept_ms));
