@@ -191,7 +191,7 @@ impl<'c> Compiler<'c> {
             }
             Operator::Join(join) => self.join(relation, join, wanted, need),
             Operator::Aggregate(aggregate) => self.aggregate(relation, aggregate, wanted),
-            Operator::Match(found) => self.pattern(relation, found, wanted),
+            Operator::Match(found) => self.pattern(relation, found, wanted, need),
             Operator::Rank(rank) => self.rank(input(), rank, wanted, need),
             Operator::FirstSeen(distinct) => self.first_seen(relation, distinct, wanted, need),
             Operator::Over(over) => self.over(input(), over, wanted, need),

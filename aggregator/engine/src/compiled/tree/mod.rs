@@ -311,6 +311,8 @@ pub(crate) struct Match {
     /// The parts of a match that become the columns of its row. They follow its key and, if the
     /// node is revised, the text that names its first event.
     pub paths: Vec<Vec<PathStep>>,
+    /// True if a row has the time of `MATCH_ROWTIME()`, and not that at which it became final.
+    pub has_last_event_time: bool,
 }
 
 impl Kind {

@@ -156,6 +156,6 @@ canonical! { struct Join {
 canonical! { struct Lookup { origin, is_by_key, kept_ms, optional_time } }
 canonical! { enum TableOrigin { Records, Latest(rank, slots, view), Changes } }
 canonical! { struct View { 0 } }
-canonical! { struct Match { pattern, paths } }
+canonical! { struct Match { pattern, paths, has_last_event_time } }
 canonical! { enum Shuffle { Columns(key), Pattern } }
 canonical! { debug Distribution, FillSide, Firing, FirstKey, Frame, JoinBound, Nth, RankFunction }

@@ -348,7 +348,15 @@ impl Compiler<'_> {
         relation: &Relation,
         found: &logical::Match,
         wanted: &[Wanted],
+        need: Need,
     ) -> Stream {
+        // A match may become final after its last event. A job revises what follows from it then,
+        // and a query waits for it.
+        let wait_ms = match self.declaration.ad_hoc {
+            Some(_) => found.pattern.within_ms,
+            None => relation.is_revised.then_some(0),
+        };
+        let wait_ms = wait_ms.filter(|_| need.waits || !need.is_ordered);
         let (input, ids) = (&relation.inputs[0], usize::from(relation.is_revised));
         let mut slots = self.slots_over(input);
         let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.mistakes);
@@ -387,9 +395,11 @@ impl Compiler<'_> {
             pattern,
             lines,
             paths,
+            has_last_event_time: wait_ms.is_some(),
         };
-        let rows = self.add(Kind::Match(Arc::new(compiled)), slots.names(), rows);
+        let mut rows = self.add(Kind::Match(Arc::new(compiled)), slots.names(), rows);
         self.set_time_slots(&rows, times);
+        rows.delay_ms = rows.delay_ms.saturating_add(wait_ms.unwrap_or(0));
         self.calc_over(rows, names, outputs)
     }
 

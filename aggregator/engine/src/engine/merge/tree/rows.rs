@@ -36,8 +36,12 @@ impl Context<'_> {
             return;
         };
         let json = String::from_utf8_lossy(&written.value);
+        let event_time = match found.has_last_event_time {
+            true => source.event_time,
+            false => written.timestamp,
+        };
         let head = Head::insert(Position {
-            event_time: written.timestamp,
+            event_time,
             ..source
         });
         self.out.write(head, |out| {

@@ -399,7 +399,7 @@ impl<S: Cell> Replay<S> {
             fire_to(time.saturating_sub(1), state, results, context);
             slice.add_results(results, None);
             // Only a slice that has doubled is split, so that a late row seldom adds one.
-            if slice.is_full(2, state, slices.len(), time) {
+            if start < time && slice.is_full(2, state, slices.len(), time) {
                 let next = Slice::new(log::checkpoint_of(state));
                 slices.push((start, std::mem::replace(&mut slice, next)));
                 start = time;
