@@ -1,5 +1,6 @@
-//! The cost of revising for late records in operators with state by key, on ordered records: the CPU
-//! and the bytes written against `allowed_lateness: 0s`, and the memory at ten times the records.
+//! The cost of revising for late records in operators with state by key, on ordered records: the
+//! CPU and the bytes written against `allowed_lateness: 0s`, and the memory at ten times the
+//! records.
 
 use streamgauge_benches::server::settle;
 
@@ -77,7 +78,8 @@ pub async fn of_auto(bench: &mut Bench) {
     }
 }
 
-/// Returns the CPU seconds and the written bytes of a job on a new broker, and the broker's memory afterwards.
+/// Returns the CPU seconds and the written bytes of a job on a new broker, and the broker's memory
+/// afterwards.
 async fn run(bench: &Bench, query: &str, lateness: &str, events: usize) -> [f64; 3] {
     let server = bench.server();
     let address = server.address();

@@ -42,7 +42,8 @@ pub(super) struct Arrivals(BTreeMap<Uuid, (i64, NewRecords)>);
 
 impl Arrivals {
     /// The least event time of a backfill's new records; pending while some are still to be read.
-    /// Call this after reading the changes that it is to apply to, whose records are stored by then.
+    /// Call this after reading the changes that it is to apply to, whose records are stored by
+    /// then.
     pub async fn least_ms(
         &mut self,
         (surroundings, mailbox): (&Surroundings, &Mailbox),

@@ -1,5 +1,5 @@
-//! The records of single rows that a late record can revise. As a window's bounds do, the row's time
-//! and its origin complete its key, and take no part in the choice of its partition:
+//! The records of single rows that a late record can revise. As a window's bounds do, the row's
+//! time and its origin complete its key, and take no part in the choice of its partition:
 //!
 //! ```text
 //! {"card":"c1","row_time":1767225600000,"row_id":{"partition":0,"offset":7}}

@@ -53,7 +53,8 @@ pub struct StoredResult<'r> {
     pub window_end: i64,
     pub key: Option<&'r [u8]>,
     /// The JSON text; `None` if the record takes an earlier result back. Where rows can be
-    /// simultaneous, a revision first takes back the old one, whose numbers tell it from the others.
+    /// simultaneous, a revision first takes back the old one, whose numbers tell it from the
+    /// others.
     pub value: Option<&'r [u8]>,
     layout: Layout,
     groups: &'r [usize],

@@ -46,8 +46,8 @@ impl Merger {
         }
     }
 
-    /// Lets later flushes write expiring cells with their ends instead of timers. Call this once the
-    /// merger uses runs.
+    /// Lets later flushes write expiring cells with their ends instead of timers. Call this once
+    /// the merger uses runs.
     pub fn allow_time_slices(&mut self) {
         if let Some(runs) = &self.spill.runs {
             runs.backing.allow_ends();

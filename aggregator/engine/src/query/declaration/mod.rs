@@ -150,8 +150,8 @@ pub struct Declaration {
     #[schemars(with = "Option<String>")]
     pub having: Option<Text>,
     /// How long late records revise the results: `auto`, for a week without delaying anything, or a
-    /// duration of event time, such as 2m. A revised window has the same key and a `revision` field.
-    /// Default: `auto`.
+    /// duration of event time, such as 2m. A revised window has the same key and a `revision`
+    /// field. Default: `auto`.
     #[schemars(rename = "allowed_lateness", with = "Option<String>")]
     pub allowed_lateness_ms: i64,
     /// When results are emitted: `on_close` (default), when the window closes; `on_change`, also
@@ -294,8 +294,8 @@ pub struct Time {
     /// ended. Default: 10s.
     #[schemars(rename = "idle_timeout", with = "Option<String>")]
     pub idle_timeout_ms: i64,
-    /// How far a record's event time can be ahead of the broker's clock. Such a record waits for its
-    /// time, and one that is further ahead counts as unreadable. Default: 7d.
+    /// How far a record's event time can be ahead of the broker's clock. Such a record waits for
+    /// its time, and one that is further ahead counts as unreadable. Default: 7d.
     #[schemars(rename = "max_ahead", with = "Option<String>")]
     pub max_ahead_ms: i64,
 }

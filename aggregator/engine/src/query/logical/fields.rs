@@ -161,7 +161,8 @@ impl LogicalPlan {
         plan.with_key(&job.key_columns)
     }
 
-    /// `root` is a projection. A pattern below it gets columns for the key, which are not projected.
+    /// `root` is a projection. A pattern below it gets columns for the key, which are not
+    /// projected.
     fn with_computed_key(mut root: Relation, key: Vec<NamedScalar>) -> Result<Self, PlanError> {
         let mut key_values = Vec::from_iter(key.iter().map(|it| it.expression.clone()));
         if let Operator::Match(found) = &mut root.inputs[0].operator {

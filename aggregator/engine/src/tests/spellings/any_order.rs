@@ -172,7 +172,8 @@ fn input_in_order_is_never_revised() {
         // Without a floor, sessions that touch are joined only if the watermark comes later.
         let sql = query(seed * 5, &mut random).replace("' SECOND) GROUP", ".05' SECOND) GROUP");
         let sql = sql.replace("'6.05'", "'6'");
-        // A match that a later event closes has the time of its last one, so it revises what follows.
+        // A match that a later event closes has the time of its last one, so it revises what
+        // follows.
         let sql = sql.replace(
             "(x y+)",
             if sql.starts_with("WITH") {

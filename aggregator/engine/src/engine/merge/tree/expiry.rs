@@ -8,7 +8,8 @@ use crate::engine::merge::store::AnyStore;
 use crate::engine::merge::usage::ClosedShare;
 use crate::query::logical::{Firing, JoinBound};
 
-/// The bound on state down to the floor that is not sliced by time. Each checkpoint writes all of it.
+/// The bound on state down to the floor that is not sliced by time. Each checkpoint writes all of
+/// it.
 pub(super) const UNSLICED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

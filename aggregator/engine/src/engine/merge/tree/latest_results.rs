@@ -1,5 +1,5 @@
-//! Like [`Latest`], for the results of windows in a job with a floor. A key names its window, so all
-//! its rows have one time. They are kept in [`Blocks`] of that time, under a digest of the key.
+//! Like [`Latest`], for the results of windows in a job with a floor. A key names its window, so
+//! all its rows have one time. They are kept in [`Blocks`] of that time, under a digest of the key.
 //!
 //! ```text
 //! value   position | columns

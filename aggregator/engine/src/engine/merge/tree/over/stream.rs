@@ -259,7 +259,8 @@ fn put_results(
 }
 
 impl Partition {
-    /// Prepares for a row. Says whether the latest row so far has its time, and whether it is later.
+    /// Prepares for a row. Says whether the latest row so far has its time, and whether it is
+    /// later.
     #[inline]
     fn begin(&mut self, over: &Over, time: i64, context: &Context<'_>) -> (bool, bool) {
         // The watermark may not have come between the two rows.

@@ -36,7 +36,8 @@ impl PackedRows {
             put_unsigned(out, id.index);
             put_optional_bytes(out, accumulators);
         });
-        // A block of one group cannot be split, so it is cleaned with a probability of 1 / oversize.
+        // A block of one group cannot be split, so it is cleaned with a probability of 1 /
+        // oversize.
         let draw = || hash_bytes(&id.position.offset.to_le_bytes());
         if accumulators.is_none() && draw() % self.blocks.oversize(end, group) == 0 {
             let retracted = self.retracted(end, group);
