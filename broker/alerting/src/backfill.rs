@@ -2,29 +2,28 @@
 //!
 //! New rules, and a reset of a job before them, work off stored records first. Until they have,
 //! what was over when they were declared is not notified, unless it may stem from records that have
-//! arrived since ([`Arrivals`]). After that, every incident is, however old its event time. Rules
+//! arrived since (`arrivals.rs`). After that, every incident is, however old its event time. Rules
 //! whose topics were all empty have no history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_engine::declaration::IDLE_TIMEOUT_MS;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::status::{JobState, JobSummary};
-use streamgauge_jobs::{BrokerCluster, NewRecords, StatusRegistry, overview};
+use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
 use streamgauge_process::{clock, logging};
 use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::blind::{Jobs, chain};
 use super::machine::{Mailbox, Reply, Request};
-use super::reader::{Resigned, Surroundings, request};
+use super::reader::{Resigned, request};
 use super::records::Place;
 use super::state::Event;
-use super::topics::{AlertTopic, history_ends, history_to_ms, versions, with_rules};
+use super::topics::{AlertTopic, history_to_ms, versions, with_rules};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A backfill that has taken this long is polled at [`SLOW_POLL_INTERVAL`].
@@ -33,54 +32,6 @@ const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A job that has read its history closes the last windows once its partitions are idle. If they
 /// never are, records with old times keep arriving, and those are no history.
 const IDLE_MS_MAX: i64 = IDLE_TIMEOUT_MS + 3_000;
-/// How long the sources of one alert topic are read before the other topics get their turn.
-const ARRIVALS_WAIT: Duration = Duration::from_secs(2);
-
-/// The records that have arrived during each backfill, with its `history_to_ms`.
-#[derive(Default)]
-pub(super) struct Arrivals(BTreeMap<Uuid, (i64, NewRecords)>);
-
-impl Arrivals {
-    /// The least event time of a backfill's new records; pending while some are still to be read.
-    /// Call this after reading the changes that it is to apply to, whose records are stored by
-    /// then.
-    pub async fn least_ms(
-        &mut self,
-        (surroundings, mailbox): (&Surroundings, &Mailbox),
-        (topic, topic_id): (&str, Uuid),
-        to_ms: i64,
-    ) -> Result<Poll<Option<i64>>, Resigned> {
-        let Reply::Positions(_, ended) = request(mailbox, || Request::Positions).await? else {
-            return Err(Resigned);
-        };
-        let Surroundings { node, cluster, .. } = surroundings;
-        self.0.retain(|id, (known_ms, _)| {
-            let is_gone = node
-                .controller
-                .read(|image| image.topic_by_id(*id).is_none());
-            !is_gone && ended.get(id) < Some(known_ms) && (*id != topic_id || *known_ms == to_ms)
-        });
-        let ends = node.controller.read(|image| history_ends(image, topic));
-        let Some(ends) = ends.filter(|_| ended.get(&topic_id) < Some(&to_ms)) else {
-            return Ok(Poll::Ready(None));
-        };
-        let new = || (to_ms, NewRecords::new(cluster, topic, &ends));
-        let (_, records) = self.0.entry(topic_id).or_insert_with(new);
-        let position = records.position();
-        let read = timeout(ARRIVALS_WAIT, records.read(&*surroundings.schemas)).await;
-        if read.is_err() && records.position() != position {
-            return Ok(Poll::Pending);
-        }
-        if let Err(reason) = read.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
-            logging::warn!(
-                topic,
-                reason,
-                "new source records cannot be read, so their old incidents may count as history"
-            );
-        }
-        Ok(Poll::Ready(records.least_ms()))
-    }
-}
 
 /// Follows the jobs of one alert topic, one after the other. It has no I/O.
 #[derive(Debug)]

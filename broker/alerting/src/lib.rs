@@ -29,6 +29,8 @@ mod heartbeat;
 
 mod reader;
 
+mod arrivals;
+
 mod machine;
 mod send;
 

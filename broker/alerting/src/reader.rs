@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::alert::{Change, EVENT_ID, digest};
-use super::backfill::Arrivals;
+use super::arrivals::Arrivals;
 use super::history::{CHANGES_MAX, History};
 use super::machine::{Mailbox, Reply, Request};
 use super::receivers::Receivers;
@@ -87,13 +87,16 @@ pub async fn read(
     };
     let mut metadata = surroundings.cluster.changes();
     let mut reader = Reader {
+        arrivals: Arrivals::new(
+            Arc::clone(&surroundings.node),
+            Arc::clone(&surroundings.schemas),
+        ),
         surroundings,
         mailbox,
         history,
         positions,
         sources: BTreeMap::new(),
         topics: None,
-        arrivals: Arrivals::default(),
     };
     let changed = Arc::new(Notify::new());
     let mut has_caught_up = false;
@@ -283,11 +286,12 @@ impl Reader {
                 && !is_unread
                 && changes.iter().any(may_be_history)
             {
-                let (context, topic) = (
-                    (&self.surroundings, &self.mailbox),
-                    (&*source.topic, place.topic),
-                );
-                match self.arrivals.least_ms(context, topic, to_ms).await? {
+                let positions = request(&self.mailbox, || Request::Positions).await?;
+                let Reply::Positions(_, ended) = positions else {
+                    return Err(Resigned);
+                };
+                let topic = (&*source.topic, place.topic);
+                match self.arrivals.least_ms(topic, to_ms, &ended).await {
                     Poll::Ready(least_ms) => arrived_from_ms = least_ms,
                     Poll::Pending => continue,
                 }
