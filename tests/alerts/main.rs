@@ -1,6 +1,7 @@
 //! Alerts reach people: through a webhook, a real Alertmanager and a real mail server.
 
 mod alertmanager;
+mod backfill;
 mod blind;
 mod built_in;
 mod delivery;

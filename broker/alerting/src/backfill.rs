@@ -2,8 +2,8 @@
 //!
 //! New rules, and a reset of a job before them, work off stored records first. Until they have,
 //! what was over when they were declared is not notified, unless it may stem from records that have
-//! arrived since (`arrivals.rs`). After that, every incident is, however old its event time. Rules
-//! whose topics were all empty have no history.
+//! arrived since (`new_records.rs`). After that, every incident is, however old its event time.
+//! Rules whose topics were all empty have no history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -29,7 +29,7 @@ mod heartbeat;
 
 mod reader;
 
-mod arrivals;
+mod new_records;
 
 mod machine;
 mod send;

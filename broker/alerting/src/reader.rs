@@ -20,9 +20,9 @@ use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::alert::{Change, EVENT_ID, digest};
-use super::arrivals::Arrivals;
 use super::history::{CHANGES_MAX, History};
 use super::machine::{Mailbox, Reply, Request};
+use super::new_records::NewRecordReaders;
 use super::receivers::Receivers;
 use super::records::Place;
 use super::state::Event;
@@ -87,7 +87,7 @@ pub async fn read(
     };
     let mut metadata = surroundings.cluster.changes();
     let mut reader = Reader {
-        arrivals: Arrivals::new(
+        new_records: NewRecordReaders::new(
             Arc::clone(&surroundings.node),
             Arc::clone(&surroundings.schemas),
         ),
@@ -130,7 +130,7 @@ struct Reader {
     sources: BTreeMap<Place, Source>,
     /// The topics that the notifier was told of.
     topics: Option<BTreeSet<Uuid>>,
-    arrivals: Arrivals,
+    new_records: NewRecordReaders,
 }
 
 impl Reader {
@@ -291,7 +291,7 @@ impl Reader {
                     return Err(Resigned);
                 };
                 let topic = (&*source.topic, place.topic);
-                match self.arrivals.least_ms(topic, to_ms, &ended).await {
+                match self.new_records.least_ms(topic, to_ms, &ended).await {
                     Poll::Ready(least_ms) => arrived_from_ms = least_ms,
                     Poll::Pending => continue,
                 }

@@ -28,7 +28,7 @@ pub struct NewRecords {
 }
 
 struct Partition {
-    /// Of a job that reads the partition, as its `source`.
+    /// The plan of a job that reads the partition, and the partition's id in it.
     plan: Arc<Plan>,
     source: i32,
     log: Arc<dyn JobLog>,
@@ -38,7 +38,9 @@ struct Partition {
 
 impl NewRecords {
     /// `ends` are those of the sources when the last job of the chain, `topic`, was declared.
-    pub fn new(cluster: &dyn JobCluster, topic: &str, ends: &Offsets) -> NewRecords {
+    /// All records of a partition without a known end are new. `None` if a partition cannot be
+    /// opened, or a job does not compile.
+    pub fn open(cluster: &dyn JobCluster, topic: &str, ends: &Offsets) -> Option<NewRecords> {
         let find = |name: &str| match cluster.derived_topic(name) {
             Some(topic) => SourceTopic::Derived(topic.versions.front().declaration.clone()),
             None => SourceTopic::Plain,
@@ -47,8 +49,8 @@ impl NewRecords {
         while let Some(name) = names.pop() {
             if !plans.contains_key(&name)
                 && let SourceTopic::Derived(stored) = find(&name)
-                && let Ok(plan) = compile_skipping_rules(&name, &stored, find)
             {
+                let plan = compile_skipping_rules(&name, &stored, find).ok()?;
                 names.extend(plan.source_topics().into_iter().map(str::to_owned));
                 plans.insert(name, Arc::new(plan));
             }
@@ -61,18 +63,19 @@ impl NewRecords {
                     continue;
                 };
                 let ends = ends.0.get(&topic.topic_id.to_string());
-                partitions.extend((0..topic.partitions).filter_map(|index| {
-                    Some(Partition {
-                        next_offset: ends?.get(index as usize).copied().unwrap_or(0),
+                for index in 0..topic.partitions {
+                    let end = ends.and_then(|it| it.get(index as usize));
+                    partitions.push(Partition {
+                        next_offset: end.copied().unwrap_or(0).max(0),
                         least_ms: None,
                         plan: Arc::clone(plan),
                         source: source_id(input, index),
                         log: cluster.log(topic.topic_id, index)?,
-                    })
-                }));
+                    });
+                }
             }
         }
-        NewRecords { partitions }
+        Some(NewRecords { partitions })
     }
 
     /// The least event time that [`NewRecords::read`] has found.
@@ -101,12 +104,15 @@ impl Partition {
         let (plan, log) = (&self.plan, &self.log);
         log.catch_up().await?;
         let end = log.stable_offset();
-        self.next_offset = self.next_offset.max(log.start_offset());
+        if self.next_offset < log.start_offset() {
+            // The job may have read the deleted records, and any time may have been among them.
+            (self.next_offset, self.least_ms) = (log.start_offset(), Some(i64::MIN));
+        }
         while self.next_offset < end {
             let chunk = log.read(self.next_offset, READ_BYTES_MAX).await?;
             let offsets = self.next_offset..chunk.read_to(self.next_offset);
             if offsets.is_empty() {
-                break;
+                return Err(JobError::Retry("a read has returned no records".to_owned()));
             }
             let survey = Survey::new(plan, i64::MIN);
             let stretch = survey.stretch(plan, self.source, offsets, clock::now_ms());

@@ -109,14 +109,27 @@ impl Run {
             incidents: 0,
         };
         run.create(SOURCE);
+        let has_history = !pipeline.has_append_time;
+        if has_history {
+            run.send_old_incident("history", 1_200_000, false);
+        }
         for job in pipeline.jobs() {
             run.create(job);
+        }
+        if has_history {
+            run.send_old_incident("backlog", 600_000, true);
         }
         drop(
             run.world
                 .spawn(|client| pipeline::produce(client, shared, pipeline.has_append_time)),
         );
         run
+    }
+
+    /// Sends an incident that is long over. The receiver must hear of it exactly if it `is_new`.
+    fn send_old_incident(&mut self, key: &'static str, age_ms: i64, is_new: bool) {
+        let model = is_new.then(|| self.shared.clone());
+        self.operate(|client| pipeline::send_old_incident(client, key, age_ms, model));
     }
 
     /// Has the producer make each rule fire, now and then for the key of the last incident.

@@ -148,7 +148,7 @@ pub async fn produce(mut client: Client, shared: Shared, has_append_time: bool) 
             let time_ms = now_ms();
             let text = match state.producer.has_other_format {
                 true => format!("{key},{value},{time_ms}"),
-                false => format!(r#"{{"k":"{key}","v":{value},"t":{time_ms}}}"#),
+                false => json(&key, value, time_ms),
             };
             let reading = Reading {
                 partition,
@@ -161,13 +161,44 @@ pub async fn produce(mut client: Client, shared: Shared, has_append_time: bool) 
             state.producer.is_sending = true;
             (reading, text)
         };
-        let batch = BatchBuilder::new().record(reading.time_ms, None, Some(value.as_bytes()));
-        let data = PartitionProduceData::default()
-            .with_index(partition)
-            .with_records(Some(batch.build().expect("a batch of a valid record")));
-        send(&mut client, SOURCE, data).await;
+        send_text(&mut client, &reading, &value).await;
         let mut state = shared.lock();
         state.producer.is_sending = false;
         (state.model).acknowledged(&reading, PARTITIONS as usize, now_ms());
     }
+}
+
+/// Sends a high reading and then normal ones to each partition, and tells the model if it has one.
+pub async fn send_old_incident(mut client: Client, key: &str, age_ms: i64, model: Option<Shared>) {
+    let start_ms = now_ms() - age_ms;
+    for (window, value) in (0..).zip([500, 50, 50, 50]) {
+        for partition in 0..PARTITIONS {
+            let reading = Reading {
+                partition,
+                key: key.to_owned(),
+                value,
+                time_ms: start_ms + window * WINDOW_MS,
+                has_append_time: false,
+            };
+            if let Some(shared) = &model {
+                shared.lock().model.sending(&reading);
+            }
+            send_text(&mut client, &reading, &json(key, value, reading.time_ms)).await;
+            if let Some(shared) = &model {
+                (shared.lock().model).acknowledged(&reading, PARTITIONS as usize, now_ms());
+            }
+        }
+    }
+}
+
+fn json(key: &str, value: i64, time_ms: i64) -> String {
+    format!(r#"{{"k":"{key}","v":{value},"t":{time_ms}}}"#)
+}
+
+async fn send_text(client: &mut Client, reading: &Reading, text: &str) {
+    let batch = BatchBuilder::new().record(reading.time_ms, None, Some(text.as_bytes()));
+    let data = PartitionProduceData::default()
+        .with_index(reading.partition)
+        .with_records(Some(batch.build().expect("a batch of a valid record")));
+    send(client, SOURCE, data).await;
 }
