@@ -47,7 +47,7 @@ struct State {
     /// `None` while the transactions are only in the file.
     entries: Option<Arc<Vec<AbortedTransaction>>>,
     unsaved: bool,
-    /// Of the file, once it has been written or verified.
+    /// The digest of the file, once that has been written or verified.
     digest: Option<Digest>,
 }
 

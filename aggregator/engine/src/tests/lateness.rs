@@ -124,7 +124,10 @@ fn late_records_revise_a_new_job_unless_it_declares_a_lateness() {
             plan.max_out_of_orderness_ms,
         );
         assert_eq!(found, (has_floor, has_row_ids, bound_ms), "{query}");
-        assert_eq!(check_lateness(&with_defaults(bound(query), &find)), Ok(()));
+        assert_eq!(
+            check_lateness(&with_defaults(bound(query), &find), &find),
+            Ok(())
+        );
     }
 }
 
@@ -188,13 +191,13 @@ fn a_stored_job_that_drops_late_records_gets_that_as_a_field() {
 
 #[test]
 fn a_job_that_cannot_revise_must_ask_to_drop_late_records() {
-    let check = |query: &str| check_lateness(&with_defaults(bound(query), &find));
+    let check = |query: &str| check_lateness(&with_defaults(bound(query), &find), &find);
     let query = "join: [{ topic: u, type: left, on: s.k = u.k, within: same window },\n\
                  { table: w, on: s.k = w.key }]\nwindow: { tumbling: 1m }\nselect: { k: s.k }";
     let refusal = check(query).unwrap_err();
     assert!(refusal.ends_with("set allowed_lateness: 0s"), "{refusal}");
     let stated = with_stated_lateness(&bound(query), &find).unwrap();
-    assert_eq!(check_lateness(&with_defaults(stated, &find)), Ok(()));
+    assert_eq!(check_lateness(&with_defaults(stated, &find), &find), Ok(()));
     let query = "sql: SELECT t, CURRENT_WATERMARK(t) AS w, count(*) OVER (ORDER BY t) AS n FROM s";
     assert_eq!(check(query), Ok(()));
 }

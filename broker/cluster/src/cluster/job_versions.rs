@@ -277,7 +277,7 @@ pub fn job_for(
     }
     let bound = with_defaults(bound);
     if image.supports(Feature::RevisedRows) {
-        binding::check_lateness(&bound)?;
+        binding::check_lateness(&bound, &find)?;
     }
     // A pattern that is only written differently is bound anew, but the state stays where it is.
     for bound in [&bound, &with_retention(bound.clone())] {

@@ -112,7 +112,10 @@ impl Plan {
     /// The operator that makes the job drop late records, unless the job has asked for that. A
     /// query with `CURRENT_WATERMARK` has, since its results depend on the order of arrival.
     pub(crate) fn undeclared_final_operator(&self) -> Option<&'static str> {
-        let reads_watermark = |node: &Node| matches!(&node.kind, Kind::Unnest(it) if matches!(it.elements, Elements::Watermark));
+        let reads_watermark = |node: &Node| match &node.kind {
+            Kind::Unnest(it) => matches!(it.elements, Elements::Watermark),
+            _ => false,
+        };
         let is_declared =
             self.declares_lateness || self.tree.as_ref()?.nodes.iter().any(reads_watermark);
         self.final_operator()

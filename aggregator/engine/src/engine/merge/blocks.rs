@@ -1,9 +1,8 @@
-//! What a job with a floor keeps only for late records, such as closed windows, in a store that can
-//! lie on disk.
+//! Stores the state that only late records need, such as closed windows, in blocks by time.
 //!
-//! Nearly all of them are written once and never read. So the groups that end at one time share
-//! *blocks*, to which they are appended, and a block is one cell with one timer. A full block is
-//! split by the next bits of its groups' hashes. Each user says what its values are.
+//! Nearly all entries are written once and never read. Entries that end at the same time are
+//! therefore appended to one *block*, which is a single cell with a single timer. A full block is
+//! split by the next bits of its keys' hashes. Values are opaque bytes.
 //!
 //! ```text
 //! key     depth u8 | end i64 BE | the low bits of the hash u32 BE
@@ -17,7 +16,6 @@
 use super::store::{Cell, Store, Timers};
 use super::tree::Functions;
 use crate::compiled::tree::hash_bytes;
-use crate::engine::runs::HashKey;
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_written};
 
 const BLOCK_BYTES_MAX: usize = if cfg!(test) { 40 } else { 4096 };
@@ -202,12 +200,6 @@ impl Blocks {
         };
         (0..DEPTH_MAX).find(is_leaf).unwrap_or(DEPTH_MAX)
     }
-}
-
-/// Stands for the key of a result, which has over 100 bytes of JSON.
-pub(in crate::engine) fn digest(key: &[u8]) -> [u8; 16] {
-    let [high, low] = [0, 1].map(|half| u128::from(HashKey([half, 0]).rank(key)));
-    (high << 64 | low).to_le_bytes()
 }
 
 /// The `end` for values with arbitrary times. Those of about a second share their blocks.

@@ -28,6 +28,12 @@ impl HashKey {
     }
 }
 
+/// Stands for the key of a result, which has over 100 bytes of JSON.
+pub(in crate::engine) fn key_digest(key: &[u8]) -> [u8; 16] {
+    let [high, low] = [0, 1].map(|half| u128::from(HashKey([half, 0]).rank(key)));
+    (high << 64 | low).to_le_bytes()
+}
+
 /// A cell or a timer, without its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Entry<'a> {

@@ -49,6 +49,7 @@ use crate::types::codec::CodecError;
 pub(crate) use compaction::choose;
 pub use compaction::{Compaction, CompactionScope};
 pub(crate) use cursor::{Cursor, Merged};
+pub(super) use entry::key_digest;
 pub(crate) use entry::{Entry, HashKey, Order};
 pub(crate) use expiry::{End, Expired, ExpiredByStore};
 pub(crate) use run::{Kind, Run, SectionId};

@@ -264,7 +264,7 @@ fn a_job_with_fields_or_a_key_has_the_rows_that_it_has_on_input_in_order() {
     for seed in seeds(8, 180) {
         let query = DECLARED[seed as usize % DECLARED.len()];
         let mut records = records(&mut Random(seed), false);
-        // Of rows with one time, the offset would decide which is the latest of a key.
+        // Between rows with equal times, a key's latest row would depend on their offsets.
         let mut times = std::collections::BTreeSet::new();
         records.retain(|it| times.insert(it.time_ms) && it.time_ms < NOW_MS);
         let mut case = Case {

@@ -121,8 +121,9 @@ pub fn with_retention(mut stored: StoredJob) -> StoredJob {
 /// lateness. If it sorts by time, it waits 5 s for its first results.
 pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> StoredJob {
     let mut stored = match with_floor(&stored, true, find) {
-        Some(revising) => with_default_bound(revising),
-        None => with_defaults_of_level_34(stored, find),
+        Ok(Some(revising)) => with_default_bound(revising),
+        // `check_lateness` reports the error.
+        Ok(None) | Err(_) => with_defaults_of_level_34(stored, find),
     };
     let reads_results = |plan: Arc<Plan>| {
         plan.has_floor() && (plan.is_nested() || Changelog::of(&plan.source.topic, find).is_some())
@@ -140,7 +141,18 @@ pub fn with_defaults(stored: StoredJob, find: &impl Fn(&str) -> SourceTopic) -> 
 
 /// Refuses a new version that would drop late records, though it declares no `allowed_lateness`.
 /// Takes the result of [`with_defaults`].
-pub fn check_lateness(stored: &StoredJob) -> Result<(), String> {
+pub fn check_lateness(
+    stored: &StoredJob,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<(), String> {
+    const HELP: &str = "help: to drop them, set allowed_lateness: 0s";
+    if !stored.bindings.revises_rows
+        && let Err(reason) = with_floor(stored, true, find)
+    {
+        return Err(format!(
+            "late records cannot revise the results of this query: {reason}; {HELP}"
+        ));
+    }
     let definition = Definition::of(stored);
     let is_append_only = definition.job().is_some_and(|job| job.is_append_only);
     match definition
@@ -148,8 +160,7 @@ pub fn check_lateness(stored: &StoredJob) -> Result<(), String> {
         .and_then(|it| it.undeclared_final_operator())
     {
         Some(operator) if !is_append_only => Err(format!(
-            "late records cannot revise the results of {operator} in this query; help: to drop \
-             them, set allowed_lateness: 0s"
+            "late records cannot revise the results of {operator} in this query; {HELP}"
         )),
         _ => Ok(()),
     }
@@ -179,7 +190,8 @@ pub fn with_defaults_of_level_34(
     stored: StoredJob,
     find: &impl Fn(&str) -> SourceTopic,
 ) -> StoredJob {
-    with_default_bound(with_floor(&stored, false, find).unwrap_or(stored))
+    let with_floor = with_floor(&stored, false, find).ok().flatten();
+    with_default_bound(with_floor.unwrap_or(stored))
 }
 
 /// The job with `allowed_lateness: 0s`, if it drops late records and a new one would not.
@@ -189,7 +201,7 @@ pub fn with_stated_lateness(
 ) -> Option<StoredJob> {
     let old = catalogue::plan(stored).filter(|plan| !plan.has_floor())?;
     let new = with_defaults(StateFormat::CURRENT.apply_to(stored), find);
-    catalogue::plan(&new).filter(|plan| plan.has_floor() || check_lateness(&new).is_err())?;
+    catalogue::plan(&new).filter(|plan| plan.has_floor() || check_lateness(&new, find).is_err())?;
     let stated = stored.with_text(&with_fields(&stored.text, |mut job| {
         (job.as_object_mut()?).insert("allowed_lateness".to_owned(), "0s".into());
         Some(job)
@@ -202,16 +214,18 @@ fn with_floor(
     stored: &StoredJob,
     revises_rows: bool,
     find: &impl Fn(&str) -> SourceTopic,
-) -> Option<StoredJob> {
+) -> Result<Option<StoredJob>, String> {
     let definition = Definition::of(stored);
-    let (job, plan) = definition.job().zip(definition.plan())?;
+    let Some((job, plan)) = definition.job().zip(definition.plan()) else {
+        return Ok(None);
+    };
     let is_wanted = match job.lateness {
         DeclaredLateness::Omitted => !job.is_append_only,
         DeclaredLateness::Auto => true,
         DeclaredLateness::Duration => false,
     };
     if !is_wanted || plan.has_legacy_planner() || plan.event_time.follows_clock() {
-        return None;
+        return Ok(None);
     }
     let mut bindings = stored.bindings.clone();
     bindings.auto_lateness |= job.lateness == DeclaredLateness::Omitted;
@@ -219,16 +233,18 @@ fn with_floor(
     let mut bound = stored.with_bindings(bindings);
     // The operators may now take the revisions of another job's results.
     if plan.final_operator().is_some() || revises_rows {
-        bound = rebind(&bound, find).ok()?;
+        bound = rebind(&bound, find)?;
     }
-    let new = catalogue::plan(&bound)?;
+    let Some(new) = from_catalogue(&bound).map_err(|it| it.to_string())?.1 else {
+        return Ok(None);
+    };
     // A projection that takes revised windows already keeps their keys.
     let needs_ids = stored.bindings.results.is_empty() || reads_row_ids(job, find);
     let is_needed = !revises_rows
         || plan.final_operator().is_some()
         || new.has_revised_operator()
         || new.has_row_ids() && needs_ids;
-    (new.has_floor() && new.needs_floor() && is_needed).then_some(bound)
+    Ok((new.has_floor() && new.needs_floor() && is_needed).then_some(bound))
 }
 
 fn reads_row_ids(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> bool {

@@ -14,7 +14,7 @@ use streamgauge_protocol::batch::RecordRef;
 use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, accumulators_of};
 use crate::compiled::plan::Scratch;
 use crate::engine::combine::Combiner;
-use crate::engine::merge::blocks::digest;
+use crate::engine::runs::key_digest;
 use crate::formats::decode::reading::Reading;
 use crate::types::codec::put_bytes;
 use crate::types::fault::Fault;
@@ -55,7 +55,7 @@ impl Combiner {
         });
         // Such a source moves the watermark by its promises alone, so only a reset is behind it.
         let may_be_recomputed = is_chained && fold.bound_ms == UNORDERED;
-        let name = record.key.filter(|_| job.packs_upserts()).map(digest);
+        let name = record.key.filter(|_| job.packs_upserts()).map(key_digest);
         let upsert = Upsert {
             may_be_recomputed,
             key: name.as_ref().map(|it| &it[..]).or(record.key),

@@ -9,7 +9,8 @@ use super::changes::Head;
 use super::latest::{FIRST, FirstResults, Latest};
 use super::{Context, Stage, State, StateMut};
 use crate::compiled::tree::Loaded;
-use crate::engine::merge::blocks::{Blocks, digest, end_of_block};
+use crate::engine::merge::blocks::{Blocks, end_of_block};
+use crate::engine::runs::key_digest;
 use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::Position;
 
@@ -40,7 +41,7 @@ impl LatestResults {
             to.out.push(head, &[columns]);
             return Ok(());
         }
-        let (name, end) = (digest(key), end_of_block(head.time()));
+        let (name, end) = (key_digest(key), end_of_block(head.time()));
         let old = match head.is_retraction() {
             _ if is_first => None,
             false => self.blocks.remove(end, &name),

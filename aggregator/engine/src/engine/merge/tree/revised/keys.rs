@@ -13,9 +13,10 @@ use smallvec::SmallVec;
 use super::rows::RowId;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
-use crate::engine::merge::blocks::{Blocks, digest, end_of_block};
+use crate::engine::merge::blocks::{Blocks, end_of_block};
 use crate::engine::merge::store::{Cell, Store, Timers};
 use crate::engine::merge::tree::Functions;
+use crate::engine::runs::key_digest;
 use crate::types::codec::{
     CodecError, Reader, put_bytes, put_optional_bytes, put_signed, put_unsigned,
 };
@@ -89,7 +90,7 @@ impl LatestKeys {
         let Some((blocks, windows)) = &mut self.packed else {
             return Ok(self.store.update(key, change));
         };
-        let (name, end) = (digest(key), end_of_block(timestamp));
+        let (name, end) = (key_digest(key), end_of_block(timestamp));
         let decode = |it: Vec<u8>| Records::decode(&Functions::new(), &mut Reader::new("key", &it));
         let mut records = blocks
             .remove(end, &name)

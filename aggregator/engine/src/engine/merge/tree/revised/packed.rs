@@ -65,7 +65,7 @@ impl PackedRows {
                 });
                 inserted.retain(|(id, _)| !retracted.contains(id));
                 inserted.sort_by_key(|(id, _)| *id);
-                // One part at a time bounds the memory.
+                // Only the total of the earlier blocks stays in memory.
                 let parts = valid.iter().chain(inserted.iter().map(|(_, row)| row));
                 valid = Vec::from_iter(encoded_total(rules, parts.map(Vec::as_slice)));
             }
