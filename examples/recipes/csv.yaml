@@ -1,7 +1,7 @@
 # A spreadsheet's CSV file of bicycle trips: distance and fares per station and hour.
 #
 # The header line is skipped. 01/02/2026 could be two days, so the times need a format, and they
-# are local ones. With bad_values, a trip whose fare is "n/a" still counts.
+# are local ones. A trip whose fare is "n/a" still counts.
 #
 # To try it:
 #
@@ -14,7 +14,6 @@ topic: trips-per-hour
 from:
   topic: trips
   format: { csv: [started, station, km: number, fare: number, member: boolean] }
-  bad_values: null
 time: { field: started, format: "dd/MM/yyyy HH:mm", time_zone: Asia/Kolkata }
 group_by: [station]
 window: { tumbling: 1h }

@@ -28,6 +28,11 @@ aggregate:
 ---
 topic: mixed
 from: { topic: metrics }
+aggregate:
+  orders: increase(value, service)
+---
+topic: keyed
+from: { topic: metrics }
 aggregate: { orders: increase(value) }
 ";
 
@@ -293,6 +298,8 @@ fn cumulative_counters_add_up_through_restarts_of_the_sender_and_the_broker() {
     send(&broker, &["500", "0", "30"]);
     send(&broker, &["4", "9"]);
     total("orders", 3 * (127 + 530 + 13));
+    // Each process has its own key. Without `start`, the first report of a series does not count.
+    total("keyed", 3 * (127 + 30 + 9));
 
     let warning = poll(TIME_MAX, || {
         let described = cli(&bootstrap, "job describe mixed");

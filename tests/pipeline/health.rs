@@ -113,7 +113,7 @@ fn every_command_names_what_the_job_does_not_see() {
         ),
     ];
     for (kind, body, expected) in cases {
-        let members = r#""amount":3,"seconds":"9.5","status":"paid""#;
+        let members = r#""amount":3,"seconds":"9.5s","status":"paid""#;
         user.create(&format!("{kind}-in"), &record(0, members));
         let declaration = job(kind, &body);
         for (arguments, stdout) in [
@@ -145,6 +145,31 @@ fn every_command_names_what_the_job_does_not_see() {
         !listed.contains("amount"),
         "a list quotes no record: {listed}"
     );
+}
+
+#[test]
+fn a_bad_value_leaves_its_record_counted_and_degrades_the_job_if_it_is_frequent() {
+    let Some(user) = User::of_new_broker("health-bad-values") else {
+        return;
+    };
+    for (name, good, verdict) in [
+        ("rare", 199, "healthy: "),
+        ("frequent", 2, "degraded: 1 value"),
+    ] {
+        let records = record(0, r#""ms":10"#).repeat(good) + &record(0, r#""ms":"-""#);
+        user.create(&format!("{name}-in"), &records);
+        user.run(
+            &APPLY,
+            &job(name, "aggregate: { n: count(*), mean: avg(ms) }"),
+        );
+        let is_done =
+            |said: &str| said.contains("results: 1") && said.contains("1 value could not");
+        let described = user.until(&["job", "describe", name], "", is_done);
+        assert!(described.starts_with(verdict), "{described}");
+        let result = user.run(&["consume", name, "--from-beginning", "-n", "1"], "");
+        let expected = format!(r#""n":{},"mean":10"#, good + 1);
+        assert!(result.stdout.contains(&expected), "{}", result.stdout);
+    }
 }
 
 #[test]

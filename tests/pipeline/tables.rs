@@ -86,6 +86,26 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
 }
 
 #[test]
+fn a_total_over_a_compacted_topic_counts_the_latest_value_of_each_key() {
+    if only_streamgauge("tables") {
+        return;
+    }
+    let mut store = Store::open("table-compacted", STOCK);
+    store.succeed("topic create balances --config cleanup.policy=compact", "");
+    let total = "topic: total\nfrom: { topic: balances }\naggregate: { n: sum(n) }\n";
+    store.succeed("apply -f -", total);
+    store.succeed("import balances - --key=id", "id,n\na,100\nb,5\na,120\n");
+    store.expect_rows("total", "125");
+    store.0.kill_and_restart();
+    store.succeed("import balances - --key=id", "id,n\nb,7\n");
+    store.expect_rows("total", "127");
+    assert!(store.succeed("apply -f -", total).contains("unchanged"));
+    assert_eq!(store.succeed("job test -f -", total), "{\"n\":127}\n");
+    let counter = total.replace("sum(", "increase(");
+    assert_eq!(store.succeed("job test -f -", &counter), "{\"n\":22}\n");
+}
+
+#[test]
 fn a_total_gets_a_column_and_a_ttl_and_keeps_its_rows() {
     if only_streamgauge("changes in place") {
         return;

@@ -139,6 +139,14 @@ create("alerts", aggregation=json.dumps({
     "topic": "alerts", "from": {"topic": "sales"},
     "rules": [{"alert": "Rich", "expr": "revenue > 39"}]}))
 
+# The newer schema renames a field, and adds one with a default.
+priced = [{"name": "price", "type": "int", "aliases": ["cost"]},
+          {"name": "quantity", "type": "int", "default": 1}]
+before = AvroSerializer(registry, record("Item", cost="int"))
+after = AvroSerializer(registry, json.dumps({"type": "record", "name": "Item", "fields": priced}))
+send("items", (before, {"cost": 10}), (after, {"price": 10, "quantity": 2}))
+declare("of-items", "items", "avro", {"total": "sum(price * quantity)"})
+
 # The request is a nested message, and the operation's file has references.
 request = AttributeContext.Request(time=NOON, size=5, headers={"via": "x"},
                                    auth={"audiences": ["a", "b"]})
@@ -178,6 +186,7 @@ dead = first("unread")
 assert dead.value() == unknown and b"has no schema" in dict(dead.headers())["streamgauge.reason"]
 expect(first("totals").value(), revenue=39.98)
 expect(first("alerts").value(), state="firing", value=39.98, labels={"shop": "Zoë"})
+expect(first("of-items").value(), total=30)
 expect(first("of-calls").value(), size=5, via="x", host="", audience="b",
        latest="2026-01-01T12:00:00.000Z")
 expect(first("of-tasks").value(), code=-5, n=0)

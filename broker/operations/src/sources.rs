@@ -172,7 +172,9 @@ impl Sources {
 
     pub fn find(&self, topic: &str) -> SourceTopic {
         let source = self.topics.get(topic);
-        source.map_or(SourceTopic::Missing, |source| source.made_by.clone())
+        source.map_or(SourceTopic::Missing, |source| {
+            source.made_by.clone().compacted_if(source.is_compacted)
+        })
     }
 
     pub fn is_compacted(&self, topic: &str) -> bool {

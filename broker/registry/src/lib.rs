@@ -78,10 +78,12 @@ impl Registry {
         }
     }
 
-    /// The schema with this id and all that it refers to; `None` if no schema has the id.
-    pub async fn schema(&self, id: i32) -> Result<Option<SchemaText>, Error> {
+    /// The schema with this id and all that it refers to; `None` if no schema has the id. With
+    /// `subjects`, it has the [versions](SchemaText::versions) of its subject among them.
+    pub async fn schema(&self, id: i32, subjects: &[String]) -> Result<Option<SchemaText>, Error> {
         let path = ["schemas", "ids", &id.to_string(), "bundle"];
-        let request = Request::own("GET", &path, String::new());
+        let mut request = Request::own("GET", &path, String::new());
+        (request.parameters).extend(subjects.iter().map(|it| ("reader".to_owned(), it.clone())));
         match self.answer(request).await {
             Ok(body) => serde_json::from_str(&body).map_err(Error::store),
             Err(error) if error.is(Code::SchemaNotFound) => Ok(None),

@@ -177,6 +177,7 @@ impl Store {
             text: text.to_owned(),
         });
         Ok(SchemaText {
+            versions: Vec::new(),
             schema_type,
             text: schema.text.clone(),
             references: references.collect(),

@@ -1,5 +1,7 @@
 //! A topic that a job reads, and how its records are decoded.
 
+use std::fmt;
+
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::format::Format;
@@ -24,8 +26,9 @@ pub struct Source {
     // The names of the path; empty if each record is one row.
     #[schemars(with = "Option<String>")]
     pub unnest: Vec<String>,
-    /// How values of the wrong type are handled: `reject` (default) makes the record unreadable,
-    /// and `null` replaces the value with NULL and counts it.
+    /// How values of the wrong type are handled: `reject` makes the record unreadable, and `null`
+    /// replaces the value with NULL and counts it. Default: an aggregate leaves the value out, and
+    /// any other use rejects the record.
     #[schemars(schema_with = "bad_values_schema", default)]
     pub bad_values: BadValues,
     /// The start position: `earliest` (default, as in Kafka Streams) or `latest`.
@@ -34,13 +37,25 @@ pub struct Source {
 }
 
 /// What a value of the wrong type does to its record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum BadValues {
-    /// The record is unreadable.
+    /// An aggregate leaves the value out. In any other use, the record is unreadable.
     #[default]
+    LeaveOut,
+    /// The record is unreadable.
     Reject,
     /// The value is NULL, and the record counts.
     Null,
+}
+
+/// The signatures of plans have this text. A job keeps its state between the first two.
+impl fmt::Debug for BadValues {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            BadValues::LeaveOut | BadValues::Reject => "Reject",
+            BadValues::Null => "Null",
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
@@ -73,7 +88,8 @@ fn add_fields_of_plan(schema: &mut Schema) {
         "enum": ["append", "upsert", "debezium", "maxwell", "canal"],
         "description": "What a record means: a new row (`append`, default), the new row of its key, \
                         which a tombstone deletes (`upsert`), or a change event (`debezium`, \
-                        `maxwell`, `canal`).",
+                        `maxwell`, `canal`). An aggregation without windows reads a compacted \
+                        topic as `upsert` by default.",
     });
     if let Some(properties) = schema
         .get_mut("properties")

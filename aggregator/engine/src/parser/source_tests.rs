@@ -49,7 +49,7 @@ fn a_source_says_how_its_lists_keys_and_bad_values_are_read() {
         );
     }
     assert_eq!(from("bad_values: reject").bad_values, BadValues::Reject);
-    assert_eq!(read(JOB).from.bad_values, BadValues::Reject);
+    assert_eq!(read(JOB).from.bad_values, BadValues::LeaveOut);
     for path in ["a..b", "'a[*]'", "$.a", "'`a'", "a."] {
         let text = JOB.replace("topic: s", &format!("topic: s, unnest: {path}"));
         check_refused(&text, "is not a path");

@@ -8,17 +8,26 @@ use super::regexp::RegexBudget;
 
 /// Clones refer to the same state. The default is for an expression that belongs to no plan.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Compilation(Option<Arc<Mutex<RegexBudget>>>);
+pub(crate) struct Compilation {
+    budget: Option<Arc<Mutex<RegexBudget>>>,
+    /// True for a version that lacks `StateFormat::has_level_35_defaults`.
+    pub has_level_34_state: bool,
+    /// True with `bad_values: reject`, so that aggregates leave no bad value out.
+    pub rejects_bad_values: bool,
+}
 
 impl Compilation {
     pub fn begin() -> Compilation {
-        Compilation(Some(Arc::new(Mutex::new(RegexBudget::for_declaration()))))
+        Compilation {
+            budget: Some(Arc::new(Mutex::new(RegexBudget::for_declaration()))),
+            ..Compilation::default()
+        }
     }
 
     /// Compiles a pattern within the plan's budget, or else within that of this handle alone.
     pub fn regex(&mut self, pattern: &str) -> Result<Regex, String> {
         let begin = || Arc::new(Mutex::new(RegexBudget::for_declaration()));
-        let budget = self.0.get_or_insert_with(begin).lock();
+        let budget = self.budget.get_or_insert_with(begin).lock();
         budget
             .unwrap_or_else(PoisonError::into_inner)
             .compile(pattern)

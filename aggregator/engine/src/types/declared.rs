@@ -7,8 +7,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::decimal::Decimal;
-use super::timestamp::TimeReading;
+use super::timestamp::{TimeReading, date_text};
 use super::value::{Value, read_number};
+
+/// The years 1 to 9999, in days since 1970. Debezium and Avro write a date so.
+const DATE_DAYS: std::ops::RangeInclusive<i64> = -719_162..=2_932_896;
 
 /// The type of a declared column, or of an expression over such columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,6 +72,15 @@ impl DeclaredType {
     pub fn is_nested(&self) -> bool {
         use DeclaredType::{Array, Map, Row};
         matches!(self, Array(_) | Map(_) | Row(_))
+    }
+
+    /// The fields of a row, or of the rows in an array or a map.
+    pub fn fields(&self) -> Option<&[(String, DeclaredType)]> {
+        match self {
+            DeclaredType::Row(fields) => Some(fields),
+            DeclaredType::Array(element) | DeclaredType::Map(element) => element.fields(),
+            _ => None,
+        }
     }
 
     /// True for dates, times of day and timestamps.
@@ -183,10 +195,14 @@ impl DeclaredType {
                 decimal_of(value).and_then(|number| exact(number.round(*scale)))
             }
             (DeclaredType::Double, Value::String(text)) => match text.trim() {
-                word @ ("NaN" | "Infinity" | "-Infinity") => word.parse().ok().map(Value::Double),
+                // Flink and Kafka Connect write them so.
+                "NaN" | "Infinity" | "-Infinity" => Some(Value::Null),
                 number => read_number(number),
             },
             (DeclaredType::Double, _) => None,
+            (DeclaredType::Date, Value::Int(days)) if DATE_DAYS.contains(days) => {
+                Some(Value::String(date_text(*days).into()))
+            }
             (DeclaredType::String, _) => Some(Value::String(value.to_text().into_owned().into())),
             (DeclaredType::Timestamp { has_zone, .. }, _) if self.is_in_milliseconds() => {
                 match (TimeReading::default().read(value, -1), value) {

@@ -249,7 +249,7 @@ fn rules_over_source(
     let source = &declaration.from.topic;
     let writer = match find(source) {
         SourceTopic::Derived(job) => Definition::of(job),
-        SourceTopic::Plain => {
+        SourceTopic::Plain | SourceTopic::Compacted => {
             return Err(CompileFailure::NoSource(format!(
                 "no job writes topic '{source}', and rules are evaluated only on a job's results; \
                  help: declare a job that aggregates '{source}', and name its topic in from.topic"

@@ -9,9 +9,9 @@ use super::catalogue::{self, Definition};
 use super::check::{check_handover, compile};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind, Node, Tree};
-use crate::query::declaration::StoredJob;
 use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::window::duration_text;
+use crate::query::declaration::{StateFormat, StoredJob};
 
 /// The job to store if the version `old` can go on under the text `new`. The topic has so many
 /// partitions.
@@ -79,6 +79,9 @@ fn keeps_exchanges(old: &Plan, new: &Plan) -> bool {
 pub fn continuing(old: &StoredJob, mut new: StoredJob) -> StoredJob {
     new.bindings.changed = old.bindings.changed;
     new.bindings.retention = old.bindings.retention;
+    if !old.state_format.has_level_35_defaults() {
+        new.state_format = new.state_format.min(StateFormat::LEVEL_34);
+    }
     new
 }
 

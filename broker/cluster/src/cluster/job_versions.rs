@@ -9,7 +9,7 @@ use streamgauge_engine::binding::{self, bind, with_bindings_of, with_retention};
 use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::check::{check_handover, parts_for_new_version, reset_clears};
-use streamgauge_engine::declaration::{Clock, Declaration, StoredJob};
+use streamgauge_engine::declaration::{Clock, Declaration, StateFormat, StoredJob};
 use streamgauge_engine::in_place;
 use streamgauge_engine::migrate::as_written;
 use streamgauge_engine::parallelism::with_layout_of;
@@ -245,7 +245,10 @@ pub fn job_for(
     is_reset: bool,
 ) -> Result<StoredJob, String> {
     let old = image.topic(name).and_then(|topic| topic.configs.job());
-    let job = StoredJob::new(as_written(new));
+    let job = match image.supports(Feature::ValueDefaults) {
+        true => StoredJob::new(as_written(new)),
+        false => StateFormat::LEVEL_34.apply_to(as_written(new)),
+    };
     let kept = old.as_ref().filter(|_| !is_reset);
     if let Some(same) = kept.filter(|old| old.text == job.text) {
         return Ok(same.clone());

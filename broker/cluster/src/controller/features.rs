@@ -15,13 +15,17 @@ pub enum Feature {
     AnomalyExtremes,
     /// Jobs whose single rows late records revise.
     RevisedRows,
+    /// Jobs with the state format 5.
+    ValueDefaults,
 }
 
 impl Feature {
     /// The first level with this feature.
     pub const fn level(self) -> i16 {
         match self {
-            Self::JobRecords | Self::AnomalyExtremes | Self::RevisedRows => 35,
+            Self::JobRecords | Self::AnomalyExtremes | Self::RevisedRows | Self::ValueDefaults => {
+                35
+            }
         }
     }
 }

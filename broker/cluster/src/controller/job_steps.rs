@@ -198,7 +198,9 @@ fn job_of(image: &Image, topic_id: Uuid) -> Result<(&Topic, StoredJob), String> 
 /// A topic as the jobs that read it see it.
 pub fn declaration_of(image: &Image, name: &str) -> SourceTopic {
     image.topic(name).map_or(SourceTopic::Missing, |source| {
+        let policy = source.configs.get("cleanup.policy");
         SourceTopic::of(source.configs.job())
+            .compacted_if(policy.is_some_and(|it| it.contains("compact")))
     })
 }
 

@@ -45,14 +45,6 @@ pub(super) fn read(mut file: impl BufRead, objects: &mut Objects<'_, '_>) -> Res
     Ok(())
 }
 
-/// A warning if the schema at the beginning of a file has times that the decoder does not keep.
-pub(super) fn on_times(beginning: &[u8], has_zone: bool) -> Option<String> {
-    let has = |name: &str| memchr::memmem::find(beginning, name.as_bytes()).is_some();
-    (has_zone && has("local-timestamp") || has("timestamp-micros") || has("timestamp-nanos")).then(
-        || "Avro timestamps keep only milliseconds, and local ones are read as UTC".to_owned(),
-    )
-}
-
 struct Header {
     schema: Schema,
     codec: String,

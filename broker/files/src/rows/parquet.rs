@@ -147,7 +147,7 @@ fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
                 write(value, leaves.members(2).nth(1).unwrap_or(leaves), json);
             })
         }
-        // NaN, which data frames write for a missing value, becomes NULL.
+        // NaN and the infinities become NULL.
         Field::Float16(number) => json.extend(serde_json::to_string(&number.to_f32())),
         Field::Float(number) => json.extend(serde_json::to_string(number)),
         Field::Double(number) => json.extend(serde_json::to_string(number)),
@@ -177,7 +177,7 @@ fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
     }
 }
 
-/// The text of a time, of bytes, or of an infinity, for which JSON has no number.
+/// The text of a time or of bytes.
 fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
     let digits_of = |unit: &TimeUnit| match unit {
         TimeUnit::MILLIS => 0,
@@ -213,9 +213,6 @@ fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
         (Field::Long(count), Some(LogicalType::Time(it))) => {
             part(local(*count, digits_of(&it.unit)), 1)
         }
-        (Field::Float16(it), _) if it.is_infinite() => it.to_f32().to_string(),
-        (Field::Float(it), _) if it.is_infinite() => it.to_string(),
-        (Field::Double(it), _) if it.is_infinite() => it.to_string(),
         (Field::Bytes(bytes), _) => match (uuid::Uuid::from_slice(bytes.data()), bytes.as_utf8()) {
             (Ok(uuid), _) if logical == Some(&LogicalType::Uuid) => uuid.to_string(),
             // Impala and old Spark do not mark their strings.

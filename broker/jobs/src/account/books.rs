@@ -325,5 +325,6 @@ pub fn missed_warning(job: &str, gaps: &JobGaps, may_reset: bool) -> Option<Warn
         kind: WarningKind::MissedInput,
         summary,
         text,
+        ..Warning::default()
     })
 }

@@ -291,7 +291,8 @@ pub fn scripts_in_directories(paths: &[PathBuf]) -> Vec<(String, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::declaration_files::text_of;
+    use streamgauge_ingest::text::of_file as text_of;
+
     use super::*;
 
     const TEXT: &str = "topic: a\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\nconfigs: { retention.ms: 5 }\n";
@@ -368,11 +369,14 @@ mod tests {
     fn a_file_may_have_a_byte_order_mark_or_be_in_utf16() {
         let marked = format!("\u{feff}{TEXT}");
         assert_eq!(text_of(marked.as_bytes()).unwrap(), TEXT);
-        for text in [&marked, TEXT] {
-            for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
-                let bytes: Vec<u8> = text.encode_utf16().flat_map(bytes_of).collect();
-                assert_eq!(text_of(&bytes).unwrap(), TEXT);
-            }
+        for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = marked.encode_utf16().flat_map(bytes_of).collect();
+            assert_eq!(text_of(&bytes).unwrap(), TEXT);
+            assert!(
+                text_of(&bytes[2..])
+                    .unwrap_err()
+                    .starts_with("line 1 is not UTF-8")
+            );
         }
         let latin1 = text_of(b"topic: a\n# K\xf6ln\n").unwrap_err();
         assert_eq!(latin1, "line 2 is not UTF-8; save the file as UTF-8");

@@ -206,6 +206,7 @@ impl BlindSpots {
                 kind: WarningKind::AllLeftOutByWhere,
                 summary,
                 text,
+                ..Warning::default()
             }
         })
     }

@@ -318,7 +318,10 @@ impl JobStatus {
 
     pub fn summary(&self) -> JobSummary {
         let merges = || self.merges.values();
-        let serious = self.warnings.iter().filter(|it| it.kind.is_serious());
+        let serious = self
+            .warnings
+            .iter()
+            .filter(|it| it.kind.is_serious() || it.is_frequent);
         let warnings = serious.map(|warning| Warning {
             text: warning.summary.clone(),
             ..warning.clone()

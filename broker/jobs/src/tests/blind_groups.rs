@@ -90,26 +90,23 @@ fn blind(statuses: &StatusRegistry) -> String {
 #[test]
 fn a_group_whose_records_give_no_value_is_blind_and_keeps_its_alert() {
     const UNREADABLE: &str = "all recent records of 1 group are unreadable or too far ahead";
+    const NO_VALUE: &str = "High job sums has records but no value of hi for 1 group";
     let cases: [(&str, Fault, &str); 8] = [
         (
             AUTO,
             |it, _| it["t"] = json!(BASE_MS + 19_000),
             "High job sums gets only records of past windows (check the clock) for 1 group",
         ),
-        ("empty: zero", |it, _| it["v"] = json!("99 C"), UNREADABLE),
+        ("empty: zero", |it, _| it["v"] = json!("99 C"), NO_VALUE),
         (
             "",
             |it, _| shift(it, -120_000),
             "all recent records of 1 group are late",
         ),
-        (AUTO, |it, _| it["v"] = json!("99 C"), UNREADABLE),
+        (AUTO, |it, _| it["v"] = json!("99 C"), NO_VALUE),
         ("", |it, _| it["t"] = json!("noon"), UNREADABLE),
         (AUTO, |it, _| shift(it, 600_000), UNREADABLE),
-        (
-            AUTO,
-            |it, _| it["v"] = Value::Null,
-            "High job sums has records but no value of hi for 1 group",
-        ),
+        (AUTO, |it, _| it["v"] = Value::Null, NO_VALUE),
         (
             "",
             |it, _| *it = json!("garbage"),

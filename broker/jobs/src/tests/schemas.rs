@@ -48,11 +48,20 @@ impl SchemaRegistry for MemoryRegistry {
             self.reach().await?;
             let text = self.schemas.lock().unwrap().get(&id).cloned();
             Ok(text.map(|text| SchemaText {
+                versions: Vec::new(),
                 schema_type: SchemaType::Avro,
                 text,
                 references: Vec::new(),
             }))
         })
+    }
+
+    fn versions<'a>(
+        &'a self,
+        _: i32,
+        _: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<SchemaText>, String>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
 
     fn register<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Result<i32, String>> {

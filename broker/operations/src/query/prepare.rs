@@ -254,7 +254,7 @@ fn warnings(
     for (source, time) in plan.inputs() {
         let topic = &*source.topic;
         let is_stream = time.is_some() && plan.latest.is_none() && !plan.reads_as_changelog(topic);
-        if is_stream && sources.is_compacted(topic) && sources.find(topic) == SourceTopic::Plain {
+        if is_stream && sources.find(topic) == SourceTopic::Compacted {
             texts.push(format!(
                 "topic '{topic}' is compacted: earlier values of a key count until compaction \
                  removes them"

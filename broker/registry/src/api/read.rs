@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use streamgauge_engine::schema::{SchemaText, subject_of_readers};
 use uuid::Uuid;
 
 use super::Call;
@@ -101,7 +102,20 @@ impl<'a> Call<'a> {
     /// A schema with the texts of all that it refers to. Jobs ask for this.
     pub(super) fn bundle(&self, version: &Version) -> Reply {
         self.access.read_all()?;
-        let resolved = self.store.resolve(&version.subject, &version.schema)?;
+        let mut resolved = self.store.resolve(&version.subject, &version.schema)?;
+        let holders = Vec::from_iter(self.holders(version).map(|it| &*it.subject));
+        let wanted = Vec::from_iter(self.request.all("reader"));
+        let subject = subject_of_readers(&holders, &wanted).filter(|_| !wanted.is_empty());
+        let versions = subject.into_iter().flat_map(|it| self.store.live(it).rev());
+        let mut bytes = 0;
+        for reader in versions.take(SchemaText::VERSIONS_MAX) {
+            let reader = self.store.resolve(&reader.subject, &reader.schema)?;
+            bytes += reader.bytes();
+            resolved.versions.push(reader);
+            if bytes > SchemaText::VERSIONS_BYTES_MAX {
+                break;
+            }
+        }
         Ok(json!(for_decoding(resolved)).to_string())
     }
 

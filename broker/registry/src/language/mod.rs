@@ -99,6 +99,7 @@ impl Parsed {
             Tree::Protobuf(_) => return Ok(self),
         };
         Parsed::new(SchemaText {
+            versions: Vec::new(),
             text,
             ..self.source
         })

@@ -15,6 +15,7 @@ fn parse(
         text: text.to_string(),
     });
     Parsed::new(SchemaText {
+        versions: Vec::new(),
         schema_type,
         text: text.to_owned(),
         references: references.collect(),

@@ -302,7 +302,6 @@ fn a_step_without_an_exact_value_says_what_it_shows() {
         ("S - Y", 90.0, "if a result is NULL"),
         ("A", 10.0, "weighted by records"),
         // Ten of the twelve windows are empty.
-        ("N / 60", 10.0 / 720.0, "mean of each step's results"),
         ("U", 2.0 / 12.0, "mean of each step's results"),
     ] {
         let case = Case {
@@ -324,7 +323,7 @@ fn a_step_without_an_exact_value_says_what_it_shows() {
 }
 
 #[test]
-fn a_rate_does_not_grow_with_the_range_however_it_is_spelled() {
+fn a_scaled_total_adds_up_whatever_its_factor() {
     let recipe = |window_seconds: u32, expression: &str| {
         let columns = format!("aggregate:\n  x1: {}\n  n: count(*)\n", spelled(expression));
         let topic = topic(&format!(
@@ -344,7 +343,7 @@ fn a_rate_does_not_grow_with_the_range_however_it_is_spelled() {
                     format!("{total} * {factor:e} * 8 / 1024"),
                     format!("{total} * 8 / {window}"),
                 ] {
-                    assert!(recipe(window, &rate).is_none(), "{rate} over {window} s");
+                    assert!(recipe(window, &rate).is_some(), "{rate} over {window} s");
                 }
             }
         }

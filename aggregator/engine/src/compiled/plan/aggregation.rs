@@ -51,6 +51,8 @@ impl Aggregation {
                 ),
             }
         }
+        let leaves_out_bad_values = !projection.naming.compilation.rejects_bad_values;
+        projection.is_in_aggregate = leaves_out_bad_values;
         let mut aggregates = Vec::with_capacity(declared.columns.len());
         let mut aggregate_texts = Vec::new();
         for column in &declared.columns {
@@ -118,6 +120,7 @@ impl Aggregation {
                 by: call.by,
             });
         }
+        projection.is_in_aggregate = false;
         if let Some(column) = declared.columns.first()
             && aggregates.len() > COLUMNS_MAX
         {
@@ -133,6 +136,7 @@ impl Aggregation {
             is_changed: declaration.bindings.changed,
             ..Aggregation::default()
         };
+        aggregation.arguments.leaves_out_bad_values = leaves_out_bad_values;
         aggregation.arrange();
         aggregation
     }
@@ -166,7 +170,9 @@ impl Aggregation {
             .functions
             .iter()
             .any(|function| function.needs_position());
+        let leaves_out_bad_values = self.arguments.leaves_out_bad_values;
         self.arguments = Arguments::new(&self.aggregates, needs_positions);
+        self.arguments.leaves_out_bad_values = leaves_out_bad_values;
     }
 
     /// The layout of a running total. Aggregates share their state only if they have had the same

@@ -130,6 +130,7 @@ impl Plan {
             limits: declaration.limits,
             state_text: state_text(declaration),
             has_legacy_planner: declaration.has_legacy_planner(),
+            has_level_34_state: !declaration.state_format.has_level_35_defaults(),
             rules: Some(Arc::new(rules)),
         })
     }

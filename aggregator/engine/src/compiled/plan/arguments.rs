@@ -3,21 +3,24 @@
 //! Several aggregates often have the same argument, such as `amount` in a sum, a mean and a
 //! maximum. It is read once for all of them. A field stays where it lies in the row.
 //!
-//! A text that spells a number stays a text, because `min` and `max` compare it as one. Accumulators
-//! that need numbers read it themselves. A summary that only they use gets the number instead.
+//! A text that spells a number stays a text, because `min` and `max` keep its spelling.
+//! Accumulators that need numbers read it themselves. A summary that only they use gets the number
+//! instead.
 
 use std::borrow::Cow;
+
+use smallvec::SmallVec;
 
 use super::Aggregate;
 use crate::formats::decode::cell::{Cell, Heaps};
 use crate::formats::decode::columns::Block;
 use crate::formats::decode::{Field, Row};
-use crate::query::expression::{Column, EvaluationError, Expression, StaticType};
+use crate::query::expression::{Column, EvaluationError, Expression, Node, StaticType};
 use crate::types::bounds::check_row;
 use crate::types::value::{Value, nearest_double};
 use crate::windowing::accumulator::row::{Place, RowState};
 use crate::windowing::accumulator::summary::Summary;
-use crate::windowing::accumulator::{Accumulator, AggregateFunction, Position};
+use crate::windowing::accumulator::{Accumulator, AggregateFunction, IN_NUMBER_ORDER, Position};
 
 /// See the top of this file.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +42,10 @@ pub(crate) struct Arguments {
     own: Vec<(Source, Source)>,
     /// True if `min` and `max` order the texts that spell times as those times.
     orders_times: bool,
+    /// The summaries for which they also order the texts that spell numbers as those numbers.
+    ordering_numbers: Vec<usize>,
+    /// True if an argument that cannot be computed is NULL, and the record counts.
+    pub(super) leaves_out_bad_values: bool,
 }
 
 /// Where an argument is found once the steps are done.
@@ -46,6 +53,8 @@ pub(crate) struct Arguments {
 enum Source {
     /// The argument of `count(*)`, which is there in every record.
     Always,
+    /// The second argument [`IN_NUMBER_ORDER`].
+    NumberOrder,
     /// There is no argument.
     Never,
     /// The field in this slot of the row.
@@ -82,9 +91,12 @@ impl Arguments {
             for aggregate in aggregates {
                 let source = match &aggregate.by {
                     None => Source::Never,
-                    Some(_) if !aggregate.function.needs_position() => {
+                    Some(by) if !aggregate.function.needs_position() => {
                         arguments.orders_times = true;
-                        Source::Always
+                        match by.node == Node::Literal(IN_NUMBER_ORDER) {
+                            true => Source::NumberOrder,
+                            false => Source::Always,
+                        }
                     }
                     Some(by) => arguments.value(&aggregate.name, by),
                 };
@@ -110,6 +122,8 @@ impl Arguments {
                 && !aggregate.function.needs_numbers()
             {
                 arguments.keeping_texts.push(summary);
+                let orders_numbers = arguments.by.get(at) == Some(&Source::NumberOrder);
+                (arguments.ordering_numbers).extend(orders_numbers.then_some(summary));
             }
             arguments.places.push(place);
         }
@@ -141,8 +155,9 @@ impl Arguments {
     }
 
     /// The second argument of the functions that have summaries.
-    fn by_of_summaries(&self) -> &'static Value<'static> {
+    fn by_of_summary(&self, summary: usize) -> &'static Value<'static> {
         match self.orders_times {
+            true if self.ordering_numbers.contains(&summary) => &IN_NUMBER_ORDER,
             true => &Value::Int(1),
             false => &Value::Null,
         }
@@ -192,7 +207,9 @@ impl Arguments {
         computed.clear();
         let (mut has_long_numbers, mut computed_bytes) = (false, 0);
         for step in &self.steps {
-            step.run(row, computed, &mut has_long_numbers)?;
+            if let Err(bad) = step.run(row, computed, &mut has_long_numbers) {
+                step.fail(&bad, self.leaves_out_bad_values, row, computed)?;
+            }
             if step.action.computes() {
                 computed_bytes += computed.last().map_or(0, Value::payload_bytes);
                 check_row(computed_bytes)?;
@@ -241,7 +258,9 @@ impl Arguments {
         let column = |source: &Source| source.column(block, &computed);
         let mut columns = ArgumentColumns {
             summarised: self.summarised.iter().map(column).collect(),
-            by_of_summaries: self.by_of_summaries(),
+            by_of_summaries: (0..self.summarised.len())
+                .map(|it| self.by_of_summary(it))
+                .collect(),
             own: self
                 .own
                 .iter()
@@ -270,7 +289,7 @@ impl Arguments {
                 text @ Value::String(_) if !self.keeping_texts.contains(&summary) => {
                     row.summarise(summary, &text.to_number().unwrap_or(Value::Null));
                 }
-                value => row.summarise_by(summary, value, self.by_of_summaries()),
+                value => row.summarise_by(summary, value, self.by_of_summary(summary)),
             }
         }
         if !self.own.is_empty() {
@@ -332,7 +351,7 @@ fn read_numbers(cells: &mut [Cell], heaps: &mut Heaps<'_>) {
 /// The arguments of a block of records, in the order of those in [`Arguments`].
 pub(crate) struct ArgumentColumns<'c> {
     pub summarised: Vec<Column<'c>>,
-    pub by_of_summaries: &'static Value<'static>,
+    pub by_of_summaries: SmallVec<[&'static Value<'static>; 4]>,
     pub own: Vec<(Column<'c>, Column<'c>)>,
 }
 
@@ -347,6 +366,7 @@ impl Source {
         const ONE: Cell = Cell::of_number(1, 0);
         match self {
             Source::Always => vec![ONE; block.heads.len()].into(),
+            Source::NumberOrder => vec![Cell::of_number(2, 0); block.heads.len()].into(),
             Source::Never => vec![Cell::NULL; block.heads.len()].into(),
             Source::Field(slot) => block.fields[slot].clone(),
             Source::Presence(slot) => {
@@ -365,6 +385,7 @@ impl Source {
         const NULL: &Value<'static> = &Value::Null;
         match self {
             Source::Always => ONE,
+            Source::NumberOrder => &IN_NUMBER_ORDER,
             Source::Never => NULL,
             Source::Field(slot) => match row.field(slot) {
                 Field::Value(value) => value,
@@ -382,15 +403,44 @@ impl Source {
     }
 }
 
+enum Failure {
+    Evaluation(EvaluationError),
+    NoNumber(String),
+}
+
 impl Step {
+    /// Takes the argument for NULL, or else returns why the record is bad.
+    #[cold]
+    fn fail(
+        &self,
+        failure: &Failure,
+        leaves_out: bool,
+        row: &Row<'_>,
+        computed: &mut Vec<Value<'static>>,
+    ) -> Result<(), Cow<'static, str>> {
+        let (reason, rejects) = match failure {
+            Failure::Evaluation(error) => (
+                format!("{}: {error}", self.name),
+                error.is_thrown() || error.is_of_path(),
+            ),
+            Failure::NoNumber(reason) => (reason.clone(), false),
+        };
+        if !leaves_out || rejects {
+            return Err(reason.into());
+        }
+        row.leave_out(&reason);
+        computed.extend(self.action.computes().then_some(Value::Null));
+        Ok(())
+    }
+
     #[inline]
     fn run(
         &self,
         row: &Row<'_>,
         computed: &mut Vec<Value<'static>>,
         has_long_numbers: &mut bool,
-    ) -> Result<(), Cow<'static, str>> {
-        let bad = |error: EvaluationError| Cow::Owned(format!("{}: {error}", self.name));
+    ) -> Result<(), Failure> {
+        let bad = Failure::Evaluation;
         match &self.action {
             Action::CheckValue(field) => {
                 if !matches!(
@@ -413,7 +463,7 @@ impl Step {
                     let found = value.name_as_no_number();
                     let reason = format!("{}: needs a number, got {found}", self.name);
                     if !row.tolerate(&reason) {
-                        return Err(Cow::Owned(reason));
+                        return Err(Failure::NoNumber(reason));
                     }
                 }
             }
@@ -453,5 +503,5 @@ impl Action {
 mod signature {
     use crate::types::canonical::canonical;
 
-    canonical! { struct super::Arguments { keeping_texts, orders_times } }
+    canonical! { struct super::Arguments { keeping_texts, orders_times, ordering_numbers } }
 }

@@ -220,6 +220,12 @@ impl Plan {
         Some(format!("{{{}}}", members.join(",")))
     }
 
+    /// True if an aggregate has left out a bad value of the record that was last read.
+    #[inline]
+    pub(crate) fn take_left_out(&self, scratch: &Scratch<'_>) -> bool {
+        (scratch.decoded.decoded()).is_some_and(|(_, row)| row.left_out.take() > 0)
+    }
+
     /// Notes which fields the record had that was last read into `scratch`.
     #[inline]
     pub(crate) fn observe(&self, scratch: &Scratch<'_>, observed: &mut Observed) {

@@ -112,14 +112,17 @@ impl Plan {
     /// The operator that makes the job drop late records, unless the job has asked for that. A
     /// query with `CURRENT_WATERMARK` has, since its results depend on the order of arrival.
     pub(crate) fn undeclared_final_operator(&self) -> Option<&'static str> {
-        let reads_watermark = |node: &Node| match &node.kind {
-            Kind::Unnest(it) => matches!(it.elements, Elements::Watermark),
-            _ => false,
-        };
-        let is_declared =
-            self.declares_lateness || self.tree.as_ref()?.nodes.iter().any(reads_watermark);
+        let is_declared = self.declares_lateness || self.reads_watermark();
         self.final_operator()
             .filter(|_| self.needs_floor() && !is_declared)
+    }
+
+    pub(crate) fn reads_watermark(&self) -> bool {
+        let mut nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
+        nodes.any(|node| match &node.kind {
+            Kind::Unnest(it) => matches!(it.elements, Elements::Watermark),
+            _ => false,
+        })
     }
 
     /// True if the job has `time.max_out_of_orderness`, a WATERMARK or a duration of lateness.

@@ -9,7 +9,6 @@ use crate::formats::decode::naming::Naming;
 use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
 use crate::query::logical;
-use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::window::WindowAssigner;
 
@@ -21,7 +20,7 @@ pub(super) fn is_chain(declaration: &Declaration) -> bool {
 
 impl Plan {
     pub(super) fn of_chain(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
-        let (mut mistakes, compilation) = (Vec::new(), Compilation::begin());
+        let (mut mistakes, compilation) = (Vec::new(), declaration.compilation());
         let mut projection = Projection::with_naming(naming(declaration, &compilation));
         let declared = logical::Aggregate::of_fields(declaration);
         let aggregation =

@@ -151,6 +151,7 @@ pub struct Plan {
     arguments: Arguments,
     state_text: String,
     has_legacy_planner: bool,
+    pub(crate) has_level_34_state: bool,
 }
 
 /// A column of the group key.
@@ -252,6 +253,7 @@ impl Plan {
             latest: None,
             state_text: String::new(),
             has_legacy_planner: declaration.has_legacy_planner(),
+            has_level_34_state: !declaration.state_format.has_level_35_defaults(),
         })
     }
 

@@ -379,14 +379,11 @@ fn texts_that_double_from_column_to_column_end_in_null() {
 }
 
 #[test]
-fn an_argument_that_several_aggregates_share_is_refused_for_the_first_that_cannot_take_it() {
-    let columns = "least: min(x); total: sum(x); mean: avg(x)";
-    let refused = |record: &str| result(columns, "", &[record]).unwrap_err();
-    let text = refused(r#"{"shop":"x","x":"a"}"#);
-    assert!(
-        text.contains("total: needs a number, got a string"),
-        "{text}"
-    );
-    let object = refused(r#"{"shop":"x","x":{}}"#);
-    assert!(object.contains("least: x: is an object"), "{object}");
+fn a_bad_value_is_left_out_of_each_aggregate_that_cannot_take_it() {
+    let columns = "n: count(*); least: min(x); total: sum(x); mean: avg(x)";
+    let of = |record: &str| result(columns, "", &[record]).unwrap().unwrap();
+    let text = of(r#"{"shop":"x","x":"a"}"#);
+    assert_eq!(text, r#""n":1,"least":"a","total":null,"mean":null"#);
+    let object = of(r#"{"shop":"x","x":{}}"#);
+    assert_eq!(object, r#""n":1,"least":null,"total":null,"mean":null"#);
 }

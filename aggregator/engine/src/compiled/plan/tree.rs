@@ -9,7 +9,6 @@ use crate::formats::decode::{Projection, Schemas};
 use crate::query::declaration::Declaration;
 use crate::query::declaration::NEVER_MS;
 use crate::query::logical::{Firing, LogicalPlan, Operator, Relation};
-use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
@@ -53,7 +52,7 @@ impl Plan {
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
         let mut mistakes = Vec::new();
-        let compilation = Compilation::begin();
+        let compilation = declaration.compilation();
         let is_flat = declaration.tree.is_none();
         let of_joins = is_flat.then(|| check_joins(declaration, &compilation, &mut mistakes));
         let (tree, aggregation) = match Tree::compile(declaration, logical, &schemas, &compilation)

@@ -294,6 +294,9 @@ impl<'c> Compiler<'c> {
         naming.compilation = self.compilation.clone();
         naming.time_fields = self.time_fields(relation, 0);
         naming.zones = self.zones(relation, &naming);
+        naming.has_row_keys = (relation.scans().next()).is_some_and(|it| {
+            it.changelog != crate::query::logical::ChangelogMode::Append && !it.has_results
+        });
         naming.has_union = (relation.all().iter()).any(|it| matches!(it.operator, Operator::Union));
         Slots(Projection::with_naming(naming))
     }

@@ -225,7 +225,9 @@ impl Compiler<'_> {
                 Format::ConnectJson | Format::Avro | Format::Protobuf | Format::JsonSchema
             );
             // The versions in a lookup's table are ordered by their times.
-            let is_ordered = has_schema && !need.is_table && self.decodes_keys(scan, source);
+            let is_ordered = (has_schema || self.state_format.has_level_35_defaults())
+                && !need.is_table
+                && self.decodes_keys(scan, source);
             let changes = match scan.changelog {
                 ChangelogMode::Append => Changes::None,
                 _ if is_ordered => Changes::OrderedUpserts,
@@ -263,7 +265,8 @@ impl Compiler<'_> {
     /// See [`Scan::keys`]. Another job's results have one spelling for each key.
     fn decodes_keys(&self, scan: &logical::Scan, source: &Source) -> bool {
         let (bindings, topic) = (&self.declaration.bindings, &source.topic);
-        let is_derived = bindings.tables.contains(topic) || bindings.results.contains(topic);
+        let is_derived = bindings.tables.contains(topic) && !bindings.compacted.contains(topic)
+            || bindings.results.contains(topic);
         let is_raw = scan.key_format.as_deref() == Some("raw");
         !self.tree.has_legacy_planner
             && (scan.changelog.dialect().is_some()

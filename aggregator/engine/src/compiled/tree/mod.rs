@@ -48,6 +48,7 @@ use crate::formats::encode::ColumnType;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::Expression;
 use crate::query::logical::{Firing, JoinBound, LogicalPlan, RankFunction, RecordField};
+use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
 pub(crate) use broadcast::{BROADCAST_COUNTS, Broadcast, JOINED_EVENT};
@@ -267,12 +268,29 @@ pub(crate) struct SortKey {
     pub is_exact: bool,
     /// True if an epoch number is taken for a time, so that the later row wins a tie.
     pub may_be_epoch: bool,
+    /// True if a text that spells a number is sorted as that number.
+    pub orders_numbers: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct FirstSeen {
     pub by: Vec<Output>,
     pub within_ms: Option<i64>,
+    pub passes_nulls: bool,
+}
+
+impl FirstSeen {
+    /// True if the row with this encoded key is no duplicate of any other.
+    #[inline]
+    pub fn lacks_key(&self, mut key: &[u8]) -> bool {
+        while let Some(length) = Value::encoded_length(key).filter(|_| self.passes_nulls) {
+            if key.starts_with(&[0]) {
+                return true;
+            }
+            key = key.get(length..).unwrap_or_default();
+        }
+        false
+    }
 }
 
 /// Its rows have the columns of the left side, and then those of the right one.

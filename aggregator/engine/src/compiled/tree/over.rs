@@ -78,6 +78,7 @@ pub(crate) enum OverCall {
         argument: Option<Expression>,
         by: Option<Expression>,
         frame: Frame,
+        leaves_out_bad_values: bool,
     },
     Lag {
         value: Output,
@@ -182,6 +183,7 @@ impl Compiler<'_> {
                     argument: compiled.argument,
                     by: compiled.by,
                     frame: *frame,
+                    leaves_out_bad_values: !self.compilation.rejects_bad_values,
                 }
             }
             logical::OverCall::Lag {

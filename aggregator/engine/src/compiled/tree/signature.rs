@@ -140,7 +140,7 @@ canonical! { struct Rank {
     partition_by, order_by, function, limit, firing, takes_retractions, shows_rank, prefers_later,
     is_by_arrival, emits_each_change, time_to_live_ms,
 } }
-canonical! { struct SortKey { value, is_descending, nulls_first, is_exact, may_be_epoch } }
+canonical! { struct SortKey { value, is_descending, nulls_first, is_exact, may_be_epoch, orders_numbers } }
 canonical! { struct FirstSeen { by, within_ms } }
 canonical! { struct Over { partition_by, order_by, firing, calls, time_to_live_ms } }
 canonical! { enum OverCall {

@@ -295,6 +295,7 @@ impl Compiler<'_> {
         let compiled = FirstSeen {
             by: self.key(&mut slots, &distinct.by),
             within_ms: distinct.within_ms.or(time_to_live_ms),
+            passes_nulls: distinct.passes_nulls,
         };
         let need = Need {
             is_exact: matches!(input.operator, logical::Operator::Sort(_)),
@@ -418,8 +419,9 @@ impl Compiler<'_> {
 
     pub fn sort_keys(&mut self, slots: &mut Slots, keys: &[logical::SortKey]) -> Vec<SortKey> {
         let compiled = keys.iter().map(|key| {
-            let mut expression = None;
+            let (mut expression, mut orders_numbers) = (None, false);
             let convert = |it: Expression, projection: &mut Projection| {
+                orders_numbers = projection.naming.orders_numbers(&it.node);
                 expression.insert(it.into_sort_key(projection)).clone()
             };
             SortKey {
@@ -429,6 +431,7 @@ impl Compiler<'_> {
                 nulls_first: key.nulls_first,
                 is_exact: !self.tree.has_legacy_planner,
                 may_be_epoch: false,
+                orders_numbers,
             }
         });
         compiled.collect()

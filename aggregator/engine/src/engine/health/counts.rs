@@ -7,8 +7,10 @@ use crate::compiled::observed::{Observed, Place};
 use crate::compiled::plan::{Form, Plan};
 use crate::compiled::tree::Kind;
 use crate::engine::merge::{ChangeFaults, Failures, MergeObserved};
+use crate::formats::decode::NOT_FINITE;
 use crate::query::expression::{GAVE_NULL, TIME_AS_NUMBER};
 use crate::types::fault::Fault;
+use crate::types::share::Share;
 
 const EXPECTED_NULL: &str = "if that is expected, write coalesce(…, NULL) around the conversion";
 
@@ -48,10 +50,15 @@ pub fn of_counts(plan: &Plan, counts: &Counts) -> Vec<Warning> {
     warnings.into_iter().flatten().collect()
 }
 
-/// The warning for values in the results that could not be computed.
-pub fn of_failures(failures: &Failures) -> Option<Warning> {
-    let example = failures.example();
-    let remedy = match example {
+fn remedy(example: &str) -> &'static str {
+    match example {
+        _ if example.ends_with(NOT_FINITE) => "",
+        _ if example.contains(Fault::DigitsWithComma.text()) => {
+            "if it is a decimal comma, write replace(x, ',', '.')"
+        }
+        _ if example.contains(Fault::DigitsWithUnit.text()) => {
+            "if all have one unit, write regexp_extract(x, '[-0-9.]+', 0)"
+        }
         _ if example.ends_with(GAVE_NULL) => EXPECTED_NULL,
         _ if example.contains(Fault::DivisionByZero.text()) => {
             "if NULL is meant, divide by NULLIF(x, 0)"
@@ -60,8 +67,17 @@ pub fn of_failures(failures: &Failures) -> Option<Warning> {
         _ if example.contains("the histogram") || example.contains("many histograms") => "",
         _ if example.contains("too many values") => "give ARRAY_AGG a limit, or use smaller groups",
         _ if example.contains("-: needs a number") => TIME_AS_NUMBER,
+        _ if example.contains(Fault::NotANumber.text()) => {
+            "if that is expected, write coalesce(try_cast(… as double), NULL)"
+        }
         _ => "correct the expression; coalesce(TRY_CAST(…), NULL) gives NULL without a warning",
-    };
+    }
+}
+
+/// The warning for values in the results that could not be computed.
+pub fn of_failures(failures: &Failures) -> Option<Warning> {
+    let example = failures.example();
+    let remedy = remedy(example);
     (failures.count() > 0).then(|| {
         let values = count_text(failures.count(), "value");
         let summary = format!("{values} in the results could not be computed, and became NULL");
@@ -122,11 +138,22 @@ pub(super) fn of_odd_values(observed: &Observed) -> impl Iterator<Item = Warning
     let (failed, times) = (&observed.unconverted, observed.repeated_times);
     let unconverted = (failed.count() > 0).then(|| {
         let values = count_text(failed.count(), "value");
-        Warning::new(
-            WarningKind::BadValues,
-            format!("{values} could not be converted, and became NULL"),
-            &format!("for example {}; {EXPECTED_NULL}", failed.example()),
-        )
+        let summary = format!("{values} could not be converted, and became NULL");
+        let advice = format!(
+            "for example {}; {}",
+            failed.example(),
+            remedy(failed.example())
+        );
+        let rows: u64 = observed.decoded.iter().sum();
+        let share = Share::new(failed.count().min(rows), rows);
+        Warning {
+            is_frequent: share.is_some_and(|it| !it.is_minor()),
+            ..Warning::new(
+                WarningKind::BadValues,
+                summary,
+                advice.trim_end_matches("; "),
+            )
+        }
     });
     let repeated = (times > 0).then(|| {
         let times = count_text(times, "local time");

@@ -35,6 +35,7 @@ use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 use crate::query::expression::{Expression, Node};
 use crate::types::blindness::Cause;
 use crate::types::message::{Message, with_help};
+use crate::types::value::Value;
 use sites::{Sampler, sample_values, sites};
 
 pub use crate::types::blindness::Sight;
@@ -64,6 +65,9 @@ pub struct Warning {
     pub summary: String,
     /// The summary with its cause and remedy. It may quote source records.
     pub text: String,
+    /// True if it concerns so many records that the job is degraded, whatever its kind.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_frequent: bool,
 }
 
 /// The kinds of warnings, the most serious first. In JSON, all kinds of unusable or doubtful values
@@ -138,6 +142,7 @@ impl Warning {
             kind,
             summary,
             text,
+            is_frequent: false,
         }
     }
 
@@ -281,7 +286,19 @@ fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         let of_derived = |node: &Node| site.source_of(node).map(of_rows).unwrap_or_default();
         for (name, ordered) in &site.ordered {
             let operands = [ordered.node.as_written()];
-            add_new(&mut warnings, texts::ordered(name, &operands, &of_rows));
+            let old = || texts::in_old_order(plan, name, operands[0], &of_rows);
+            let skips_dashes = site.extremes.contains(name) && !plan.has_level_34_state;
+            let is_dash = |it: &Value<'_>| {
+                it.is_below_numbers() && !it.to_text().contains(|it: char| it.is_ascii_digit())
+            };
+            let competing = |node: &Node| {
+                let values = of_rows(node).into_iter();
+                Vec::from_iter(values.filter(|it| !skips_dashes || !is_dash(it)))
+            };
+            add_new(
+                &mut warnings,
+                texts::ordered(name, &operands, &competing).or_else(old),
+            );
         }
         for (name, it) in &site.expressions {
             add_new(&mut warnings, in_expression(name, it, &of_rows));

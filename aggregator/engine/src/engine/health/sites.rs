@@ -30,6 +30,8 @@ pub(super) struct Site<'p> {
     pub having: Option<&'p Expression>,
     /// The sort keys, and the arguments whose least or greatest value an aggregate takes.
     pub ordered: Vec<(&'p str, &'p Expression)>,
+    /// The names among them that are a `min` or a `max`, to which `-` and its like lose.
+    pub extremes: Vec<&'p str>,
     /// The values that are matched by their bytes: each that of a key, or both sides of a join.
     pub keys: Vec<(&'p str, Vec<&'p Expression>)>,
     /// All expressions over the rows, including the conditions.
@@ -115,6 +117,7 @@ impl<'p> Site<'p> {
             conditions,
             having: None,
             ordered: Vec::new(),
+            extremes: Vec::new(),
             keys: Vec::new(),
             derived: Vec::new(),
             sources: Vec::new(),
@@ -248,6 +251,8 @@ impl<'p> Site<'p> {
         let counted = argument.filter(|_| function == AggregateFunction::CountDistinct);
         self.keys.extend(counted.map(|it| (name, vec![it])));
         self.ordered.extend(ordered.map(|it| (name, it)));
+        let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
+        self.extremes.extend(is_extreme.then_some(name));
         self.add(name, argument.into_iter().chain(by));
     }
 }

@@ -1,9 +1,9 @@
-//! Finds texts that are ordered by the alphabet although they spell numbers or times, so that
-//! `"9.5"` exceeds `"30.0"`.
+//! Finds texts that are ordered by the alphabet although they may stand for numbers or times, such
+//! as
+//! `"9 ms"` and `"03/02/2026"`. Only their author knows how to read them.
 //!
-//! A text that spells a number counts as that number wherever only a number makes sense. Orders
-//! also make sense for texts, so they leave texts as they are. [`Order::warning`] is the rule for
-//! all of them. Keys stay texts too, even if they spell the same time.
+//! [`Order::warning`] is the rule for all orders. Keys stay texts, even if they spell the same
+//! time.
 
 use super::sites::{Sampler, sample_values, sites};
 use super::{Warning, WarningKind};
@@ -72,10 +72,6 @@ pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> O
     }
     let values = operands.iter().map(|operand| match operand {
         Node::Literal(value) => vec![value.clone()],
-        // The samples may lack the few lines that a pattern matches.
-        Node::Call(call) if call.extracts_number() => Some(sample(operand))
-            .filter(|values| !values.is_empty())
-            .unwrap_or_else(|| vec![Value::String("9".into())]),
         other => sample(other),
     });
     let order = Order {
@@ -84,17 +80,6 @@ pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> O
         values: values.collect(),
         is_complete: false,
     };
-    let mut pairs = operands.iter().zip(&order.values);
-    let is_unseen = pairs.any(|(operand, values)| {
-        values.is_empty() && matches!(operand, Node::Call(call) if call.may_extract_number())
-    });
-    if is_unseen {
-        let summary = format!("`{place}` orders the texts of regexp_extract alphabetically");
-        let advice = "no sampled record has one. If they are numbers, such as 93 or 93ms, let the \
-                      group match only the number, and write cast(… as double); otherwise write \
-                      cast(… as string)";
-        return Some(Warning::new(WarningKind::Other, summary, advice));
-    }
     let literal = operands.iter().find_map(|it| match it {
         Node::Literal(Value::String(text)) if needs_format(text) => Some(text),
         _ => None,
@@ -108,6 +93,25 @@ pub(super) fn ordered(place: &str, operands: &[&Node], sample: Sampler<'_>) -> O
         return Some(Warning::new(WarningKind::NumbersAsTexts, summary, &advice));
     }
     order.warning()
+}
+
+/// The warning for a version whose state has numeric texts in alphabetical order.
+pub(super) fn in_old_order(
+    plan: &Plan,
+    place: &str,
+    node: &Node,
+    sample: Sampler<'_>,
+) -> Option<Warning> {
+    let is_old = plan.has_level_34_state && !has_chosen_order(node);
+    (is_old && sample(node).iter().any(Value::is_text_of_number)).then(|| {
+        let advice = format!(
+            "the job has the state of an earlier release, which puts \"9\" above \"30\". This orders \
+             them as numbers: streamgauge job reset {} --from earliest",
+            plan.topic
+        );
+        let summary = format!("`{place}` compared numbers as texts");
+        Warning::new(WarningKind::NumbersAsTexts, summary, &advice)
+    })
 }
 
 /// True if the operand has a type, or is a text that its author wants to be one.
@@ -144,8 +148,7 @@ pub(crate) struct SortedValues {
 enum Form {
     Number,
     Time,
-    /// A text that spells a number, with its [`width`].
-    Digits(Option<usize>),
+    EpochText,
 }
 
 impl Form {
@@ -153,8 +156,8 @@ impl Form {
     fn of(value: &Value<'_>, is_time: bool) -> Option<Form> {
         match value {
             _ if is_time => Some(Form::Time),
-            Value::String(text) => value.is_text_of_number().then(|| Form::Digits(width(text))),
-            other => other.is_number().then_some(Form::Number),
+            Value::String(_) if Epoch::of(value).is_some() => Some(Form::EpochText),
+            other => other.to_number().map(|_| Form::Number),
         }
     }
 }
@@ -210,8 +213,7 @@ impl Order<'_> {
         let found = found.or_else(|| self.times_without_format());
         let found = found.or_else(|| self.infinity_among_words());
         let found = found.or_else(|| self.text_among_numbers());
-        let found = found.or_else(|| self.numbers_that_need_reading());
-        let (what, advice) = found.or_else(|| self.numbers_as_texts())?;
+        let (what, advice) = found.or_else(|| self.numbers_that_need_reading())?;
         let summary = format!("`{}` compared {what}", self.place);
         Some(Warning::new(WarningKind::NumbersAsTexts, summary, &advice))
     }
@@ -284,8 +286,14 @@ impl Order<'_> {
 
     /// Any text is greater than any number, so one placeholder is the maximum of a whole window.
     fn text_among_numbers(&self) -> Option<(&'static str, String)> {
-        let has_numbers = self.values.len() == 1 && self.all().any(Value::is_number);
-        let text = self.texts().next().filter(|_| has_numbers)?;
+        let [values] = &self.values[..] else {
+            return None;
+        };
+        let has_numbers = self.all().any(Value::is_number)
+            || self.all().any(Value::is_text_of_number) && has_only_placeholders(values);
+        let text = self
+            .texts()
+            .find(|it| has_numbers && read_number(it).is_none())?;
         let advice = format!(
             "a text such as \"{}\" is greater than every number: write {}",
             shortened(text),
@@ -328,44 +336,6 @@ impl Order<'_> {
         );
         Some(("numbers as texts", advice))
     }
-
-    fn numbers_as_texts(&self) -> Option<(&'static str, String)> {
-        let examples = self.values.iter().map(|values| number_in_text(values));
-        let examples: Vec<&str> = examples.collect::<Option<_>>()?;
-        let example = examples.first().filter(|_| !self.has_fixed_width())?;
-        let remedy = match self.values.iter().find_map(|it| placeholder(it)) {
-            Some(word) => self.rewritten(
-                "cast(nullif(",
-                &format!(", '{}') as double)", shortened(word).replace('\'', "''")),
-            ),
-            None => self.rewritten("cast(", " as double)"),
-        };
-        let advice = format!(
-            "values such as \"{}\" are ordered alphabetically, which puts \"9\" above \"30\": \
-             write {remedy}",
-            shortened(example)
-        );
-        Some(("numbers as texts", advice))
-    }
-
-    /// True if the numbers have one width, at which the alphabet orders them rightly. Samples show
-    /// that only for epoch times and for numbers that are padded with zeros.
-    fn has_fixed_width(&self) -> bool {
-        let numbers = Vec::from_iter(self.all().filter(|it| it.is_text_of_number()));
-        let mut widths = numbers.iter().map(|it| width(&it.to_text()));
-        let first = widths.next().flatten();
-        let is_padded = first > Some(1) && numbers.iter().any(|it| it.to_text().starts_with('0'));
-        let are_epochs = numbers.iter().all(|it| Epoch::of(it).is_some());
-        first.is_some()
-            && widths.all(|width| width == first)
-            && (self.is_complete || is_padded || are_epochs)
-    }
-}
-
-/// The number of digits before the point. `None` for a number with a sign, a space or an exponent.
-fn width(number: &str) -> Option<usize> {
-    let is_plain = number.bytes().all(|it| it.is_ascii_digit() || it == b'.');
-    is_plain.then(|| number.find('.').unwrap_or(number.len()))
 }
 
 fn texts_in<'v>(values: &'v [Value<'static>]) -> impl Iterator<Item = &'v str> {
@@ -375,22 +345,11 @@ fn texts_in<'v>(values: &'v [Value<'static>]) -> impl Iterator<Item = &'v str> {
     })
 }
 
-/// An example, if an eighth of the values are texts that spell numbers, or all but placeholders.
-fn number_in_text<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
-    let numbers = Vec::from_iter(texts_in(values).filter(|text| read_number(text).is_some()));
-    let last = numbers.last().copied();
-    let are_frequent = numbers.len() >= 2 && numbers.len() * 8 >= values.len();
-    last.filter(|_| are_frequent || values.len() <= 2 || placeholder(values).is_some())
-}
-
-/// A text that stands for a missing value, if all that spell no numbers are such.
-fn placeholder<'v>(values: &'v [Value<'static>]) -> Option<&'v str> {
+/// True if all texts that spell no numbers stand for a missing value.
+fn has_only_placeholders(values: &[Value<'static>]) -> bool {
     const USUAL: &str = ",-,--,?,na,n/a,nan,null,none,unknown,unavailable";
     let is_usual = |word: &str| USUAL.split(',').any(|it| it.eq_ignore_ascii_case(word));
-    let mut words = texts_in(values).filter(|text| read_number(text).is_none());
-    words
-        .next()
-        .filter(|first| is_usual(first) && words.all(is_usual))
+    texts_in(values).all(|text| read_number(text).is_some() || is_usual(text))
 }
 
 /// True for `$1,120.00` and `9,50 €`.

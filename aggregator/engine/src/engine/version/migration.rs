@@ -62,7 +62,7 @@ impl Migration {
         };
         if let own @ (StateFormat::LEVEL_32 | StateFormat::BOUND_NAMES) = text.state_format {
             let own = Some(signature(own)?);
-            if own == signature(StateFormat::CURRENT) {
+            if own == signature(StateFormat::LEVEL_34) {
                 return Some(Migration::InPlace);
             }
             // A job that only lacks exact times stays as it is, and warns if its records need them.
@@ -78,7 +78,7 @@ impl Migration {
         if old.has_corrected_keys() {
             return Some(Migration::Impossible(CORRECTED_KEY));
         }
-        let unmarked = StateFormat::CURRENT.apply_to(text);
+        let unmarked = StateFormat::LEVEL_34.apply_to(text);
         let new = compile(&unmarked);
         let has_its_sources =
             |new: &Plan| new.rules.is_some() || appended_table(new, &unmarked, find).is_none();
@@ -178,7 +178,7 @@ impl Versions {
             return None;
         };
         let (text, partitions) = (
-            StateFormat::CURRENT.apply_to(&only.declaration),
+            StateFormat::LEVEL_34.apply_to(&only.declaration),
             only.partitions,
         );
         match migration {

@@ -1,15 +1,14 @@
 //! The parts that the readers of Avro and Protobuf share: a cursor over bytes, and logical types.
 
 use std::borrow::Cow;
+use std::io::{Cursor, Write};
 
 use num_bigint::BigInt;
 
 use super::{DecodeError, Field, JSON_TEXT, Node, Projection};
 use crate::types::decimal::Decimal;
-use crate::types::timestamp::timestamp_text;
-use crate::types::value::Value;
-
-pub(super) const DAY_MS: i64 = 86_400_000;
+use crate::types::timestamp::{INFINITIES, date_text, timestamp_text};
+use crate::types::value::{Value, sortable_text};
 
 /// The bytes of a value that are still unread. Each method returns `None` if they are malformed.
 #[derive(Clone, Copy)]
@@ -113,18 +112,75 @@ fn unusual_decimal(unscaled: &[u8], scale: i64) -> Field<'static> {
     }
 }
 
-/// Text such as `2026-11-22`.
-pub(super) fn date(days: i64) -> Field<'static> {
-    let mut text = timestamp_text(days.saturating_mul(DAY_MS));
-    text.truncate(text.find('T').unwrap_or(text.len()));
-    owned_text(text)
+/// The double that has the shortest decimal form of a float, so that 37.7 stays 37.7.
+pub(super) fn widened(float: f32) -> f64 {
+    let mut text = Cursor::new([0; 24]);
+    let length = write!(text, "{float:e}").map(|()| text.position() as usize);
+    let digits = length
+        .ok()
+        .and_then(|it| str::from_utf8(text.get_ref().get(..it)?).ok());
+    (digits.and_then(|it| it.parse().ok())).unwrap_or(float.into())
 }
 
-/// Text such as `10:00:00.000`.
-pub(super) fn time_of_day(milliseconds: i64) -> Field<'static> {
-    let (seconds, fraction) = (milliseconds / 1000, milliseconds % 1000);
+/// Debezium writes PostgreSQL's infinities as numbers beyond these, in any unit.
+const INFINITE_DAYS: u64 = 2_146_000_000;
+const INFINITE_STEPS: u64 = 9_223_372_036_825_200_000;
+
+fn infinity(number: i64) -> Field<'static> {
+    owned_text(INFINITIES[usize::from(number < 0)].to_owned())
+}
+
+/// Text such as `2026-11-22`.
+pub(super) fn date(days: i64) -> Field<'static> {
+    match days.unsigned_abs() >= INFINITE_DAYS {
+        true => infinity(days),
+        false => owned_text(date_text(days)),
+    }
+}
+
+/// Text such as `10:00:00.000`. A millisecond has `per_ms` steps.
+pub(super) fn time_of_day(steps: i64, per_ms: i64) -> Field<'static> {
+    // MySQL's TIME is a duration, which may be negative.
+    if steps < 0 {
+        return Field::Value(Value::Int(steps));
+    }
+    let (seconds, fraction) = (steps / per_ms / 1000, steps / per_ms % 1000);
     let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    owned_text(format!("{hour:02}:{minute:02}:{second:02}.{fraction:03}"))
+    let finer = finer_digits(steps, per_ms);
+    owned_text(format!(
+        "{hour:02}:{minute:02}:{second:02}.{fraction:03}{finer}"
+    ))
+}
+
+/// Text such as `2026-11-22T10:00:00.000Z`, or without the `Z` for a local time.
+pub(super) fn timestamp(steps: i64, per_ms: i64, has_zone: bool) -> Field<'static> {
+    if steps.unsigned_abs() >= INFINITE_STEPS {
+        return infinity(steps);
+    }
+    instant(
+        steps.div_euclid(per_ms),
+        &finer_digits(steps, per_ms),
+        has_zone,
+    )
+}
+
+/// Like [`timestamp`], with the digits below the millisecond.
+pub(super) fn instant(time_ms: i64, finer: &str, has_zone: bool) -> Field<'static> {
+    match (finer, has_zone) {
+        ("", true) => Field::Instant(time_ms),
+        (_, true) => owned_text(sortable_text(time_ms, finer) + "Z"),
+        (_, false) => owned_text(sortable_text(time_ms, finer)),
+    }
+}
+
+/// The microseconds, and the nanoseconds, if a time has any.
+pub(super) fn finer_digits(steps: i64, per_ms: i64) -> String {
+    let nanoseconds = steps.rem_euclid(per_ms) * (1_000_000 / per_ms);
+    match (nanoseconds / 1000, nanoseconds % 1000) {
+        (0, 0) => String::new(),
+        (microseconds, 0) => format!("{microseconds:03}"),
+        _ => format!("{nanoseconds:06}"),
+    }
 }
 
 /// The slots of a row, as a reader fills them. Nodes are positions in the projection's tree.
@@ -145,6 +201,26 @@ impl<'a, 'r> Slots<'a, 'r> {
             nodes: &projection.nodes,
             fields,
         }
+    }
+
+    /// The fields that `fill` finds, each with its slot.
+    pub fn constants(
+        nodes: &[Node],
+        fill: impl FnOnce(Slots<'a, '_>) -> Option<()>,
+    ) -> Vec<(usize, Field<'static>)> {
+        let mut fields = vec![Field::Value(Value::Null); nodes.len()];
+        fill(Slots {
+            nodes,
+            fields: &mut fields,
+        });
+        let all = fields.into_iter().map(Field::into_owned).enumerate();
+        Vec::from_iter(all.filter(|it| !matches!(it.1, Field::Value(Value::Null))))
+    }
+
+    /// True if only the arguments of aggregates read the slot.
+    #[cold]
+    pub fn is_only_aggregated(&self, slot: usize) -> bool {
+        (self.nodes.iter()).any(|it| it.slot == Some(slot) && !it.is_required)
     }
 
     pub fn node(&self, node: usize) -> &'r Node {

@@ -426,15 +426,19 @@ impl ColumnDecoder {
                     {
                         continue;
                     }
-                    self.decoder.projection().scan(Some(value), row)
+                    let scanned = self.decoder.projection().scan(Some(value), row);
+                    row.drop_non_finite(self.decoder.projection());
+                    scanned
                 }
                 _ => self.decoder.decode(RecordInput::of(0, &record), row),
             };
             for (slot, field) in row.fields.iter().enumerate() {
                 cells.note(slot, field);
             }
-            columns.heads[at].is_decoded = decoded.is_ok();
-            columns.is_all_decoded &= decoded.is_ok();
+            // Each job counts bad values for itself.
+            let is_decoded = !row.take_counts() && decoded.is_ok();
+            columns.heads[at].is_decoded = is_decoded;
+            columns.is_all_decoded &= is_decoded;
             columns.heads[at].has_faults = row.has_faults;
         }
         Some(())

@@ -14,19 +14,13 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value as Json;
 
-use super::binary::{date, decimal, owned_text, time_of_day};
+use super::binary::{date, decimal, time_of_day, timestamp};
 use super::change::is_placeholder;
 use super::{DecodeError, Field, PathStep, Projection, check_listable, children};
-use crate::types::timestamp::{INFINITIES, timestamp_text};
-use crate::types::value::Value;
 
 /// The most schemas that stay parsed, and the longest text of one. Others are parsed each time.
 const SCHEMAS_MAX: usize = 64;
 const SCHEMA_BYTES_MAX: usize = 256 << 10;
-
-/// Debezium writes PostgreSQL's infinities as numbers beyond these, in any unit.
-const INFINITE_DAYS: u64 = 2_146_000_000;
-const INFINITE_STEPS: u64 = 9_223_372_036_825_200_000;
 
 /// Parsed schemas, each with its text.
 type Parsed = Vec<(Box<str>, Arc<Shape>)>;
@@ -35,7 +29,7 @@ type Parsed = Vec<(Box<str>, Arc<Shape>)>;
 pub(super) struct Reader {
     /// True if a path begins with `payload`, as it would with `format: json`.
     reads_payload: bool,
-    /// False for the legacy planner, which cuts times to milliseconds and knows no infinity.
+    /// False for the legacy planner, which cuts times to milliseconds.
     is_exact: bool,
     schemas: Arc<RwLock<Parsed>>,
 }
@@ -53,6 +47,8 @@ enum Shape {
         scale: i64,
     },
     VariableScaleDecimal,
+    /// Connect writes NaN and the infinities as strings.
+    Float,
     Date,
     Time {
         unit: i64,
@@ -180,6 +176,7 @@ impl Shape {
             })
         };
         match schema["type"].as_str() {
+            Some("float" | "double") => Some(Shape::Float),
             Some("array") => around(&schema["items"], Shape::Array),
             Some("map") => around(&schema["values"], Shape::Map),
             Some("struct") => {
@@ -211,8 +208,6 @@ impl Shape {
 
     fn convert(&self, value: &str, is_exact: bool, json: &mut String) -> Option<()> {
         let number = || value.parse::<i64>().ok();
-        let is_infinite = |from| is_exact && number().is_some_and(|it| it.unsigned_abs() >= from);
-        let infinity = || owned_text(INFINITIES[usize::from(value.starts_with('-'))].to_owned());
         let field = match self {
             Shape::Plain => return None,
             Shape::Struct(shapes) => {
@@ -247,40 +242,21 @@ impl Shape {
                 let member = |wanted| members.iter().find(|(name, _)| *name == wanted);
                 base64_decimal(member("value")?.1, member("scale")?.1.parse().ok()?)?
             }
-            Shape::Date if is_infinite(INFINITE_DAYS) => infinity(),
-            Shape::Timestamp { .. } if is_infinite(INFINITE_STEPS) => infinity(),
+            Shape::Float => {
+                let is_non_finite = matches!(value, "\"NaN\"" | "\"Infinity\"" | "\"-Infinity\"");
+                return is_non_finite.then(|| json.push_str("null"));
+            }
             Shape::Date => date(number()?),
-            // MySQL's TIME is a duration, which may be negative.
-            Shape::Time { unit } => {
-                let time = number().filter(|time| *time >= 0)?;
-                let mut field = time_of_day(time / unit);
-                if let (Field::Value(Value::String(text)), true) = (&mut field, is_exact) {
-                    push_finer_digits(time, *unit, text.to_mut());
-                }
-                field
+            Shape::Time { unit } if is_exact => time_of_day(number()?, *unit),
+            Shape::Time { unit } => time_of_day(number().filter(|it| *it >= 0)? / unit, 1),
+            Shape::Timestamp { unit, has_zone } if is_exact => {
+                timestamp(number()?, *unit, *has_zone)
             }
             Shape::Timestamp { unit, has_zone } => {
-                let mut text = timestamp_text(number()?.div_euclid(*unit));
-                if !has_zone && text.ends_with('Z') {
-                    text.pop();
-                    if is_exact {
-                        push_finer_digits(number()?, *unit, &mut text);
-                    }
-                }
-                owned_text(text)
+                timestamp(number()?.div_euclid(*unit), 1, *has_zone)
             }
         };
         field.write_json(json)
-    }
-}
-
-/// Appends the microseconds, and the nanoseconds, if a time has any.
-fn push_finer_digits(time: i64, unit: i64, text: &mut String) {
-    let nanoseconds = time.rem_euclid(unit) * (1_000_000 / unit);
-    match (nanoseconds / 1000, nanoseconds % 1000) {
-        (0, 0) => {}
-        (microseconds, 0) => text.push_str(&format!("{microseconds:03}")),
-        _ => text.push_str(&format!("{nanoseconds:06}")),
     }
 }
 

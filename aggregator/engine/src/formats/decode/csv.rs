@@ -87,7 +87,9 @@ impl Reader {
                 }
                 match cell.field(column.kind) {
                     Some(field) => slots.set(*slot, field),
-                    None if bad_values_are_null => bad_values += 1,
+                    None if bad_values_are_null || slots.is_only_aggregated(*slot) => {
+                        bad_values += 1
+                    }
                     None => return Err(column.reason(Fault::CsvCell.text())),
                 }
             }
@@ -123,7 +125,10 @@ impl Reader {
             write_json_string(&column.name, &mut json);
             json.push(':');
             let field = cell.field(column.kind);
-            if field.and_then(|it| it.write_json(&mut json)).is_none() {
+            if field
+                .and_then(|it| it.write_decoded(true, &mut json))
+                .is_none()
+            {
                 write_json_string(&text_of(cell.text), &mut json);
             }
             Ok(())
@@ -429,7 +434,9 @@ pub(super) fn number_or_boolean(text: &str, kind: CsvType) -> Option<Field<'_>> 
     match (text, kind) {
         ("" | "-", _) => Some(Field::Value(Value::Null)),
         (_, CsvType::Boolean) => Some(Field::Value(Value::Bool(boolean(text)?))),
-        _ => Field::number(text).or_else(|| with_minus_sign(text)),
+        _ => Field::number(text)
+            .or_else(|| with_minus_sign(text))
+            .or_else(|| non_finite(text)),
     }
 }
 
@@ -440,6 +447,12 @@ fn with_minus_sign(text: &str) -> Option<Field<'static>> {
         Field::Value(number) => Some(Field::Value(number.into_owned())),
         _ => None,
     }
+}
+
+#[cold]
+fn non_finite(text: &str) -> Option<Field<'static>> {
+    let number = text.parse::<f64>().ok().filter(|it| !it.is_finite())?;
+    Some(Field::Value(Value::Double(number)))
 }
 
 fn boolean(word: &str) -> Option<bool> {

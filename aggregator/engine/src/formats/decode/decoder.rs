@@ -178,7 +178,7 @@ impl Decoder {
             Method::JsonAfterId => return valid_json(split_schema_id(value)?.1),
             Method::BySchema(_, schemas) => {
                 let (id, payload) = split_schema_id(value)?;
-                let json = schemas.get(id)?.to_json(payload, JSON_BYTES_MAX);
+                let json = schemas.get(id)?.to_reader_json(payload, JSON_BYTES_MAX);
                 json.ok_or(DecodeError::Unfit("the value cannot be written as JSON"))?
             }
             Method::Csv(reader) => reader.to_json(value)?,
@@ -206,10 +206,14 @@ impl Decoder {
             Method::Json => {
                 let decoded = self.projection.decode(record, row);
                 decoded.map_err(|error| unless_blank(error, record.value))?;
+                if row.has_faults {
+                    row.drop_non_finite(&self.projection);
+                }
             }
             _ => {
                 row.record = record;
                 self.decode_value(row)?;
+                row.drop_non_finite(&self.projection);
             }
         }
         if let Some(window_time) = self.window_time {
@@ -259,13 +263,13 @@ impl Decoder {
                 let slots = Slots::cleared(projection, &mut row.fields);
                 let bad_values =
                     reader.read(value, row.bad_values_are_null, slots, &mut row.padded_slots)?;
-                row.bad_values.set(row.bad_values.get() + bad_values);
+                row.count_bad_cells(bad_values, Fault::CsvCell);
                 Ok(())
             }
             Method::Pattern(reader) => {
                 let slots = Slots::cleared(projection, &mut row.fields);
                 let bad_values = reader.read(value, row.bad_values_are_null, slots)?;
-                row.bad_values.set(row.bad_values.get() + bad_values);
+                row.count_bad_cells(bad_values, Fault::RegexGroup);
                 Ok(())
             }
             Method::Lines(reader) if !reader.needs_json(projection) => {
@@ -314,7 +318,9 @@ impl Decoder {
         let json = self.to_json_at(value, row.record.timestamp)?;
         let mut of_json = Row::new();
         self.projection.scan(Some(json.as_bytes()), &mut of_json)?;
+        of_json.drop_non_finite(&self.projection);
         of_json.approximate_numbers();
+        row.add_counts(&of_json);
         row.fields.clear();
         row.fields
             .extend(of_json.fields.into_iter().map(Field::into_owned));
@@ -328,11 +334,13 @@ impl Decoder {
             (WriterSchema::Avro(schema), SchemaType::Avro) => {
                 return Ok(Reader::Avro(avro::Reader::new(&schema, nodes)));
             }
-            (WriterSchema::Protobuf(file), SchemaType::Protobuf) => {
-                return Ok(Reader::Protobuf(protobuf::Reader::new(file, nodes)));
+            (WriterSchema::Protobuf(file, versions), SchemaType::Protobuf) => {
+                return Ok(Reader::Protobuf(protobuf::Reader::new(
+                    file, versions, nodes,
+                )));
             }
             (WriterSchema::Avro(_), _) => Fault::IsAvro.text(),
-            (WriterSchema::Protobuf(_), _) => Fault::IsProtobuf.text(),
+            (WriterSchema::Protobuf(..), _) => Fault::IsProtobuf.text(),
             (WriterSchema::Json, _) => Fault::IsJsonSchema.text(),
         }))
     }

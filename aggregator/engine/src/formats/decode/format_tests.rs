@@ -40,6 +40,7 @@ impl Probe {
         let schemas = Schemas::default();
         for (id, text) in (1..).zip(texts) {
             let text = SchemaText {
+                versions: Vec::new(),
                 schema_type,
                 text: text.to_string(),
                 references: Vec::new(),
@@ -158,20 +159,20 @@ fn each_avro_type_is_read_and_skipped() {
             "long",
             "time-micros",
             &long(3_723_004_999),
-            "'01:02:03.004'",
+            "'01:02:03.004999'",
         ),
         ("long", "timestamp-millis", &long(1_767_225_600_123), time),
         (
             "long",
             "local-timestamp-micros",
             &long(1_767_225_600_123_999),
-            time,
+            "'2026-01-01T00:00:00.123999'",
         ),
         (
             "long",
             "timestamp-nanos",
             &long(1_767_225_600_123_999_999),
-            time,
+            "'2026-01-01T00:00:00.123999999Z'",
         ),
     ];
     for (base, name, payload, expected) in cases {

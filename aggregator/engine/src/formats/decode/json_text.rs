@@ -9,7 +9,7 @@
 //! | an unknown escape, as in `"C:\dir"` | the backslash and the letter |
 //! | a control character in a string | that character |
 //! | leading zeros | the number without them |
-//! | `NaN`, `Infinity`, `-Infinity`, `nan`, `inf` | a bad value; a string when it is passed on |
+//! | `NaN`, `Infinity`, `-Infinity`, `nan`, `inf` | NULL; a string within whole records |
 //! | a byte order mark before the value, NUL bytes after it | nothing |
 
 use std::borrow::Cow;

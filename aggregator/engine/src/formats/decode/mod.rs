@@ -8,7 +8,8 @@
 //! - a path also finds keys with dots, and names in lists of key/value pairs (see `search.rs`);
 //! - a path that looks for a member in any other array, for an element in an object, or for either
 //!   in a text that holds JSON, is an error when it is used;
-//! - numbers are exact; one that needs more than 38 digits is the nearest double when it is used.
+//! - numbers are exact; one that needs more than 38 digits is the nearest double when it is used;
+//! - NaN and the infinities are NULL, and are counted.
 
 pub(crate) mod avro;
 mod binary;
@@ -72,6 +73,9 @@ pub const JSON_DEPTH_MAX: usize = 128;
 /// The kind of [`Field::NoContainer`] for which `json_value` is the remedy.
 pub(crate) const JSON_TEXT: &str = Fault::JsonText.text();
 
+/// Ends the example of a value that has become NULL for this reason.
+pub(crate) const NOT_FINITE: &str = "is NaN or infinite";
+
 /// A path in SQL notation, for messages: `customer.addresses[1].city`.
 pub fn path_text(path: &[PathStep]) -> String {
     let mut text = String::new();
@@ -125,7 +129,7 @@ pub enum Field<'a> {
     /// The path leads through a value of this kind, in which its next step means nothing.
     NoContainer(&'static str),
     /// A number that needs more than 38 digits, as text. Binary formats leave the text empty.
-    /// NaN and the infinities of JSON are here too, as the JSON strings that stand for them.
+    /// The JSON scanner also puts NaN and the infinities here, which the decoder then makes NULL.
     NumberOutOfRange(&'a str),
     /// A timestamp in milliseconds, in place of its text. Only a slot that nothing but the event
     /// time reads has this: see [`Projection::note_time`].
@@ -171,6 +175,23 @@ impl<'a> Field<'a> {
         matches!(self, Field::Value(Value::String(text)) if holds_json(text))
     }
 
+    /// True for NaN and the infinities.
+    fn is_non_finite(&self) -> bool {
+        match self {
+            Field::Value(Value::Double(number)) => !number.is_finite(),
+            Field::NumberOutOfRange(text) => text.starts_with('"'),
+            _ => false,
+        }
+    }
+
+    /// Like [`Field::write_json`]. `is_read` asks for the value that expressions see.
+    fn write_decoded(&self, is_read: bool, out: &mut String) -> Option<()> {
+        match is_read && self.is_non_finite() {
+            true => Field::Value(Value::Null).write_json(out),
+            false => self.write_json(out),
+        }
+    }
+
     /// `None` unless the field has a value.
     fn write_json(&self, out: &mut String) -> Option<()> {
         match self {
@@ -203,6 +224,8 @@ pub struct Row<'a> {
     failures: Nulls,
     /// The values that TRY_CAST or a function that parses times has made NULL.
     pub(crate) unconverted: Nulls,
+    /// The bad values among those that aggregates have left out. Their results are incomplete.
+    pub(crate) left_out: Counter,
     /// The quantiles and fractions that depend on observations above a histogram's last bound.
     pub(crate) estimates: Counter,
     /// The event times that are ambiguous, since the clocks show them twice.
@@ -304,6 +327,7 @@ impl<'a> Row<'a> {
             errors_are_null: self.errors_are_null,
             failures: self.failures,
             unconverted: self.unconverted,
+            left_out: self.left_out,
             estimates: self.estimates,
             repeated_times: self.repeated_times,
             padded_slots: self.padded_slots,
@@ -356,6 +380,32 @@ impl<'a> Row<'a> {
         }
     }
 
+    #[inline]
+    fn drop_non_finite(&mut self, projection: &Projection) {
+        for (slot, field) in self.fields.iter_mut().enumerate() {
+            if field.is_non_finite() {
+                *field = Field::Value(Value::Null);
+                let name = path_text(projection.path(slot));
+                (self.unconverted).add(1, &format_args!("{name} {NOT_FINITE}"));
+            }
+        }
+    }
+
+    /// Counts a bad value that its aggregate leaves out, while the rest of the record counts.
+    #[cold]
+    pub(crate) fn leave_out(&self, reason: &dyn std::fmt::Display) {
+        self.unconverted.add(1, reason);
+        self.left_out.add(1);
+    }
+
+    #[inline]
+    fn count_bad_cells(&self, count: u64, fault: Fault) {
+        match self.bad_values_are_null {
+            true => self.bad_values.set(self.bad_values.get() + count),
+            false => (0..count).for_each(|_| self.leave_out(&fault.text())),
+        }
+    }
+
     /// Counts a value that cannot be computed if it is to be NULL. Returns false if it is an error.
     #[cold]
     pub(crate) fn tolerate(&self, reason: &dyn std::fmt::Display) -> bool {
@@ -375,6 +425,7 @@ impl<'a> Row<'a> {
     /// Clears the counts of bad and odd values, and returns true if there were any.
     #[inline]
     pub(crate) fn take_counts(&self) -> bool {
+        self.left_out.take();
         self.bad_values.take() + self.repeated_times.take() + self.unconverted.count.take() > 0
     }
 
@@ -468,6 +519,8 @@ pub struct Projection {
     nodes: Vec<Node>,
     paths: Vec<Vec<PathStep>>,
     reads_headers: bool,
+    /// True while the arguments of an aggregate that leaves bad values out are compiled.
+    pub(crate) is_in_aggregate: bool,
     /// The slots with [`Projection::keep_json`].
     kept_json: Vec<usize>,
     /// Says what the names in expressions mean.
@@ -485,6 +538,8 @@ struct Node {
     below: Vec<usize>,
     /// True if the slot was asked for more than once.
     is_shared: bool,
+    /// True if a value that is not of its declared type makes the record unreadable.
+    is_required: bool,
     /// See [`Projection::note_time`].
     is_only_time: bool,
     /// See [`Projection::note_time_settings`].
@@ -558,5 +613,7 @@ pub(crate) fn text_or_bytes(bytes: Option<&[u8]>) -> Value<'_> {
 
 #[cfg(test)]
 mod format_tests;
+#[cfg(test)]
+mod same_values_tests;
 #[cfg(test)]
 mod tests;

@@ -51,6 +51,8 @@ pub(crate) struct Naming {
     pub has_infinities: bool,
     /// True if the rows come from a union, so that a column may have the spellings of two sources.
     pub has_union: bool,
+    /// True if the records are upserts, so that a key names a row and no series of rows.
+    pub has_row_keys: bool,
     /// True if only the types of expressions are wanted, so that no regular expression is compiled.
     pub is_for_types: bool,
     /// The computed columns whose expressions are being compiled, each with its input.

@@ -50,7 +50,9 @@ impl Reader {
             for slot in &group.slots {
                 match field.clone() {
                     Some(field) => slots.set(*slot, field),
-                    None if bad_values_are_null => bad_values += 1,
+                    None if bad_values_are_null || slots.is_only_aggregated(*slot) => {
+                        bad_values += 1
+                    }
                     None => return Err(group.reason(Fault::RegexGroup.text())),
                 }
             }

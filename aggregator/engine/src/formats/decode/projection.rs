@@ -56,6 +56,7 @@ impl Default for Projection {
             nodes: vec![Node::default()],
             paths: Vec::new(),
             reads_headers: false,
+            is_in_aggregate: false,
             kept_json: Vec::new(),
             naming: Naming::default(),
         }
@@ -116,6 +117,7 @@ impl Projection {
             };
             trail.push(at);
         }
+        self.nodes[at].is_required |= !self.is_in_aggregate;
         if let Some(slot) = self.nodes[at].slot {
             self.nodes[at].is_shared = true;
             self.nodes[at].is_only_time = false;

@@ -12,11 +12,12 @@ use crate::formats::schema::{SchemaError, SchemaText, SchemaType, avro, protobuf
 /// The most schemas that are kept, as in Confluent's clients.
 pub(super) const SCHEMAS_MAX: usize = 1000;
 
-/// The schema with which a record was written.
+/// The schema with which a record was written, resolved against the versions of its subject.
 #[derive(Clone, Debug)]
 pub enum WriterSchema {
     Avro(Arc<avro::Schema>),
-    Protobuf(FileDescriptor),
+    /// With the versions, the latest first.
+    Protobuf(FileDescriptor, Arc<[FileDescriptor]>),
     /// JSON is read without its schema.
     Json,
 }
@@ -26,10 +27,24 @@ impl WriterSchema {
         let SchemaText {
             text, references, ..
         } = schema;
+        // A version that cannot be parsed could be no reader's schema.
+        let versions = schema.versions.iter();
+        let versions = versions.filter(|it| it.schema_type == schema.schema_type);
         Ok(match schema.schema_type {
-            SchemaType::Avro => WriterSchema::Avro(avro::Schema::parse(text, references)?.into()),
+            SchemaType::Avro => {
+                let versions =
+                    versions.flat_map(|it| avro::Schema::parse(&it.text, &it.references));
+                let writer = avro::Schema::parse(text, references)?;
+                WriterSchema::Avro(
+                    writer
+                        .with_readers(&Vec::from_iter(versions.map(Arc::new)))
+                        .into(),
+                )
+            }
             SchemaType::Protobuf => {
-                WriterSchema::Protobuf(protobuf::parse_for_records(text, references)?)
+                let versions = versions.flat_map(|it| protobuf::parse(&it.text, &it.references));
+                let writer = protobuf::parse_for_records(text, references)?;
+                WriterSchema::Protobuf(writer, versions.collect())
             }
             SchemaType::Json => WriterSchema::Json,
         })
@@ -41,11 +56,25 @@ impl WriterSchema {
         match self {
             _ if payload.len() > bytes_max => None,
             WriterSchema::Avro(schema) => super::avro::to_json(schema, payload, bytes_max),
-            WriterSchema::Protobuf(file) => super::protobuf::to_json(file, payload, bytes_max),
+            WriterSchema::Protobuf(file, _) => {
+                super::protobuf::to_json(file, None, payload, bytes_max)
+            }
             WriterSchema::Json => {
                 serde_json::from_slice::<serde::de::IgnoredAny>(payload).ok()?;
                 String::from_utf8(payload.to_vec()).ok()
             }
+        }
+    }
+
+    /// Like [`WriterSchema::to_json`], as the subject's latest version reads the value.
+    pub(super) fn to_reader_json(&self, payload: &[u8], bytes_max: usize) -> Option<String> {
+        match self {
+            _ if payload.len() > bytes_max => None,
+            WriterSchema::Avro(schema) => super::avro::to_reader_json(schema, payload, bytes_max),
+            WriterSchema::Protobuf(file, versions) => {
+                super::protobuf::to_json(file, versions.first().or(Some(file)), payload, bytes_max)
+            }
+            WriterSchema::Json => self.to_json(payload, bytes_max),
         }
     }
 }

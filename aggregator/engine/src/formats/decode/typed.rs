@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use super::cell::Cell;
 use super::columns::{Block, Outcome};
-use super::{DecodeError, Field, Projection, Row, path_text};
+use super::{DecodeError, Field, Node, Projection, Row, path_text};
 use crate::types::declared::{Conversion, DeclaredType};
 use crate::types::timestamp::INFINITIES;
 use crate::types::value::{Value, nearest_double};
@@ -73,7 +73,12 @@ impl TypedSlots {
                 Conversion::Invalid => {
                     let name = path_text(projection.path(*slot));
                     let reason = format!("{name}: cannot read {found} as {declared}");
-                    return Err(DecodeError::NotOfType(reason.into()));
+                    let is_required = |it: &Node| it.slot == Some(*slot) && it.is_required;
+                    if projection.nodes.iter().any(is_required) {
+                        return Err(DecodeError::NotOfType(reason.into()));
+                    }
+                    row.leave_out(&reason);
+                    Value::Null
                 }
             };
             let Some(field) = row.fields.get_mut(*slot) else {

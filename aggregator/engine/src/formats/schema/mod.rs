@@ -39,6 +39,33 @@ pub struct SchemaText {
     pub text: String,
     /// All schemas that this one needs, directly or not. Each stands after those that it needs.
     pub references: Vec<Reference>,
+    /// The versions of its subject, the latest first, if records are to be read with it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<SchemaText>,
+}
+
+impl SchemaText {
+    /// So many versions of a subject serve as reader schemas, with so many bytes of text.
+    pub const VERSIONS_MAX: usize = 32;
+    pub const VERSIONS_BYTES_MAX: usize = 4 << 20;
+
+    pub fn bytes(&self) -> usize {
+        (self.references.iter()).fold(self.text.len(), |sum, it| sum + it.text.len())
+    }
+}
+
+/// The subject whose versions read a schema: the first of `wanted` that has it, or its only one.
+pub fn subject_of_readers<'s>(holders: &[&'s str], wanted: &[&str]) -> Option<&'s str> {
+    // A subject outside the default context begins with `:.CONTEXT:`.
+    let find = |name: &&str| {
+        holders
+            .iter()
+            .find(|it| it.rsplit(':').next() == Some(name))
+    };
+    let only = holders
+        .first()
+        .filter(|first| holders.iter().all(|it| it == *first));
+    wanted.iter().find_map(find).or(only).copied()
 }
 
 /// A schema to which another one refers.

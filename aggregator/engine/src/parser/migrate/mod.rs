@@ -106,14 +106,14 @@ pub mod upstream_jobs {
     type Jobs = BTreeMap<String, StoredJob>;
 
     pub fn serialize<S: Serializer>(jobs: &Jobs, to: S) -> Result<S::Ok, S::Error> {
-        let encode = |job| Encoded::of(job, StateFormat::CURRENT);
+        let encode = |job| Encoded::of(job, StateFormat::LEVEL_34);
         to.collect_map(jobs.iter().map(|(topic, job)| (topic, encode(job))))
     }
 
     pub fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<Jobs, D::Error> {
         let jobs = BTreeMap::<String, Encoded>::deserialize(from)?.into_iter();
         Ok(jobs
-            .map(|(topic, job)| (topic, job.into_job(StateFormat::CURRENT)))
+            .map(|(topic, job)| (topic, job.into_job(StateFormat::LEVEL_34)))
             .collect())
     }
 }
@@ -134,7 +134,7 @@ pub(crate) fn commented(job: &StoredJob) -> String {
 
 /// The job as a string, which identifies it in the files of `results.cache`.
 pub fn cache_key(job: &StoredJob) -> String {
-    with_comment(job, StateFormat::CURRENT)
+    with_comment(job, StateFormat::LEVEL_34)
 }
 
 fn with_comment(job: &StoredJob, unmarked: StateFormat) -> String {

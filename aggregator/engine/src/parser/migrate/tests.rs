@@ -45,10 +45,10 @@ fn a_record_has_its_text_whatever_comments_are_in_it() {
 }
 
 #[test]
-fn an_upstream_job_without_a_comment_has_the_current_format() {
+fn an_upstream_job_without_a_comment_has_the_format_of_level_34() {
     let stored = json!({ "new": "a", "old": "a\n# streamgauge: bindings {\"planner\":1}\n" });
     let jobs = upstream_jobs::deserialize(stored.clone()).unwrap();
-    assert_eq!(jobs["new"], StoredJob::new("a"));
+    assert_eq!(jobs["new"], StateFormat::LEVEL_34.apply_to("a"));
     assert_eq!(jobs["old"], StateFormat::LEGACY.apply_to("a"));
     let written = upstream_jobs::serialize(&jobs, serde_json::value::Serializer);
     assert_eq!(written.unwrap(), stored);

@@ -228,6 +228,9 @@ impl Reader<'_> {
         if query.select.is_some() {
             self.refuse_beside_records(&mapping, &query);
         }
+        if let Some(window) = query.window.as_mut().filter(|_| sql.is_none()) {
+            self.inherit_zone(&mapping, window);
+        }
         let window = query.window.as_ref();
         let first_mistake = self.mistakes.len();
         let (lateness, allowed_lateness_ms) = self.allowed_lateness(&mapping);

@@ -88,7 +88,7 @@ impl Reader<'_> {
             let settings = [
                 ("from.key_format", from.key_format.is_some()),
                 ("from.unnest", !from.unnest.is_empty()),
-                ("from.bad_values", from.bad_values != BadValues::Reject),
+                ("from.bad_values", from.bad_values == BadValues::Null),
             ];
             for (field, _) in settings.iter().filter(|(_, is_set)| *is_set) {
                 let reason = "has no effect with 'rules'; help: move it to the job that reads the \

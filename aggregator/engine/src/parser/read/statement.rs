@@ -35,6 +35,7 @@ impl Reader<'_> {
                 self.mistake(&node.place, field, reason, None);
             }
         }
+        self.meaning.window_zone = self.zone_of_job(mapping);
         self.lowered(mapping, sql, sql::read(sql, topic, &self.meaning))
     }
 

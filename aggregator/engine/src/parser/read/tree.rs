@@ -46,6 +46,7 @@ impl Reader<'_> {
             by: NamedScalar::all_of(&self.one_or_more_columns(by, "distinct.by")?),
             within_ms,
             column: None,
+            passes_nulls: true,
         })
     }
 

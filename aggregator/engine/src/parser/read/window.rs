@@ -81,6 +81,34 @@ impl Reader<'_> {
         Some(window)
     }
 
+    /// The `time.time_zone` of a declaration, if its windows take that.
+    pub(super) fn zone_of_job(&self, job: &Mapping<'_>) -> Option<String> {
+        self.meaning
+            .state_format
+            .has_level_35_defaults()
+            .then_some(())?;
+        let (_, time) = job.entries.iter().find(|it| it.0.text == "time")?;
+        let Kind::Map(entries) = &time.kind else {
+            return None;
+        };
+        let (_, zone) = entries.iter().find(|it| it.0.text == "time_zone")?;
+        time_zone_name(&zone.place.text)
+    }
+
+    /// Gives windows of days, weeks or months the zone of their job, unless they have one.
+    pub(super) fn inherit_zone(&self, job: &Mapping<'_>, window: &mut Window) {
+        let zoned = Window {
+            time_zone: self.zone_of_job(job),
+            ..window.clone()
+        };
+        if window.time_zone.is_none()
+            && zoned.assigner().is_some()
+            && !matches!(window.kind, WindowKind::Session { .. })
+        {
+            *window = zoned;
+        }
+    }
+
     /// `Err` if there is no such time zone, which is then among the mistakes.
     pub(super) fn time_zone(&mut self, mapping: &Mapping<'_>) -> Result<Option<String>, ()> {
         let Some(text) = self.text(mapping, "time_zone", false) else {

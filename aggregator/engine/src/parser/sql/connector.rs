@@ -49,6 +49,19 @@ const TUNING: [&str; 13] = [
     "error-handling.",
 ];
 
+/// The options of formats that would change data, each with the only value that is implemented.
+const FIXED: [(&str, &str); 9] = [
+    ("csv.null-literal", ""),
+    ("csv.quote-character", "\""),
+    ("csv.disable-quote-character", "false"),
+    ("csv.escape-character", ""),
+    ("csv.array-element-delimiter", ""),
+    ("raw.endianness", "big-endian"),
+    ("raw.charset", "UTF-8"),
+    ("json.fail-on-missing-field", "false"),
+    ("json.encode.ignore-null-fields", "false"),
+];
+
 /// A table as the target of INSERT INTO.
 pub(crate) struct Sink {
     pub(super) format: ResultFormat,
@@ -114,6 +127,26 @@ impl TableDefinition {
         self.option("key.fields").map_or(Ok(()), |place| {
             self.check_columns(&self.key_columns(), place)
         })
+    }
+
+    /// Refuses an option of a format that would change data, and is not implemented.
+    pub(super) fn check_format_options(&self) -> Result<(), Refusal> {
+        for (name, value) in self.options.iter().filter(|_| self.has_strict_options) {
+            let own = name
+                .text
+                .trim_start_matches("key.")
+                .trim_start_matches("value.");
+            let is_other =
+                |it: &&(&str, &str)| it.0 == own && !value.text.eq_ignore_ascii_case(it.1);
+            if FIXED.iter().any(|it| is_other(&it)) {
+                let reason = format!("'{}' = '{}' is not supported", name.text, value.text);
+                return Err(Refusal::at(name, reason).suggest(match own {
+                    "csv.null-literal" => "declare the column as STRING, and read it with NULLIF",
+                    _ => "leave it out if the records do not depend on it",
+                }));
+            }
+        }
+        Ok(())
     }
 
     /// What the job does otherwise than the options say, each with its place.
@@ -352,7 +385,7 @@ impl TableDefinition {
         let format = self.value_option("format").map_or("json", |it| &it.text);
         match self.value_option(&format!("{format}.ignore-parse-errors")) {
             Some(value) if value.text.eq_ignore_ascii_case("true") => BadValues::Null,
-            _ => BadValues::Reject,
+            _ => BadValues::LeaveOut,
         }
     }
 
@@ -361,6 +394,13 @@ impl TableDefinition {
             .option("scan.startup.mode")
             .map(|mode| (mode, mode.text.as_str()))
         {
+            // A job is a new consumer group.
+            None | Some((_, "group-offsets"))
+                if self.has_strict_options
+                    && self.option_is("properties.auto.offset.reset", "latest") =>
+            {
+                Ok(Start::Latest)
+            }
             None | Some((_, "earliest-offset" | "group-offsets")) => Ok(Start::Earliest),
             Some((_, "latest-offset")) => Ok(Start::Latest),
             Some((place, mode)) => Err(Refusal::at(

@@ -13,6 +13,8 @@ const MISREAD_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(crate) struct Meaning {
     pub state_format: StateFormat,
+    /// The job's `time.time_zone`, for the windows of a statement that sets no zone.
+    pub window_zone: Option<String>,
     /// The expressions that the current format would read in another way.
     misread: RefCell<Vec<Text>>,
 }
@@ -21,6 +23,7 @@ impl Meaning {
     pub fn new(state_format: StateFormat) -> Meaning {
         Meaning {
             state_format,
+            window_zone: None,
             ..Meaning::default()
         }
     }

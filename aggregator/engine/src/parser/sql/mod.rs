@@ -47,7 +47,7 @@ pub(super) fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result
 /// The topics that a script inserts into, each once.
 pub(super) fn targets(sql: &Text) -> Result<Vec<String>, Refusal> {
     // A stored script of the legacy planner may set a zone that is none.
-    let text = SqlText::of_job(sql, StateFormat::CURRENT)
+    let text = SqlText::of_job(sql, StateFormat::LEVEL_34)
         .or_else(|_| SqlText::of_job(sql, StateFormat::LEGACY));
     text?.parse()?.targets()
 }

@@ -19,6 +19,10 @@ pub(crate) struct Bindings {
     /// A record of these topics replaces the row of its key, however old that is.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub tables: BTreeSet<String>,
+    /// The topics of `tables` that no job writes, and that are compacted. This needs
+    /// `metadata.version` 35.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub compacted: BTreeSet<String>,
     /// These topics have the results of windows, which are final once the watermark passes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub results: BTreeSet<String>,

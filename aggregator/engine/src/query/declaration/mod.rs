@@ -41,6 +41,7 @@ use schemars::JsonSchema;
 use super::expression::{CompileError, Scalar, without_own_names};
 use super::logical::LogicalPlan;
 use crate::formats::decode::naming::Schema;
+use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
 
@@ -383,6 +384,15 @@ impl Declaration {
     /// See [`bindings::Bindings::revises_rows`].
     pub(crate) fn revises_rows(&self) -> bool {
         self.bindings.revises_rows && self.lateness != DeclaredLateness::Duration
+    }
+
+    /// Begins the compilation of the job's expressions.
+    pub(crate) fn compilation(&self) -> Compilation {
+        let mut compilation = Compilation::begin();
+        compilation.has_level_34_state = !self.state_format.has_level_35_defaults();
+        compilation.rejects_bad_values =
+            self.sources().any(|it| it.bad_values == BadValues::Reject);
+        compilation
     }
 
     /// Fails if the declaration is too long for a topic config.

@@ -96,7 +96,9 @@ impl StateFormat {
     pub const LEGACY: StateFormat = StateFormat(1);
     pub const LEVEL_32: StateFormat = StateFormat(2);
     pub const BOUND_NAMES: StateFormat = StateFormat(3);
-    pub const CURRENT: StateFormat = StateFormat(4);
+    /// The last one that brokers of `metadata.version` 34 can run. Older jobs move up to it.
+    pub const LEVEL_34: StateFormat = StateFormat(4);
+    pub const CURRENT: StateFormat = StateFormat(5);
 
     pub fn is_legacy(self) -> bool {
         self == StateFormat::LEGACY
@@ -110,6 +112,13 @@ impl StateFormat {
     /// False if operators compare event times in whole milliseconds, and need one in each row.
     pub fn has_exact_times(self) -> bool {
         self > StateFormat::BOUND_NAMES
+    }
+
+    /// False if the state has numeric texts in alphabetical order, one series for a counter without
+    /// names, windows in UTC beside `time.time_zone`, and upserts in the order of reading. Such a
+    /// job also appends the records of a compacted topic.
+    pub fn has_level_35_defaults(self) -> bool {
+        self > StateFormat::LEVEL_34
     }
 
     /// The same job with this format.

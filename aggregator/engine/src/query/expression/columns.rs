@@ -219,7 +219,7 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
         Node::Or(parts) => junction(TRUE, parts.iter().map(|part| truths(part, block)))?,
         Node::Compare(comparison, left, right) => {
             let how = (*comparison, true);
-            compared(how, &values(left, block)?, right, block)?
+            compared(how, &values(left, block)?, [left, right], block)?
         }
         Node::IsNull(inner, negated) => {
             let truth = |cell: &Cell| cell.is_null().map_or(UNDECIDED, of_bool);
@@ -233,7 +233,7 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
             let needles = values(needle, block)?;
             let parts = list
                 .iter()
-                .map(|item| compared(EQUAL, &needles, item, block));
+                .map(|item| compared(EQUAL, &needles, [needle, item], block));
             negated_if(*negated, junction(TRUE, parts)?)
         }
         Node::Between {
@@ -243,8 +243,9 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
             negated,
         } => {
             let cells = values(value, block)?;
-            let mut with =
-                |comparison, bound: &Node| compared((comparison, true), &cells, bound, block);
+            let mut with = |comparison, bound: &Node| {
+                compared((comparison, true), &cells, [value, bound], block)
+            };
             let above = with(Comparison::GreaterOrEqual, low);
             let below = with(Comparison::LessOrEqual, high);
             negated_if(*negated, junction(FALSE, [above, below].into_iter())?)
@@ -302,7 +303,7 @@ fn junction(
 fn compared(
     how: Comparing,
     left: &[Cell],
-    right: &Node,
+    operands @ [_, right]: [&Node; 2],
     block: &mut Block<'_>,
 ) -> Option<Vec<Truth>> {
     let Node::Literal(literal) = right else {
@@ -310,12 +311,12 @@ fn compared(
         let pairs = left.iter().zip(&*right);
         return Some(
             pairs
-                .map(|(left, right)| compare_any(how, left, right, &block.heaps))
+                .map(|(left, right)| compare_any(how, [left, right], operands, &block.heaps))
                 .collect(),
         );
     };
     let right = block.heaps.computed.put_value(literal);
-    let any = |left| compare_any(how, left, &right, &block.heaps);
+    let any = |left| compare_any(how, [left, &right], operands, &block.heaps);
     let by_order = [-1, 0, 1].map(|order| of_bool(how.0.holds(order.cmp(&0))));
     let [less, equal, greater] = by_order;
     // Times of different spellings can be equal.
@@ -357,11 +358,16 @@ fn compared(
     )
 }
 
-fn compare_any(how: Comparing, left: &Cell, right: &Cell, heaps: &Heaps<'_>) -> Truth {
+fn compare_any(
+    how: Comparing,
+    [left, right]: [&Cell; 2],
+    operands: [&Node; 2],
+    heaps: &Heaps<'_>,
+) -> Truth {
     let (Some(left), Some(right)) = (heaps.value(left), heaps.value(right)) else {
         return UNDECIDED;
     };
-    compare(how, &left, &right).map_or(UNDECIDED, |truth| truth.map_or(UNKNOWN, of_bool))
+    compare(how, &left, &right, operands).map_or(UNDECIDED, |truth| truth.map_or(UNKNOWN, of_bool))
 }
 
 impl Node {

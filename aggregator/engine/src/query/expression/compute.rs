@@ -38,7 +38,13 @@ pub(super) fn arithmetic<'r>(
         && (is_time(left) || is_time(right))
         && let Some(difference) = time_difference(left, right)
     {
-        return Ok(difference);
+        let is_date = |it: &Value<'_>| {
+            matches!(it, Value::String(text) if !text.contains([':', 'T'])) && is_time(it)
+        };
+        return Ok(match difference {
+            Value::Int(ms) if is_date(left) && is_date(right) => Value::Int(ms / 86_400_000),
+            other => other,
+        });
     }
     if matches!(left, Value::String(_)) || matches!(right, Value::String(_)) {
         let number = |value: &Value<'_>| value.to_number().ok_or_else(|| no_number(subject, value));

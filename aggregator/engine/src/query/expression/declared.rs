@@ -24,6 +24,23 @@ impl Expression {
 }
 
 impl Node {
+    /// True for a STRING, an array of them, and what is computed from either.
+    pub(crate) fn is_declared_text(&self) -> bool {
+        match self {
+            Node::Case {
+                branches,
+                otherwise,
+                ..
+            } => otherwise.is_declared_text() || branches.iter().any(|it| it.1.is_declared_text()),
+            Node::Call(call) => call.arguments.iter().any(Node::is_declared_text),
+            Node::Concat(parts) => parts.iter().any(Node::is_declared_text),
+            other => {
+                let declared = other.declared_type();
+                [&declared, declared.element()].contains(&&DeclaredType::String)
+            }
+        }
+    }
+
     pub(crate) fn declared_type(&self) -> DeclaredType {
         match self {
             Node::Field { declared, .. } => declared.clone(),
@@ -183,7 +200,9 @@ impl TimeForm {
             TimeForm::Date => DeclaredType::Date,
             TimeForm::Local => DeclaredType::Timestamp { has_zone, digits },
             TimeForm::Utc | TimeForm::JoinKey => DeclaredType::Instant { digits },
-            TimeForm::Sortable | TimeForm::Epoch => DeclaredType::Unknown,
+            TimeForm::Sortable | TimeForm::SortableOrNumber | TimeForm::Epoch => {
+                DeclaredType::Unknown
+            }
         }
     }
 }

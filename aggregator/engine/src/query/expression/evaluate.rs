@@ -14,6 +14,8 @@ use crate::types::value::{Value, nearest_double};
 /// Ends the reason of a failed conversion.
 pub(crate) const GAVE_NULL: &str = "gave NULL";
 
+const THROUGH: &str = "the path leads through";
+
 impl Expression {
     /// The value for a row. Text borrows from the row or the expression wherever it can.
     pub fn evaluate<'r>(&'r self, row: &'r Row<'_>) -> Result<Value<'r>, EvaluationError> {
@@ -71,6 +73,18 @@ impl Expression {
     }
 }
 
+impl EvaluationError {
+    /// True for the error of `throw_if`, whose only purpose is to fail.
+    pub(crate) fn is_thrown(&self) -> bool {
+        self.subject == "THROW_IF"
+    }
+
+    /// True if a path does not fit the record, whatever its values are.
+    pub(crate) fn is_of_path(&self) -> bool {
+        self.reason.starts_with(THROUGH)
+    }
+}
+
 pub(super) fn error(subject: &str, reason: impl Into<String>) -> EvaluationError {
     EvaluationError {
         subject: subject.to_string(),
@@ -87,8 +101,7 @@ fn or_null<T>(
     row: &Row<'_>,
 ) -> Result<T, EvaluationError> {
     match result {
-        // The only purpose of this function is to fail.
-        Err(error) if error.subject != "THROW_IF" && row.tolerate(&error) => Ok(null),
+        Err(error) if !error.is_thrown() && row.tolerate(&error) => Ok(null),
         result => result,
     }
 }
@@ -372,7 +385,7 @@ fn field_value<'r>(field: &'r Field<'_>, name: &str) -> Result<Value<'r>, Evalua
             return Err(not_single(name, kind));
         }
         Field::NoContainer(kind) => {
-            return Err(error(name, format!("the path leads through {kind}")));
+            return Err(error(name, format!("{THROUGH} {kind}")));
         }
         Field::NumberOutOfRange(text) => nearest_double(text).ok_or_else(|| match *text {
             "" => error(name, "the number needs more than 38 digits"),
@@ -397,7 +410,7 @@ fn chosen<'n>(
     for (condition, result) in branches {
         let is_chosen = match &operand {
             None => truth(condition, row)?,
-            Some(operand) => compare_with(EQUAL, operand, condition, row)?,
+            Some(operand) => compare_with(EQUAL, operand, [condition; 2], row)?,
         };
         if is_chosen == Some(true) {
             return Ok(result);
@@ -422,8 +435,13 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
         Node::Compare(comparison, left, right) => {
             let how = (*comparison, true);
             match (in_place(left, row), in_place(right, row)) {
-                (Some(left), Some(right)) => compare(how, left, right)?,
-                _ => compare(how, &evaluate(left, row)?, &evaluate(right, row)?)?,
+                (Some(one), Some(other)) => compare(how, one, other, [left, right])?,
+                _ => compare(
+                    how,
+                    &evaluate(left, row)?,
+                    &evaluate(right, row)?,
+                    [left, right],
+                )?,
             }
         }
         Node::IsNull(inner, negated) => Some(is_null(inner, row)? != *negated),
@@ -438,7 +456,7 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
             let needle = operand(needle, row)?;
             let mut found = Some(false);
             for item in list {
-                match compare_with(EQUAL, &needle, item, row)? {
+                match compare_with(EQUAL, &needle, [item; 2], row)? {
                     Some(true) => {
                         found = Some(true);
                         break;
@@ -455,13 +473,13 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
             high,
             negated,
         } => {
-            let value = evaluate(value, row)?;
+            let (node, value) = (&**value, evaluate(value, row)?);
             let at_least = (Comparison::GreaterOrEqual, true);
-            let above = compare_with(at_least, &value, low, row)?;
+            let above = compare_with(at_least, &value, [node, low], row)?;
             let within = if above == Some(false) {
                 above
             } else {
-                match compare_with((Comparison::LessOrEqual, true), &value, high, row)? {
+                match compare_with((Comparison::LessOrEqual, true), &value, [node, high], row)? {
                     Some(true) => above,
                     below => below,
                 }
@@ -551,14 +569,14 @@ pub(super) type Comparing = (Comparison, bool);
 /// The comparison of IN and of CASE.
 pub(super) const EQUAL: Comparing = (Comparison::Equal, false);
 
-/// Compares a value that is already computed with a part of the expression.
+/// Compares a value that is already computed with the second operand.
 fn compare_with(
     how: Comparing,
     left: &Value<'_>,
-    right: &Node,
+    operands: [&Node; 2],
     row: &Row<'_>,
 ) -> Result<Option<bool>, EvaluationError> {
-    let compared = compare(how, left, &*operand(right, row)?);
+    let compared = compare(how, left, &*operand(operands[1], row)?, operands);
     or_null(compared, None, row)
 }
 
@@ -566,6 +584,7 @@ pub(super) fn compare(
     (comparison, infers_units): Comparing,
     left: &Value<'_>,
     right: &Value<'_>,
+    operands: [&Node; 2],
 ) -> Result<Option<bool>, EvaluationError> {
     if left.is_null() || right.is_null() {
         let same = left.is_null() && right.is_null();
@@ -574,6 +593,13 @@ pub(super) fn compare(
             Comparison::NotDistinctFrom => Some(same),
             _ => None,
         });
+    }
+    // Texts are equal only if their spellings are.
+    if comparison.holds(Ordering::Less) != comparison.holds(Ordering::Greater)
+        && let Some(order) = left.compare_numeric_texts(right)
+        && !operands.into_iter().any(Node::is_declared_text)
+    {
+        return Ok(Some(comparison.holds(order)));
     }
     let as_times = || infers_units.then(|| left.compare_with_epoch(right))?;
     let order = left.compare_as_written(right).or_else(as_times);

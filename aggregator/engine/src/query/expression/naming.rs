@@ -96,7 +96,8 @@ impl Naming {
             }
             None => self.look_up(name)?,
         };
-        if !is_proctime(&name.path) {
+        // The fields of a computed column are of the step that names the column.
+        if !is_proctime(&name.path) && self.expanding.is_empty() {
             self.used_steps.insert(step);
         }
         let static_type = match &column {
@@ -198,6 +199,12 @@ impl Naming {
         self.inputs
             .iter()
             .any(|input| !input.schema.types.is_empty() && !input.schema.has_only_times)
+    }
+
+    /// True if the texts of a sort key or of `min` and `max` are ordered as the numbers that they
+    /// spell. Over declared tables, all texts are of the type STRING.
+    pub fn orders_numbers(&self, key: &Node) -> bool {
+        !self.compilation.has_level_34_state && !self.has_types() && !key.is_declared_text()
     }
 
     pub fn declared_type(&self, column: &FlowColumn) -> DeclaredType {

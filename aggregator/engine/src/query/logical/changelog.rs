@@ -148,6 +148,7 @@ impl Relation {
             by: rank.partition_by.clone(),
             within_ms: None,
             column: Some(rank.column.clone()),
+            passes_nulls: false,
         });
         let input = self.inputs.remove(0).in_order_of(time, user)?;
         self.inputs.push(input);

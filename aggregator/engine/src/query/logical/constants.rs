@@ -110,6 +110,7 @@ impl Relation {
             by: Vec::new(),
             within_ms: None,
             column: None,
+            passes_nulls: false,
         });
     }
 

@@ -371,6 +371,7 @@ impl Relation {
             by: by.clone(),
             within_ms: None,
             column: None,
+            passes_nulls: false,
         };
         let rows = self.with_only(columns, place);
         let mut distinct = rows.then(Operator::FirstSeen(distinct), place);

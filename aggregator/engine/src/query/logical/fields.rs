@@ -40,6 +40,8 @@ pub(crate) struct Distinct {
     pub within_ms: Option<i64>,
     /// The name of a column that is always 1, if the query has asked for the row number.
     pub column: Option<String>,
+    /// True for YAML's `distinct`: a row that lacks a part of the key is no duplicate.
+    pub passes_nulls: bool,
 }
 
 #[derive(Clone, Debug)]

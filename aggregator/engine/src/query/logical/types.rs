@@ -6,9 +6,10 @@ use super::{
 };
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{Computed, InputName, Naming};
+use crate::query::declaration::StateFormat;
 use crate::query::expression::{InnerAggregates, ResultName, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
-use crate::types::expr::SqlType;
+use crate::types::expr::{SqlType, TypeKind};
 
 type Types = Vec<(String, DeclaredType)>;
 
@@ -193,12 +194,16 @@ impl Relation {
     }
 
     /// Casts the columns of the results to the integer and decimal types of a target, unless they
-    /// have no more fraction digits anyway. Returns false, and changes nothing, if a group of an
-    /// aggregation needs a cast: that takes a projection above it.
-    pub fn cast_to(&mut self, target: &[(String, DeclaredType)], has_legacy_planner: bool) -> bool {
-        let scope = self.typed_scope(has_legacy_planner);
+    /// have no more fraction digits anyway, and to its rows. Returns false, and changes nothing, if
+    /// a group of an aggregation needs a cast: that takes a projection above it.
+    pub fn cast_to(&mut self, target: &[(String, DeclaredType)], format: StateFormat) -> bool {
+        let scope = self.typed_scope(format.is_legacy());
         let cast_of = |column: &NamedScalar| {
             let (_, wanted) = target.iter().find(|(name, _)| *name == column.name)?;
+            if wanted.fields().is_some() && format.has_level_35_defaults() {
+                let kind = TypeKind::OfTarget(wanted.clone());
+                return Some(SqlType::new(kind, &wanted.to_string()));
+            }
             let found = scope.first()?.schema.type_of(&column.name).scale();
             let scale_max = wanted.scale()?;
             exact_type(wanted).filter(|_| found.is_none_or(|scale| scale > scale_max))

@@ -28,7 +28,7 @@ use crate::validation::changelog::upserts_of;
 use crate::validation::check::{SourceTopic, compile_over, parse};
 use crate::validation::documents::Documents;
 
-const MARKS: [u8; 3] = [1, 2, 4];
+const MARKS: [u8; 4] = [1, 2, 4, 5];
 /// These seeds give more than 2,000 different jobs.
 const SEEDS: u64 = 4_000;
 /// Stands for the signature of an invalid declaration. A later planner may accept it.
@@ -135,10 +135,10 @@ fn an_update_adds_jobs_and_changes_no_layout() {
     for signature in [None, Some(REFUSED), Some("another")] {
         assert_eq!(
             [false, true].map(|is_update| failures(signature, None, is_update)),
-            [3, 0]
+            [4, 0]
         );
     }
-    assert_eq!(failures(Some("another"), Some("another"), true), 3);
+    assert_eq!(failures(Some("another"), Some("another"), true), 4);
 }
 
 /// Plans a job as a broker does that has stored it with this mark, beside the `others`.

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use smallvec::SmallVec;
 
+use crate::compiled::plan::Plan;
 use crate::parser::OrderKey;
 use crate::query::expression::value_of;
 use crate::types::value::Value;
@@ -13,13 +14,34 @@ pub(super) type Key<'v> = (Value<'v>, u32);
 /// The sort values of a row, one for each [`OrderKey`].
 pub(super) type Keys<'v> = SmallVec<[Key<'v>; 1]>;
 
+/// The keys with what the plan says about their types.
+pub(super) fn with_types(order: &[OrderKey], plan: &Plan) -> Vec<OrderKey> {
+    let logical = plan.tree.iter().flat_map(|it| &it.logical);
+    let is_declared =
+        (logical.flat_map(|it| it.root.scans())).any(|it| !it.schema.types.is_empty());
+    let mut order = order.to_vec();
+    for key in &mut order {
+        key.is_declared_text = is_declared || plan.has_string_column(&key.column);
+    }
+    order
+}
+
 /// `time` is the value's [`Value::exact_instant`]. As in a job's top-N, a text that spells a time
-/// is sorted as that time.
+/// or a number is sorted as that.
 #[inline]
-pub(super) fn key_of(value: Value<'_>, time: Option<(i64, u32)>) -> Key<'_> {
+pub(super) fn key_of<'v>(key: &OrderKey, value: Value<'v>, time: Option<(i64, u32)>) -> Key<'v> {
     match time {
         Some((time, nanos)) => (Value::Timestamp(time), nanos),
-        None => (value.array_key().unwrap_or(value), 0),
+        None => {
+            let number = (!key.is_declared_text).then(|| value.spelled_number());
+            (
+                number
+                    .flatten()
+                    .or_else(|| value.array_key())
+                    .unwrap_or(value),
+                0,
+            )
+        }
     }
 }
 

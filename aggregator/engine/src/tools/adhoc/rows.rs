@@ -12,7 +12,7 @@ use indexmap::IndexMap;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use super::columns::in_zone;
-use super::order::{Keys, Kinds, compare, is_ambiguous, key_of, owned};
+use super::order::{Keys, Kinds, compare, is_ambiguous, key_of, owned, with_types};
 use super::sieve::Sieve;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
@@ -113,7 +113,7 @@ impl Rows {
             hidden: statement.hidden.clone(),
             zone: (statement.time_zone.as_ref())
                 .and_then(|it| TimeZoneDatabase::bundled().get(it).ok()),
-            order: statement.order.clone(),
+            order: with_types(&statement.order, plan),
             found_keys: vec![Cell::default(); statement.order.len()],
             key_values: vec![RefCell::default(); statement.order.len()],
             has_windows,
@@ -424,7 +424,7 @@ impl Rows {
             let value = member.map_or(Value::Null, |(_, json)| value_of(json));
             let time = value.exact_instant();
             values.borrow_mut().add(&value, time.is_some());
-            key_of(value, time)
+            key_of(key, value, time)
         }))
     }
 

@@ -190,7 +190,7 @@ impl Sieve {
                 if examples.lacks(&value, time.is_some()) {
                     (found.unknown).push((key, value.reborrow().into_owned(), place));
                 }
-                keys.push(key_of(value, time));
+                keys.push(key_of(&self.order[key], value, time));
             }
             let against = |other: &Keys<'_>| compare(&self.order, &keys, other);
             if is_ambiguous(&keys) {

@@ -370,6 +370,11 @@ impl<'d> Translator<'d> {
                 if let TypeKind::Array(Some(element)) = &data_type.kind {
                     return self.cast_of_array(cast, expr, element);
                 }
+                if let TypeKind::OfTarget(_) = data_type.kind {
+                    return Err(format!(
+                        "the ROW of a target is not exported, as for '{expr}'"
+                    ));
+                }
                 let (name, target) = cast_target(data_type);
                 (
                     format!("{cast}({} AS {name})", self.sql(expr, Type::Unknown)?),

@@ -11,6 +11,8 @@ const SUMS: &str = "from: { topic: s }\naggregate: { total: sum(n), m: sum(o.m) 
 
 /// The warning of a job that cannot read this value in so many of 36,000 records.
 fn warning(job: &str, value: impl AsRef<[u8]>, count: u64) -> Message {
+    // By default, an aggregate leaves a bad value out, and its record is not unreadable.
+    let job = &job.replacen("from: { ", "from: { bad_values: reject, ", 1);
     let plan = Arc::new(compile("t", format!("topic: t\n{job}")).unwrap());
     let mut combiner = Combiner::new(Arc::clone(&plan), CombinerConfig::new(1, 1));
     combiner.assign_source(0, 0, 0, 0);

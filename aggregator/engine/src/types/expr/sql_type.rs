@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::types::declared::DeclaredType;
+
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct SqlType {
     pub kind: TypeKind,
@@ -39,6 +41,8 @@ pub(crate) enum TypeKind {
     Interval,
     /// `None` without an element type, and with a fixed length.
     Array(Option<Box<SqlType>>),
+    /// The type of a target's column that is or holds a row. Only the planner casts to it.
+    OfTarget(DeclaredType),
     /// JSON and UUID, whose values need no conversion.
     Unchanged,
     /// Another dialect's name of this type.

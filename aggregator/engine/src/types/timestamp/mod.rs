@@ -34,6 +34,13 @@ const WRITTEN_MS: Range<i64> = 0..253_402_300_800_000;
 /// PostgreSQL's times after and before all others. They sort that way as texts too.
 pub(crate) const INFINITIES: [&str; 2] = ["infinity", "-infinity"];
 
+/// Text such as `2026-11-22`, of the days since 1970.
+pub(crate) fn date_text(days: i64) -> String {
+    let mut text = timestamp_text(days.saturating_mul(86_400_000));
+    text.truncate(text.find('T').unwrap_or(text.len()));
+    text
+}
+
 /// Text such as `2026-11-22T10:00:00.000Z`. Years that have no such text are given in milliseconds.
 pub fn timestamp_text(milliseconds: i64) -> String {
     if !WRITTEN_MS.contains(&milliseconds) {

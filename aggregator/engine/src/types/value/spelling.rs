@@ -48,7 +48,53 @@ pub(crate) fn read_instant(text: &str) -> Option<i64> {
 
 impl Value<'_> {
     pub(crate) fn is_text_of_number(&self) -> bool {
-        matches!(self, Value::String(text) if read_number(text).is_some())
+        self.spelled_number().is_some()
+    }
+
+    /// The number that a text spells. Most other texts are told by their first byte.
+    #[inline]
+    pub(crate) fn spelled_number(&self) -> Option<Value<'static>> {
+        let Value::String(text) = self else {
+            return None;
+        };
+        let may_begin = |it: &u8| matches!(it, b'0'..=b'9' | b'+' | b'-' | b'.' | ..=b' ');
+        text.as_bytes()
+            .first()
+            .is_some_and(may_begin)
+            .then(|| read_number(text))?
+    }
+
+    /// True for a text such as `-` or the empty one, which is compared as less than all numbers.
+    pub(crate) fn is_below_numbers(&self) -> bool {
+        matches!(self, Value::String(text) if **text < *"0") && self.spelled_number().is_none()
+    }
+
+    /// The value in whose place a text is sorted: its number, or its [`Value::sortable_time`].
+    pub(crate) fn sortable(&self) -> Option<Value<'static>> {
+        self.spelled_number().or_else(|| self.sortable_time())
+    }
+
+    /// Compares two texts of which one or both spell numbers. All numbers stand in the place of
+    /// `0` among the other texts, so `-` and the empty text are less. `None` beside a time.
+    pub(crate) fn compare_numeric_texts(&self, other: &Value<'_>) -> Option<Ordering> {
+        let (Value::String(left), Value::String(right)) = (self, other) else {
+            return None;
+        };
+        let against = |text: &str| (!may_be_time(text)).then(|| "0".cmp(text));
+        match (self.spelled_number(), other.spelled_number()) {
+            (Some(left), Some(right)) => left.compare_as_written(&right),
+            (Some(_), None) => against(right),
+            (None, Some(_)) => against(left).map(Ordering::reverse),
+            (None, None) => None,
+        }
+    }
+
+    /// Like [`Value::cmp_in_time_order`], with each numeric text in the place of its number.
+    pub(crate) fn cmp_in_number_order(&self, other: &Value<'_>) -> Ordering {
+        let (left, right) = (self.spelled_number(), other.spelled_number());
+        let left = left.unwrap_or_else(|| self.reborrow());
+        let order = left.cmp_in_time_order(&right.unwrap_or_else(|| other.reborrow()));
+        order.then_with(|| self.total_cmp(other))
     }
 
     /// The milliseconds of a timestamp or of a text that spells one, and the digits below them.

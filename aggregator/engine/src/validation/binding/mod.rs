@@ -147,10 +147,13 @@ pub fn check_lateness(
 ) -> Result<(), String> {
     const HELP: &str = "help: to drop them, set allowed_lateness: 0s";
     if !stored.bindings.revises_rows
+        && !catalogue::plan(stored).is_some_and(|it| it.reads_watermark())
         && let Err(reason) = with_floor(stored, true, find)
     {
+        let help = (!reason.contains("allowed_lateness")).then(|| format!("; {HELP}"));
+        let help = help.unwrap_or_default();
         return Err(format!(
-            "late records cannot revise the results of this query: {reason}; {HELP}"
+            "late records cannot revise the results of this query: {reason}{help}"
         ));
     }
     let definition = Definition::of(stored);
@@ -200,7 +203,7 @@ pub fn with_stated_lateness(
     find: &impl Fn(&str) -> SourceTopic,
 ) -> Option<StoredJob> {
     let old = catalogue::plan(stored).filter(|plan| !plan.has_floor())?;
-    let new = with_defaults(StateFormat::CURRENT.apply_to(stored), find);
+    let new = with_defaults(StateFormat::LEVEL_34.apply_to(stored), find);
     catalogue::plan(&new).filter(|plan| plan.has_floor() || check_lateness(&new, find).is_err())?;
     let stated = stored.with_text(&with_fields(&stored.text, |mut job| {
         (job.as_object_mut()?).insert("allowed_lateness".to_owned(), "0s".into());
@@ -276,6 +279,7 @@ fn rebind_by(
 ) -> Result<StoredJob, String> {
     let mut bindings = stored.bindings.clone();
     bindings.tables.clear();
+    bindings.compacted.clear();
     bindings.results.clear();
     bindings.rows.clear();
     let appending = stored.with_bindings(bindings.clone());
@@ -286,6 +290,16 @@ fn rebind_by(
         |stored: &StoredJob| declare(stored).map(|it| it.1.unwrap_or_else(|| before.clone()));
     let sources = || job.sources().map(|source| source.topic.clone());
     bindings.tables = sources().filter(|topic| is_table(topic, find)).collect();
+    // A total over all versions of a key would change with each compaction. A counter needs
+    // the versions, since they are its readings.
+    if before.writes_table()
+        && !before.has_counters()
+        && stored.state_format.has_level_35_defaults()
+    {
+        let is_compacted = |topic: &String| find(topic) == SourceTopic::Compacted;
+        bindings.compacted = sources().filter(is_compacted).collect();
+        bindings.tables.extend(bindings.compacted.iter().cloned());
+    }
     let with_tables = stored.with_bindings(bindings.clone());
     let (chosen, plan) = match bindings.tables.first() {
         None => (appending.clone(), before.clone()),

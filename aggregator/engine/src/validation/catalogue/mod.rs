@@ -30,6 +30,8 @@ pub enum SourceTopic {
     Missing,
     /// No aggregation makes it.
     Plain,
+    /// Like `Plain`, and its `cleanup.policy` has `compact`.
+    Compacted,
     /// This job writes it.
     Derived(StoredJob),
 }
@@ -39,6 +41,13 @@ impl SourceTopic {
     pub fn of(job: Option<impl Into<StoredJob>>) -> SourceTopic {
         let job = job.map(Into::into).filter(|it| !it.text.trim().is_empty());
         job.map_or(SourceTopic::Plain, SourceTopic::Derived)
+    }
+
+    pub fn compacted_if(self, is_compacted: bool) -> SourceTopic {
+        match self {
+            SourceTopic::Plain if is_compacted => SourceTopic::Compacted,
+            other => other,
+        }
     }
 }
 
@@ -70,7 +79,7 @@ pub(crate) fn plan_of(job: &Declaration) -> Result<Arc<Plan>, Vec<Diagnostic>> {
 pub fn writer_of(topic: &SourceTopic) -> Option<Arc<Definition>> {
     match topic {
         SourceTopic::Derived(job) => Some(Definition::of(job)),
-        SourceTopic::Missing | SourceTopic::Plain => None,
+        SourceTopic::Missing | SourceTopic::Plain | SourceTopic::Compacted => None,
     }
 }
 

@@ -4,9 +4,11 @@
 //! double always wins.
 //!
 //! If the call has a second argument that is not NULL, texts that spell times are ordered as those
-//! times, and keep their spelling. Calls of the legacy planner have none.
+//! times, and keep their spelling. With [`IN_NUMBER_ORDER`], the same goes for texts that spell
+//! numbers. Calls of the legacy planner have no second argument.
 //!
-//! Encoding: 3 before a text that is ordered so | the kept value (see kept.rs), if there is one.
+//! Encoding: the [`TextOrder`] before a text that is not ordered by its bytes | the kept value (see
+//! kept.rs), if there is one.
 
 use std::cmp::Ordering;
 
@@ -23,11 +25,20 @@ pub struct Maximum(Extreme);
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Extreme {
     value: Option<Value<'static>>,
-    /// True if `value` is a text that is ordered as the time that it may spell.
-    is_in_time_order: bool,
+    /// `Bytes` unless `value` is a text.
+    order: TextOrder,
 }
 
-const IN_TIME_ORDER: u8 = 3;
+/// The second argument of a call whose texts are not declared as STRING.
+pub(crate) const IN_NUMBER_ORDER: Value<'static> = Value::Int(2);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum TextOrder {
+    #[default]
+    Bytes = 0,
+    Times = 3,
+    TimesAndNumbers = 4,
+}
 
 macro_rules! extreme {
     ($name:ident, $wins:path) => {
@@ -36,7 +47,7 @@ macro_rules! extreme {
             pub(super) fn of(value: Value<'static>) -> $name {
                 $name(Extreme {
                     value: Some(value),
-                    is_in_time_order: false,
+                    order: TextOrder::Bytes,
                 })
             }
 
@@ -47,18 +58,22 @@ macro_rules! extreme {
 
             #[inline]
             pub(super) fn add_by(&mut self, value: &Value<'_>, by: &Value<'_>) {
-                let is_in_time_order = matches!(value, Value::String(_)) && !by.is_null();
-                if !value.is_null() && self.0.yields_to(value, is_in_time_order, $wins) {
+                let order = match value {
+                    Value::String(_) if *by == IN_NUMBER_ORDER => TextOrder::TimesAndNumbers,
+                    Value::String(_) if !by.is_null() => TextOrder::Times,
+                    _ => TextOrder::Bytes,
+                };
+                if !value.is_null() && self.0.yields_to(value, order, $wins) {
                     self.0 = Extreme {
                         value: Some(value.reborrow().into_owned()),
-                        is_in_time_order,
+                        order,
                     };
                 }
             }
 
             pub fn merge(&mut self, $name(other): $name) {
                 if let Some(value) = &other.value
-                    && self.0.yields_to(value, other.is_in_time_order, $wins)
+                    && self.0.yields_to(value, other.order, $wins)
                 {
                     self.0 = other;
                 }
@@ -73,16 +88,18 @@ macro_rules! extreme {
             }
 
             pub fn encode(&self, out: &mut Vec<u8>) {
-                out.extend(self.0.is_in_time_order.then_some(IN_TIME_ORDER));
+                out.extend((self.0.order != TextOrder::Bytes).then_some(self.0.order as u8));
                 kept::encode(self.0.value.as_ref(), out);
             }
 
             pub fn decode(reader: &mut Reader<'_>) -> Result<$name, CodecError> {
-                let is_in_time_order = reader.clone().byte()? == IN_TIME_ORDER;
-                reader.exact(is_in_time_order.into())?;
+                let first = reader.clone().byte()?;
+                let mut orders = [TextOrder::Times, TextOrder::TimesAndNumbers].into_iter();
+                let order = orders.find(|it| *it as u8 == first);
+                reader.exact(order.is_some().into())?;
                 Ok($name(Extreme {
                     value: kept::decode(reader)?,
-                    is_in_time_order,
+                    order: order.unwrap_or_default(),
                 }))
             }
         }
@@ -94,7 +111,7 @@ extreme!(Maximum, Ordering::Greater);
 
 impl Extreme {
     #[inline]
-    fn yields_to(&self, value: &Value<'_>, is_in_time_order: bool, wins: Ordering) -> bool {
+    fn yields_to(&self, value: &Value<'_>, order: TextOrder, wins: Ordering) -> bool {
         let Some(current) = &self.value else {
             return true;
         };
@@ -103,9 +120,14 @@ impl Extreme {
         {
             return order == wins;
         }
-        let order = match is_in_time_order || self.is_in_time_order {
-            true => value.cmp_in_time_order(current),
-            false => value.total_cmp(current),
+        let order = match order.max(self.order) {
+            TextOrder::Bytes => value.total_cmp(current),
+            TextOrder::Times => value.cmp_in_time_order(current),
+            TextOrder::TimesAndNumbers => {
+                // A placeholder such as `-` is neither the least nor the greatest of some numbers.
+                let loses = |it: &Value<'_>| wins.is_gt() && it.is_below_numbers();
+                (loses(current).cmp(&loses(value))).then_with(|| value.cmp_in_number_order(current))
+            }
         };
         match order {
             Ordering::Equal => is_double(value) && !is_double(current),

@@ -48,6 +48,7 @@ use combined::{Combination, Combined};
 use count::Count;
 use counter::Counter;
 use distinct_sketch::DistinctSketch;
+pub(crate) use extreme::IN_NUMBER_ORDER;
 use extreme::{Maximum, Minimum};
 use list::List;
 use pick::Pick;

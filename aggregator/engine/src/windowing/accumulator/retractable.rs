@@ -45,6 +45,16 @@ pub(crate) struct Operands<'v> {
     pub position: Position,
 }
 
+fn sortable(function: AggregateFunction, of: Operands<'_>) -> Option<Value<'static>> {
+    match *of.by == super::IN_NUMBER_ORDER {
+        true if function == AggregateFunction::Max && of.value.is_below_numbers() => {
+            Some(Value::Bool(false))
+        }
+        true => of.value.sortable(),
+        false => of.value.sortable_time(),
+    }
+}
+
 impl Retractable {
     /// True if the result takes no pass over the values.
     pub fn is_quick(function: AggregateFunction) -> bool {
@@ -88,8 +98,8 @@ impl Retractable {
         }
         let own = || of.value.clone().into_owned();
         let (value, by) = match function {
-            // A time is sorted by its instant, and has its spelling as the second value.
-            Min | Max if !of.by.is_null() => match of.value.sortable_time() {
+            // A text that is sorted as a time or a number has its spelling as the second value.
+            Min | Max if !of.by.is_null() => match sortable(function, of) {
                 Some(time) => (time, own()),
                 None => (own(), Value::Null),
             },

@@ -15,15 +15,16 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use streamgauge_config::registry::RegistryConfig;
-use streamgauge_engine::schema::{Reference, SchemaText, SchemaType};
+use streamgauge_engine::schema::{Reference, SchemaText, SchemaType, subject_of_readers};
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::{Client, Proxy};
 
 use super::SchemaRegistry;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
-/// The error code for an id that no schema has. A bare 404 may come from a proxy or a wrong URL.
-const SCHEMA_NOT_FOUND: i64 = 40403;
+/// The error codes for an unknown subject and for an unknown id. A bare 404 may come from a proxy
+/// or a wrong URL.
+const NOT_FOUND: [i64; 2] = [40401, 40403];
 /// What is percent-encoded in a query.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
@@ -73,6 +74,11 @@ struct Link {
 }
 
 #[derive(Deserialize)]
+struct Holder {
+    subject: String,
+}
+
+#[derive(Deserialize)]
 struct Registered {
     id: i32,
 }
@@ -89,6 +95,31 @@ impl SchemaRegistry for ExternalRegistry {
     ) -> BoxFuture<'a, Result<Option<SchemaText>, String>> {
         let subject = utf8_percent_encode(subject, RESERVED);
         Box::pin(self.schema_at(format!("/schemas/ids/{id}?subject={subject}")))
+    }
+
+    fn versions<'a>(
+        &'a self,
+        id: i32,
+        subjects: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<SchemaText>, String>> {
+        Box::pin(async move {
+            let Some(subject) = self.subject_of_readers(id, subjects).await? else {
+                return Ok(Vec::new());
+            };
+            let path = versions(&subject);
+            let mut numbers: Vec<i32> = self.ask(&path, None).await?.unwrap_or_default();
+            numbers.sort_unstable();
+            let mut found = Vec::new();
+            for number in numbers.iter().rev().take(SchemaText::VERSIONS_MAX) {
+                found.extend(self.schema_at(format!("{path}/{number}")).await?);
+                if found.iter().map(SchemaText::bytes).sum::<usize>()
+                    > SchemaText::VERSIONS_BYTES_MAX
+                {
+                    break;
+                }
+            }
+            Ok(found)
+        })
     }
 
     fn register<'a>(
@@ -119,12 +150,30 @@ impl ExternalRegistry {
         })
     }
 
+    async fn subject_of_readers(
+        &self,
+        id: i32,
+        subjects: &[String],
+    ) -> Result<Option<String>, String> {
+        let in_subject = |it: &String| format!("?subject={}", utf8_percent_encode(it, RESERVED));
+        for query in subjects.iter().map(in_subject).chain([String::new()]) {
+            let path = format!("/schemas/ids/{id}/versions{query}");
+            if let Some(holders) = self.ask::<Vec<Holder>>(&path, None).await? {
+                let holders = Vec::from_iter(holders.iter().map(|it| &*it.subject));
+                let wanted = Vec::from_iter(subjects.iter().map(String::as_str));
+                return Ok(subject_of_readers(&holders, &wanted).map(str::to_owned));
+            }
+        }
+        Ok(None)
+    }
+
     async fn schema_at(&self, path: String) -> Result<Option<SchemaText>, String> {
         let Some(mut stored) = self.ask::<Stored>(&path, None).await? else {
             return Ok(None);
         };
         let name = stored.schema_type.as_deref().unwrap_or("AVRO");
         Ok(Some(SchemaText {
+            versions: Vec::new(),
             schema_type: SchemaType::from_name(name)
                 .ok_or_else(|| format!("its type {name} is unknown"))?,
             references: self.resolve(stored.take_links()).await?,
@@ -226,7 +275,7 @@ fn read_answer<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> Result<O
         return answer.map_err(|error| format!("the answer is not that of a registry: {error}"));
     }
     let problem: Value = serde_json::from_slice(body).unwrap_or_default();
-    if status == StatusCode::NOT_FOUND && problem["error_code"] == SCHEMA_NOT_FOUND {
+    if status == StatusCode::NOT_FOUND && NOT_FOUND.iter().any(|it| problem["error_code"] == *it) {
         return Ok(None);
     }
     Err(match problem["message"].as_str() {

@@ -52,6 +52,16 @@ impl<R: SchemaRegistry> SchemaRegistry for MirrorSubjects<R> {
         })
     }
 
+    fn versions<'a>(
+        &'a self,
+        id: i32,
+        subjects: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<SchemaText>, String>> {
+        let on_source = subjects.iter().filter_map(|it| self.on_source(it));
+        let all = Vec::from_iter(on_source.chain(subjects.iter().cloned()));
+        Box::pin(async move { self.registry.versions(id, &all).await })
+    }
+
     fn register<'a>(
         &'a self,
         subject: &'a str,

@@ -14,7 +14,7 @@ use futures_util::future::{BoxFuture, TryFutureExt};
 use streamgauge_engine::decode::{Schemas, WriterSchema};
 use streamgauge_engine::encode::AvroResults;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::schema::SchemaText;
+use streamgauge_engine::schema::{SchemaText, SchemaType};
 use streamgauge_process::{blocking, logging};
 use streamgauge_registry::Registry;
 
@@ -40,6 +40,13 @@ pub trait SchemaRegistry: Send + Sync + 'static {
         self.schema(id)
     }
 
+    /// The [versions](SchemaText::versions) of the schema's subject among these.
+    fn versions<'a>(
+        &'a self,
+        id: i32,
+        subjects: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<SchemaText>, String>>;
+
     /// Returns the id of an Avro schema, and registers it unless the subject has it already.
     fn register<'a>(
         &'a self,
@@ -50,7 +57,16 @@ pub trait SchemaRegistry: Send + Sync + 'static {
 
 impl SchemaRegistry for Registry {
     fn schema(&self, id: i32) -> BoxFuture<'_, Result<Option<SchemaText>, String>> {
-        Box::pin(Registry::schema(self, id).map_err(|error| error.message))
+        Box::pin(Registry::schema(self, id, &[]).map_err(|error| error.message))
+    }
+
+    fn versions<'a>(
+        &'a self,
+        id: i32,
+        subjects: &'a [String],
+    ) -> BoxFuture<'a, Result<Vec<SchemaText>, String>> {
+        let found = Registry::schema(self, id, subjects).map_err(|error| error.message);
+        Box::pin(found.map_ok(|it| it.map(|it| it.versions).unwrap_or_default()))
     }
 
     fn register<'a>(
@@ -89,7 +105,23 @@ pub async fn fetch(
 }
 
 /// The schema with this id under the first subject that has it, or else in the default context.
+/// It has the versions of its subject.
 pub async fn find(
+    registry: &dyn SchemaRegistry,
+    id: i32,
+    subjects: &[String],
+) -> Result<Option<SchemaText>, String> {
+    let mut found = find_writer(registry, id, subjects).await?;
+    if let Some(text) = found
+        .as_mut()
+        .filter(|it| it.schema_type != SchemaType::Json)
+    {
+        text.versions = registry.versions(id, subjects).await?;
+    }
+    Ok(found)
+}
+
+async fn find_writer(
     registry: &dyn SchemaRegistry,
     id: i32,
     subjects: &[String],

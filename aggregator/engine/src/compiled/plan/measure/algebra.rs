@@ -10,8 +10,6 @@ use crate::windowing::accumulator::AggregateFunction::{
 
 const ROUNDED: &str = "computed from rounded values";
 const SKIPS_NULLS: &str = "inexact if a result is NULL";
-/// The periods for which people write rates.
-const RATE_SECONDS: [f64; 3] = [1.0, 60.0, 3_600.0];
 
 /// The quantities that add up over the results that are combined.
 #[derive(Clone, Copy)]
@@ -20,8 +18,6 @@ pub(super) struct Across {
     /// The steps of counters.
     pub adds_steps: bool,
     pub adds_rates: bool,
-    /// Set if they are windows of this length.
-    pub window_seconds: Option<f64>,
 }
 
 impl Across {
@@ -29,7 +25,6 @@ impl Across {
         adds_records: true,
         adds_steps: true,
         adds_rates: true,
-        window_seconds: None,
     };
 }
 
@@ -82,7 +77,7 @@ impl Formula {
         if let Some((inner, factor, offset)) = self.linear() {
             let mut folding = inner.folding(across)?;
             match folding.way {
-                Way::Fold(Fold::Sum) if offset != 0.0 || self.is_rate(across) => return None,
+                Way::Fold(Fold::Sum) if offset != 0.0 => return None,
                 Way::Fold(Fold::Min) if factor < 0.0 => folding.way = Way::Fold(Fold::Max),
                 Way::Fold(Fold::Max) if factor < 0.0 => folding.way = Way::Fold(Fold::Min),
                 Way::Mean { has_gaps: true, .. } if offset != 0.0 => return None,
@@ -90,7 +85,6 @@ impl Formula {
             }
             return Some(folding);
         }
-        let across = self.for_operands(across);
         let first = operands.first()?.folding(across)?;
         let is_extreme = matches!(first.way.fold(), Some(Fold::Min | Fold::Max));
         let [left, right] = &operands[..] else {
@@ -126,36 +120,6 @@ impl Formula {
         };
         let caveat = first.caveat.or(second.caveat);
         Some(Folding { way, caveat }.inexact_if(!is_exact, SKIPS_NULLS))
-    }
-
-    /// True for a total that is scaled from its window to a second, a minute or an hour, by its net
-    /// factor or by one divisor. Its author means a rate, which must not grow with the time range.
-    pub(super) fn is_rate(&self, across: Across) -> bool {
-        let (Some(seconds), Some((operand, by, _))) = (across.window_seconds, self.linear()) else {
-            return false;
-        };
-        let is_about = |value: f64, wanted: f64| (value.abs() / wanted - 1.0).abs() < 1e-9;
-        let scales = |(total, factor): (&Formula, f64)| {
-            let is_period = |period: &f64| is_about(factor * seconds, *period);
-            !is_about(factor, 1.0) && RATE_SECONDS.iter().any(is_period) && total.is_total()
-        };
-        let divides = matches!(self, Formula::Apply(Operation::Divide, _));
-        scales(self.unscaled()) || divides && scales((operand, by)) || operand.is_rate(across)
-    }
-
-    fn is_total(&self) -> bool {
-        (self.folding(Across::GROUPS)).is_some_and(|it| it.way == Way::Fold(Fold::Sum))
-    }
-
-    /// In a quotient of two totals the window's length cancels out, so neither is a rate.
-    pub(super) fn for_operands(&self, mut across: Across) -> Across {
-        if let Formula::Apply(Operation::Divide, operands) = self
-            && across.window_seconds.is_some()
-            && operands.iter().all(Formula::is_total)
-        {
-            across.window_seconds = None;
-        }
-        across
     }
 
     /// The operand, the factor and the offset, if the last operation is one with a constant.

@@ -156,13 +156,11 @@ impl Measures<'_> {
     pub fn over_windows(&self, column: usize) -> Option<Recipe> {
         let (plan, formula) = (self.plan, self.formula(column));
         let is_session = plan.window.is_session();
-        let window = plan.window.next_ending_after(0);
         let across = Across {
             // Sessions of one group do not overlap.
             adds_records: is_session || !plan.window.has_overlaps(),
             adds_steps: self.counts_every_step(),
             adds_rates: false,
-            window_seconds: window.map(|it| (it.end() - it.start()) as f64 / 1000.0),
         };
         // An expression such as `pages = 1` is about one session, and several are no longer one.
         if plan.writes_rows() || is_session && formula.folding(across).is_none() {
@@ -279,7 +277,7 @@ impl Measures<'_> {
                 fold,
                 ..Recipe::default()
             };
-            recipe.formula = self.solve(formula, columns, across, &mut recipe)?;
+            recipe.formula = self.solve(formula, columns, &mut recipe)?;
             (!recipe.parts.is_empty()).then_some(recipe)
         })
     }
@@ -289,14 +287,10 @@ impl Measures<'_> {
         &self,
         formula: &Formula,
         columns: &[(usize, Folding<'_>)],
-        across: Across,
         recipe: &mut Recipe,
     ) -> Option<Formula> {
         if let Formula::Number(_) = formula {
             return Some(formula.clone());
-        }
-        if formula.is_rate(across) {
-            return None;
         }
         // A column that is a multiple of the formula, and the factor that undoes that.
         let find = |wanted: &Formula| {
@@ -310,8 +304,8 @@ impl Measures<'_> {
         if let Formula::Apply(operation, operands) = formula
             && found.is_none_or(|it| it.1.way.fold().is_none())
         {
-            let (mut tried, across) = (recipe.clone(), formula.for_operands(across));
-            let solved = (operands.iter()).map(|it| self.solve(it, columns, across, &mut tried));
+            let mut tried = recipe.clone();
+            let solved = (operands.iter()).map(|it| self.solve(it, columns, &mut tried));
             if let Some(operands) = solved.collect() {
                 *recipe = tried;
                 return Some(Formula::Apply(operation.clone(), operands));

@@ -132,7 +132,7 @@ impl Rule {
             Kind::Rank(rank) => rank,
             Kind::FirstSeen(distinct) => {
                 Output::encode_key(&distinct.by, row, position, key).ok()?;
-                return Some(match self.is_sorted {
+                return (!distinct.lacks_key(key)).then_some(match self.is_sorted {
                     true => position.event_time as f64,
                     false => arrival as f64,
                 });

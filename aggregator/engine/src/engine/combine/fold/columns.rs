@@ -399,7 +399,11 @@ impl Combiner {
             };
             while let Some((at, row)) = self.pending.summarise(summary, &mut records, add) {
                 self.pending.change(row, false, |row| {
-                    row.summarise_by(summary, &value(&cells[at]), arguments.by_of_summaries)
+                    row.summarise_by(
+                        summary,
+                        &value(&cells[at]),
+                        arguments.by_of_summaries[summary],
+                    )
                 });
             }
         }

@@ -396,10 +396,13 @@ impl Combiner {
             Reading::Filtered { event_time } => Some((event_time, false)),
             _ => None,
         };
-        let set_aside = self.counting.set_aside();
+        let (set_aside, lacks_value) = (self.counting.set_aside(), fold.job.take_left_out(scratch));
         self.fold_reading(fold, record, reading, scratch, group);
         if let Some((time, is_kept)) = timed.filter(|_| self.counting.set_aside() == set_aside) {
-            self.counting.panes.count_one(time, is_kept);
+            match lacks_value && is_kept {
+                true => self.mark_unreadable(fold, record.offset, time, true),
+                false => self.counting.panes.count_one(time, is_kept),
+            }
             fold.note_skew(time, record.timestamp);
         }
     }
@@ -773,12 +776,7 @@ impl Combiner {
             });
             let is_parsed = time.is_some() || group.is_some();
             let time = time.unwrap_or_else(|| fold.likely_time(record.timestamp));
-            self.counting.panes.count_unreadable(time, is_parsed);
-            if !self.is_covered(fold, record.offset, 0)
-                && let Some(first) = self.internals.first_mut()
-            {
-                first.tallies.lost.add_instant(Loss::Unreadable, time);
-            }
+            self.mark_unreadable(fold, record.offset, time, is_parsed);
         }
         if self.job.keeps_dead_letters()
             && self
@@ -805,6 +803,17 @@ impl Combiner {
                 .replace(fold.source_partition, record);
         }
         count_bad(&mut self.counters.bad, reason).replace(fold.source_partition, record);
+    }
+
+    /// Marks the results of this time as incomplete, for a record or for one of its values.
+    #[cold]
+    fn mark_unreadable(&mut self, fold: &Fold, offset: i64, time: i64, is_parsed: bool) {
+        self.counting.panes.count_unreadable(time, is_parsed);
+        if !self.is_covered(fold, offset, 0)
+            && let Some(first) = self.internals.first_mut()
+        {
+            first.tallies.lost.add_instant(Loss::Unreadable, time);
+        }
     }
 
     #[cold]

@@ -153,7 +153,7 @@ fn names_under_unnest_are_those_of_the_elements_and_of_what_surrounds_them() {
         ("sum(byts)", &["did you mean `bytes`?"]),
         ("sum(hots)", &["did you mean `host`?"]),
         ("sum(size)", &["declare from.unnest: logs.tags "]),
-        ("max(bytes)", &["compared numbers as texts"]),
+        ("max(bytes)", &[]),
     ] {
         let from = "from: { topic: s, unnest: logs }";
         let text = format!("{HEAD}{from}\naggregate:\n  n: {expression}\n");
@@ -234,7 +234,7 @@ fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
     check(
         &body.replace("count(*)", "sum(m)"),
         &[upper, unreadable],
-        &[],
+        &["1 value could not be converted, and became NULL; for example n: needs a number"],
     );
     let filter = "topic: t\nfrom: { topic: s }\nwhere: status = 'paid'\n";
     check_text(filter, &[&[upper, upper]], &[expected]);
@@ -262,34 +262,21 @@ fn having_that_leaves_out_everything_is_named() {
 }
 
 #[test]
-fn numbers_that_are_ordered_as_texts_are_named() {
-    let records = [
-        r#"{"a":"9.5","b":"30.0","name":"x","n":1}"#,
-        r#"{"a":"-","b":"4","name":"y","n":2}"#,
-    ];
-    for (expression, is_warned) in [
-        ("max(a)", true),
-        ("min(b) filter (where n > 0)", true),
-        ("max_by(name, b)", true),
-        ("count(*) filter (where a > b)", true),
-        ("max(name)", false),
-        ("max(n)", false),
-        ("max(cast(b as double))", false),
-        ("max(cast(n as string))", false),
-        ("count(*) filter (where a = b)", false),
-        ("count(*) filter (where a > '5')", true),
+fn numeric_texts_need_no_warning_unless_the_state_is_of_an_earlier_release() {
+    let records = [r#"{"a":"9.5","b":"30.0"}"#, r#"{"a":"-","b":"4"}"#];
+    for expression in [
+        "max(a)",
+        "max_by(a, b)",
+        "sum(greatest(a, b))",
+        "count_if(a > b)",
     ] {
-        let expected = ["`m` compared numbers as texts"];
-        let expected = &expected[..usize::from(is_warned)];
-        check(
-            &format!("aggregate:\n  m: {expression}"),
-            &records,
-            expected,
-        );
+        check(&format!("aggregate:\n  m: {expression}"), &records, &[]);
     }
-    let filter = "topic: t\nfrom: { topic: s }\nwhere: a > b\n";
-    let expected = "write cast(nullif(a, '-') as double) and cast(nullif(b, '-') as double)";
-    check_text(filter, &[&records], &[expected]);
+    let text = format!("{HEAD}from: {{ topic: s }}\naggregate: {{ m: max(b) }}\n");
+    let old = crate::declaration::StateFormat::LEVEL_34.apply_to(&text);
+    let plan = compile("t", old).unwrap();
+    let warnings = run(&plan, &[&records]).warnings(&plan);
+    assert_eq!(warnings[0].summary, "`m` compared numbers as texts");
 }
 
 #[test]
@@ -309,7 +296,7 @@ fn lookups_that_miss_are_counted_and_all_of_them_name_key_format() {
 fn expressions_are_examined_wherever_they_stand() {
     let records = [
         r#"{"cur":"EUR","v":30,"l":[1]}"#,
-        r#"{"cur":"EUR","v":"-","l":[2]}"#,
+        r#"{"cur":"EUR","v":"n/a","l":[2]}"#,
     ];
     let (never, mixed) = ("cur is 'EUR'", "compared numbers with texts");
     let (counts, having) = (
@@ -437,23 +424,14 @@ fn all_kinds_of_doubtful_values_are_bad_values_in_json() {
 }
 
 #[test]
-fn a_few_texts_are_enough_to_warn_of_their_order() {
-    let mut dashes = vec![r#"{"b":"30.0"}"#, r#"{"b":"9.5"}"#];
-    dashes.extend([r#"{"b":"-"}"#; 20]);
-    let max = "aggregate: { m: max(b) }";
-    check(max, &dashes, &["`m` compared numbers as texts"]);
-    let placeholder = [r#"{"b":30}"#, r#"{"b":9.5}"#, r#"{"b":"-"}"#];
-    check(
-        max,
-        &placeholder,
-        &["\"-\" is greater than every number: write try_cast(b as double)"],
+fn a_word_that_outranks_the_numbers_is_named() {
+    let (max, advice) = (
+        "aggregate: { m: max(b) }",
+        "\"n/a\" is greater than every number",
     );
-    let greatest = "aggregate:\n  m: sum(greatest(a, b))";
-    check(
-        greatest,
-        &[r#"{"a":"30","b":"9"}"#],
-        &["`m` compared numbers as texts"],
-    );
+    check(max, &[r#"{"b":"30.0"}"#, r#"{"b":"n/a"}"#], &[advice]);
+    check(max, &[r#"{"b":30}"#, r#"{"b":"n/a"}"#], &[advice]);
+    check(max, &[r#"{"b":30}"#, r#"{"b":"-"}"#], &[]);
 }
 
 #[test]
@@ -468,18 +446,6 @@ fn numbers_with_a_unit_or_a_comma_are_not_ordered_silently() {
     let advice = "write cast(replace(b, ',', '.') as double)";
     check(max, &amounts, &[advice]);
     check(max, &[r#"{"b":"items"}"#, r#"{"b":"5xx"}"#], &[]);
-}
-
-#[test]
-fn extracted_numbers_are_not_ordered_silently_if_no_sample_matches() {
-    let max = |group: &str| format!("aggregate:\n  m: max(regexp_extract(b, 'took={group}', 1))");
-    let other = [r#"{"b":"started"}"#];
-    check(&max("([0-9]+)"), &other, &["`m` compared numbers as texts"]);
-    check(&max("([a-z]+)"), &other, &[]);
-    for group in [r"(\S+)", "([^ ]+)", "([0-9]+ms)"] {
-        check(&max(group), &other, &["`m` orders the texts"]);
-    }
-    check(&max("([^ ]+)"), &[r#"{"b":"took=long"}"#], &[]);
 }
 
 #[test]
@@ -611,16 +577,18 @@ fn rules_are_examined_like_jobs() {
         };
         let plan =
             compile_over("t", stored::job(&rules), |_| SourceTopic::of(Some(&source))).unwrap();
-        let warnings = of_results(&plan, [r#"{"x":"1767268801"}"#, r#"{"x":"9"}"#]);
+        let unit = if expr.contains("ms") { "ms" } else { "" };
+        let records = ["1767268801", "9"].map(|x| format!(r#"{{"x":"{x}{unit}"}}"#));
+        let warnings = of_results(&plan, records.each_ref().map(String::as_str));
         Vec::from_iter(warnings.into_iter().map(|it| it.summary)).join(", ")
     };
     let (text, string) = ("last_value(v)", "last_value(cast(v as string))");
     assert_eq!(
-        warnings(text, "x > '20'", false),
+        warnings(text, "x > '20ms'", false),
         "`A` compared numbers as texts"
     );
     assert_eq!(warnings(text, "x > 20", false), "");
-    assert_eq!(warnings(string, "x > '20'", false), "");
+    assert_eq!(warnings(string, "x > '20ms'", false), "");
     assert_eq!(warnings(text, "year(x) > 2000", false), "");
     assert_eq!(warnings(text, "year(x) > 2000", true), "");
 }

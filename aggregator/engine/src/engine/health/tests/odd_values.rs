@@ -5,24 +5,18 @@ use proptest::prelude::*;
 use super::*;
 
 /// A job without its topic, a usual record, an odd one, and a part of the warning.
-const CASES: [[&str; 4]; 11] = [
+const CASES: [[&str; 4]; 10] = [
     [
         "aggregate: { m: max(x) }",
         r#"{"x":"NaN"}"#,
         r#"{"x":"9"}"#,
-        "nullif(x, 'NaN')",
+        "try_cast(x as double)",
     ],
     [
         "aggregate: { m: max(x) }",
         r#"{"x":1}"#,
-        r#"{"x":"-"}"#,
+        r#"{"x":"n/a"}"#,
         "numbers with texts",
-    ],
-    [
-        "aggregate: { m: max(x) }",
-        "{}",
-        r#"{"x":"100"}"#,
-        "numbers as texts",
     ],
     [
         "aggregate: { m: max(x) }",

@@ -63,6 +63,9 @@ impl FirstSeenStage {
 
     #[inline]
     fn pass_if_first(&mut self, key: &[u8], head: Head, row: &[u8], context: &mut Context<'_>) {
+        if self.distinct.lacks_key(key) {
+            return context.out.push(head, &[row]);
+        }
         let (within_ms, time) = (self.distinct.within_ms, head.time());
         let until = within_ms.map_or(i64::MAX, |it| time.saturating_add(it - 1));
         // The first row of its period may be forgotten.
@@ -183,8 +186,13 @@ impl Sequence for Arc<FirstSeen> {
         self.within_ms
     }
 
-    fn add(&self, seen: &mut Seen, _: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
-        if let Some((position, row)) = rows.first().filter(|it| seen.last < it.0.event_time) {
+    fn add(&self, seen: &mut Seen, key: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
+        if self.lacks_key(key) {
+            for (position, row) in rows {
+                context.out.push(Head::insert(*position), &[row]);
+            }
+        } else if let Some((position, row)) = rows.first().filter(|it| seen.last < it.0.event_time)
+        {
             let time = position.event_time;
             seen.last = (self.within_ms).map_or(i64::MAX, |it| time.saturating_add(it - 1));
             context.out.push(Head::insert(*position), &[row]);

@@ -60,6 +60,7 @@ use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
+use crate::windowing::incomplete::Loss;
 use crate::windowing::partial::{Event, RowBytes, SourceRecord};
 use crate::windowing::watermark::{END_OF_TIME, WATERMARK_MIN};
 use crate::windowing::window::Window;
@@ -583,6 +584,10 @@ impl<'c> Context<'c> {
             if let (Err(reason), false) = (take(head, &row, self), head.is_retraction()) {
                 row.load(&self.node.slots[head.side], bytes);
                 self.reporter.unreadable(reason, self.record(head, &row));
+            }
+            if row.row.left_out.take() > 0 && !head.is_retraction() && !self.is_copy {
+                let time = head.time();
+                (self.reporter).mark(Loss::Unreadable, time..time.saturating_add(1), 0);
             }
             match head.is_retraction() {
                 true => _ = (row.row.take_failures(), row.row.unconverted.take()),

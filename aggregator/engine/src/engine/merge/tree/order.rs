@@ -116,6 +116,8 @@ impl Ordered {
         let key = |key: &SortKey| -> Result<Key, String> {
             let value = key.value.value(row, position)?;
             let value = value.array_key().filter(|_| key.is_exact).unwrap_or(value);
+            let number = key.orders_numbers.then(|| value.spelled_number());
+            let value = number.flatten().unwrap_or(value);
             let is_string = || {
                 let expression = key.expression.as_ref();
                 expression.is_some_and(|it| it.declared_type() == DeclaredType::String)

@@ -1,8 +1,9 @@
 //! Reads Avro into the slots of a row.
 //!
 //! The writer's schema and the projection are compiled into steps, each of which skips a value or
-//! stores it. There is no reader's schema: a path finds a field by its name or by an alias, and is
-//! NULL where the schema has none. A union stands for the branch that the record has.
+//! stores it. A path finds a field by its name, by an alias, or through the subject's other
+//! versions (`schema/avro/evolution.rs`). Otherwise it is NULL. A union stands for the branch that
+//! the record has.
 
 mod scalar;
 mod show;
@@ -11,12 +12,12 @@ use std::collections::HashMap;
 
 use super::binary::{Input, Slots, owned_text};
 use super::{Field, JSON_DEPTH_MAX, Node, PLAIN_FIELD, ROOT};
-use crate::formats::schema::avro::{self, Schema, TimeUnit, Type, TypeId};
+use crate::formats::schema::avro::{self, Origin, Schema, TimeUnit, Type, TypeId};
 use crate::types::value::Value;
 use scalar::{Blocks, Budget, Scalar, bytes, choose, count, milliseconds};
 
 pub use show::split_json;
-pub(crate) use show::to_json;
+pub(crate) use show::{to_json, to_reader_json};
 
 /// Reads the values of one schema for one projection.
 #[derive(Debug)]
@@ -64,6 +65,8 @@ enum Composite {
     Record {
         node: Option<usize>,
         fields: Vec<Step>,
+        /// The values of the slots whose fields the writer lacks.
+        defaults: Vec<(usize, Field<'static>)>,
     },
     Union(Vec<Step>),
     Enum {
@@ -88,6 +91,10 @@ enum Composite {
 
 impl Reader {
     pub fn new(schema: &Schema, nodes: &[Node]) -> Reader {
+        Reader::of_type(schema, schema.root(), ROOT, nodes)
+    }
+
+    fn of_type(schema: &Schema, id: TypeId, node: usize, nodes: &[Node]) -> Reader {
         let mut compiler = Compiler {
             schema,
             nodes,
@@ -95,7 +102,7 @@ impl Reader {
             known: HashMap::new(),
             unfinished: Vec::new(),
         };
-        let root = compiler.step(schema.root(), Some(ROOT));
+        let root = compiler.step(id, Some(node));
         while let Some((place, id, node)) = compiler.unfinished.pop() {
             compiler.composites[place] = compiler.composite(id, node);
         }
@@ -171,7 +178,8 @@ impl Compiler<'_> {
         match (self.schema.get(id), node) {
             (Type::Record { fields, .. }, _) => Composite::Record {
                 node,
-                fields: self.fields(fields, paths),
+                fields: self.fields(id, fields, paths),
+                defaults: self.defaults(id, paths),
             },
             (Type::Union(branches), _) => {
                 Composite::Union(branches.iter().map(|id| self.step(*id, node)).collect())
@@ -206,13 +214,30 @@ impl Compiler<'_> {
         }
     }
 
-    fn fields(&mut self, fields: &[avro::Field], paths: &Node) -> Vec<Step> {
+    fn defaults(&self, record: TypeId, paths: &Node) -> Vec<(usize, Field<'static>)> {
+        let defaults = self.schema.reader_fields(record).iter().filter_map(|it| {
+            let Origin::Default(schema, id, encoded) = &it.origin else {
+                return None;
+            };
+            let reader = Reader::of_type(schema, *id, paths.member(&it.name)?, self.nodes);
+            Some(Slots::constants(self.nodes, |it| reader.read(encoded, it)))
+        });
+        defaults.flatten().collect()
+    }
+
+    fn fields(&mut self, record: TypeId, fields: &[avro::Field], paths: &Node) -> Vec<Step> {
         let mut reads = vec![Vec::new(); fields.len()];
         for (name, child) in &paths.fields {
             let has_alias =
                 |field: &avro::Field| field.aliases.iter().any(|alias| **alias == **name);
             let found = fields.iter().position(|field| *field.name == **name);
-            if let Some(at) = found.or_else(|| fields.iter().position(has_alias)) {
+            let mut of_readers = self.schema.reader_fields(record).iter();
+            let of_reader = of_readers.find(|it| *it.name == **name);
+            let found = match of_reader.map(|it| &it.origin) {
+                Some(Origin::Renamed(at)) => Some(*at),
+                _ => found.or_else(|| fields.iter().position(has_alias)),
+            };
+            if let Some(at) = found {
                 reads[at].push(*child);
             }
         }
@@ -333,9 +358,16 @@ impl<'a, 'r> Walk<'a, 'r> {
         self.budget.spend().filter(|()| depth < JSON_DEPTH_MAX)?;
         let depth = depth + 1;
         match composite {
-            Composite::Record { node, fields } => {
+            Composite::Record {
+                node,
+                fields,
+                defaults,
+            } => {
                 if let Some(node) = node {
                     self.slots.open_object(*node);
+                }
+                for (slot, default) in defaults {
+                    self.slots.set(*slot, default.clone());
                 }
                 input = self.steps(fields, input, depth)?;
             }

@@ -4,7 +4,9 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 use crate::formats::decode::Field;
-use crate::formats::decode::binary::{Input, date, decimal, owned_text, text, time_of_day};
+use crate::formats::decode::binary::{
+    Input, date, decimal, owned_text, text, time_of_day, timestamp, widened,
+};
 use crate::formats::schema::avro::{Logical, Schema, TimeUnit, Type, TypeId};
 use crate::types::value::Value;
 
@@ -26,10 +28,12 @@ pub(super) enum Scalar {
         scale: u32,
     },
     BigDecimal,
+    VariableScaleDecimal,
     Uuid,
     Date,
     Time(TimeUnit),
     Timestamp(TimeUnit),
+    LocalTimestamp(TimeUnit),
 }
 
 impl Scalar {
@@ -44,9 +48,9 @@ impl Scalar {
             (_, Some(Logical::BigDecimal)) => Scalar::BigDecimal,
             (_, Some(Logical::Date)) => Scalar::Date,
             (_, Some(Logical::Time(unit))) => Scalar::Time(unit),
-            (_, Some(Logical::Timestamp(unit) | Logical::LocalTimestamp(unit))) => {
-                Scalar::Timestamp(unit)
-            }
+            (_, Some(Logical::Timestamp(unit))) => Scalar::Timestamp(unit),
+            (_, Some(Logical::LocalTimestamp(unit))) => Scalar::LocalTimestamp(unit),
+            (_, Some(Logical::VariableScaleDecimal)) => Scalar::VariableScaleDecimal,
             (Type::Fixed { .. }, Some(Logical::Uuid)) => Scalar::Uuid,
             (Type::Null, _) => Scalar::Null,
             (Type::Boolean, _) => Scalar::Boolean,
@@ -65,7 +69,9 @@ impl Scalar {
             Scalar::Null => Field::Value(Value::Null),
             Scalar::Boolean => Field::Value(Value::Bool(input.array()? != [0])),
             Scalar::Long => Field::Value(Value::Int(input.signed()?)),
-            Scalar::Float => Field::Value(Value::Double(f32::from_le_bytes(input.array()?).into())),
+            Scalar::Float => {
+                Field::Value(Value::Double(widened(f32::from_le_bytes(input.array()?))))
+            }
             Scalar::Double => Field::Value(Value::Double(f64::from_le_bytes(input.array()?))),
             Scalar::String => text(bytes(input, None)?)?,
             Scalar::Bytes { size } => {
@@ -76,10 +82,15 @@ impl Scalar {
                 let mut inner = Input(bytes(input, None)?);
                 decimal(bytes(&mut inner, None)?, inner.signed()?)
             }
+            Scalar::VariableScaleDecimal => {
+                let scale = input.signed()?;
+                decimal(bytes(input, None)?, scale)
+            }
             Scalar::Uuid => uuid(input.array()?),
             Scalar::Date => date(input.signed()?),
-            Scalar::Time(unit) => time_of_day(milliseconds(input.signed()?, unit)),
-            Scalar::Timestamp(unit) => Field::Instant(milliseconds(input.signed()?, unit)),
+            Scalar::Time(unit) => time_of_day(input.signed()?, per_ms(unit)),
+            Scalar::Timestamp(unit) => timestamp(input.signed()?, per_ms(unit), true),
+            Scalar::LocalTimestamp(unit) => timestamp(input.signed()?, per_ms(unit), false),
         })
     }
 }
@@ -164,6 +175,14 @@ pub(super) fn milliseconds(count: i64, unit: TimeUnit) -> i64 {
         TimeUnit::Millis => count,
         TimeUnit::Micros => count.div_euclid(1000),
         TimeUnit::Nanos => count.div_euclid(1_000_000),
+    }
+}
+
+fn per_ms(unit: TimeUnit) -> i64 {
+    match unit {
+        TimeUnit::Millis => 1,
+        TimeUnit::Micros => 1000,
+        TimeUnit::Nanos => 1_000_000,
     }
 }
 

@@ -3,12 +3,18 @@
 use super::scalar::{Blocks, Budget, Scalar, bytes, choose};
 use crate::formats::decode::JSON_DEPTH_MAX;
 use crate::formats::decode::binary::Input;
-use crate::formats::schema::avro::{Schema, Type, TypeId};
+use crate::formats::schema::avro::{Origin, ReaderField, Schema, Type, TypeId};
 use crate::types::value::write_json_string;
 
 /// `None` if the payload does not fit the schema, or if the text grows past `bytes_max`.
 pub(crate) fn to_json(schema: &Schema, payload: &[u8], bytes_max: usize) -> Option<String> {
-    let (json, rest) = split_json(schema, payload, bytes_max)?;
+    let (json, rest) = write(schema, schema.root(), payload, bytes_max, false)?;
+    rest.is_empty().then_some(json)
+}
+
+/// Like [`to_json`], with the names and the defaults of the subject's latest version.
+pub(crate) fn to_reader_json(schema: &Schema, payload: &[u8], bytes_max: usize) -> Option<String> {
+    let (json, rest) = write(schema, schema.root(), payload, bytes_max, true)?;
     rest.is_empty().then_some(json)
 }
 
@@ -18,19 +24,32 @@ pub fn split_json<'a>(
     payload: &'a [u8],
     bytes_max: usize,
 ) -> Option<(String, &'a [u8])> {
+    write(schema, schema.root(), payload, bytes_max, true)
+}
+
+fn write<'a>(
+    schema: &'a Schema,
+    id: TypeId,
+    payload: &'a [u8],
+    bytes_max: usize,
+    is_resolved: bool,
+) -> Option<(String, &'a [u8])> {
     let mut writer = Writer {
         schema,
+        is_resolved,
         input: Input(payload),
         budget: Budget::of(payload),
         json: String::new(),
         bytes_max,
     };
-    writer.value(schema.root(), 0)?;
+    writer.value(id, 0)?;
     Some((writer.json, writer.input.0))
 }
 
 struct Writer<'a> {
     schema: &'a Schema,
+    /// False for the value as it was written.
+    is_resolved: bool,
     input: Input<'a>,
     budget: Budget,
     json: String,
@@ -52,10 +71,25 @@ impl Writer<'_> {
             Type::Enum { symbols, .. } => {
                 write_json_string(choose::<String>(&mut self.input, symbols)?, &mut self.json)
             }
-            Type::Record { fields, .. } => {
+            Type::Record { fields, .. } if self.schema.logical(id).is_none() => {
+                let is_resolved = self.is_resolved;
+                let latest = self.schema.reader_fields(id).iter();
+                let latest = latest.filter(|it| it.is_latest && is_resolved);
                 self.json.push('{');
-                for field in fields {
-                    self.member(&field.name, field.type_id, depth)?;
+                for (at, field) in fields.iter().enumerate() {
+                    let is_it =
+                        |it: &&ReaderField| matches!(it.origin, Origin::Renamed(of) if of == at);
+                    let name = latest
+                        .clone()
+                        .find(is_it)
+                        .map_or(&field.name, |it| &it.name);
+                    self.member(name, field.type_id, depth)?;
+                }
+                for field in latest {
+                    if let Origin::Default(schema, id, encoded) = &field.origin {
+                        self.name(&field.name);
+                        self.json += &write(schema, *id, encoded, self.bytes_max, true)?.0;
+                    }
                 }
                 self.json.push('}');
             }
@@ -77,17 +111,21 @@ impl Writer<'_> {
             }
             _ => {
                 let field = Scalar::of(self.schema, id)?.read(&mut self.input)?;
-                field.write_json(&mut self.json)?;
+                field.write_decoded(self.is_resolved, &mut self.json)?;
             }
         }
         Some(())
     }
 
     fn member(&mut self, name: &str, id: TypeId, depth: usize) -> Option<()> {
+        self.name(name);
+        self.value(id, depth + 1)
+    }
+
+    fn name(&mut self, name: &str) {
         self.separate();
         write_json_string(name, &mut self.json);
         self.json.push(':');
-        self.value(id, depth + 1)
     }
 
     fn separate(&mut self) {

@@ -7,18 +7,22 @@
 //! The positions lead through the nested messages of the schema to the record's own. They and
 //! their count are zigzag varints, and a count of 0 stands for the first message.
 //!
-//! A field that the record lacks is NULL if Protobuf tracks its presence, and zero or empty
-//! otherwise. Recursion follows the projection, so a record cannot deepen it.
+//! A field that the record lacks has its declared default. Without one, it is NULL if Protobuf
+//! tracks its presence, and zero or empty otherwise. A name that the writer's message lacks has the
+//! number that the subject's newest version with that name gives it. Recursion follows the
+//! projection, so a record cannot deepen it.
 
 mod show;
 mod wire;
 
+use std::sync::Arc;
+
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
 use super::binary::{Input, Slots};
-use super::{JSON_DEPTH_MAX, Node, ROOT};
+use super::{Field, JSON_DEPTH_MAX, Node, ROOT};
 use crate::formats::schema::protobuf::hides_map_entries;
-use wire::{Entries, Raw, Scalar, wire_type};
+use wire::{Entries, Raw, Scalar, declared_default, wire_type};
 
 pub(super) use show::to_json;
 
@@ -29,6 +33,7 @@ const MESSAGES_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Reader {
     file: FileDescriptor,
+    versions: Arc<[FileDescriptor]>,
     /// The messages so far, each with its encoded positions.
     messages: Vec<(Box<[u8]>, Target)>,
     /// For each node, how often the current record has had it. A message may come in several
@@ -64,13 +69,15 @@ struct Member {
     rivals: Vec<u64>,
     /// The wire type of a field that is zero when it is missing.
     implicit: Option<u64>,
+    default: Option<Field<'static>>,
     target: Target,
 }
 
 impl Reader {
-    pub fn new(file: FileDescriptor, nodes: &[Node]) -> Reader {
+    pub fn new(file: FileDescriptor, versions: Arc<[FileDescriptor]>, nodes: &[Node]) -> Reader {
         Reader {
             file,
+            versions,
             messages: Vec::new(),
             counts: vec![0; nodes.len()],
         }
@@ -103,7 +110,11 @@ impl Reader {
         let positions = payload.get(..payload.len() - rest.len())?;
         let target = Target {
             node: ROOT,
-            shape: members(&message, ROOT, nodes),
+            shape: Compiler {
+                nodes,
+                versions: &self.versions,
+            }
+            .members(&message, ROOT),
         };
         self.messages.truncate(MESSAGES_MAX - 1);
         self.messages.push((positions.into(), target));
@@ -137,51 +148,79 @@ fn find_message<'a>(
     Some((message, input.0))
 }
 
-fn members(message: &MessageDescriptor, node: usize, nodes: &[Node]) -> Shape {
-    let members = nodes[node].fields.iter().filter_map(|(name, child)| {
-        let field = message.get_field_by_name(name)?;
-        let oneof = field.containing_oneof();
-        let rivals = oneof.iter().flat_map(|oneof| oneof.fields());
-        Some(Member {
-            number: field.number().into(),
-            rivals: rivals.map(|rival| rival.number().into()).collect(),
-            implicit: (!field.supports_presence()).then(|| wire_type(&field.kind())),
-            target: of_field(&field, *child, nodes),
-        })
-    });
-    Shape::Message(members.collect())
+/// The field of the writer's message that has the number of a reader's field, or else the reader's.
+/// `None` if the two cannot be read as each other.
+fn as_written(message: &MessageDescriptor, of_reader: FieldDescriptor) -> Option<FieldDescriptor> {
+    let Some(written) = message.get_field(of_reader.number()) else {
+        return Some(of_reader);
+    };
+    (wire_type(&written.kind()) == wire_type(&of_reader.kind())).then_some(written)
 }
 
-fn of_field(field: &FieldDescriptor, node: usize, nodes: &[Node]) -> Target {
-    let shape = if let Some(entries) = Entries::of(field) {
-        let wanted = nodes[node].names();
-        let wanted =
-            wanted.map(|(key, child)| (key.into(), single(entries.value.clone(), child, nodes)));
-        Shape::Map {
-            wanted: wanted.collect(),
-            entries,
-        }
-    } else if field.is_list() {
-        let wanted = nodes[node].elements.iter();
-        let wanted = wanted.map(|(index, child)| (*index, single(field.kind(), *child, nodes)));
-        Shape::List {
-            wire_type: wire_type(&field.kind()),
-            wanted: wanted.collect(),
-        }
-    } else {
-        return single(field.kind(), node, nodes);
-    };
-    Target { node, shape }
+fn in_version(message: &MessageDescriptor, version: &FileDescriptor) -> Option<MessageDescriptor> {
+    (version.parent_pool()).get_message_by_name(message.full_name())
 }
 
-fn single(kind: Kind, node: usize, nodes: &[Node]) -> Target {
-    let shape = match (Scalar::of(kind.clone()), kind) {
-        // A path such as `created.seconds` looks into a well-known message.
-        (_, Kind::Message(message)) if nodes[node].slot.is_none() => members(&message, node, nodes),
-        (Ok(scalar), _) => Shape::Scalar(scalar),
-        (Err(message), _) => members(&message, node, nodes),
-    };
-    Target { node, shape }
+struct Compiler<'c> {
+    nodes: &'c [Node],
+    versions: &'c [FileDescriptor],
+}
+
+impl Compiler<'_> {
+    fn members(&self, message: &MessageDescriptor, node: usize) -> Shape {
+        let members = self.nodes[node].fields.iter().filter_map(|(name, child)| {
+            let of_reader = || {
+                let mut versions = self.versions.iter();
+                versions.find_map(|it| in_version(message, it)?.get_field_by_name(name))
+            };
+            let own = message.get_field_by_name(name);
+            let field = own.or_else(|| as_written(message, of_reader()?))?;
+            let oneof = field.containing_oneof();
+            let rivals = oneof.iter().flat_map(|oneof| oneof.fields());
+            Some(Member {
+                number: field.number().into(),
+                rivals: rivals.map(|rival| rival.number().into()).collect(),
+                implicit: (!field.supports_presence()).then(|| wire_type(&field.kind())),
+                default: declared_default(&field),
+                target: self.of_field(&field, *child),
+            })
+        });
+        Shape::Message(members.collect())
+    }
+
+    fn of_field(&self, field: &FieldDescriptor, node: usize) -> Target {
+        let shape = if let Some(entries) = Entries::of(field) {
+            let wanted = self.nodes[node].names();
+            let wanted =
+                wanted.map(|(key, child)| (key.into(), self.single(entries.value.clone(), child)));
+            Shape::Map {
+                wanted: wanted.collect(),
+                entries,
+            }
+        } else if field.is_list() {
+            let wanted = self.nodes[node].elements.iter();
+            let wanted = wanted.map(|(index, child)| (*index, self.single(field.kind(), *child)));
+            Shape::List {
+                wire_type: wire_type(&field.kind()),
+                wanted: wanted.collect(),
+            }
+        } else {
+            return self.single(field.kind(), node);
+        };
+        Target { node, shape }
+    }
+
+    fn single(&self, kind: Kind, node: usize) -> Target {
+        let paths = &self.nodes[node];
+        let shape = match (Scalar::of(kind.clone()), kind) {
+            // A path such as `created.seconds` looks into a well-known message.
+            (_, Kind::Message(message)) if paths.slot.is_none() => self.members(&message, node),
+            (Ok(Scalar::Timestamp), _) if paths.is_only_time => Shape::Scalar(Scalar::EventTime),
+            (Ok(scalar), _) => Shape::Scalar(scalar),
+            (Err(message), _) => self.members(&message, node),
+        };
+        Target { node, shape }
+    }
 }
 
 struct Walk<'a, 'r> {
@@ -237,14 +276,19 @@ impl<'a> Walk<'a, '_> {
                 }
             }
         }
-        for Member {
-            target, implicit, ..
-        } in members
-        {
-            if let (0, Some(wire_type), Shape::Scalar(_)) =
-                (self.counts[target.node], implicit, &target.shape)
-            {
-                self.value(target, Raw::zero(*wire_type))?;
+        for member in members {
+            let target = &member.target;
+            match (
+                self.counts[target.node],
+                &member.default,
+                member.implicit,
+                &target.shape,
+            ) {
+                (0, Some(default), ..) => self.slots.store(target.node, default.clone()),
+                (0, _, Some(wire_type), Shape::Scalar(_)) => {
+                    self.value(target, Raw::zero(wire_type))?
+                }
+                _ => {}
             }
         }
         Some(())

@@ -4,20 +4,23 @@ use std::collections::BTreeMap;
 
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
-use super::find_message;
-use super::wire::{Entries, Raw, Scalar, wire_type};
+use super::wire::{Entries, Raw, Scalar, declared_default, wire_type};
+use super::{as_written, find_message, in_version};
 use crate::formats::decode::JSON_DEPTH_MAX;
 use crate::formats::decode::binary::Input;
 use crate::types::value::write_json_string;
 
-/// `None` if the payload does not fit the schema, or if the text grows past `bytes_max`.
+/// `None` if the payload does not fit the schema, or if the text grows past `bytes_max`. With
+/// a `reader`, the fields have its names, and those that it adds.
 pub(in crate::formats::decode) fn to_json(
     file: &FileDescriptor,
+    reader: Option<&FileDescriptor>,
     payload: &[u8],
     bytes_max: usize,
 ) -> Option<String> {
     let (message, bytes) = find_message(file, payload)?;
     let mut writer = Writer {
+        reader,
         json: String::new(),
         bytes_max,
     };
@@ -25,12 +28,13 @@ pub(in crate::formats::decode) fn to_json(
     Some(writer.json)
 }
 
-struct Writer {
+struct Writer<'r> {
+    reader: Option<&'r FileDescriptor>,
     json: String,
     bytes_max: usize,
 }
 
-impl Writer {
+impl Writer<'_> {
     fn message(
         &mut self,
         message: &MessageDescriptor,
@@ -55,8 +59,18 @@ impl Writer {
             }
         }
         self.json.push('{');
-        for field in message.fields() {
-            self.name(field.name());
+        let latest = self.reader.and_then(|it| in_version(message, it));
+        let added = latest.iter().flat_map(|it| it.fields()).filter(|it| {
+            message.get_field(it.number()).is_none()
+                && message.get_field_by_name(it.name()).is_none()
+        });
+        for field in message.fields().chain(added) {
+            let renamed = latest.as_ref().and_then(|it| it.get_field(field.number()));
+            let renamed = renamed.filter(|it| {
+                message.get_field_by_name(it.name()).is_none()
+                    && as_written(message, it.clone()).is_some()
+            });
+            self.name(renamed.as_ref().unwrap_or(&field).name());
             let occurrences = found.remove(&field.number().into()).unwrap_or_default();
             self.field(&field, &occurrences, depth + 1)?;
         }
@@ -88,7 +102,10 @@ impl Writer {
             }
             self.json.push(']');
         } else if occurrences.is_empty() && field.supports_presence() {
-            self.json.push_str("null");
+            match declared_default(field) {
+                Some(default) => default.write_json(&mut self.json)?,
+                None => self.json.push_str("null"),
+            }
         } else {
             self.single(field.kind(), occurrences, depth)?;
         }
@@ -104,7 +121,9 @@ impl Writer {
             .copied()
             .unwrap_or(Raw::zero(wire_type(&kind)));
         match Scalar::of(kind) {
-            Ok(scalar) => scalar.read(last)?.write_json(&mut self.json),
+            Ok(scalar) => scalar
+                .read(last)?
+                .write_decoded(self.reader.is_some(), &mut self.json),
             Err(message) => self.message(&message, occurrences, depth),
         }
     }

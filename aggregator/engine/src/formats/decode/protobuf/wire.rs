@@ -2,10 +2,13 @@
 
 use std::borrow::Cow;
 
+use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::WireType;
-use prost_reflect::{EnumDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
-use crate::formats::decode::binary::{Input, decimal, from_zigzag, owned_text, text, time_of_day};
+use crate::formats::decode::binary::{
+    Input, decimal, finer_digits, from_zigzag, instant, owned_text, text, time_of_day, widened,
+};
 use crate::formats::decode::{Field, JSON_DEPTH_MAX};
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
@@ -138,6 +141,8 @@ pub(super) enum Scalar {
     /// `Int64Value` and its like.
     Wrapper(Kind),
     Timestamp,
+    /// A timestamp that is only an event time, so its milliseconds suffice.
+    EventTime,
     Duration,
     Date,
     TimeOfDay,
@@ -170,13 +175,14 @@ impl Scalar {
         Some(match self {
             Scalar::Plain(kind) => plain(kind, raw)?,
             Scalar::Wrapper(kind) => plain(kind, raw.members([wire_type(kind)])?[0])?,
-            Scalar::Timestamp => {
+            Scalar::Timestamp | Scalar::EventTime => {
                 let [seconds, nanos] = raw.members([VARINT; 2])?.map(Raw::integer);
-                Field::Instant(
-                    seconds?
-                        .checked_mul(1000)?
-                        .checked_add(nanos? / 1_000_000)?,
-                )
+                let time_ms =
+                    (seconds?.checked_mul(1000)?).checked_add(nanos?.div_euclid(1_000_000))?;
+                match self {
+                    Scalar::EventTime => Field::Instant(time_ms),
+                    _ => instant(time_ms, &finer_digits(nanos?, 1_000_000), true),
+                }
             }
             Scalar::Duration => {
                 let [seconds, nanos] = raw.members([VARINT; 2])?.map(Raw::integer);
@@ -190,7 +196,11 @@ impl Scalar {
             Scalar::TimeOfDay => {
                 let int32 = |raw: Raw<'_>| Some(i64::from(raw.integer()? as i32));
                 let [hour, minute, second, nanos] = raw.members([VARINT; 4])?.map(int32);
-                time_of_day(((hour? * 60 + minute?) * 60 + second?) * 1000 + nanos? / 1_000_000)
+                let seconds = (hour? * 60 + minute?) * 60 + second?;
+                time_of_day(
+                    seconds.checked_mul(1_000_000_000)?.checked_add(nanos?)?,
+                    1_000_000,
+                )
             }
             Scalar::ConfluentDecimal => {
                 let [unscaled, _precision, scale] = raw.members([SIZED, VARINT, VARINT])?;
@@ -214,7 +224,7 @@ fn plain<'a>(kind: &Kind, raw: Raw<'a>) -> Option<Field<'a>> {
         (Kind::Bytes, Raw::Bytes(bytes)) => Value::Bytes(Cow::Borrowed(bytes)),
         (Kind::Bool, Raw::Varint(bits)) => Value::Bool(bits != 0),
         (Kind::Double, Raw::Fixed64(bits)) => Value::Double(f64::from_bits(bits)),
-        (Kind::Float, Raw::Fixed32(bits)) => Value::Double(f32::from_bits(bits).into()),
+        (Kind::Float, Raw::Fixed32(bits)) => Value::Double(widened(f32::from_bits(bits))),
         (Kind::Int32, Raw::Varint(bits)) => Value::Int((bits as i32).into()),
         (Kind::Uint32, Raw::Varint(bits)) => Value::Int((bits as u32).into()),
         (Kind::Sint32 | Kind::Sint64, Raw::Varint(bits)) => Value::Int(from_zigzag(bits)),
@@ -228,6 +238,16 @@ fn plain<'a>(kind: &Kind, raw: Raw<'a>) -> Option<Field<'a>> {
         }
         _ => return None,
     }))
+}
+
+/// The default that a field of proto2 declares.
+pub(super) fn declared_default(field: &FieldDescriptor) -> Option<Field<'static>> {
+    field.field_descriptor_proto().default_value.as_ref()?;
+    let mut message = DynamicMessage::new(field.parent_message().clone());
+    message.try_set_field(field, field.default_value()).ok()?;
+    let encoded = message.encode_to_vec();
+    let (_, raw) = Raw::field(&mut Input(&encoded))?;
+    plain(&field.kind(), raw).map(Field::into_owned)
 }
 
 /// A number without a name is text as well, so that comparisons with names still work.
@@ -245,7 +265,7 @@ pub(super) struct Entries {
 
 impl Entries {
     /// `None` unless the field is a map.
-    pub fn of(field: &prost_reflect::FieldDescriptor) -> Option<Entries> {
+    pub fn of(field: &FieldDescriptor) -> Option<Entries> {
         let kind = field.kind();
         let entry = kind.as_message().filter(|_| field.is_map())?;
         Some(Entries {

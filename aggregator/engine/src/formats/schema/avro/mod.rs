@@ -2,16 +2,18 @@
 //!
 //! The types of a schema lie in one list and name each other by [`TypeId`]. A named type has one id
 //! however often it is used, so a recursive type is a cycle: code that walks types needs a bound.
-//! Defaults are kept as written; only [`Schema::check_defaults`] looks at them. A logical type that
-//! is unknown or invalid leaves the underlying type, as the specification demands.
+//! Defaults are kept as written. A logical type that is unknown or invalid leaves the underlying
+//! type, as the specification demands.
 
 mod defaults;
+mod evolution;
 
 use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value as Json};
 
 use super::{Reference, SchemaError};
+pub(crate) use evolution::{Origin, ReaderField};
 
 /// The longest full name. A namespace is written once, but is part of every name within it.
 const NAME_BYTES_MAX: usize = 1024;
@@ -22,6 +24,8 @@ pub struct Schema {
     root: TypeId,
     /// The types before this position come from references.
     own_from: usize,
+    /// By record; see [`Schema::with_readers`].
+    reader_fields: HashMap<TypeId, Vec<ReaderField>>,
 }
 
 /// A type within one [`Schema`].
@@ -79,6 +83,8 @@ pub enum Logical {
     },
     /// A decimal whose scale is part of each value.
     BigDecimal,
+    /// Debezium's record of a scale and an unscaled value.
+    VariableScaleDecimal,
     Uuid,
     Date,
     Time(TimeUnit),
@@ -108,6 +114,7 @@ impl Schema {
         Ok(Schema {
             types: parser.types,
             own_from: parser.own_from,
+            reader_fields: HashMap::new(),
             root,
         })
     }
@@ -226,7 +233,7 @@ impl Parser {
         if let Some(name) = parsed.name() {
             self.name_next(name)?;
         }
-        let logical = logical_of(object, &parsed);
+        let logical = logical_of(object, &parsed).or_else(|| of_debezium(object, &parsed));
         Ok(self.add(parsed, logical))
     }
 
@@ -260,7 +267,13 @@ impl Parser {
             });
         }
         check_distinct("field", fields.iter().map(|field| field.name.as_str()))?;
-        self.types[id.0].0 = Type::Record { name, fields };
+        let parts = fields
+            .iter()
+            .map(|it| (&*it.name, &self.types[it.type_id.0].0));
+        let is_decimal = name.full == "io.debezium.data.VariableScaleDecimal"
+            && parts.eq([("scale", &Type::Int), ("value", &Type::Bytes)]);
+        let logical = is_decimal.then_some(Logical::VariableScaleDecimal);
+        self.types[id.0] = (Type::Record { name, fields }, logical);
         Ok(id)
     }
 
@@ -341,6 +354,23 @@ fn logical_of(object: &Object, underlying: &Type) -> Option<Logical> {
         ("local-timestamp-millis", Type::Long) => Logical::LocalTimestamp(Millis),
         ("local-timestamp-micros", Type::Long) => Logical::LocalTimestamp(Micros),
         ("local-timestamp-nanos", Type::Long) => Logical::LocalTimestamp(Nanos),
+        _ => return None,
+    })
+}
+
+/// Kafka Connect's converter names Debezium's types in `connect.name`.
+fn of_debezium(object: &Object, underlying: &Type) -> Option<Logical> {
+    use TimeUnit::*;
+    let name = object.get("connect.name")?.as_str()?;
+    matches!(underlying, Type::Int | Type::Long).then_some(())?;
+    Some(match name.strip_prefix("io.debezium.time.")? {
+        "Date" => Logical::Date,
+        "Time" => Logical::Time(Millis),
+        "MicroTime" => Logical::Time(Micros),
+        "NanoTime" => Logical::Time(Nanos),
+        "Timestamp" => Logical::LocalTimestamp(Millis),
+        "MicroTimestamp" => Logical::LocalTimestamp(Micros),
+        "NanoTimestamp" => Logical::LocalTimestamp(Nanos),
         _ => return None,
     })
 }

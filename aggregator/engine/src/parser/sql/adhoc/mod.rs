@@ -70,6 +70,8 @@ pub(crate) struct OrderKey {
     pub column: String,
     pub is_descending: bool,
     pub nulls_first: bool,
+    /// True for a STRING, once the plan is known.
+    pub is_declared_text: bool,
     /// A number in ORDER BY, or ALL, whose columns only the plan shows.
     position: Option<Text>,
 }
@@ -284,6 +286,7 @@ impl AdHocStatement {
                 column,
                 is_descending,
                 nulls_first,
+                is_declared_text: false,
                 position,
             });
         }

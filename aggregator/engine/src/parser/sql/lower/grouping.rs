@@ -206,7 +206,7 @@ impl<'l> Grouped<'l> {
         let window = self
             .window
             .as_ref()
-            .map(|it| declared(it, self.offset_ms, self.lowering.zone));
+            .map(|it| declared(it, self.offset_ms, self.lowering.window_zones()));
         Ok(Aggregate {
             group_by: group_by.collect::<Result<_, Refusal>>()?,
             firing: window

@@ -101,6 +101,11 @@ impl<'s> Lowering<'s> {
         }
     }
 
+    /// The zone of the statement, and that of the job.
+    fn window_zones(&self) -> [Option<&str>; 2] {
+        [self.zone, self.meaning.window_zone.as_deref()]
+    }
+
     fn is_legacy(&self) -> bool {
         self.meaning.state_format.is_legacy()
     }

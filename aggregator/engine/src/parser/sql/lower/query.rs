@@ -98,6 +98,7 @@ impl Lowering<'_> {
                 },
                 within_ms: None,
                 column: None,
+                passes_nulls: false,
             }),
         };
         Ok(relation

@@ -139,7 +139,7 @@ impl Lowering<'_> {
         let target = queries.first().and_then(|query| query.target.as_ref());
         let types = target.into_iter().flat_map(TableDefinition::physical);
         let types = Vec::from_iter(types.map(|(name, kind)| (name.clone(), kind.clone())));
-        if !types.is_empty() && !root.cast_to(&types, self.is_legacy()) && takes_results {
+        if !types.is_empty() && !root.cast_to(&types, self.meaning.state_format) && takes_results {
             return self.lower(queries, false, warnings);
         }
         self.check_size(&root, &place).map(|()| root)

@@ -278,7 +278,11 @@ impl Lowering<'_> {
             false if self.is_bounded => relation.go_by_any(&self.scalar(&time))?,
             false => _ = relation.go_by(&self.scalar(&time), TimeUse::Exact)?,
         }
-        let windows = Operator::Windows(declared(&function.window, function.offset_ms, self.zone)?);
+        let windows = Operator::Windows(declared(
+            &function.window,
+            function.offset_ms,
+            self.window_zones(),
+        )?);
         Ok(relation.then(windows, &function.window.name.place()))
     }
 

@@ -125,7 +125,7 @@ pub(crate) fn window_column(node: &Expr) -> Option<&'static str> {
 pub(super) fn declared(
     window: &WindowCall,
     offset_ms: i64,
-    zone: Option<&str>,
+    [zone, of_job]: [Option<&str>; 2],
 ) -> Result<Window, Refusal> {
     let refuse = |reason: &str| {
         let reason = format!("{}: {reason}", window.kind.name());
@@ -175,7 +175,12 @@ pub(super) fn declared(
         offset_ms: offset_ms.rem_euclid(period_ms),
         time_zone: None,
     };
-    aligned(in_utc, &window.name, zone)
+    // Only windows of whole days take the zone of their job.
+    aligned(
+        in_utc,
+        &window.name,
+        zone.or(of_job.filter(|_| period_ms % DAY_MS == 0)),
+    )
 }
 
 /// Aligns a window with the clocks of a zone.

@@ -27,6 +27,8 @@ pub(crate) struct TableDefinition {
     pub primary_key: Vec<String>,
     /// The budget that the formats of all tables of the script share.
     pub regex_budget: Compilation,
+    /// False in a stored job that an earlier release has accepted with any options.
+    pub has_strict_options: bool,
     /// The column, and its delay in milliseconds.
     pub watermark: Option<(Text, i64)>,
     /// The names and the values after WITH. Each text is what stands between its quotes.
@@ -68,6 +70,7 @@ impl TableDefinition {
         let mut table = TableDefinition {
             name: name(cursor)?,
             regex_budget: parser.regex_budget.clone(),
+            has_strict_options: parser.state_format.has_level_35_defaults(),
             ..TableDefinition::default()
         };
         if cursor.is_at("(") {
@@ -240,6 +243,7 @@ impl TableDefinition {
         {
             self.check_columns(std::slice::from_ref(&column.text), column)?;
         }
+        self.check_format_options()?;
         self.check_options()
     }
 

@@ -22,7 +22,7 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::combined::Combination;
 use crate::windowing::accumulator::list::Order;
 use crate::windowing::accumulator::{
-    AggregateFunction, LIST_MAX, MultisetFunction, Share, Statistic, TOP_MAX,
+    AggregateFunction, IN_NUMBER_ORDER, LIST_MAX, MultisetFunction, Share, Statistic, TOP_MAX,
 };
 
 /// The aggregate functions by name. `count(DISTINCT x)` is told from `count(x)` by its argument.
@@ -529,7 +529,11 @@ pub(super) fn compile_call(
     let orders_times = is_extreme
         && !compiler.has_legacy_state()
         && (argument.as_ref()).is_some_and(|it| it.static_type != StaticType::Number);
-    let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(Value::Int(1)))));
+    let order = match (argument.as_ref()).is_some_and(|it| compiler.orders_numbers(&it.node)) {
+        true => IN_NUMBER_ORDER,
+        false => Value::Int(1),
+    };
+    let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(order))));
     let by = match function.is_counter() {
         true => compiler.series(parsed, &tuple, named)?,
         false => by,
@@ -580,6 +584,10 @@ impl Compiler<'_, '_> {
         is_name && !self.has_legacy_state() && self.has_own_spelling(&node)
     }
 
+    fn orders_numbers(&self, node: &Node) -> bool {
+        self.naming().is_none_or(|it| it.orders_numbers(node))
+    }
+
     /// Converts the times and arrays in an argument that is ordered or counted by its bytes.
     fn as_argument(&mut self, function: AggregateFunction, mut node: Node, is_by: bool) -> Node {
         use AggregateFunction::{ApproxCountDistinct, ApproxTopK, Collect, CountDistinct, TopK};
@@ -588,7 +596,11 @@ impl Compiler<'_, '_> {
             matches!(declared, DeclaredType::Unknown | DeclaredType::String) || declared.is_time();
         let may_be_nested = is_by && self.may_give_nested(&node);
         if is_by && may_be_time && !self.has_legacy_state() {
-            self.convert_time(&mut node, TimeForm::Sortable);
+            let form = match self.orders_numbers(&node) {
+                true => TimeForm::SortableOrNumber,
+                false => TimeForm::Sortable,
+            };
+            self.convert_time(&mut node, form);
         }
         if may_be_nested {
             node = Call::key_if_nested(node);

@@ -144,6 +144,38 @@ impl Compiler<'_, '_> {
         let node = Call::cast_of_array(self.as_nested(node), target, levels, is_lenient);
         Ok((node, StaticType::Unknown))
     }
+
+    /// Compiles the cast to a target's column that is or holds a row.
+    pub(super) fn cast_of_row(
+        &mut self,
+        cast: &Expr,
+        row: &Expr,
+        target: &DeclaredType,
+        depth: usize,
+    ) -> Result<Typed, CompileError> {
+        let (node, _) = self.node(row, depth)?;
+        if let Some((found, wanted)) = unequal_rows(&node.declared_type(), target) {
+            let reason = format!(
+                "the number of fields in '{row}' is {found}, but the target declares {wanted}"
+            );
+            return Err(CompileError {
+                suggestion: Some("list the target's fields in ROW(…)".to_owned()),
+                ..refuse(cast, reason)
+            });
+        }
+        let node = Call::reshaped(self.as_nested(node), target.clone());
+        Ok((node, StaticType::Unknown))
+    }
+}
+
+/// The numbers of fields of the first two corresponding rows that differ in them.
+fn unequal_rows(found: &DeclaredType, wanted: &DeclaredType) -> Option<(usize, usize)> {
+    let (found, wanted) = found.fields().zip(wanted.fields())?;
+    let mut pairs = found.iter().zip(wanted);
+    match found.len() == wanted.len() {
+        true => pairs.find_map(|(found, wanted)| unequal_rows(&found.1, &wanted.1)),
+        false => Some((found.len(), wanted.len())),
+    }
 }
 
 impl Node {

@@ -230,7 +230,12 @@ impl Compiler<'_, '_> {
                     time => time,
                 }
             }
-            other if form == TimeForm::Sortable && !self.has_own_spelling(&other) => other,
+            other
+                if matches!(form, TimeForm::Sortable | TimeForm::SortableOrNumber)
+                    && !self.has_own_spelling(&other) =>
+            {
+                other
+            }
             other => self.as_time(other),
         };
         *node = Node::Cast(Box::new(time), CastTarget::Time(form), false);

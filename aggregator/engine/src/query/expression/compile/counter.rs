@@ -1,8 +1,10 @@
 //! Compiles the arguments that name the series of `increase` and `rate`.
 
-use super::{CompileError, Compiler, check_clauses, refuse};
+use super::{CompileError, Compiler, Scope, check_clauses, refuse};
+use crate::formats::decode::naming::{FlowColumn, Metadata, Origin};
 use crate::query::expression::function::{ARGUMENTS_MAX, Call, Parameter};
 use crate::query::expression::{Expression, Node, StaticType};
+use crate::types::declared::DeclaredType;
 use crate::types::expr::{Argument, Expr, FunctionCall};
 use crate::types::message::not_in_legacy_state;
 use crate::types::value::Value;
@@ -41,6 +43,16 @@ impl Compiler<'_, '_> {
         [start, replica]: Named<'_>,
     ) -> Result<Option<Expression>, CompileError> {
         let names = Vec::from_iter(replica.into_iter().chain(names.iter().copied()));
+        if names.is_empty()
+            && let Some(key) = self.record_key()
+        {
+            let start = self.start(start)?;
+            return Ok(Some(of_parts(
+                call,
+                vec![start, Call::series_of_key(key)],
+                false,
+            )));
+        }
         if names.is_empty() && start.is_none() {
             let unnamed = Expression::of_node(Node::Literal(Value::Int(1)));
             return Ok((!self.has_legacy_state()).then_some(unnamed));
@@ -53,22 +65,47 @@ impl Compiler<'_, '_> {
             let reason = format!("a call has at most {ARGUMENTS_MAX} arguments");
             return Err(refuse(call, reason));
         }
-        let mut parts = vec![match start {
-            Some(start) => {
-                let mut time = self.operand(start, Parameter::Time, "start", 1)?;
-                self.infer_unit(&mut time);
-                time
-            }
-            None => Node::Literal(Value::Null),
-        }];
+        let mut parts = vec![self.start(start)?];
         for name in names {
             let node = self.operand(name, Parameter::Element, "the series", 1)?;
             parts.push(self.as_key(node));
         }
-        Ok(Some(Expression {
-            node: Call::series(parts, replica.is_some()),
-            text: call.to_string(),
-            static_type: StaticType::Unknown,
-        }))
+        Ok(Some(of_parts(call, parts, replica.is_some())))
+    }
+
+    fn start(&mut self, start: Option<&Expr>) -> Result<Node, CompileError> {
+        let Some(start) = start else {
+            return Ok(Node::Literal(Value::Null));
+        };
+        let mut time = self.operand(start, Parameter::Time, "start", 1)?;
+        self.infer_unit(&mut time);
+        Ok(time)
+    }
+
+    /// The key that names the series by default. After a join, it is that of the first input.
+    fn record_key(&mut self) -> Option<Node> {
+        let Scope::Record(projection) = &mut self.scope else {
+            return None;
+        };
+        let naming = &mut projection.naming;
+        if naming.compilation.has_level_34_state || naming.is_for_types || naming.has_row_keys {
+            return None;
+        }
+        Some(match naming.columns {
+            None => Node::Key,
+            Some(_) => Node::Field {
+                slot: naming.slot(FlowColumn::Of(0, Origin::Own(Metadata::Key))),
+                name: "_key".into(),
+                declared: DeclaredType::Unknown,
+            },
+        })
+    }
+}
+
+fn of_parts(call: &Expr, parts: Vec<Node>, has_replica: bool) -> Expression {
+    Expression {
+        node: Call::series(parts, has_replica),
+        text: call.to_string(),
+        static_type: StaticType::Unknown,
     }
 }

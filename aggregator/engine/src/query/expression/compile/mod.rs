@@ -440,6 +440,9 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 if matches!(data_type.kind, TypeKind::Array(_)) {
                     return self.cast_of_array(expr, inner, data_type, lenient, depth);
                 }
+                if let TypeKind::OfTarget(target) = &data_type.kind {
+                    return self.cast_of_row(expr, inner, target, depth);
+                }
                 let (target, static_type) = cast_target(expr, data_type)?;
                 (
                     Node::Cast(Box::new(self.node(inner, depth)?.0), target, lenient),

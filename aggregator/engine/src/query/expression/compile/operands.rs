@@ -7,6 +7,7 @@ use crate::formats::decode::naming::TimeField;
 use crate::formats::decode::naming::{FlowColumn, Origin};
 use crate::query::expression::function::{HASH, Returns};
 use crate::query::expression::{CastTarget, Node, StaticType, TimeForm};
+use crate::types::declared::DeclaredType;
 use crate::types::expr::{Expr, TypeKind};
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, read_instant, read_number};
@@ -44,7 +45,16 @@ impl Compiler<'_, '_> {
             && compiled.iter().any(is_time)
             && compiled.iter().all(may_be_time)
         {
-            return Ok(compiled.map(|(node, _)| self.as_time(node)));
+            // As timestamps, two dates would differ by milliseconds.
+            let has_date = compiled
+                .iter()
+                .any(|it| it.0.declared_type() == DeclaredType::Date);
+            return Ok(compiled.map(
+                |(node, _)| match has_date && !self.has_own_spelling(&node) {
+                    true => node,
+                    false => self.as_time(node),
+                },
+            ));
         }
         for (side, (node, found)) in sides.into_iter().zip(&compiled) {
             self.check(side, node, *found, StaticType::Number, operator)?;

@@ -9,6 +9,7 @@ use super::calendar::time_of;
 use super::{Call, Constant};
 use crate::formats::decode::Counter;
 use crate::query::expression::EvaluationError;
+use crate::query::expression::Node;
 use crate::query::expression::evaluate::incomparable;
 use crate::types::bounds::GROWN_BYTES_MAX;
 use crate::types::fault::Fault;
@@ -124,9 +125,29 @@ impl<'c, 'r> Arguments<'c, 'r> {
         order.ok_or_else(|| self.error(incomparable(left, right)))
     }
 
+    /// Like [`Arguments::compare`], for a function that orders its values.
+    pub(super) fn order(&self, left: &Value<'_>, right: &Value<'_>) -> Fallible<Ordering> {
+        match left
+            .compare_numeric_texts(right)
+            .filter(|_| !self.has_declared_text())
+        {
+            Some(order) => Ok(order),
+            None => self.compare(left, right),
+        }
+    }
+
+    fn has_declared_text(&self) -> bool {
+        self.call.arguments.iter().any(Node::is_declared_text)
+    }
+
     /// The order of the elements of an array.
     pub(super) fn sort_key<'v>(&self, element: &Value<'v>) -> Value<'v> {
-        let key = element.sortable_time().or_else(|| element.array_key());
+        let number = element
+            .spelled_number()
+            .filter(|_| !self.has_declared_text());
+        let key = number
+            .or_else(|| element.sortable_time())
+            .or_else(|| element.array_key());
         key.unwrap_or_else(|| element.clone())
     }
 

@@ -26,6 +26,8 @@ pub(crate) enum TimeForm {
     JoinKey,
     /// See [`Value::sortable_time`]. Numbers stay numbers.
     Sortable,
+    /// See [`Value::sortable`].
+    SortableOrNumber,
     /// Like `Utc` for an epoch time and for [`Value::open_end`]. Any other text stays as it is.
     Epoch,
 }
@@ -33,8 +35,10 @@ pub(crate) enum TimeForm {
 impl TimeForm {
     /// `None` if the value is no time, and stays as it is.
     pub(crate) fn convert(self, value: &Value<'_>) -> Option<Value<'static>> {
-        if self == TimeForm::Sortable {
-            return value.sortable_time();
+        match self {
+            TimeForm::Sortable => return value.sortable_time(),
+            TimeForm::SortableOrNumber => return value.sortable(),
+            _ => {}
         }
         let digits;
         let (time, below) = match (Epoch::of(value), self) {
@@ -93,6 +97,27 @@ impl Call {
             },
         );
         Call::node(&TIMES, vec![array], vec![Constant::TimeForm(form)])
+    }
+
+    /// The series that a record's key names. The key of a result also has its window or its row's
+    /// id, which are left out.
+    pub(crate) fn series_of_key(key: Node) -> Node {
+        const OF_RESULT: [&str; 4] = ["window_start", "window_end", "row_time", "row_id"];
+        static SERIES: Function = Function::new(
+            "series(key)",
+            &[Parameter::Element],
+            Returns::Scalar,
+            |call| {
+                let key = call.value(0);
+                let json = json_of(key).filter(|it| OF_RESULT.iter().any(|name| it.contains(name)));
+                let Some(members) = json.and_then(children) else {
+                    return Ok(key.clone());
+                };
+                let own = members.into_iter().filter(|it| !OF_RESULT.contains(&it.0));
+                Ok(string(Vec::from_iter(own.map(|it| it.1)).join(",")))
+            },
+        );
+        Call::node(&SERIES, vec![key], Vec::new())
     }
 
     /// See [`Constant::Elements`].

@@ -20,6 +20,7 @@ pub(super) mod nested;
 mod order;
 pub(super) mod pointers;
 mod printf;
+mod reshape;
 mod signature;
 mod similar;
 mod syntax;
@@ -87,28 +88,6 @@ impl Call {
             constants,
             declared: Some(declared),
         }))
-    }
-
-    /// True for a `regexp_extract` whose pattern has one group, which matches only numbers.
-    pub(crate) fn extracts_number(&self) -> bool {
-        self.extracts(&[r"(\d+)", "([0-9]+)", r"([\d.]+)", "([0-9.]+)"])
-    }
-
-    /// The same for a group that matches numbers, and other texts too.
-    pub(crate) fn may_extract_number(&self) -> bool {
-        self.extracts(&[
-            r"(\S", r"(\w", r"([\w", r"(\d", r"([\d", "([0-9", "([^", "(.",
-        ])
-    }
-
-    fn extracts(&self, groups: &[&str]) -> bool {
-        let has_group = |constant: &Constant| {
-            let pattern = constant.pattern().map_or("", |regex| regex.as_str());
-            pattern.matches('(').count() == 1 && groups.iter().any(|it| pattern.contains(*it))
-        };
-        self.function.name() == "regexp_extract"
-            && matches!(self.arguments.last(), Some(Node::Literal(Value::Int(1))))
-            && self.constants.iter().any(has_group)
     }
 
     /// One value for the arguments of `count(DISTINCT a, b)`. It is NULL if any of them is.

@@ -75,7 +75,12 @@ impl Translator<'_> {
             Operator::Rank(rank) => self.top(at, rank)?,
             Operator::FirstSeen(_) if inputs.is_empty() => "(VALUES (0))".to_owned(),
             Operator::FirstSeen(distinct) => {
-                let partition = partition_by(self.keys(at, &distinct.by)?);
+                let mut keys = self.keys(at, &distinct.by)?;
+                if distinct.passes_nulls {
+                    let lacks = Vec::from_iter(keys.iter().map(|it| format!("({it}) IS NULL")));
+                    keys.push(format!("CASE WHEN {} THEN UUID() END", lacks.join(" OR ")));
+                }
+                let partition = partition_by(keys);
                 let (from, order) = self.in_order(at)?;
                 first_rows(&from, &partition, &order, 1)
             }

@@ -76,12 +76,22 @@ impl Arguments {
                 function,
                 argument,
                 by,
+                leaves_out_bad_values,
                 ..
             } => {
-                let value = evaluate(argument, Value::Int(1))?;
-                if function.needs_numbers() {
-                    check_number(&value, row)?;
-                }
+                let value = evaluate(argument, Value::Int(1)).and_then(|value| {
+                    match function.needs_numbers() {
+                        true => check_number(&value, row).map(|()| value),
+                        false => Ok(value),
+                    }
+                });
+                let value = match value {
+                    Err(reason) if *leaves_out_bad_values && !reason.contains("THROW_IF") => {
+                        row.row.leave_out(&reason);
+                        Value::Null
+                    }
+                    other => other?,
+                };
                 (value, evaluate(by, Value::Null)?)
             }
             OverCall::Lag { value, default, .. } => {
