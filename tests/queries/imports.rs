@@ -16,8 +16,12 @@ fn rows(range: std::ops::Range<usize>) -> String {
     String::from_iter(range.map(|n| format!("{},k{},{n}\n", 1_767_225_600 + n, n % 7)))
 }
 
+fn export(range: std::ops::Range<usize>) -> String {
+    format!("time,k,n\n{}", rows(range))
+}
+
 fn file(count: usize) -> String {
-    format!("time,k,n\n{}", rows(0..count))
+    export(0..count)
 }
 
 /// The number of records, and of different rows.
@@ -38,7 +42,14 @@ fn a_known_file_is_skipped_and_a_grown_one_continues() {
             &[&["import", "t", "-"], flags].concat(),
             text,
         );
-        finished.stderr.clone() + &finished.expect_success("import")
+        let is_refused = finished.stderr.contains("nothing is written");
+        assert_eq!(
+            finished.status.success(),
+            !is_refused,
+            "{}",
+            finished.stderr
+        );
+        finished.stderr + &finished.stdout
     };
     for (flags, text, said, expected) in [
         (&[][..], file(2), "imported 2 records", "2,2"),
@@ -46,7 +57,7 @@ fn a_known_file_is_skipped_and_a_grown_one_continues() {
         (&["--dry-run"], file(5), "2 rows imported before", "2,2"),
         (&[], file(5), "3 records from stdin into t, after 2", "5,5"),
         (&[], file(2), "skipped stdin", "5,5"),
-        (&["--dry-run"], file(4), "overlap", "5,5"),
+        (&["--dry-run"], file(4), "would be skipped", "5,5"),
         (&[], file(6).trim_end().to_owned(), "1 record", "6,6"),
         (
             &[],
@@ -54,9 +65,16 @@ fn a_known_file_is_skipped_and_a_grown_one_continues() {
             "line 7 has changed",
             "6,6",
         ),
-        (&[], format!("time,k,n\n{}", rows(4..8)), "overlap", "10,8"),
-        (&["--force"], file(2), "imported 2 records", "12,8"),
-        (&[], "time,k,n\n".to_owned(), "has no rows", "12,8"),
+        (&[], export(4..8), "imported 2 records", "8,8"),
+        (&[], export(4..8), "skipped stdin", "8,8"),
+        (
+            &[],
+            export(5..9).replace(",6\n", ",66\n"),
+            "only 2 of its 3 rows",
+            "8,8",
+        ),
+        (&["--force"], file(2), "imported 2 records", "10,8"),
+        (&[], "time,k,n\n".to_owned(), "has no rows", "10,8"),
     ] {
         let printed = import(flags, &text);
         assert!(printed.contains(said), "{said}: {printed}");
@@ -80,7 +98,7 @@ fn a_known_file_is_skipped_and_a_grown_one_continues() {
         "",
     );
     assert!(printed.starts_with("skipped"), "{printed}");
-    for imported in [3, 0] {
+    for imported in [1, 0] {
         let (_, answer) = send(
             broker.http_address(),
             "POST",
@@ -93,6 +111,26 @@ fn a_known_file_is_skipped_and_a_grown_one_continues() {
             "{}",
             answer.body
         );
+    }
+}
+
+#[test]
+fn the_logs_of_two_hosts_grow_side_by_side() {
+    let broker = Broker::start_peer(Peer::Streamgauge, "imports-hosts", &[]);
+    let paths = ["a.csv", "b.csv"].map(|it| broker.scratch_dir().join(it).display().to_string());
+    for (count, expected) in [(4, "4,4"), (8, "8,8")] {
+        for (host, path) in paths.iter().enumerate() {
+            let own = String::from_iter((host..count).step_by(2).map(|n| rows(n..n + 1)));
+            fs::write(path, format!("time,k,n\n{own}")).unwrap();
+        }
+        let said = try_on(
+            &broker.bootstrap(),
+            &["import", "t", &paths[0], &paths[1]],
+            "",
+        )
+        .stderr;
+        assert!(said.contains("but no rows are equal"), "{said}");
+        assert_eq!(counts(&broker, "t"), expected, "{said}");
     }
 }
 

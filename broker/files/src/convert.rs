@@ -215,7 +215,16 @@ impl Field {
             return ms;
         }
         let is_iso = matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', ..]);
+        let Options {
+            keeps_texts,
+            time,
+            time_format,
+            types,
+            ..
+        } = context.options;
+        let is_detected = time.is_empty() && time_format.is_none() && types.is_empty();
         match cell {
+            Cell::Json(value) if *keeps_texts && is_detected => json.push_str(value),
             _ if is_date && moment.form == Form::Date => moment.write(text, json),
             Cell::Json(value) if is_iso && (!is_local || zone.is_none()) => json.push_str(value),
             _ if is_local && zone.is_none() => Moment {

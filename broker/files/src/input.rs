@@ -7,13 +7,12 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use encoding_rs::{Encoding, UTF_8};
 use serde::{Deserialize, Serialize};
-use streamgauge_ingest::{detect_codec, detect_container};
+use streamgauge_ingest::{detect_codec, detect_container, text};
 use streamgauge_protocol::compression::Compression;
 
-use crate::error::{Error, quoted};
+use crate::error::Error;
 use crate::limits::{Limits, not_uploadable};
 
 const BUFFER_BYTES: usize = 128 << 10;
@@ -109,10 +108,7 @@ impl Input {
 
     /// Invalid UTF-8 passes unchanged, so that its line can be named.
     pub(crate) fn text(&self, encoding: &'static Encoding) -> io::Result<Box<dyn BufRead + '_>> {
-        let mut decoder = DecodeReaderBytesBuilder::new();
-        decoder.encoding((encoding != UTF_8).then_some(encoding));
-        let decoder = decoder.utf8_passthru(true).strip_bom(true);
-        Ok(buffered(decoder.build(self.bytes()?)))
+        Ok(buffered(text::reader(self.bytes()?, encoding)))
     }
 
     pub(crate) fn lines(&self, encoding: &'static Encoding) -> io::Result<Lines<'_>> {
@@ -129,61 +125,6 @@ impl Input {
             limits: self.limits,
             is_converted: encoding != UTF_8,
         })
-    }
-
-    /// Also returns a warning if the encoding is a guess.
-    pub(crate) fn detect_encoding(&self) -> Result<(&'static Encoding, Option<String>), Error> {
-        let head = head(self.bytes()?)?;
-        match (Encoding::for_bom(&head), &head[..]) {
-            (Some((encoding, _)), _) => return Ok((encoding, None)),
-            (_, [1..=255, 0, 1..=255, 0, ..]) => return Ok((UTF_16LE, None)),
-            (_, [0, 1..=255, 0, 1..=255, ..]) => return Ok((UTF_16BE, None)),
-            _ if head.iter().take(1024).any(|it| *it == 0) => {
-                let reason =
-                    "is binary, and neither Parquet nor Avro; help: export it as CSV or JSON";
-                return Err(Error::Invalid(reason.to_owned()));
-            }
-            _ => {}
-        }
-        // Western text has few non-ASCII letters in a row, and they are rarely valid UTF-8.
-        let (mut valid, mut invalid, mut with_runs, mut example) = (0, 0, 0, None);
-        let mut foreign_max = 0;
-        let (mut bytes, mut block) = (self.bytes()?, Vec::new());
-        while bytes.by_ref().take(HEAD_BYTES).read_to_end(&mut block)? > 0 {
-            bytes
-                .by_ref()
-                .take(HEAD_BYTES)
-                .read_until(b'\n', &mut block)?;
-            let text = if block.is_ascii() { &[] } else { &block[..] };
-            let words = text.split(|it| it.is_ascii() && !it.is_ascii_alphanumeric());
-            for word in words.filter(|it| !it.is_ascii()) {
-                if str::from_utf8(word).is_ok() {
-                    valid += 1_u64;
-                    continue;
-                }
-                invalid += 1_u64;
-                let foreign = word.iter().filter(|it| !it.is_ascii()).count();
-                with_runs += u64::from(foreign > 2 && foreign * 2 >= word.len());
-                if foreign > foreign_max {
-                    (foreign_max, example) = (foreign, Some(quoted(&WINDOWS_1252.decode(word).0)));
-                }
-            }
-            block.clear();
-        }
-        match example {
-            Some(example) if with_runs * 4 > invalid + valid => Err(Error::Invalid(format!(
-                "is not UTF-8, and windows-1252 would give {example}; help: name its encoding, as \
-                 in --encoding windows-1251, gbk, shift_jis or euc-kr"
-            ))),
-            Some(example) if valid * 100 < invalid => {
-                let warning = format!(
-                    "the text is not UTF-8, and is read as windows-1252; help: if {example} is \
-                     wrong, use --encoding"
-                );
-                Ok((WINDOWS_1252, Some(warning)))
-            }
-            _ => Ok((UTF_8, None)),
-        }
     }
 }
 

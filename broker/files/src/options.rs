@@ -17,7 +17,11 @@ pub struct Options {
     /// A statement that reads only the columns that it names. Others need no decision.
     #[arg(skip)]
     pub read_by: Option<String>,
-    /// The text encoding, such as utf-8, windows-1250 or shift_jis.
+    /// True in a query, which shows the texts of JSON, Parquet and Avro as they are.
+    #[arg(skip)]
+    pub keeps_texts: bool,
+    /// The text encoding, such as windows-1252 or shift_jis. Default: UTF-8, or that of a byte
+    /// order mark.
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub encoding: Option<&'static Encoding>,
     /// The character between the cells of CSV, or tab, or space for any run of blanks.

@@ -106,6 +106,15 @@ fn a_column_gets_its_type_and_spelling_from_the_whole_file() {
         ),
         ("x,y\n1,2\ny,x\n3,4", json!([1, 4])),
         (
+            "t,x,y\nTS,degC,%\n,Avg,Avg\n2026-03-02 10:00:00,5,6",
+            json!([5]),
+        ),
+        ("y,x\nA-100,call\n200,5\n300,6", json!(["call", "5", "6"])),
+        (
+            "#group,false,false\n#datatype,string,long\n#default,_result,\n,result,x\n,a,7",
+            json!([7]),
+        ),
+        (
             "#Fields: x y\n100 1\n#Fields: z x\n7 100\n8 -",
             json!([100, 100, null]),
         ),
@@ -403,7 +412,8 @@ proptest! {
         let expected = rows.iter().map(|(note, cents)| {
             json!({ "day": "2026-01-31", "note": note, "amount": *cents as f64 / 100.0 })
         });
-        prop_assert_eq!(read(bytes, "").unwrap().records, Vec::from_iter(expected));
+        let flags = if encoding == 1 { "--encoding windows-1252" } else { "" };
+        prop_assert_eq!(read(bytes, flags).unwrap().records, Vec::from_iter(expected));
     }
 
     #[test]

@@ -1,56 +1,63 @@
-//! Text in the encodings in which editors and shells save it.
+//! Turns bytes into text. The encoding is that of a byte order mark, or else UTF-8; it is never
+//! guessed.
 
 use std::borrow::Cow;
+use std::io::Read;
+
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::Error;
 
-#[derive(Debug, Clone, Copy)]
-pub enum Encoding {
-    /// UTF-8, or anything else that is left as it is.
-    Bytes,
-    /// UTF-16, with the function that makes a code unit of two bytes.
-    Utf16(fn([u8; 2]) -> u16),
+/// The encoding of a text with this beginning.
+pub fn encoding_of(beginning: &[u8]) -> &'static Encoding {
+    Encoding::for_bom(beginning).map_or(UTF_8, |it| it.0)
 }
 
-/// The encoding of a text with this beginning, and the length of its byte order mark. Binary data
-/// may begin like UTF-16 too, so the first character must be a Latin one.
-pub fn byte_order_mark(beginning: &[u8]) -> (Encoding, usize) {
-    match beginning {
-        [0xef, 0xbb, 0xbf, ..] => (Encoding::Bytes, 3),
-        [0xff, 0xfe, 1..=0xff, 0, ..] => (Encoding::Utf16(u16::from_le_bytes), 2),
-        [0xfe, 0xff, 0, 1..=0xff, ..] => (Encoding::Utf16(u16::from_be_bytes), 2),
-        _ => (Encoding::Bytes, 0),
+/// Converts a text to UTF-8 without a byte order mark. Invalid UTF-8 passes unchanged. In any other
+/// encoding, invalid bytes become U+FFFD.
+pub fn reader(input: impl Read, encoding: &'static Encoding) -> impl Read {
+    let mut builder = DecodeReaderBytesBuilder::new();
+    builder.encoding((encoding != UTF_8).then_some(encoding));
+    builder.utf8_passthru(true).strip_bom(true).build(input)
+}
+
+/// The whole text of a file. If its lines end in CR alone, they get LF instead.
+pub fn of_file(bytes: &[u8]) -> Result<String, String> {
+    let encoding = encoding_of(bytes);
+    let (text, has_errors) = encoding.decode_with_bom_removal(bytes);
+    let text = match text.contains('\n') {
+        true => text.into_owned(),
+        false => text.replace('\r', "\n"),
+    };
+    // UTF-16 without a mark is valid UTF-8, with a NUL beside each letter.
+    match text.find(|it| it == '\0' || has_errors && it == '\u{fffd}') {
+        Some(at) => {
+            let (line, name) = (line_at(text.as_bytes(), at), encoding.name());
+            Err(format!("line {line} is not {name}; save the file as UTF-8"))
+        }
+        None => Ok(text),
     }
 }
 
 /// Removes a byte order mark, and converts UTF-16 to at most `bytes_max` bytes of UTF-8.
 pub(crate) fn decode(body: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, Error> {
-    let (encoding, mark) = byte_order_mark(&body);
-    let Encoding::Utf16(unit_of) = encoding else {
-        return Ok(match body {
-            Cow::Borrowed(body) => Cow::Borrowed(&body[mark..]),
-            Cow::Owned(mut body) => {
-                body.drain(..mark);
-                Cow::Owned(body)
-            }
-        });
+    let Some((encoding, _)) = Encoding::for_bom(&body) else {
+        return Ok(body);
     };
-    let (units, rest) = body[mark..].as_chunks();
-    let mut text = String::with_capacity(units.len());
-    let damaged = |text: &str| {
-        let line = line_at(text.as_bytes(), text.len());
-        Error::Invalid(format!("line {line} is damaged UTF-16; save it as UTF-8"))
-    };
-    for character in char::decode_utf16(units.iter().copied().map(unit_of)) {
-        text.push(character.map_err(|_| damaged(&text))?);
-        if text.len() > bytes_max {
-            return Err(Error::Decompressed { bytes_max });
-        }
+    let mut text = Vec::new();
+    let read = (reader(&*body, encoding).take(bytes_max as u64 + 1)).read_to_end(&mut text);
+    if read.is_err() || text.len() > bytes_max {
+        return Err(Error::Decompressed { bytes_max });
     }
-    match rest.is_empty() {
-        true => Ok(Cow::Owned(text.into_bytes())),
-        false => Err(damaged(&text)),
+    let damage = memchr::memmem::find(&text, "\u{fffd}".as_bytes());
+    if let Some(at) = damage.filter(|_| encoding != UTF_8 && encoding.decode(&body).2) {
+        let line = line_at(&text, at);
+        return Err(Error::Invalid(format!(
+            "line {line} is damaged UTF-16; save it as UTF-8"
+        )));
     }
+    Ok(Cow::Owned(text))
 }
 
 pub(crate) fn utf8(body: &[u8]) -> Result<&str, Error> {

@@ -110,13 +110,15 @@ fn open(
     let files = OpenFile::open_all(&args.files, &options, topic, OpenFile::print_decisions)?;
     args.options
         .check_columns(&Vec::from_iter(files.iter().map(|it| &it.reader.report)))?;
-    let planned = files.into_iter().map(|mut file| {
-        let pending = file.with_progress(|it| destination.plan(it, &args.options));
+    let mut planned = Vec::<(OpenFile, Pending)>::new();
+    for mut file in files {
+        let before = (planned.iter_mut()).map(|(file, pending)| (&mut file.reader, pending));
+        let pending = file.with_progress(|it| destination.plan(it, before, &args.options));
         let pending = pending.map_err(|error| failed(&file.name, &error))?;
         file.print_warnings();
-        Ok((file, pending))
-    });
-    planned.collect()
+        planned.push((file, pending));
+    }
+    Ok(planned)
 }
 
 fn print_notes(destination: &mut Destination) {

@@ -53,9 +53,8 @@ pub(super) fn read(path: &Path) -> Result<String, String> {
         ));
     }
     let bytes = std::fs::read(path).map_err(failed)?;
-    let text = String::from_utf8(bytes);
-    let text = text.map_err(|_| format!("{}: is not UTF-8; save it as that", path.display()))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    streamgauge_ingest::text::of_file(&bytes)
+        .map_err(|reason| format!("{}: {reason}", path.display()))
 }
 
 #[cfg(test)]

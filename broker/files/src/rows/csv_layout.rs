@@ -13,6 +13,9 @@ use crate::options::Options;
 
 /// Most names of a header are no longer than this.
 const NAME_CHARS_MAX: usize = 48;
+/// InfluxDB's export begins with these rows.
+const ANNOTATIONS: [&str; 3] = ["#group", "#datatype", "#default"];
+const UNIT_ROWS_MAX: usize = 3;
 
 pub(super) struct CsvLayout {
     pub delimiter: char,
@@ -87,7 +90,10 @@ impl CsvLayout {
         let is_table =
             table.width > 1 && table.count * 2 > table.rows.len() && table.begins_with_names(lines);
         match table.header() {
-            Some((row, names)) if is_csv || is_table => layout(row.clone(), names),
+            Some((row, names)) if is_csv || is_table => {
+                let last = table.last_line_of_units().unwrap_or(row.0.1);
+                layout(((row.0.0, last), row.1.clone()), names)
+            }
             None if is_csv || is_table && table.width > 2 => {
                 let line = table.rows.get(table.first_full()).map_or(1, |it| it.0.0);
                 let text = lines.get(line as usize - 1).map_or("", String::as_str);
@@ -116,7 +122,8 @@ impl CsvLayout {
         let header = match self.header_lines.0 {
             _ if self.has_directives => "columns from #Fields".to_owned(),
             0 => "no header".to_owned(),
-            line => format!("header in line {line}"),
+            line if line == self.header_lines.1 => format!("header in line {line}"),
+            line => format!("header in lines {line} to {}", self.header_lines.1),
         };
         format!("delimiter {:?}, {header}", self.delimiter)
     }
@@ -217,7 +224,36 @@ impl Table {
             row.1.len() >= width && filled >= width.div_ceil(2).max(width.min(2)) && !is_remark
                 || row.1.len() == self.width && row.1.iter().skip(1).all(|it| !it.is_empty())
         };
-        self.rows.iter().position(is_full).unwrap_or(0)
+        let is_annotation =
+            |row: &Row| row.1.first().is_some_and(|it| ANNOTATIONS.contains(&&**it));
+        (self
+            .rows
+            .iter()
+            .position(|it| is_full(it) && !is_annotation(it)))
+        .unwrap_or(0)
+    }
+
+    /// Data loggers put units and methods below the header. Such a row has no typed cell, and words
+    /// only where the rows below have numbers or times, in two columns or more. Only its lack of a
+    /// time tells it from data, so a file without times has none.
+    fn last_line_of_units(&self) -> Option<u64> {
+        let below = self.rows.get(self.first_full() + 1..)?;
+        let count = (below
+            .iter()
+            .position(|row| row.1.iter().any(|it| is_typed(it))))?;
+        let (extra, data) = below.split_at(count);
+        let is_value = |cell: &String| is_typed(cell) || cell.is_empty() || is_placeholder(cell);
+        let are_units = extra.iter().all(|row| {
+            let words = Vec::from_iter(row.1.iter().enumerate().filter(|it| !is_value(it.1)));
+            let is_typed_column =
+                |at: usize| data.iter().all(|row| row.1.get(at).is_none_or(is_value));
+            words.len() >= 2 && words.iter().all(|it| is_typed_column(it.0))
+        });
+        let has_times = data.first()?.1.iter().any(|it| begins_with_time(it));
+        let last = extra
+            .last()
+            .filter(|_| are_units && has_times && count <= UNIT_ROWS_MAX)?;
+        Some(last.0.1)
     }
 
     /// The header, with its names. `None` if the first row may be data.

@@ -14,7 +14,7 @@ use std::fs::File;
 use clap::ValueEnum;
 use encoding_rs::{Encoding, UTF_8};
 use streamgauge_engine::adhoc::Detection;
-use streamgauge_ingest::{Container, detect_archive, detect_container};
+use streamgauge_ingest::{Container, detect_archive, detect_container, text};
 
 use crate::error::{Error, Place};
 use crate::input::{Input, head};
@@ -50,27 +50,26 @@ impl Rows {
     pub fn detect(input: Input, options: &Options) -> Result<Rows, Error> {
         let beginning = head(input.bytes()?)?;
         let mut encoding = UTF_8;
-        let warning;
+        let mut warning = None;
         let layout = match (options.format, detect_container(&beginning)) {
             (Some(FileFormat::Parquet), _) | (_, Some(Container::Parquet)) => {
                 let file = input.seekable()?;
                 warning = parquet::on_times(&file);
                 Layout::Parquet(file)
             }
-            (Some(FileFormat::Avro), _) | (_, Some(Container::Avro)) => {
-                warning = avro::on_times(&beginning, options.time_zone.is_some());
-                Layout::Avro
-            }
+            (Some(FileFormat::Avro), _) | (_, Some(Container::Avro)) => Layout::Avro,
             _ => {
                 if let Some(archive) = detect_archive(&beginning) {
                     return Err(Error::Invalid(format!(
                         "{archive}; help: save a spreadsheet as CSV"
                     )));
                 }
-                (encoding, warning) = match options.encoding {
-                    Some(encoding) => (encoding, None),
-                    None => input.detect_encoding()?,
-                };
+                encoding = options.encoding.unwrap_or(text::encoding_of(&beginning));
+                if encoding == UTF_8 && beginning.iter().take(1024).any(|it| *it == 0) {
+                    let reason = "is binary, and neither Parquet nor Avro; help: export it as CSV or \
+                                  JSON, or name its encoding, as in --encoding utf-16le";
+                    return Err(Error::Invalid(reason.to_owned()));
+                }
                 Layout::of_text(&input, encoding, options)?
             }
         };

@@ -51,7 +51,9 @@ pub(crate) fn record_bytes(cells: &[(&str, Cell<'_>)]) -> usize {
 }
 
 pub(super) fn invalid_text() -> Item<'static> {
-    Item::Bad("is not valid in the file's encoding (see --encoding)".to_owned())
+    Item::Bad(
+        "is not valid in the file's encoding (name it, as in --encoding windows-1252)".to_owned(),
+    )
 }
 
 /// Visits the lines that are not blank.

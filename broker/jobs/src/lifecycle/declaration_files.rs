@@ -116,31 +116,5 @@ pub fn read_text(path: &Path) -> io::Result<String> {
         let reason = format!("is longer than {DECLARATION_BYTES_MAX} bytes");
         return Err(io::Error::other(reason));
     }
-    text_of(&bytes).map_err(io::Error::other)
-}
-
-/// The text of a file in UTF-8 or UTF-16, without its byte order mark. If all lines end in CR
-/// alone, they get LF instead.
-pub(super) fn text_of(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |unit_of: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit_of).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-        text.ok_or_else(|| "begins as UTF-16, but is damaged; save the file as UTF-8".to_owned())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let before = bytes.iter().take(error.utf8_error().valid_up_to());
-            let line_end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
-            let line = before.filter(|byte| **byte == line_end).count() + 1;
-            format!("line {line} is not UTF-8; save the file as UTF-8")
-        })?,
-    };
-    let text = text.trim_start_matches('\u{feff}');
-    Ok(match text.contains('\n') {
-        true => text.to_owned(),
-        false => text.replace('\r', "\n"),
-    })
+    streamgauge_ingest::text::of_file(&bytes).map_err(io::Error::other)
 }

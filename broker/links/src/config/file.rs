@@ -263,22 +263,8 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Reads UTF-8, UTF-16 with a byte order mark, or else Latin-1, as Java reads properties.
 fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = read(path)?;
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(
-            bytes.as_chunks().0.iter().copied().map(unit),
-        ))
-    };
-    let text = match (bytes.as_slice(), str::from_utf8(&bytes)) {
-        ([0xff, 0xfe, ..], _) => utf16(u16::from_le_bytes),
-        ([0xfe, 0xff, ..], _) => utf16(u16::from_be_bytes),
-        (_, Ok(text)) => text.to_owned(),
-        (_, Err(_)) => bytes.iter().copied().map(char::from).collect(),
-    };
-    Ok(text
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n"))
+    let text = streamgauge_ingest::text::of_file(&read(path)?);
+    let text = text.map_err(|reason| format!("{}: {reason}", path.display()))?;
+    Ok(text.replace("\r\n", "\n"))
 }

@@ -86,10 +86,11 @@ fn a_new_password_changes_the_link_and_another_encoding_does_not() {
         utf16,
         windows.into_bytes(),
         FILE.replace(' ', "\u{a0}").into_bytes(),
-        [b"# \xe4\n", FILE.as_bytes()].concat(),
     ] {
         assert_eq!(load_with(file, "one").unwrap().digest, digest);
     }
+    let latin1 = load_with([b"# \xe4\n", FILE.as_bytes()].concat(), "one");
+    assert!(latin1.is_err_and(|it| it.contains("line 1 is not UTF-8")));
 }
 
 #[test]

@@ -3,17 +3,19 @@
 
 use std::collections::BTreeSet;
 
-use streamgauge_client::Client;
 use streamgauge_client::admin::NewTopic;
+use streamgauge_client::{Client, Consumer};
 use streamgauge_config::RETENTION_CLOCK;
 use streamgauge_engine::health::count_text;
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_files::{Conventions, Error, Fingerprint, ImportOptions, Reader};
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::error::ErrorCode;
+use tokio::runtime::Handle;
 
 use super::ledger::{Entry, FILES_MAX, Ledger};
-use super::lookup::Found;
+use super::lookup::{Found, rows_in};
+use super::overlap::{Overlap, ROWS_MAX, compare, digest};
 use crate::error::OperationError;
 
 const RETENTION: &str = "retention.ms";
@@ -30,6 +32,9 @@ pub struct Destination {
     /// The ledger once the files that have been planned are written, and their number.
     planned: Ledger,
     planned_files: usize,
+    /// Reads the rows that a file may repeat.
+    consumer: Option<Consumer>,
+    is_compacted: bool,
 }
 
 /// The rows of a file that the topic lacks.
@@ -37,15 +42,27 @@ pub struct Destination {
 pub struct Pending {
     /// That of an unfinished import, that of the rows after it, or both.
     pub(super) entries: Vec<Entry>,
-    /// The number and the CRC-32 of the last record that a grown file had.
-    pub(super) last_known: Option<(u64, u32)>,
-    /// The number of leading rows that are written already.
+    /// The later rows that another file has had.
+    pub(super) skipped: BTreeSet<u64>,
+    /// The number of rows that are written already.
     pub known: u64,
+    /// Once a later file has needed them: the event times and the digests of the rows to write.
+    digests: Option<Vec<(i64, u64)>>,
 }
 
 impl Pending {
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    fn digests(&mut self, file: &mut Reader) -> Result<&[(i64, u64)], Error> {
+        if self.digests.is_none() {
+            let written = self.entries.first().map_or(u64::MAX, |it| it.written);
+            let rows = rows_of(file, (i64::MIN, i64::MAX))?.into_iter();
+            let rows = rows.filter(|it| it.0 > written && !self.skipped.contains(&it.0));
+            self.digests = Some(rows.map(|(_, time_ms, digest)| (time_ms, digest)).collect());
+        }
+        Ok(self.digests.as_deref().unwrap_or_default())
     }
 }
 
@@ -69,7 +86,11 @@ impl Destination {
             }
             described => described?,
         };
-        let found = Found::in_topic(client, topic).await?;
+        let configs = client.describe_topic_configs(topic).await?;
+        let mut policy = configs.iter().filter(|it| it.name == "cleanup.policy");
+        let is_compacted =
+            policy.any(|it| it.value.as_ref().is_some_and(|it| it.contains("compact")));
+        let (found, consumer) = Found::in_topic(client, topic).await?;
         let mut conventions = found.last.conventions.clone();
         if found.last.number == 0 {
             let types = found.sampled.iter();
@@ -84,15 +105,22 @@ impl Destination {
         Ok(Destination {
             conventions,
             exists: true,
+            consumer: Some(consumer),
+            is_compacted,
             planned: found.ledger.clone(),
             found,
             ..destination
         })
     }
 
-    /// Finds the rows that the topic lacks once the files planned before are written. Adds its
+    /// Finds the rows that the topic lacks once the files planned `before` are written. Adds its
     /// warnings to the file's report. Blocks.
-    pub fn plan(&mut self, file: &mut Reader, options: &ImportOptions) -> Result<Pending, Error> {
+    pub fn plan<'b>(
+        &mut self,
+        file: &mut Reader,
+        before: impl Iterator<Item = (&'b mut Reader, &'b mut Pending)>,
+        options: &ImportOptions,
+    ) -> Result<Pending, Error> {
         let rows = file.report.rows;
         if rows == 0 {
             file.report.warnings.push("has no rows".to_owned());
@@ -102,6 +130,8 @@ impl Destination {
         let whole = beginnings.last().copied().unwrap_or_default();
         let earlier = self.planned.find(&beginnings).cloned();
         let earlier = earlier.filter(|it| !options.force || it.file == whole && !it.is_done());
+        // Such an import goes on as a new one, which finds its own rows among the stored ones.
+        let earlier = earlier.filter(|it| it.is_done() || !it.skips_rows);
         let mut pending = Pending::default();
         let covered = match &earlier {
             Some(earlier) if earlier.is_done() && earlier.file == whole => rows,
@@ -116,22 +146,27 @@ impl Destination {
         };
         pending.known = pending.entries.first().map_or(covered, |it| it.written);
         let grown = earlier.as_ref().filter(|it| it.file != whole);
-        pending.last_known = grown.and_then(|it| Some((it.rows, it.last_crc?)));
-        if covered < rows {
-            let period_ms = file
-                .report
-                .period_ms
-                .as_ref()
-                .map(|it| (*it.start(), *it.end()));
-            let overlap = period_ms.and_then(|it| self.on_overlap(it, &beginnings));
-            file.report.warnings.extend(overlap);
+        if let Some((number, crc)) = grown.and_then(|it| Some((it.rows, it.last_crc?))) {
+            check_unchanged(file, number, crc)?;
+        }
+        let period = file.report.period_ms.as_ref();
+        let period_ms = period.map(|it| (*it.start(), *it.end()));
+        // In a compacted topic, a repeated row only replaces its key.
+        let is_compared = covered < rows && !options.force && !self.is_compacted;
+        let shared = period_ms.and_then(|it| self.shared_period(it, &beginnings));
+        if let Some(shared) = shared.filter(|_| is_compared) {
+            pending.skipped = self.repeated_rows(file, covered, before, shared)?;
+            pending.known += pending.skipped.len() as u64;
+        }
+        if let Some(last) = (covered + 1..=rows).rfind(|it| !pending.skipped.contains(it)) {
             pending.entries.push(Entry {
                 id: self.planned.next_id(),
                 file: whole,
-                rows,
+                rows: last,
                 period_ms,
                 continues: grown.map(|it| it.id),
                 written: covered,
+                skips_rows: !pending.skipped.is_empty(),
                 ..Entry::default()
             });
         }
@@ -184,17 +219,69 @@ impl Destination {
         longest.map_or(Ok(0), |it| file.records_within(it.0))
     }
 
-    fn on_overlap(&self, (first, last): (i64, i64), own: &[Fingerprint]) -> Option<String> {
-        let others = self.planned.entries().filter(|it| !own.contains(&it.file));
+    /// The part of a file's period in which other files have rows.
+    fn shared_period(&self, (first, last): (i64, i64), own: &[Fingerprint]) -> Option<(i64, i64)> {
+        let others = (self.planned.entries()).filter(|it| it.skips_rows || !own.contains(&it.file));
         let periods = others.filter_map(|it| it.period_ms);
         let shared = periods.map(|(from, to)| (from.max(first), to.min(last)));
         let shared = shared.filter(|(from, to)| from <= to);
-        let (from, to) = shared.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
-        let [from, to] = [from, to].map(|it| timestamp_text(it).replace(".000", ""));
-        Some(format!(
-            "its times overlap those of another imported file, from {from} to {to}; rows that \
-             both have count twice"
-        ))
+        shared.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+    }
+
+    /// The numbers of the rows in this period that the topic has, or gets from the files `before`.
+    /// The file's first rows, up to `imported`, are not among them.
+    fn repeated_rows<'b>(
+        &mut self,
+        file: &mut Reader,
+        imported: u64,
+        before: impl Iterator<Item = (&'b mut Reader, &'b mut Pending)>,
+        (from_ms, to_ms): (i64, i64),
+    ) -> Result<BTreeSet<u64>, Error> {
+        let [from, to] = [from_ms, to_ms].map(|it| timestamp_text(it).replace(".000", ""));
+        let overlap =
+            format!("its times overlap those of another imported file, from {from} to {to}");
+        let refusal = |cause: String| {
+            Error::Invalid(format!(
+                "{overlap}, and {cause}, so nothing is written; help: remove the rows of that \
+                 period, or write all rows with --force"
+            ))
+        };
+        let mut stored = match self.consumer.as_mut().filter(|_| self.found.has_records) {
+            Some(consumer) => Handle::current()
+                .block_on(rows_in(consumer, &self.topic, (from_ms, to_ms)))
+                .map_err(|error| Error::Invalid(error.to_string()))?,
+            None => Vec::new(),
+        };
+        for (other, pending) in before {
+            let period = other.report.period_ms.clone();
+            if period.is_some_and(|it| *it.start() <= to_ms && from_ms <= *it.end()) {
+                let rows = pending.digests(other)?.iter();
+                stored.extend(rows.filter(|it| (from_ms..=to_ms).contains(&it.0)));
+            }
+            if stored.len() > ROWS_MAX {
+                break;
+            }
+        }
+        let own = rows_of(file, (from_ms, to_ms))?;
+        if stored.len().max(own.len()) > ROWS_MAX {
+            return Err(refusal(format!(
+                "over {ROWS_MAX} rows are too many to compare"
+            )));
+        }
+        let own = Vec::from_iter(own.into_iter().map(|(number, _, digest)| (number, digest)));
+        match compare(&own, imported, stored.into_iter().map(|it| it.1)) {
+            Overlap::Known(numbers) => Ok(numbers),
+            Overlap::Disjoint => {
+                let warning =
+                    format!("{overlap}, but no rows are equal; a changed row counts twice");
+                file.report.warnings.push(warning);
+                Ok(BTreeSet::new())
+            }
+            Overlap::Unclear { equal, rows } => Err(refusal(format!(
+                "only {equal} of its {} there equal stored ones",
+                count_text(rows as u64, "row")
+            ))),
+        }
     }
 
     /// Creates the topic if necessary, and fails if it would reject a record.
@@ -318,6 +405,38 @@ impl Destination {
             is_compacted: text("cleanup.policy").contains("compact"),
         })
     }
+}
+
+/// The number, the event time and the digest of each row in a period, up to one more than
+/// [`ROWS_MAX`].
+fn rows_of(file: &mut Reader, (from_ms, to_ms): (i64, i64)) -> Result<Vec<(u64, i64, u64)>, Error> {
+    let (mut rows, mut number) = (Vec::new(), 0);
+    file.read(|record| {
+        number += 1;
+        let time_ms = record.time_ms.filter(|it| (from_ms..=to_ms).contains(it));
+        let time_ms = time_ms.filter(|_| rows.len() <= ROWS_MAX);
+        rows.extend(time_ms.map(|it| (number, it, digest(record.json.as_bytes()))));
+        Ok(())
+    })?;
+    Ok(rows)
+}
+
+/// Fails unless the last imported row of a grown file still has this CRC-32.
+fn check_unchanged(file: &mut Reader, last: u64, crc: u32) -> Result<(), Error> {
+    let (mut number, mut changed) = (0, None);
+    file.read(|record| {
+        number += 1;
+        if number == last && crc32fast::hash(record.json.as_bytes()) != crc {
+            changed = Some(record.place);
+        }
+        Ok(())
+    })?;
+    changed.map_or(Ok(()), |place| {
+        Err(Error::Invalid(format!(
+            "{place} has changed since it was imported, or is read with other flags, so nothing is \
+             written; help: repeat the earlier flags, or import the file into a new topic"
+        )))
+    })
 }
 
 fn sizes(files: impl Iterator<Item = Fingerprint>) -> Vec<u64> {

@@ -37,6 +37,9 @@ pub(super) struct Entry {
     pub ahead: BTreeMap<i32, u64>,
     /// The CRC-32 of the last record, once that is written.
     pub last_crc: Option<u32>,
+    /// True if rows were left out, which another file had. `rows` is then the last one to write.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_rows: bool,
 }
 
 impl Entry {

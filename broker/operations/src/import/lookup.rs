@@ -13,6 +13,7 @@ use streamgauge_files::{Conventions, Fingerprint, Type};
 use streamgauge_protocol::batch::RecordRef;
 
 use super::ledger::{Ledger, Progress};
+use super::overlap::{ROWS_MAX, digest};
 use crate::error::{OperationError, blocking};
 
 /// The header of each file's last record, and of a command's first, with a [`LastImport`].
@@ -60,7 +61,10 @@ struct Cursor {
 }
 
 impl Found {
-    pub async fn in_topic(client: Client, topic: &str) -> Result<Found, OperationError> {
+    pub async fn in_topic(
+        client: Client,
+        topic: &str,
+    ) -> Result<(Found, Consumer), OperationError> {
         let options = ConsumerOptions {
             reset: Some(StartOffset::Earliest),
             ..ConsumerOptions::default()
@@ -111,7 +115,7 @@ impl Found {
             cursors.retain(|it| !it.unread.is_empty() && !has_checkpoint(it));
             step = STEP_RECORDS_MAX.min(step * 4);
         }
-        Ok(found)
+        Ok((found, consumer))
     }
 
     /// Returns the earliest round at these offsets.
@@ -200,6 +204,45 @@ impl Found {
             *known = known.filter(|_| *known == kind);
         }
     }
+}
+
+/// The timestamps and the digests of the topic's records in a period, or one more than
+/// [`ROWS_MAX`] of them.
+pub(super) async fn rows_in(
+    consumer: &mut Consumer,
+    topic: &str,
+    (from_ms, to_ms): (i64, i64),
+) -> Result<Vec<(i64, u64)>, OperationError> {
+    // Earlier event times have the timestamp 0.
+    let period = from_ms.max(0)..=to_ms.max(0);
+    consumer.unassign_all();
+    consumer
+        .assign_topic(topic, StartOffset::Time(*period.start()))
+        .await?;
+    let mut ends = Vec::new();
+    for partition in consumer.assigned() {
+        ends.push((consumer.end_offset(&partition).await?, partition));
+    }
+    let (mut rows, mut read_at) = (Vec::new(), Instant::now());
+    while rows.len() <= ROWS_MAX
+        && ends
+            .iter()
+            .any(|(end, it)| consumer.position(it) < Some(*end))
+    {
+        if read_at.elapsed() > STEP_TIME_MAX {
+            let reason = format!("topic {topic} returns no records; help: check its brokers");
+            return Err(OperationError::Refused(reason));
+        }
+        for fetched in consumer.poll_batches(Duration::from_millis(500)).await? {
+            read_at = Instant::now();
+            _ = fetched.visit(|_, record| {
+                let value = record.value.filter(|_| period.contains(&record.timestamp));
+                rows.extend(value.map(|it| (record.timestamp, digest(it))));
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+    }
+    Ok(rows)
 }
 
 fn header<T: DeserializeOwned>(record: &RecordRef<'_>, name: &str) -> Option<T> {

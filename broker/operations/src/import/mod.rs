@@ -9,6 +9,7 @@ mod destination;
 mod lookup;
 
 mod ledger;
+mod overlap;
 
 pub use destination::{Destination, Pending};
 pub use late::LateRecords;

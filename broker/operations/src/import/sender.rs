@@ -97,15 +97,14 @@ impl Sender {
         })
     }
 
-    /// Blocks until the rows are written, and returns their number. Adds its warnings to the
-    /// file's report.
+    /// Blocks until the rows are written, and returns their number.
     pub fn send(
         &mut self,
         file: &mut Reader,
         pending: Pending,
         is_stopped: impl Fn() -> bool,
     ) -> Result<u64, OperationError> {
-        if pending.is_empty() && pending.last_known.is_none() {
+        if pending.is_empty() {
             return Ok(0);
         }
         if let Some(key) = self.key.as_ref().filter(|_| self.topic.is_compacted) {
@@ -120,19 +119,15 @@ impl Sender {
             ..it
         });
         let (mut current, mut round) = (entries.next(), Round::default());
-        let (mut number, mut sent, mut changed) = (0, 0, None);
+        let (mut number, mut sent) = (0, 0);
         let bytes_max = ROUND_BYTES_MAX.min(self.topic.batch_bytes_max / 2);
         let mut bytes = 0;
         let outcome = file.read(|record| {
             number += 1;
-            let crc = || crc32fast::hash(record.json.as_bytes());
-            if pending
-                .last_known
-                .is_some_and(|it| it.0 == number && it.1 != crc())
-            {
-                changed = Some(record.place);
-            }
-            let Some(entry) = current.as_mut().filter(|it| number > it.written) else {
+            let Some(entry) = current
+                .as_mut()
+                .filter(|it| number > it.written && !pending.skipped.contains(&number))
+            else {
                 return Ok(());
             };
             let row = self.row(number, record, entry);
@@ -150,7 +145,7 @@ impl Sender {
             round.push(row, record.json);
             bytes += size;
             if is_last {
-                entry.last_crc = Some(crc());
+                entry.last_crc = Some(crc32fast::hash(record.json.as_bytes()));
             }
             let is_stopped = is_stopped();
             if is_last || is_stopped || !self.has_sent {
@@ -166,12 +161,6 @@ impl Sender {
                 Ok(())
             }
         });
-        file.report.warnings.extend(changed.map(|place| {
-            format!(
-                "{place} has changed since it was imported, or is read with other flags; the topic \
-                 keeps its earlier rows"
-            )
-        }));
         let cause = match outcome {
             Ok(()) if current.is_none() => return Ok(sent),
             Ok(()) => "stopped".to_owned(),

@@ -125,7 +125,7 @@ fn send_lines(
     if let Some(archive) = detect_archive(beginning).filter(|_| is_checked) {
         return Err(io::Error::other(archive));
     }
-    for (read, line) in Lines::new(input, splits_at_return).enumerate() {
+    for (read, line) in Lines::new(input, splits_at_return)?.enumerate() {
         let line = line.map_err(|error| match codec {
             Some(codec) => io::Error::other(format!(
                 "its {} data is damaged or cut off after line {read}: {error}",

@@ -3,50 +3,55 @@
 //! A line ends with LF or CR LF, or with CR in a text without any LF. A byte order mark is dropped,
 //! and UTF-16, which Windows PowerShell writes, becomes UTF-8. All other bytes stay as they are.
 
-use std::io::{self, BufRead, Cursor, Read, Split};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Split};
 
 use streamgauge_engine::adhoc::table::{DELIMITERS, cells, is_name};
-use streamgauge_ingest::text::{Encoding, byte_order_mark};
+use streamgauge_ingest::text;
 
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-pub(super) struct Lines<R> {
-    input: R,
-    /// `None` before the first line.
-    encoding: Option<Encoding>,
+pub(super) struct Lines<'i> {
+    input: Box<dyn BufRead + 'i>,
+    is_first: bool,
+    is_utf16: bool,
     /// False if CR alone ends no line.
     splits_at_return: bool,
     /// The lines of an input that ends them with CR alone.
     by_return: Option<Split<Cursor<Vec<u8>>>>,
 }
 
-impl<R: BufRead> Lines<R> {
-    pub fn new(input: R, splits_at_return: bool) -> Lines<R> {
-        Lines {
-            input,
-            encoding: None,
+impl<'i> Lines<'i> {
+    pub fn new(mut input: impl BufRead + 'i, splits_at_return: bool) -> io::Result<Lines<'i>> {
+        let beginning = input.fill_buf()?;
+        let (encoding, has_mark) = (
+            text::encoding_of(beginning),
+            beginning.first() >= Some(&0xef),
+        );
+        Ok(Lines {
+            // The decoder waits for three bytes, which would hold back a short line from a
+            // terminal.
+            input: match has_mark {
+                true => Box::new(BufReader::new(text::reader(input, encoding))),
+                false => Box::new(input),
+            },
+            is_first: true,
+            is_utf16: encoding.name() != "UTF-8",
             splits_at_return,
             by_return: None,
-        }
+        })
     }
 
     fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
         if let Some(lines) = &mut self.by_return {
             return lines.next().transpose();
         }
-        let is_first = self.encoding.is_none();
-        let encoding = match self.encoding {
-            Some(encoding) => encoding,
-            None => self.take_byte_order_mark()?,
-        };
-        self.encoding = Some(encoding);
-        let mut line = Vec::new();
-        match encoding {
-            Encoding::Bytes => {
-                let mut input = self.input.by_ref().take(LINE_BYTES_MAX as u64 + 2);
-                input.read_until(b'\n', &mut line)?;
-            }
-            Encoding::Utf16(unit_of) => line = self.read_utf16(unit_of)?.into_bytes(),
+        let (is_first, mut line) = (std::mem::take(&mut self.is_first), Vec::new());
+        let mut input = self.input.by_ref().take(LINE_BYTES_MAX as u64 + 2);
+        input.read_until(b'\n', &mut line)?;
+        if self.is_utf16 && String::from_utf8_lossy(&line).contains('\u{fffd}') {
+            return Err(io::Error::other(
+                "begins as UTF-16, but is damaged; help: save it as UTF-8",
+            ));
         }
         if line.is_empty() {
             return Ok(None);
@@ -68,30 +73,9 @@ impl<R: BufRead> Lines<R> {
             false => Ok(Some(line)),
         }
     }
-
-    fn take_byte_order_mark(&mut self) -> io::Result<Encoding> {
-        let (encoding, length) = byte_order_mark(self.input.fill_buf()?);
-        self.input.consume(length);
-        Ok(encoding)
-    }
-
-    fn read_utf16(&mut self, unit_of: fn([u8; 2]) -> u16) -> io::Result<String> {
-        let damaged =
-            || io::Error::other("begins as UTF-16, but is damaged; help: save it as UTF-8");
-        let mut units = Vec::new();
-        while units.last() != Some(&b'\n'.into())
-            && units.len() < LINE_BYTES_MAX + 2
-            && !self.input.fill_buf()?.is_empty()
-        {
-            let mut bytes = [0; 2];
-            self.input.read_exact(&mut bytes).map_err(|_| damaged())?;
-            units.push(unit_of(bytes));
-        }
-        String::from_utf16(&units).map_err(|_| damaged())
-    }
 }
 
-impl<R: BufRead> Iterator for Lines<R> {
+impl Iterator for Lines<'_> {
     type Item = io::Result<Vec<u8>>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -137,7 +121,7 @@ mod tests {
     use super::*;
 
     fn lines(input: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        Lines::new(input, true).collect()
+        Lines::new(input, true).unwrap().collect()
     }
 
     #[test]
@@ -167,13 +151,13 @@ mod tests {
     #[test]
     fn lines_may_end_with_cr_alone() {
         assert_eq!(lines(b"a,1\r\rb,2\r").unwrap(), [&b"a,1"[..], b"", b"b,2"]);
-        let whole: io::Result<Vec<Vec<u8>>> = Lines::new(&b"k:a\rb"[..], false).collect();
+        let whole: io::Result<Vec<Vec<u8>>> = Lines::new(&b"k:a\rb"[..], false).unwrap().collect();
         assert_eq!(whole.unwrap(), [b"k:a\rb".to_vec()]);
     }
 
     #[test]
     fn other_bytes_stay_as_they_are() {
-        let expected: [&[u8]; 2] = [b"\xff\xfe\x01\x02", b"\xef\xbb\xbfa\rb"];
+        let expected: [&[u8]; 2] = [b"\xff\x01\x02", b"\xef\xbb\xbfa\rb"];
         assert_eq!(lines(&expected.join(&b'\n')).unwrap(), expected);
     }
 
@@ -182,6 +166,7 @@ mod tests {
         let read = |bytes| {
             let input = [vec![b'x'; bytes], b"\r\n".to_vec()].concat();
             Lines::new(&input[..], true)
+                .unwrap()
                 .collect::<io::Result<Vec<_>>>()
                 .map(|lines| lines.len())
         };

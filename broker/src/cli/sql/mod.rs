@@ -9,7 +9,7 @@ mod shell;
 mod source;
 mod tables;
 
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -147,12 +147,9 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
         Some(sql) => sql.clone(),
         None if io::stdin().is_terminal() => return shell::run(args).await,
         None => {
-            let mut sql = String::new();
-            let mut input = io::stdin().take(DECLARATION_BYTES_MAX as u64 + 1);
-            input
-                .read_to_string(&mut sql)
-                .map_err(CommandError::io("the query on stdin"))?;
-            sql
+            let path = std::path::Path::new("-");
+            streamgauge_jobs::declaration_files::read_text(path)
+                .map_err(CommandError::io("the query on stdin"))?
         }
     };
     let mut session = match tables::files_of(&sql) {
@@ -179,6 +176,7 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
         Some(files) => {
             let format = args.source.format.as_deref();
             let mut reading = args.reading.clone();
+            reading.keeps_texts = true;
             let has_period = args.since.is_some() || args.until.is_some();
             reading.read_by = tables::naming_its_columns(sql, files).filter(|_| !has_period);
             block_in_place(|| tables::load(files, &reading, format, &args.time_zone))?

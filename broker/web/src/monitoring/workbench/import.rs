@@ -39,7 +39,7 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
         let topic = &mut destination.conventions;
         let mut file = Draft::new(input?, &options.reading(), topic)?.decide(topic)?;
         options.check_columns(&[&file.report])?;
-        let pending = destination.plan(&mut file, &options)?;
+        let pending = destination.plan(&mut file, std::iter::empty(), &options)?;
         Ok((
             file.first_records()?,
             file,
