@@ -59,6 +59,11 @@ fn remedy(example: &str) -> &'static str {
         _ if example.contains(Fault::DigitsWithUnit.text()) => {
             "if all have one unit, write regexp_extract(x, '[-0-9.]+', 0)"
         }
+        _ if example.starts_with(Fault::CsvCell.text())
+            || example.starts_with(Fault::RegexGroup.text()) =>
+        {
+            "if that is expected, set from.bad_values: null"
+        }
         _ if example.ends_with(GAVE_NULL) => EXPECTED_NULL,
         _ if example.contains(Fault::DivisionByZero.text()) => {
             "if NULL is meant, divide by NULLIF(x, 0)"

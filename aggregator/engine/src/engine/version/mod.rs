@@ -164,6 +164,7 @@ struct Earlier {
 
 /// The next thing that a version has to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a job has few versions")]
 pub enum Duty {
     /// Run, for good.
     Run,

@@ -68,16 +68,17 @@ impl Reader {
         }
     }
 
-    /// Returns the number of bad cells, which are errors unless `bad_values_are_null`.
+    /// Returns the number of bad cells, and the reason for one. They are errors unless
+    /// `bad_values_are_null`, or only aggregates read them.
     pub fn read<'a>(
         &self,
         value: &'a [u8],
         bad_values_are_null: bool,
         mut slots: Slots<'a, '_>,
         padded_slots: &mut Vec<usize>,
-    ) -> Result<u64, DecodeError> {
+    ) -> Result<(u64, &'static str), DecodeError> {
         let line = self.data_line(value)?;
-        let mut bad_values = 0;
+        let (mut bad_values, mut why) = (0, "");
         padded_slots.clear();
         let read = self.cells(line, |column, cell| {
             for slot in &column.slots {
@@ -88,7 +89,7 @@ impl Reader {
                 match cell.field(column.kind) {
                     Some(field) => slots.set(*slot, field),
                     None if bad_values_are_null || slots.is_only_aggregated(*slot) => {
-                        bad_values += 1
+                        (bad_values, why) = (bad_values + 1, column.reason(Fault::CsvCell.text()));
                     }
                     None => return Err(column.reason(Fault::CsvCell.text())),
                 }
@@ -102,7 +103,7 @@ impl Reader {
         read.map_err(|reason| DecodeError::Unfit(self.deeper_cause(line).unwrap_or(reason)))?;
         match (bad_values > 0).then(|| self.deeper_cause(line)).flatten() {
             Some(cause) => Err(DecodeError::Unfit(cause)),
-            None => Ok(bad_values),
+            None => Ok((bad_values, why)),
         }
     }
 

@@ -263,13 +263,13 @@ impl Decoder {
                 let slots = Slots::cleared(projection, &mut row.fields);
                 let bad_values =
                     reader.read(value, row.bad_values_are_null, slots, &mut row.padded_slots)?;
-                row.count_bad_cells(bad_values, Fault::CsvCell);
+                row.count_bad_cells(bad_values);
                 Ok(())
             }
             Method::Pattern(reader) => {
                 let slots = Slots::cleared(projection, &mut row.fields);
                 let bad_values = reader.read(value, row.bad_values_are_null, slots)?;
-                row.count_bad_cells(bad_values, Fault::RegexGroup);
+                row.count_bad_cells(bad_values);
                 Ok(())
             }
             Method::Lines(reader) if !reader.needs_json(projection) => {

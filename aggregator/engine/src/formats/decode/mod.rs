@@ -399,10 +399,10 @@ impl<'a> Row<'a> {
     }
 
     #[inline]
-    fn count_bad_cells(&self, count: u64, fault: Fault) {
+    fn count_bad_cells(&self, (count, reason): (u64, &str)) {
         match self.bad_values_are_null {
             true => self.bad_values.set(self.bad_values.get() + count),
-            false => (0..count).for_each(|_| self.leave_out(&fault.text())),
+            false => (0..count).for_each(|_| self.leave_out(&reason)),
         }
     }
 

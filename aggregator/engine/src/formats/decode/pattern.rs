@@ -38,20 +38,22 @@ impl Reader {
         self.groups.iter().map(|group| &*group.name).collect()
     }
 
-    /// Returns the number of bad values, which are errors unless `bad_values_are_null`.
+    /// Returns the number of bad values, and the reason for one. They are errors unless
+    /// `bad_values_are_null`, or only aggregates read them.
     pub fn read<'a>(
         &self,
         value: &'a [u8],
         bad_values_are_null: bool,
         mut slots: Slots<'a, '_>,
-    ) -> Result<u64, DecodeError> {
-        let mut bad_values = 0;
+    ) -> Result<(u64, &'static str), DecodeError> {
+        let (mut bad_values, mut why) = (0, "");
         let mut set = |group: &Column, field: Option<Field<'a>>| {
             for slot in &group.slots {
                 match field.clone() {
                     Some(field) => slots.set(*slot, field),
                     None if bad_values_are_null || slots.is_only_aggregated(*slot) => {
-                        bad_values += 1
+                        (bad_values, why) =
+                            (bad_values + 1, group.reason(Fault::RegexGroup.text()));
                     }
                     None => return Err(group.reason(Fault::RegexGroup.text())),
                 }
@@ -67,7 +69,7 @@ impl Reader {
                 set(group, field(group, text).map(Field::into_owned))
             }),
         }?;
-        Ok(bad_values)
+        Ok((bad_values, why))
     }
 
     /// A value that is not of its group's type is a text here.

@@ -37,6 +37,7 @@ const PLANNER: &str = "planner";
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
+#[allow(clippy::large_enum_variant, reason = "none is kept")]
 pub(crate) enum Encoded {
     Commented(String),
     Record {

@@ -26,6 +26,7 @@ static CATALOGUE: LazyLock<Mutex<Catalogue>> = LazyLock::new(Mutex::default);
 
 /// The state of a topic that a job reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "none is kept")]
 pub enum SourceTopic {
     Missing,
     /// No aggregation makes it.
