@@ -4,6 +4,7 @@
 use streamgauge_benches::load::produce_request;
 use streamgauge_benches::server::{Server, settle};
 use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::varint;
 use streamgauge_tests::http::send;
 
 use crate::backlog::merges_at;
@@ -130,10 +131,7 @@ fn pairs(number: u8, all: &[(&str, &str)]) -> Vec<u8> {
 
 /// A length-delimited field of protobuf.
 fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
-    let (mut out, mut length) = (vec![number << 3 | 2], bytes.len());
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    [&out[..], &[length as u8], bytes].concat()
+    let mut out = vec![number << 3 | 2];
+    varint::push(&mut out, bytes.len() as u64);
+    [&out[..], bytes].concat()
 }

@@ -1,5 +1,6 @@
 //! Hosts that are scraped in turn, and the requests of remote write 1.0 with their samples.
 
+use streamgauge_protocol::varint;
 use streamgauge_tests::random::Random;
 
 use crate::families::{Course, FAMILIES};
@@ -83,10 +84,10 @@ impl Fleet {
                 sample.extend_from_slice(&value.to_le_bytes());
             }
             sample.push(2 << 3);
-            put_varint(&mut sample, time_ms as u64);
+            varint::push(&mut sample, time_ms as u64);
             message.push(1 << 3 | 2);
             let length = series.labels.len() + 2 + sample.len();
-            put_varint(&mut message, length as u64);
+            varint::push(&mut message, length as u64);
             message.extend_from_slice(&series.labels);
             put_bytes(&mut message, 2, &sample);
         }
@@ -161,14 +162,6 @@ fn encode_labels(own: &Labels, instance: &str) -> Vec<u8> {
 
 fn put_bytes(out: &mut Vec<u8>, field: u8, bytes: &[u8]) {
     out.push(field << 3 | 2);
-    put_varint(out, bytes.len() as u64);
+    varint::push(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }

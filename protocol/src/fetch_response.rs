@@ -13,6 +13,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+use crate::varint;
+
 const FLEXIBLE_FROM: i16 = 12;
 
 /// The answer to one Fetch request.
@@ -286,12 +288,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn unsigned(&mut self, mut value: u32) {
-        while value >= 0x80 {
-            self.out.put_u8(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.out.put_u8(value as u8);
+    fn unsigned(&mut self, value: u32) {
+        varint::put(&mut self.out, value.into());
     }
 }
 

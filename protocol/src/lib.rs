@@ -23,6 +23,8 @@ pub mod memory;
 pub mod partitioner;
 pub mod versions;
 
+pub mod varint;
+
 pub use error::ErrorCode;
 
 /// Kafka's messages and the traits that code them. Every other crate takes them from here, so that

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::logging;
 use tokio::time::{Instant, sleep};
 
 use super::error::ClientError;
 
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-/// Kafka's `retry.backoff.max.ms`.
-const BACKOFF_MAX: Duration = Duration::from_millis(1000);
+/// Up to Kafka's `retry.backoff.max.ms`.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Evaluates `$attempt` until it succeeds. If `$retry` gives up, the enclosing function returns the
 /// error. A macro, because the future of an async closure cannot be required to be `Send`.
@@ -30,26 +30,26 @@ pub(crate) use retrying;
 #[derive(Debug)]
 pub struct Retry {
     deadline: Instant,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Retry {
     pub fn within(time: Duration) -> Retry {
         Retry {
             deadline: Instant::now() + time,
-            backoff: BACKOFF_MIN,
+            backoff: BACKOFF,
         }
     }
 
     /// Waits before the next attempt. Returns `error` if a retry would not help or the time is
     /// over.
     pub async fn after(&mut self, error: ClientError) -> Result<(), ClientError> {
-        if !error.is_retriable() || Instant::now() + self.backoff >= self.deadline {
+        let backoff = self.backoff.next_wait();
+        if !error.is_retriable() || Instant::now() + backoff >= self.deadline {
             return Err(error);
         }
-        logging::debug!(%error, backoff = ?self.backoff, "trying again");
-        sleep(self.backoff).await;
-        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        logging::debug!(%error, ?backoff, "trying again");
+        sleep(backoff).await;
         Ok(())
     }
 }

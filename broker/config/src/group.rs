@@ -2,9 +2,8 @@
 //! overrides the broker setting of the same name after `group.`, within bounds that the broker
 //! sets.
 
-use std::sync::LazyLock;
-
-use regex::Regex;
+use jiff::SpanRelativeTo;
+use jiff::fmt::temporal::SpanParser;
 
 use super::broker_table::broker_definition;
 use super::definition::{ConfigType, Definition, Validator};
@@ -154,24 +153,12 @@ impl OffsetReset {
     }
 }
 
-/// Reads `PnDTnHnMn.nS`, of which at least one number must be there.
+/// Reads `PnDTnHnMn.nS`. As in Java's `Duration`, there are no larger units.
 fn duration_ms(text: &str) -> Option<i64> {
-    static DURATION: LazyLock<Regex> = LazyLock::new(|| {
-        let time = "(?:([0-9]+)H)?(?:([0-9]+)M)?(?:([0-9]+)(?:[.,]([0-9]{0,9}))?S)?";
-        Regex::new(&format!("^P(?:([0-9]+)D)?(?:T{time})?$")).expect("a valid pattern")
-    });
-    let text = text.to_ascii_uppercase();
-    let parts = DURATION.captures(&text)?;
-    if text.ends_with(['P', 'T']) {
-        return None;
-    }
-    let part = |index: usize| parts.get(index).map_or("0", |part| part.as_str());
-    let mut total_ms: i64 = format!("{:0<3.3}", part(5)).parse().ok()?;
-    for (index, unit_ms) in [(1, 86_400_000), (2, 3_600_000), (3, 60_000), (4, 1_000)] {
-        let count: i64 = part(index).parse().ok()?;
-        total_ms = total_ms.checked_add(count.checked_mul(unit_ms)?)?;
-    }
-    Some(total_ms)
+    let span = SpanParser::new().parse_span(text).ok()?;
+    let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    let is_valid = span.get_weeks() == 0 && !duration.is_negative();
+    is_valid.then(|| duration.as_millis().try_into().ok())?
 }
 
 pub fn group_definition(name: &str) -> Option<&'static Definition> {

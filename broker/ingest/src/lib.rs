@@ -15,6 +15,7 @@ mod rest_proxy;
 pub mod split;
 
 mod batches;
+pub mod csv;
 mod json;
 mod one_line;
 pub mod text;

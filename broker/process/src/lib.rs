@@ -2,6 +2,7 @@
 
 pub mod heap;
 
+pub mod backoff;
 pub mod blocking;
 pub mod clock;
 pub mod fatal;

@@ -9,6 +9,7 @@
 //! optional. A `value` that is not a string is taken as its JSON text; null or no `value` is a
 //! tombstone.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value, json};
 use streamgauge_client::ConsumedRecord;
 
@@ -119,7 +120,10 @@ fn insert_bytes(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]
     match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
         None => object.insert(name.to_owned(), Value::Null),
         Some((_, Ok(text))) => object.insert(name.to_owned(), json!(text)),
-        Some((bytes, Err(_))) => object.insert(format!("{name}_base64"), json!(base64(bytes))),
+        Some((bytes, Err(_))) => object.insert(
+            format!("{name}_base64"),
+            json!(BASE64_STANDARD.encode(bytes)),
+        ),
     };
 }
 
@@ -168,49 +172,11 @@ fn headers(value: Value) -> Result<Vec<ParsedHeader>, String> {
     }
 }
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-/// RFC 4648, with padding.
-fn base64(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
-        let word = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for index in 0..4 {
-            let digit = ALPHABET[(word >> (18 - 6 * index) & 63) as usize];
-            text.push(if index <= chunk.len() {
-                digit as char
-            } else {
-                '='
-            });
-        }
-    }
-    text
-}
-
 fn from_base64(name: &str, value: &Value) -> Result<Vec<u8>, String> {
-    let wrong = || format!("has a {name} that is not valid base64");
-    let text = value.as_str().ok_or_else(wrong)?;
-    if !text.len().is_multiple_of(4) {
-        return Err(wrong());
-    }
-    let digits = text.trim_end_matches('=');
-    if text.len() - digits.len() > 2 {
-        return Err(wrong());
-    }
-    let mut bytes = Vec::with_capacity(digits.len() * 3 / 4);
-    let (mut word, mut bits) = (0u32, 0);
-    for digit in digits.bytes() {
-        let value = ALPHABET.iter().position(|known| *known == digit);
-        word = (word << 6) | value.ok_or_else(wrong)? as u32;
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((word >> bits) as u8);
-            word &= (1 << bits) - 1;
-        }
-    }
-    Ok(bytes)
+    let bytes = value
+        .as_str()
+        .and_then(|it| BASE64_STANDARD.decode(it).ok());
+    bytes.ok_or_else(|| format!("has a {name} that is not valid base64"))
 }
 
 #[cfg(test)]

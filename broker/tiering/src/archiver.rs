@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use streamgauge_cluster::controller::store_claim::Epoch;
 use streamgauge_config::TopicConfig;
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::{blocking, clock, logging};
 use streamgauge_storage::log::remote::{Extent, Phase, RemoteLog};
 use streamgauge_storage::log::{LogReader, ReadError};
@@ -17,7 +18,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::backoff::Backoff;
 use crate::cache::Access;
 use crate::cleanup::Cleanup;
 use crate::epochs::Fence;
@@ -38,7 +38,8 @@ const UPLOADS_MAX: usize = 4;
 const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(30);
 const SWEEPS_MAX: usize = 2;
 const SWEEP_INTERVAL_MS: i64 = 24 * 3_600_000;
-const SWEEP_BACKOFF_MAX_MS: i64 = 3_600_000;
+const SWEEP_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(3600)).retrying_at_once();
 /// Further cleanups are left to a sweep.
 const CLEANUPS_MAX: usize = 64;
 
@@ -111,7 +112,7 @@ impl<R: Replica + Sync> Archiver<R> {
             publisher: Publisher::new(random_id()),
             cleanups: VecDeque::new(),
             next_sweep_ms: 0,
-            sweep_backoff: Backoff::default(),
+            sweep_backoff: SWEEP_BACKOFF,
             has_orphans: false,
             cleanup_failure: None,
         }
@@ -451,11 +452,11 @@ impl<R: Replica + Sync> Archiver<R> {
             };
             match (failure.is_some(), cleanup.is_sweep()) {
                 (true, true) => {
-                    let delay_ms = self.sweep_backoff.next_delay_ms(SWEEP_BACKOFF_MAX_MS);
+                    let delay_ms = self.sweep_backoff.next_wait_ms();
                     self.next_sweep_ms = now_ms.saturating_add(delay_ms);
                 }
                 (true, false) if self.cleanup_failure.is_none() => self.next_sweep_ms = now_ms,
-                (false, true) => self.sweep_backoff = Backoff::default(),
+                (false, true) => self.sweep_backoff.reset(),
                 (_, false) => {}
             }
             if failure.is_some() || cleanup.is_sweep() {

@@ -39,7 +39,6 @@ mod replica;
 mod store;
 mod tree;
 
-mod backoff;
 mod throttle;
 
 #[cfg(test)]

@@ -1,18 +1,20 @@
 //! Keeps a partition's manifest at its committed state, and notices if the log has gone back.
 
 use std::ops::Range;
+use std::time::Duration;
 
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::logging;
 use streamgauge_storage::log::remote::{Lineage, Phase, RemoteLog};
 
-use crate::backoff::Backoff;
 use crate::epochs::{Fence, Marker};
 use crate::manifest::{self, Manifest, Version};
 use crate::phases::is_incomplete;
 use crate::replaced::Replaced;
 use crate::replica::Replica;
 
-const HOLD_BACKOFF_MAX_MS: i64 = 300_000;
+const HOLD_BACKOFF: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(300)).retrying_at_once();
 
 /// The author of all leaders that have not compared the log with the store's manifests yet. As they
 /// share it, [`Lineage::since`] stays where the log may have left the store's history, however many
@@ -45,7 +47,7 @@ impl Publisher {
             replaced: Replaced::default(),
             hold: None,
             pause_ms: 0..0,
-            backoff: Backoff::default(),
+            backoff: HOLD_BACKOFF,
         }
     }
 
@@ -62,10 +64,10 @@ impl Publisher {
         match &self.hold {
             Some(reason) if self.pause_ms.contains(&now_ms) => return Err(reason.clone()),
             Some(_) => {
-                let delay_ms = self.backoff.next_delay_ms(HOLD_BACKOFF_MAX_MS);
+                let delay_ms = self.backoff.next_wait_ms();
                 self.pause_ms = now_ms..now_ms.saturating_add(delay_ms);
             }
-            None => self.backoff = Backoff::default(),
+            None => self.backoff.reset(),
         }
         self.hold = None;
         Ok(())

@@ -10,6 +10,7 @@ use super::header::{
 };
 use super::{BatchError, Header};
 use crate::compression::{self, Compression};
+use crate::varint;
 
 /// Collects records and writes them as one batch. Records are encoded as they come, so the builder
 /// takes as much memory as the uncompressed batch.
@@ -143,21 +144,25 @@ impl BatchBuilder {
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let timestamp_delta = timestamp.wrapping_sub(self.base_timestamp);
 
-        let mut length = 1 + varint_bytes(timestamp_delta) + varint_bytes(i64::from(self.count));
-        length += nullable_bytes(key) + nullable_bytes(value) + varint_bytes(headers.len() as i64);
+        let mut length = 1
+            + varint::signed_length(timestamp_delta)
+            + varint::signed_length(i64::from(self.count));
+        length += nullable_bytes(key)
+            + nullable_bytes(value)
+            + varint::signed_length(headers.len() as i64);
         for header in headers {
             length += nullable_bytes(Some(header.key.as_bytes())) + nullable_bytes(header.value);
         }
 
         self.reserve(length + 5);
         let out = &mut self.bytes;
-        put_varint(out, length as i64);
+        varint::put_signed(out, length as i64);
         out.put_i8(0);
-        put_varint(out, timestamp_delta);
-        put_varint(out, i64::from(self.count));
+        varint::put_signed(out, timestamp_delta);
+        varint::put_signed(out, i64::from(self.count));
         put_nullable(out, key);
         put_nullable(out, value);
-        put_varint(out, headers.len() as i64);
+        varint::put_signed(out, headers.len() as i64);
         for header in headers {
             put_nullable(out, Some(header.key.as_bytes()));
             put_nullable(out, header.value);
@@ -261,28 +266,11 @@ pub(crate) fn write_crc(batch: &mut [u8]) {
     batch[BATCH_PREFIX_BYTES - 4..BATCH_PREFIX_BYTES].copy_from_slice(&crc.to_be_bytes());
 }
 
-pub(super) fn put_varint(out: &mut impl BufMut, value: i64) {
-    let mut raw = zigzag(value);
-    while raw >= 0x80 {
-        out.put_u8(raw as u8 | 0x80);
-        raw >>= 7;
-    }
-    out.put_u8(raw as u8);
-}
-
-pub(super) fn varint_bytes(value: i64) -> usize {
-    (64 - (zigzag(value) | 1).leading_zeros() as usize).div_ceil(7)
-}
-
-fn zigzag(value: i64) -> u64 {
-    ((value << 1) ^ (value >> 63)) as u64
-}
-
 pub(super) fn put_nullable(out: &mut impl BufMut, bytes: Option<&[u8]>) {
     match bytes {
-        None => put_varint(out, -1),
+        None => varint::put_signed(out, -1),
         Some(bytes) => {
-            put_varint(out, bytes.len() as i64);
+            varint::put_signed(out, bytes.len() as i64);
             out.put_slice(bytes);
         }
     }
@@ -291,6 +279,6 @@ pub(super) fn put_nullable(out: &mut impl BufMut, bytes: Option<&[u8]>) {
 pub(super) fn nullable_bytes(bytes: Option<&[u8]>) -> usize {
     match bytes {
         None => 1,
-        Some(bytes) => varint_bytes(bytes.len() as i64) + bytes.len(),
+        Some(bytes) => varint::signed_length(bytes.len() as i64) + bytes.len(),
     }
 }

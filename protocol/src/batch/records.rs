@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::header::{BATCH_HEADER_BYTES, BatchHeader, TimestampType};
 use super::{BatchError, RecordError};
 use crate::compression::{self, Compression};
+use crate::varint;
 
 /// A batch's records, decompressed.
 #[derive(Debug, Clone)]
@@ -343,59 +344,13 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     fn varint(&mut self) -> Result<i32, RecordError> {
-        // Lengths and deltas are mostly one byte.
-        if let [byte, rest @ ..] = self.rest
-            && *byte < 0x80
-        {
-            self.rest = rest;
-            return Ok(i32::from(byte >> 1) ^ -i32::from(byte & 1));
-        }
-        let raw = u32::try_from(self.unsigned(5)?).map_err(|_| RecordError::Varint)?;
-        Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
+        let raw = varint::take32(&mut self.rest).ok_or(RecordError::Varint)?;
+        Ok(varint::unzigzag(raw.into()) as i32)
     }
 
     #[inline(always)]
     fn varlong(&mut self) -> Result<i64, RecordError> {
-        let raw = self.unsigned(10)?;
-        Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
-    }
-
-    #[inline(always)]
-    fn unsigned(&mut self, bytes_max: usize) -> Result<u64, RecordError> {
-        if let [byte @ ..0x80, rest @ ..] = self.rest {
-            self.rest = rest;
-            return Ok(u64::from(*byte));
-        }
-        // The lengths of records and values are mostly two bytes.
-        if let [first, second, rest @ ..] = self.rest
-            && *first >= 0x80
-            && *second < 0x80
-        {
-            self.rest = rest;
-            return Ok(u64::from(first & 0x7f) | u64::from(*second) << 7);
-        }
-        // The call gets a copy, so that this reader can stay in registers.
-        let mut copy = *self;
-        let value = copy.unsigned_of_any_length(bytes_max);
-        *self = copy;
-        value
-    }
-
-    fn unsigned_of_any_length(&mut self, bytes_max: usize) -> Result<u64, RecordError> {
-        let mut value = 0u64;
-        for (index, byte) in self.rest.iter().take(bytes_max).enumerate() {
-            let bits = u64::from(byte & 0x7f);
-            // The tenth byte has room for one bit.
-            if index == 9 && bits > 1 {
-                return Err(RecordError::Varint);
-            }
-            value |= bits << (7 * index);
-            if byte & 0x80 == 0 {
-                self.rest = &self.rest[index + 1..];
-                return Ok(value);
-            }
-        }
-        Err(RecordError::Varint)
+        varint::take_signed(&mut self.rest).ok_or(RecordError::Varint)
     }
 }
 

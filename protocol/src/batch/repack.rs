@@ -4,13 +4,14 @@ use std::io::{self, Write};
 
 use bytes::{Bytes, BytesMut};
 
-use super::builder::{assemble_block, put_varint};
+use super::builder::assemble_block;
 use super::header::{ATTRIBUTE_DELETE_HORIZON, NO_TIMESTAMP, TimestampType};
 use super::pieces::{Pieces, ReadError};
 use super::retain::{emptied, put_record_start};
 use super::{BatchHeader, RecordRef};
 use crate::compression::{self, Compression, Encoder};
 use crate::memory::{BUDGET, Reservation, Shortage, UNRESERVED_BYTES_MAX};
+use crate::varint;
 
 /// Like [`super::retain::retain`].
 pub fn retain(
@@ -57,12 +58,12 @@ pub(super) fn filter(
             // A record can be too large to copy.
             put_record_start(&mut fields, &header, &record);
             for part in [record.key, record.value] {
-                put_varint(&mut fields, part.map_or(-1, |part| part.len() as i64));
+                varint::put_signed(&mut fields, part.map_or(-1, |part| part.len() as i64));
                 writer.write(&fields)?;
                 writer.write(part.unwrap_or_default())?;
                 fields.clear();
             }
-            put_varint(&mut fields, record.headers.declared_count() as i64);
+            varint::put_signed(&mut fields, record.headers.declared_count() as i64);
             writer.write(&fields)?;
             writer.write(record.headers.as_bytes())?;
             fields.clear();

@@ -3,13 +3,14 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::builder::{assemble, nullable_bytes, put_nullable, put_varint, varint_bytes, write_crc};
+use super::builder::{assemble, nullable_bytes, put_nullable, write_crc};
 use super::header::{
     ATTRIBUTE_DELETE_HORIZON, ATTRIBUTE_TRANSACTIONAL, BATCH_HEADER_BYTES, BatchHeader,
     NO_TIMESTAMP, TimestampType,
 };
 use super::{BatchError, BatchRecords, RecordRef};
 use crate::compression::Compression;
+use crate::varint;
 
 /// Writes the batch anew with the records for which `is_kept` says so, by their place in the batch.
 /// With `delete_horizon_ms`, the batch says from when on its deletions may go (KIP-534).
@@ -71,7 +72,7 @@ fn put_record(out: &mut BytesMut, header: &BatchHeader, record: &RecordRef<'_>) 
     put_record_start(out, header, record);
     put_nullable(out, record.key);
     put_nullable(out, record.value);
-    put_varint(out, record.headers.declared_count() as i64);
+    varint::put_signed(out, record.headers.declared_count() as i64);
     out.put_slice(record.headers.as_bytes());
 }
 
@@ -84,16 +85,16 @@ pub(super) fn put_record_start(out: &mut BytesMut, header: &BatchHeader, record:
         record.headers.as_bytes(),
     );
     let length = 1
-        + varint_bytes(timestamp_delta)
-        + varint_bytes(offset_delta)
+        + varint::signed_length(timestamp_delta)
+        + varint::signed_length(offset_delta)
         + nullable_bytes(record.key)
         + nullable_bytes(record.value)
-        + varint_bytes(count)
+        + varint::signed_length(count)
         + headers.len();
-    put_varint(out, length as i64);
+    varint::put_signed(out, length as i64);
     out.put_i8(0);
-    put_varint(out, timestamp_delta);
-    put_varint(out, offset_delta);
+    varint::put_signed(out, timestamp_delta);
+    varint::put_signed(out, offset_delta);
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ mod tests;
 
 use kafka_protocol::protocol::StrBytes;
 
+use crate::varint;
 use crate::versions::Api;
 use schema::{Field, Kind, array, blob, fixed, numbers, text, texts};
 
@@ -302,18 +303,11 @@ impl Walk<'_> {
     }
 
     fn unsigned(&mut self) -> Result<u32, GuardError> {
-        let mut value = 0u32;
-        for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.take()?;
-            if shift == 28 && byte > 0x0f {
-                return Err(GuardError::Varint);
-            }
-            value |= u32::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(GuardError::Varint)
+        let error = match self.rest.len() {
+            ..5 => GuardError::Truncated,
+            _ => GuardError::Varint,
+        };
+        varint::take32(&mut self.rest).ok_or(error)
     }
 
     fn skip_length(&mut self, length: i64) -> Result<(), GuardError> {

@@ -62,28 +62,19 @@ macro_rules! flexible_messages {
 }
 use flexible_messages;
 
+use crate::varint;
+
 fn uuid<B: ByteBuf>(buf: &mut B) -> Result<Uuid> {
     Ok(Uuid::from_u128(buf.try_get_u128()?))
 }
 
 pub(crate) fn unsigned_varint<B: ByteBuf>(buf: &mut B) -> Result<u32> {
-    let mut value = 0u32;
-    for shift in [0, 7, 14, 21, 28] {
-        let byte = buf.try_get_u8()?;
-        value |= u32::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Ok(value);
-        }
-    }
-    bail!("a varint is longer than 5 bytes")
+    let value = varint::read(|| buf.try_get_u8())?.and_then(|it| it.try_into().ok());
+    value.ok_or_else(|| anyhow::anyhow!("a varint has more than 32 bits"))
 }
 
-pub(crate) fn put_unsigned_varint<B: ByteBufMut>(buf: &mut B, mut value: u32) {
-    while value >= 0x80 {
-        buf.put_u8((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    buf.put_u8(value as u8);
+pub(crate) fn put_unsigned_varint<B: ByteBufMut>(buf: &mut B, value: u32) {
+    varint::put(buf, value.into());
 }
 
 /// Writes a compact length, which is one more than the count itself.

@@ -11,6 +11,8 @@
 //! there, so that a damaged record can neither panic nor allocate more than its own size.
 
 use bytes::Bytes;
+use streamgauge_protocol::varint;
+pub use streamgauge_protocol::varint::push as put_unsigned;
 use thiserror::Error;
 
 use super::levels::LevelError;
@@ -35,50 +37,8 @@ pub enum CodecError {
 }
 
 #[inline(always)]
-pub fn put_unsigned(out: &mut Vec<u8>, value: u64) {
-    if value < 0x80 {
-        out.push(value as u8);
-    } else if value < 1 << 21 {
-        // Two or three bytes, without a branch that the processor would have to guess.
-        let (value, has_third) = (value as u32, value >= 1 << 14);
-        let bytes = value & 0x7f | (value << 1) & 0x7f00 | (value << 2) & 0x7f_0000;
-        let end = out.len() + 2 + usize::from(has_third);
-        out.extend_from_slice(&(bytes | 0x80 | u32::from(has_third) << 15).to_le_bytes());
-        out.truncate(end);
-    } else {
-        put_long(out, value);
-    }
-}
-
-/// Writes a number of several bytes.
-fn put_long(out: &mut Vec<u8>, mut value: u64) {
-    if value < 1 << 56 {
-        // All bytes at once: the bits are moved apart in halves, until there are seven in each.
-        let length = (u64::BITS - value.leading_zeros()).div_ceil(7);
-        let halves = value & 0x0fff_ffff | (value & 0x0fff_ffff << 28) << 4;
-        let quarters = halves & 0x3fff_0000_3fff | (halves & 0x3fff_0000_3fff << 14) << 2;
-        let bytes = quarters & LOW_SEVENS | (quarters & LOW_SEVENS << 7) << 1;
-        let more = MORE & ((1 << (8 * (length - 1))) - 1);
-        let end = out.len() + length as usize;
-        out.extend_from_slice(&(bytes | more).to_le_bytes());
-        out.truncate(end);
-        return;
-    }
-    while value >= 0x80 {
-        out.push((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-/// In eight bytes, the bits that say that a number goes on.
-const MORE: u64 = 0x8080_8080_8080_8080;
-/// The lower seven bits of every second byte.
-const LOW_SEVENS: u64 = 0x007f_007f_007f_007f;
-
-#[inline(always)]
 pub fn put_signed(out: &mut Vec<u8>, value: i64) {
-    put_unsigned(out, ((value << 1) ^ (value >> 63)) as u64);
+    put_unsigned(out, varint::zigzag(value));
 }
 
 pub fn put_wide(out: &mut Vec<u8>, value: i128) {
@@ -217,17 +177,9 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     pub fn unsigned(&mut self) -> Result<u64, CodecError> {
-        if let [value @ 0..0x80, rest @ ..] = self.rest {
-            self.rest = rest;
-            return Ok(u64::from(*value));
-        }
-        let (value, length) = long_unsigned(self.rest);
-        match self.rest.get(length..) {
-            Some(rest) => {
-                self.rest = rest;
-                Ok(value)
-            }
-            None if self.rest.len() < UNSIGNED_BYTES_MAX => {
+        match varint::take(&mut self.rest) {
+            Some(value) => Ok(value),
+            None if self.rest.len() < varint::BYTES_MAX => {
                 Err(CodecError::Truncated { what: self.what })
             }
             None => Err(CodecError::Overflow { what: self.what }),
@@ -236,8 +188,7 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     pub fn signed(&mut self) -> Result<i64, CodecError> {
-        let value = self.unsigned()?;
-        Ok(((value >> 1) as i64) ^ -((value & 1) as i64))
+        self.unsigned().map(varint::unzigzag)
     }
 
     pub fn wide(&mut self) -> Result<i128, CodecError> {
@@ -335,32 +286,6 @@ impl<'a> Reader<'a> {
             detail: detail.into(),
         }
     }
-}
-
-const UNSIGNED_BYTES_MAX: usize = 10;
-
-/// A number and its length, which is `usize::MAX` if there is no number. Two words come back in
-/// registers, and the reader can stay in them too.
-fn long_unsigned(bytes: &[u8]) -> (u64, usize) {
-    if let Some(word) = bytes.first_chunk().copied().map(u64::from_le_bytes)
-        && let ends @ 1.. = !word & MORE
-    {
-        // The reverse of `put_long`, without the bytes behind the number.
-        let bytes = word & (ends ^ (ends - 1)) & !MORE;
-        let quarters = bytes & LOW_SEVENS | (bytes >> 1) & LOW_SEVENS << 7;
-        let halves = quarters & 0x3fff_0000_3fff | (quarters >> 2) & 0x3fff_0000_3fff << 14;
-        let value = halves & 0x0fff_ffff | (halves >> 4) & 0x0fff_ffff << 28;
-        return (value, ends.trailing_zeros() as usize / 8 + 1);
-    }
-    let mut value = 0;
-    for (at, &byte) in bytes.iter().enumerate().take(UNSIGNED_BYTES_MAX) {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        // The tenth byte has room for one bit.
-        if byte < 0x80 && (at + 1 < UNSIGNED_BYTES_MAX || byte <= 1) {
-            return (value, at + 1);
-        }
-    }
-    (0, usize::MAX)
 }
 
 #[cfg(test)]

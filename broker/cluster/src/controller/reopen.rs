@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use streamgauge_process::backoff::Backoff;
 use tokio::time::Instant;
 
 const WAIT_FIRST: Duration = Duration::from_secs(1);
@@ -9,16 +10,15 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The wait until the next try. It grows with each try that leaves some partitions closed.
 pub(super) struct Reopen {
-    wait: Duration,
+    backoff: Backoff,
     at: Instant,
 }
 
 impl Reopen {
     pub fn new(now: Instant) -> Self {
-        Self {
-            wait: WAIT_FIRST,
-            at: now + WAIT_FIRST,
-        }
+        let mut backoff = Backoff::new(WAIT_FIRST, WAIT_MAX);
+        let at = now + backoff.next_wait();
+        Self { backoff, at }
     }
 
     /// When to try again, if a partition is closed.
@@ -28,11 +28,10 @@ impl Reopen {
 
     /// Called after all closed partitions have been tried.
     pub fn tried(&mut self, some_are_closed: bool, now: Instant) {
-        self.wait = match some_are_closed {
-            true => (self.wait * 2).min(WAIT_MAX),
-            false => WAIT_FIRST,
-        };
-        self.at = now + self.wait;
+        if !some_are_closed {
+            self.backoff.reset();
+        }
+        self.at = now + self.backoff.next_wait();
     }
 }
 

@@ -12,6 +12,7 @@
 //! panics on the log itself, the partition has no coordinator on this broker. Ending the process
 //! would hand the same request or log to the next broker, which would end as well.
 
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::fatal;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
@@ -45,8 +46,7 @@ const STALLED_READS_MAX: u32 = 20;
 const APPENDS_IN_FLIGHT_MAX: usize = 64;
 /// A new leader serves a moment after it is elected, so the first retry comes soon; each later one
 /// waits twice as long.
-const RELOAD_BACKOFF: Duration = Duration::from_millis(10);
-const RELOAD_BACKOFF_MAX: Duration = Duration::from_secs(1);
+const RELOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
 /// A machine may panic on the same state again.
 const PANIC_BACKOFF: Duration = Duration::from_secs(1);
 /// Retry interval for loading a corrupt log. A replica is replaced only if a read finds the damage
@@ -517,8 +517,7 @@ async fn load<M: Machine>(
             }
             Err(error) => {
                 logging::warn!(?error, "a {} reads its partition again", M::NAME);
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(RELOAD_BACKOFF_MAX);
+                tokio::time::sleep(backoff.next_wait()).await;
                 continue;
             }
         };
@@ -547,7 +546,7 @@ async fn load<M: Machine>(
         }
         if piece.next_offset > offset {
             (offset, stalled_reads) = (piece.next_offset, 0);
-            backoff = RELOAD_BACKOFF;
+            backoff.reset();
             continue;
         }
         // Ending here would forget records that have been committed, so read again.
@@ -561,7 +560,6 @@ async fn load<M: Machine>(
             );
             return Err(ErrorCode::CorruptMessage);
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(RELOAD_BACKOFF_MAX);
+        tokio::time::sleep(backoff.next_wait()).await;
     }
 }

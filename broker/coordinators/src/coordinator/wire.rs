@@ -5,6 +5,7 @@
 //! is left.
 
 use bytes::Bytes;
+use streamgauge_protocol::varint;
 
 /// Why bytes do not decode.
 #[derive(Debug, thiserror::Error, PartialEq, Eq, Clone, Copy)]
@@ -58,15 +59,11 @@ impl<'a> Reader<'a> {
     }
 
     pub fn unsigned_varint(&mut self) -> Result<u32, WireError> {
-        let mut value: u32 = 0;
-        for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.array::<1>()?;
-            value |= u32::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(WireError::Length)
+        let error = match self.rest.len() {
+            ..5 => WireError::EndsEarly,
+            _ => WireError::Length,
+        };
+        varint::take32(&mut self.rest).ok_or(error)
     }
 
     /// An array's element count; every element takes at least a byte.
@@ -184,12 +181,8 @@ impl Writer {
         self.buffer.extend_from_slice(bytes);
     }
 
-    pub fn unsigned_varint(&mut self, mut value: u32) {
-        while value >= 0x80 {
-            self.buffer.push((value as u8 & 0x7f) | 0x80);
-            value >>= 7;
-        }
-        self.buffer.push(value as u8);
+    pub fn unsigned_varint(&mut self, value: u32) {
+        varint::push(&mut self.buffer, value.into());
     }
 
     pub fn string(&mut self, text: &str) {

@@ -1,6 +1,7 @@
 //! Carries out what the transaction coordinator has decided and committed: writes the markers of
 //! ending transactions, and reports when all of them are written.
 
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::logging;
 use streamgauge_protocol::error::ErrorCode;
 
@@ -18,8 +19,7 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 /// Wait before the first retry. A new leader is known soon; each later retry waits twice as long.
-const RETRY_BACKOFF: Duration = Duration::from_millis(20);
-const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// Maximum number of markers of one transaction that are written at the same time.
 const MARKERS_AT_A_TIME_MAX: usize = 256;
 
@@ -158,8 +158,7 @@ async fn tell(
             // A coordinator that has read its log again has these markers written once more.
             Err(error) => logging::debug!(?error, "a coordinator did not hear of markers"),
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+        tokio::time::sleep(backoff.next_wait()).await;
     }
 }
 
@@ -220,7 +219,6 @@ async fn write(
                 logging::debug!(?partition, ?marker, ?error, "a marker is tried again");
             }
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+        tokio::time::sleep(backoff.next_wait()).await;
     }
 }

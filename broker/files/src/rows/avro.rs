@@ -11,6 +11,7 @@ use std::io::{self, BufRead, Read};
 use streamgauge_engine::decode::split_avro;
 use streamgauge_engine::schema::avro::Schema;
 use streamgauge_protocol::compression::{Compression, decompress};
+use streamgauge_protocol::varint;
 
 use super::json::Objects;
 use crate::error::{Error, Place, quoted};
@@ -117,15 +118,8 @@ impl Header {
 }
 
 fn long(file: &mut impl Read) -> io::Result<i64> {
-    let mut zigzag = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = exactly(file, 1)?[0];
-        zigzag |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64));
-        }
-    }
-    Err(io::Error::other("a length is damaged"))
+    let number = varint::read(|| exactly(file, 1).map(|it| it[0]))?;
+    (number.map(varint::unzigzag)).ok_or_else(|| io::Error::other("a length is damaged"))
 }
 
 fn bytes(file: &mut impl Read) -> io::Result<Vec<u8>> {

@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use streamgauge_engine::adhoc::table::{Cells, is_total};
 use streamgauge_engine::health::count_text;
+use streamgauge_ingest::csv::Malformed;
 
 use super::csv_layout::{
-    CsvLayout, Split, directive, is_permutation, split, split_unquoted, unique_names,
+    CsvLayout, directive, is_permutation, split, split_unquoted, unique_names,
 };
 use super::row::{Cell, Item, Visitor, invalid_text};
 use crate::error::{Error, Place, quoted};
@@ -42,13 +43,13 @@ pub(super) fn read(
             }
         } else if layout.has_directives && line.starts_with('#') {
             table.names = directive(&line).map_or(table.names, |it| unique_names(&it));
-        } else if let Split::Cells(cells) = split(&line, delimiter) {
+        } else if let Ok(cells) = split(&line, delimiter) {
             table.add(place, &line, &cells, visit)?;
         } else if let Some(joined) = lines.join(&line, delimiter)?
-            && let Split::Cells(cells) = split(&joined, delimiter)
+            && let Ok(cells) = split(&joined, delimiter)
         {
             table.add(place, &joined, &cells, visit)?;
-        } else if let Split::Cells(cells) = split(&line.replace("\\\"", "\"\""), delimiter) {
+        } else if let Ok(cells) = split(&line.replace("\\\"", "\"\""), delimiter) {
             table.add(place, &line, &cells, visit)?;
         } else if delimiter == '\t' || line.starts_with('#') {
             // Most writers of tabs quote nothing.
@@ -159,9 +160,9 @@ impl Lookahead<'_> {
         while joined.len() < JOINED_BYTES_MAX {
             self.lines.limits.check_deadline()?;
             match may_close.then(|| split(&joined, delimiter)) {
-                None | Some(Split::Open) => {}
-                Some(Split::Invalid) => break,
-                Some(Split::Cells(_)) => {
+                None | Some(Err(Malformed::Open)) => {}
+                Some(Err(Malformed::Misplaced)) => break,
+                Some(Ok(_)) => {
                     self.ahead.drain(..count);
                     return Ok(Some(joined));
                 }

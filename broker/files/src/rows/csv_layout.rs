@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_engine::adhoc::table::{Cells, DELIMITERS, cells, is_header, is_typed};
+use streamgauge_engine::adhoc::table::{self, Cells, DELIMITERS, is_header, is_typed};
+use streamgauge_ingest::csv::Malformed;
 
 use super::entries::{begins_with_time, has_clock};
 use super::row::trimmed;
@@ -149,8 +150,8 @@ impl Table {
             }
             text.push_str(line);
             match split(&text, delimiter) {
-                Split::Open => continue,
-                Split::Cells(cells) if cells.iter().any(|it| !it.is_empty()) => {
+                Err(Malformed::Open) => continue,
+                Ok(cells) if cells.iter().any(|it| !it.is_empty()) => {
                     rows.push((
                         (first, number),
                         cells.into_iter().map(Cow::into_owned).collect(),
@@ -325,22 +326,10 @@ pub(super) fn unique_names(header: &[String]) -> Vec<String> {
     names.collect()
 }
 
-pub(super) enum Split<'t> {
-    Cells(Cells<'t>),
-    /// A quoted cell continues in the next line.
-    Open,
-    /// A quote is out of place.
-    Invalid,
-}
-
-pub(super) fn split(text: &str, delimiter: char) -> Split<'_> {
-    if memchr::memchr(b'"', text.as_bytes()).is_none() {
-        return Split::Cells(split_unquoted(text, delimiter));
-    }
-    match cells(text, delimiter) {
-        found if !found.is_empty() => Split::Cells(found),
-        _ if cells(&format!("{text}\""), delimiter).is_empty() => Split::Invalid,
-        _ => Split::Open,
+pub(super) fn split(text: &str, delimiter: char) -> Result<Cells<'_>, Malformed> {
+    match memchr::memchr(b'"', text.as_bytes()) {
+        None => Ok(split_unquoted(text, delimiter)),
+        Some(_) => table::split(text, delimiter),
     }
 }
 

@@ -1,5 +1,8 @@
 //! Protobuf's wire format, read in place. The bytes come from clients and are not trusted.
 
+use streamgauge_protocol::varint;
+pub(crate) use streamgauge_protocol::varint::{push as put_varint, unzigzag};
+
 use crate::error::{Error, Fault};
 
 /// The bytes are not protobuf, or a field has another wire type than expected.
@@ -39,20 +42,7 @@ pub enum Value<'b> {
 impl<'b> Fields<'b> {
     #[inline(always)]
     pub(crate) fn varint(&mut self) -> Result<u64> {
-        if let [byte @ ..0x80, rest @ ..] = self.0 {
-            self.0 = rest;
-            return Ok((*byte).into());
-        }
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first().ok_or(Malformed)?;
-            self.0 = rest;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(Malformed)
+        varint::take(&mut self.0).ok_or(Malformed)
     }
 
     fn fixed<const BYTES: usize>(&mut self) -> Result<[u8; BYTES]> {
@@ -198,19 +188,6 @@ impl<'b, const FIELDS: usize> Message<'b, FIELDS> {
             }))
         })
     }
-}
-
-/// The value of a `sint32` or `sint64`.
-pub(crate) fn unzigzag(zigzag: u64) -> i64 {
-    (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()
-}
-
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 pub(crate) fn put_tag(out: &mut Vec<u8>, field: u32, wire_type: u8) {

@@ -12,6 +12,7 @@
 use std::cell::OnceCell;
 
 use super::{Emit, Held};
+use crate::csv::{self, Malformed};
 
 /// A quote that is still open after so many lines or bytes is a stray one.
 pub(super) const LINES_MAX: u64 = 10_000;
@@ -191,28 +192,17 @@ impl Reading {
     }
 
     /// Returns whether a quote is open at the end.
-    fn read_cells(&mut self, mut rest: &[u8], delimiter: u8) -> Option<bool> {
-        let mut is_open = self.is_open;
+    fn read_cells(&mut self, line: &[u8], delimiter: u8) -> Option<bool> {
+        // The rest of an open cell reads like a cell of its own.
+        let continued = self.is_open.then(|| [b"\"", line].concat());
+        let mut rest = continued.as_deref().unwrap_or(line);
         loop {
-            if !is_open && let Some(inside) = rest.strip_prefix(b"\"") {
-                (rest, is_open) = (inside, true);
-            }
-            if is_open {
-                let [_, after @ ..] = from(rest, |byte| byte == b'"') else {
-                    return Some(true);
-                };
-                // A doubled quote looks like the end of one quoted text and the start of the next.
-                (rest, is_open) = (after, false);
-                if rest.starts_with(b"\"") {
-                    continue;
-                }
-            } else {
-                rest = from(rest, |byte| byte == delimiter);
-            }
-            if rest.is_empty() {
-                return Some(false);
-            }
-            rest = rest.strip_prefix(&[delimiter])?;
+            rest = match csv::split(rest, delimiter) {
+                Ok((_, Some(rest))) => rest,
+                Ok((_, None)) => return Some(false),
+                Err(Malformed::Open) => return Some(true),
+                Err(Malformed::Misplaced) => return None,
+            };
             self.delimiters += 1;
         }
     }

@@ -55,6 +55,7 @@ use streamgauge_engine::version::{Offsets, Scope};
 use streamgauge_protocol::batch::{
     BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchHeader, BatchRecords, Header, RecordError,
 };
+use streamgauge_protocol::varint;
 use uuid::Uuid;
 
 use crate::account::{Ledger, Losses};
@@ -521,13 +522,13 @@ pub fn read_head(head: &[u8]) -> Option<(BatchHeader, Head)> {
         let mut rest = head.get(BATCH_HEADER_BYTES..)?;
         // The record's length, its attributes (0) and the deltas of its timestamp and offset.
         for _ in 0..4 {
-            read_varint(&mut rest)?;
+            varint::take_signed(&mut rest)?;
         }
-        let Ok(key_bytes) = usize::try_from(read_varint(&mut rest)?) else {
+        let Ok(key_bytes) = usize::try_from(varint::take_signed(&mut rest)?) else {
             return Some(Head::Partials);
         };
         let key = rest.split_off(..key_bytes)?;
-        read_varint(&mut rest)?;
+        varint::take_signed(&mut rest)?;
         let value_at = head.len() - rest.len();
         let (run, number) = key.strip_prefix(KEY_RUN)?.split_first_chunk::<8>()?;
         let at = ChunkAt {
@@ -540,19 +541,6 @@ pub fn read_head(head: &[u8]) -> Option<(BatchHeader, Head)> {
     // Our own batches are neither compressed nor transactional.
     let kind = (header.attributes == 0).then(kind).flatten();
     Some((header, kind.unwrap_or(Head::Other)))
-}
-
-/// Kafka's zigzag encoding.
-fn read_varint(rest: &mut &[u8]) -> Option<i64> {
-    let mut number = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let byte = *rest.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some((number >> 1) as i64 ^ -((number & 1) as i64));
-        }
-    }
-    None
 }
 
 fn read_json<T: serde::de::DeserializeOwned>(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::logging;
 use streamgauge_transport::tls::{PeerTls, Stream};
 use tokio::net::TcpStream;
@@ -10,7 +11,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use super::backoff::Backoff;
 use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::Frame;
 use super::handshake::{Hello, Protocol, Received, Verdict};
@@ -84,7 +84,8 @@ impl Dialer {
                 logging::warn!(peer, %address, %why, was_connected, "no connection to a broker");
                 logged = Some(why);
             }
-            let wait = backoff.next_wait(Uuid::new_v4().as_u64_pair().1);
+            // Brokers that have lost the same peer must not all return to it at once.
+            let wait = backoff.next_wait_with_jitter(Uuid::new_v4().as_u64_pair().1);
             // A change of the address is seen at the top of the loop.
             drop(timeout(wait, changed(&mut self.address)).await);
         }

@@ -14,7 +14,7 @@
 //! Messages on one connection arrive in order and once. When a connection is lost, some of what was
 //! sent on it may have arrived and some not.
 //!
-//! [`outbox`], [`handshake`], [`backoff`] and [`frame`] decide and do no I/O; [`connection`] moves
+//! [`outbox`], [`handshake`] and [`frame`] decide and do no I/O; [`connection`] moves
 //! bytes.
 
 use std::collections::BTreeMap;
@@ -40,7 +40,6 @@ use handshake::{Identity, Verdict};
 use link::Link;
 
 mod acceptor;
-pub mod backoff;
 pub mod connection;
 mod dialer;
 pub mod directory;

@@ -22,6 +22,7 @@ use streamgauge_coordinators::coordinator::leadership::Taken;
 use streamgauge_coordinators::coordinator::partition_log::PartitionLog;
 use streamgauge_coordinators::coordinator::runtime::RuntimeSettings;
 use streamgauge_coordinators::group::topics::TopicLookup;
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::{clock, ids};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::{SHARE_STATE_TOPIC, TopicHandle};
@@ -35,8 +36,7 @@ const APPEND_BYTES_MAX: usize = 512 << 10;
 const MAILBOX_REQUESTS_MAX: usize = 1_024;
 /// A quarter of the requests that can wait for another broker.
 const REQUESTS_PER_BROKER_MAX: usize = 64;
-const RETRY_BACKOFF: Duration = Duration::from_millis(10);
-const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 pub struct Store {
     node: Arc<Node>,
@@ -153,8 +153,7 @@ impl Store {
             if let Some(reply) = self.ask_once(request).await {
                 return reply;
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
+            tokio::time::sleep(backoff.next_wait()).await;
         }
     }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_storage::log::LogReader;
@@ -10,7 +11,6 @@ use tokio::time::sleep;
 
 use super::point::{CopiedObject, LogCopy, SavedLog};
 use crate::archiver::Shared;
-use crate::backoff::Backoff;
 use crate::epochs::Fence;
 use crate::names::random_id;
 use crate::object::Object;
@@ -166,7 +166,7 @@ impl Snapshot {
 }
 
 async fn put(fence: Fence<'_>, name: &str, object: &Object) -> Result<(), String> {
-    let mut backoff = Backoff::default();
+    let mut backoff = Backoff::new(Duration::from_secs(1), Duration::MAX).retrying_at_once();
     for _ in 1..UPLOAD_ATTEMPTS {
         if fence
             .store
@@ -176,10 +176,7 @@ async fn put(fence: Fence<'_>, name: &str, object: &Object) -> Result<(), String
         {
             return Ok(());
         }
-        sleep(Duration::from_millis(
-            backoff.next_delay_ms(i64::MAX).unsigned_abs(),
-        ))
-        .await;
+        sleep(backoff.next_wait()).await;
     }
     fence.store.put_parts(name, object.parts.clone()).await
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::{Cursor, Write};
 
 use num_bigint::BigInt;
+use streamgauge_protocol::varint;
 
 use super::{DecodeError, Field, JSON_TEXT, Node, Projection};
 use crate::types::decimal::Decimal;
@@ -17,25 +18,13 @@ pub(super) struct Input<'a>(pub &'a [u8]);
 impl<'a> Input<'a> {
     #[inline(always)]
     pub fn varint(&mut self) -> Option<u64> {
-        let [first] = self.array()?;
-        if first < 0x80 {
-            return Some(first.into());
-        }
-        let mut number = u64::from(first & 0x7f);
-        for place in 1..10 {
-            let [byte] = self.array()?;
-            number |= u64::from(byte & 0x7f) << (7 * place);
-            if byte < 0x80 {
-                return Some(number);
-            }
-        }
-        None
+        varint::take(&mut self.0)
     }
 
     /// A varint whose lowest bit is the sign.
     #[inline(always)]
     pub fn signed(&mut self) -> Option<i64> {
-        self.varint().map(from_zigzag)
+        varint::take_signed(&mut self.0)
     }
 
     #[inline(always)]
@@ -51,11 +40,6 @@ impl<'a> Input<'a> {
         self.0 = rest;
         Some(*taken)
     }
-}
-
-#[inline(always)]
-pub(super) fn from_zigzag(number: u64) -> i64 {
-    (number >> 1) as i64 ^ -((number & 1) as i64)
 }
 
 /// Splits a value in Confluent's wire format into the id of its schema and the rest.

@@ -1,12 +1,11 @@
-//! Reads a value that is one row of CSV, with quotes as in RFC 4180.
-//!
-//! Texts borrow from the record, and a quote that never ends makes the record bad. The usual CSV
-//! libraries copy each field and accept any input. Only the cells that a job reads must be UTF-8
-//! and of their column's type.
+//! Reads a value that is one row of CSV. Only the cells that a job reads must be UTF-8 and of their
+//! column's type.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock, PoisonError};
+
+use streamgauge_ingest::csv::{Cell, split_whole, trim_start};
 
 use super::binary::Slots;
 use super::lines::{BYTE_ORDER_MARK, text_of};
@@ -51,13 +50,6 @@ pub(super) struct Column {
     reason: OnceLock<&'static str>,
 }
 
-/// A cell without the blanks and quotes around it.
-#[derive(Clone, Copy)]
-struct Cell<'a> {
-    text: &'a [u8],
-    is_quoted: bool,
-}
-
 impl Reader {
     pub fn new(csv: &Csv, projection: &Projection) -> Reader {
         Reader {
@@ -86,7 +78,7 @@ impl Reader {
                 {
                     padded_slots.push(*slot);
                 }
-                match cell.field(column.kind) {
+                match field(cell, column.kind) {
                     Some(field) => slots.set(*slot, field),
                     None if bad_values_are_null || slots.is_only_aggregated(*slot) => {
                         (bad_values, why) = (bad_values + 1, column.reason(Fault::CsvCell.text()));
@@ -125,8 +117,7 @@ impl Reader {
             json.push(if json.is_empty() { '{' } else { ',' });
             write_json_string(&column.name, &mut json);
             json.push(':');
-            let field = cell.field(column.kind);
-            if field
+            if field(cell, column.kind)
                 .and_then(|it| it.write_decoded(true, &mut json))
                 .is_none()
             {
@@ -146,7 +137,8 @@ impl Reader {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         // With a single column, a blank line is an empty cell. `sep=;` is Excel's.
         let is_blank = (self.columns.len() > 1 || self.skips_rest)
-            && (self.trim_start(line).is_empty() || matches!(line, [b's', b'e', b'p', b'=', _]));
+            && (trim_start(line, self.delimiter).is_empty()
+                || matches!(line, [b's', b'e', b'p', b'=', _]));
         match is_blank || self.is_header(line) || line.starts_with(b"#") && self.is_comment(line)? {
             true => Err(DecodeError::NoData),
             // A wrong count of skipped columns may cause no other error.
@@ -166,7 +158,7 @@ impl Reader {
         // A single cell may well be a value that resembles the name.
         let is_name = |column: &Column, cell: Cell<'_>| match self.columns.len() {
             1 if !self.skips_rest => cell.text == column.name.as_bytes(),
-            _ => column.is_skipped || cell.spells(&column.name) || cell.repeats(&column.name),
+            _ => column.is_skipped || spells(cell, &column.name) || repeats(cell, &column.name),
         };
         let has_names = self.cells(line, |column, cell| {
             is_name(column, cell).then_some(()).ok_or("")
@@ -215,19 +207,19 @@ impl Reader {
             is_quoted: false,
         });
         cells.zip(&self.columns).any(|(cell, own)| {
-            !cell.spells(&own.name)
-                && !cell.repeats(&own.name)
-                && self.named().any(|it| cell.spells(&it.name))
+            !spells(cell, &own.name)
+                && !repeats(cell, &own.name)
+                && self.named().any(|it| spells(cell, &it.name))
         })
     }
 
     /// True if these are the names of all columns, but one is in another position.
     fn is_reordered<'a>(&self, names: impl Iterator<Item = &'a [u8]> + Clone) -> bool {
         let is_quoted = false;
-        let spells = |text, column: &Column| Cell { text, is_quoted }.spells(&column.name);
+        let is_name = |text, column: &Column| spells(Cell { text, is_quoted }, &column.name);
         let mut in_order = names.clone().zip(&self.columns);
-        in_order.any(|(text, column)| !column.is_skipped && !spells(text, column))
-            && (self.named()).all(|column| names.clone().any(|text| spells(text, column)))
+        in_order.any(|(text, column)| !column.is_skipped && !is_name(text, column))
+            && (self.named()).all(|column| names.clone().any(|text| is_name(text, column)))
     }
 
     /// The mistake in the declaration that explains a bad line, if there is one.
@@ -289,48 +281,7 @@ impl Reader {
     /// Returns the first cell, and the cells after it if there are any.
     #[inline]
     fn split<'a>(&self, text: &'a [u8]) -> Option<(Cell<'a>, Option<&'a [u8]>)> {
-        let trimmed = self.trim_start(text);
-        // After blanks, a quote that does not enclose the cell is a part of its text.
-        let is_after_blanks = trimmed.len() < text.len();
-        self.split_cell(trimmed, true)
-            .or_else(|| self.split_cell(trimmed, false).filter(|_| is_after_blanks))
-    }
-
-    #[inline]
-    fn split_cell<'a>(
-        &self,
-        text: &'a [u8],
-        may_be_quoted: bool,
-    ) -> Option<(Cell<'a>, Option<&'a [u8]>)> {
-        let mut rest = text;
-        // A doubled quote looks like the end of one quoted text and the start of the next.
-        while let Some(inside) = rest.strip_prefix(b"\"").filter(|_| may_be_quoted) {
-            rest = inside.get(inside.iter().position(|byte| *byte == b'"')? + 1..)?;
-        }
-        let is_quoted = rest.len() < text.len();
-        let (text, rest) = if is_quoted {
-            let inside = text.get(1..text.len() - rest.len() - 1)?;
-            (inside, self.trim_start(rest))
-        } else {
-            let is_end = |byte: &u8| *byte == self.delimiter || *byte == b'\n';
-            let (cell, rest) = text.split_at(text.iter().position(is_end).unwrap_or(text.len()));
-            (cell.trim_ascii_end(), rest)
-        };
-        let cell = Cell { text, is_quoted };
-        match rest.split_first() {
-            None => Some((cell, None)),
-            Some((next, rest)) => (*next == self.delimiter).then_some((cell, Some(rest))),
-        }
-    }
-
-    #[inline]
-    fn trim_start<'a>(&self, mut text: &'a [u8]) -> &'a [u8] {
-        while let [blank @ (b' ' | b'\t'), rest @ ..] = text
-            && *blank != self.delimiter
-        {
-            text = rest;
-        }
-        text
+        split_whole(text, self.delimiter).ok()
     }
 }
 
@@ -386,47 +337,42 @@ fn intern(reason: String) -> Option<&'static str> {
     Some(reason)
 }
 
-impl<'a> Cell<'a> {
-    /// `None` if the cell is not of this type.
-    #[inline]
-    fn field(self, kind: CsvType) -> Option<Field<'a>> {
-        let text = std::str::from_utf8(self.text).ok()?;
-        // Spreadsheets pad with no-break spaces too.
-        let trimmed = text.trim();
-        let text = if self.is_quoted { text } else { trimmed };
-        Some(Field::Value(match kind {
-            CsvType::Text if self.is_quoted && text.contains('"') => {
-                Value::String(text.replace("\"\"", "\"").into())
-            }
-            CsvType::Text if self.is_quoted || !text.is_empty() => {
-                Value::String(Cow::Borrowed(text))
-            }
-            CsvType::Text => Value::Null,
-            _ => return number_or_boolean(trimmed, kind),
-        }))
-    }
-
-    /// True for the cell `a` and the name `a_2`, as detection numbers repeated and empty names.
-    #[inline]
-    fn repeats(self, name: &str) -> bool {
-        let base = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
-        base.len() < name.len() && base.strip_suffix('_').is_some_and(|it| self.spells(it))
-    }
-
-    /// True if the cell has the letters and digits of the name, in any case.
-    #[inline]
-    fn spells(self, name: &str) -> bool {
-        fn letters(text: &[u8]) -> impl Iterator<Item = u8> {
-            let is_letter = |byte: &&u8| byte.is_ascii_alphanumeric() || !byte.is_ascii();
-            text.iter().filter(is_letter).map(u8::to_ascii_lowercase)
+/// `None` if the cell is not of this type.
+#[inline]
+fn field(cell: Cell<'_>, kind: CsvType) -> Option<Field<'_>> {
+    let text = std::str::from_utf8(cell.text).ok()?;
+    // Spreadsheets pad with no-break spaces too.
+    let trimmed = text.trim();
+    let text = if cell.is_quoted { text } else { trimmed };
+    Some(Field::Value(match kind {
+        CsvType::Text if cell.is_quoted && text.contains('"') => {
+            Value::String(text.replace("\"\"", "\"").into())
         }
-        let has_letter = || letters(self.text).any(|byte| !byte.is_ascii_digit());
-        let in_lower_case =
-            || String::from_utf8_lossy(self.text).to_lowercase() == name.to_lowercase();
-        let is_as_long = self.text.len() == name.len();
-        letters(self.text).eq(letters(name.as_bytes())) && (is_as_long || has_letter())
-            || !name.is_ascii() && (is_as_long || name.contains('\u{fffd}')) && in_lower_case()
+        CsvType::Text if cell.is_quoted || !text.is_empty() => Value::String(Cow::Borrowed(text)),
+        CsvType::Text => Value::Null,
+        _ => return number_or_boolean(trimmed, kind),
+    }))
+}
+
+/// True for the cell `a` and the name `a_2`, as detection numbers repeated and empty names.
+#[inline]
+fn repeats(cell: Cell<'_>, name: &str) -> bool {
+    let base = name.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    base.len() < name.len() && base.strip_suffix('_').is_some_and(|it| spells(cell, it))
+}
+
+/// True if the cell has the letters and digits of the name, in any case.
+#[inline]
+fn spells(cell: Cell<'_>, name: &str) -> bool {
+    fn letters(text: &[u8]) -> impl Iterator<Item = u8> {
+        let is_letter = |byte: &&u8| byte.is_ascii_alphanumeric() || !byte.is_ascii();
+        text.iter().filter(is_letter).map(u8::to_ascii_lowercase)
     }
+    let has_letter = || letters(cell.text).any(|byte| !byte.is_ascii_digit());
+    let in_lower_case = || String::from_utf8_lossy(cell.text).to_lowercase() == name.to_lowercase();
+    let is_as_long = cell.text.len() == name.len();
+    letters(cell.text).eq(letters(name.as_bytes())) && (is_as_long || has_letter())
+        || !name.is_ascii() && (is_as_long || name.contains('\u{fffd}')) && in_lower_case()
 }
 
 /// `None` if the text is not of this type. Logs write `-` for a missing value.

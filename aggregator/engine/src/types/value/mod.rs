@@ -25,6 +25,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt::Write as _;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+
 use super::decimal::{Decimal, compare_with_double};
 use super::timestamp::timestamp_text;
 use crate::types::fault::Fault;
@@ -504,21 +506,8 @@ pub fn json_string_bytes(text: &str) -> usize {
 }
 
 fn write_base64(bytes: &[u8], out: &mut String) {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     out.push('"');
-    for chunk in bytes.chunks(3) {
-        let mut group = 0u32;
-        for at in 0..3 {
-            group = group << 8 | u32::from(chunk.get(at).copied().unwrap_or(0));
-        }
-        for at in 0..4 {
-            if at <= chunk.len() {
-                out.push(char::from(ALPHABET[(group >> (18 - 6 * at) & 63) as usize]));
-            } else {
-                out.push('=');
-            }
-        }
-    }
+    BASE64_STANDARD.encode_string(bytes, out);
     out.push('"');
 }
 

@@ -11,6 +11,7 @@ use streamgauge_engine::binding::unmatched_pattern;
 use streamgauge_engine::check::CompileFailure;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::Version;
+use streamgauge_process::backoff::Backoff;
 use streamgauge_process::logging;
 use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
 use tokio::sync::watch;
@@ -173,7 +174,7 @@ struct SupervisedJob {
     /// Whether this broker was to run the job when that was last checked.
     runs_here: bool,
     retry_at: Option<Instant>,
-    retry_delay: Duration,
+    backoff: Backoff,
     /// When the job last tried to leave the legacy planner.
     migrated_at: Option<Instant>,
     started_at: Option<Instant>,
@@ -225,7 +226,7 @@ impl Supervisor {
             self.statuses.cell(key).forget_unused_records();
             job.compiled = compile();
             job.retry_at = None;
-            job.retry_delay = RETRY_MIN;
+            job.backoff.reset();
         }
     }
 
@@ -565,7 +566,7 @@ impl SupervisedJob {
             dead: None,
             runs_here: false,
             retry_at: None,
-            retry_delay: RETRY_MIN,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
             migrated_at: None,
             started_at: None,
         }
@@ -577,9 +578,8 @@ impl SupervisedJob {
             .take()
             .is_some_and(|at| at.elapsed() > STEADY_AFTER)
         {
-            self.retry_delay = RETRY_MIN;
+            self.backoff.reset();
         }
-        self.retry_at = Some(Instant::now() + self.retry_delay);
-        self.retry_delay = (self.retry_delay * 2).min(RETRY_MAX);
+        self.retry_at = Some(Instant::now() + self.backoff.next_wait());
     }
 }

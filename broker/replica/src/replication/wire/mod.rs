@@ -37,6 +37,7 @@ use raft::eraftpb::{
     ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata,
 };
 use streamgauge_protocol::batch::{BATCH_PREFIX_BYTES, GAP_KIND};
+use streamgauge_protocol::varint::{self, unzigzag, zigzag};
 
 #[cfg(test)]
 mod tests;
@@ -62,8 +63,7 @@ const GAP_ENTRIES_MAX: usize = 64 * 1024;
 /// and the count of entries.
 const HEAD_BYTES_MIN: usize = 3 + 13;
 /// The fixed fields of a head take at most this many bytes.
-const HEAD_BYTES_MAX: usize = 3 + 13 * VARINT_BYTES_MAX;
-const VARINT_BYTES_MAX: usize = 10;
+const HEAD_BYTES_MAX: usize = 3 + 13 * varint::BYTES_MAX;
 
 /// Membership changes are the only thing that is still parsed with protobuf. Real ones have some
 /// dozens of bytes.
@@ -193,7 +193,7 @@ pub fn bytes_at_most(message: &Message) -> usize {
             + conf_state.learners.len()
             + conf_state.voters_outgoing.len()
             + conf_state.learners_next.len();
-        bytes += 1 + VARINT_BYTES_MAX * (7 + ids) + snapshot.data.len();
+        bytes += 1 + varint::BYTES_MAX * (7 + ids) + snapshot.data.len();
     }
     bytes
 }
@@ -258,11 +258,11 @@ pub fn encode_parts(message: &Message, out: &mut Encoded) -> Result<(), WireErro
         message.deprecated_priority,
         zigzag(message.priority),
     ] {
-        put_varint(head, number);
+        varint::put(head, number);
     }
     put_sized(head, &message.context);
     let items = || message.entries.chunk_by(is_same_gap);
-    put_varint(head, items().count() as u64);
+    varint::put(head, items().count() as u64);
     for item in items() {
         match item {
             [entry] => put_entry(head, data, entry),
@@ -321,8 +321,8 @@ fn put_snapshot(head: &mut BytesMut, snapshot: &Snapshot) {
     }
     head.put_u8(flags);
     if let Some(metadata) = metadata {
-        put_varint(head, metadata.index);
-        put_varint(head, metadata.term);
+        varint::put(head, metadata.index);
+        varint::put(head, metadata.term);
     }
     if let Some(conf_state) = conf_state {
         for ids in [
@@ -331,9 +331,9 @@ fn put_snapshot(head: &mut BytesMut, snapshot: &Snapshot) {
             &conf_state.voters_outgoing,
             &conf_state.learners_next,
         ] {
-            put_varint(head, ids.len() as u64);
+            varint::put(head, ids.len() as u64);
             for id in ids {
-                put_varint(head, *id);
+                varint::put(head, *id);
             }
         }
     }
@@ -533,42 +533,13 @@ fn take(from: &mut Bytes, length: u64, what: &'static str) -> Result<Bytes, Wire
 }
 
 fn put_sized(head: &mut BytesMut, bytes: &[u8]) {
-    put_varint(head, bytes.len() as u64);
+    varint::put(head, bytes.len() as u64);
     head.put_slice(bytes);
 }
 
-fn put_varint(head: &mut BytesMut, mut number: u64) {
-    while number >= 0x80 {
-        head.put_u8(number as u8 | 0x80);
-        number >>= 7;
-    }
-    head.put_u8(number as u8);
-}
-
+/// Only the shortest form is valid.
 fn get_varint(from: &mut Bytes, what: &'static str) -> Result<u64, WireError> {
-    let mut number = 0;
-    for position in 0..VARINT_BYTES_MAX {
-        let byte = get_u8(from, what)?;
-        let bits = u64::from(byte & 0x7f);
-        // The tenth byte has room for the highest bit alone.
-        if position == VARINT_BYTES_MAX - 1 && bits > 1 {
-            return Err(WireError::Number(what));
-        }
-        number |= bits << (7 * position);
-        if byte & 0x80 == 0 {
-            return match byte == 0 && position > 0 {
-                true => Err(WireError::Number(what)),
-                false => Ok(number),
-            };
-        }
-    }
-    Err(WireError::Number(what))
-}
-
-fn zigzag(number: i64) -> u64 {
-    ((number << 1) ^ (number >> 63)).cast_unsigned()
-}
-
-fn unzigzag(number: u64) -> i64 {
-    (number >> 1).cast_signed() ^ -(number & 1).cast_signed()
+    let before = from.len();
+    let number = varint::read(|| get_u8(from, what))?;
+    (number.filter(|it| varint::length(*it) == before - from.len())).ok_or(WireError::Number(what))
 }

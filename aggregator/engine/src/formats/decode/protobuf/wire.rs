@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::WireType;
 use prost_reflect::{DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use streamgauge_protocol::varint::unzigzag;
 
 use crate::formats::decode::binary::{
-    Input, decimal, finer_digits, from_zigzag, instant, owned_text, text, time_of_day, widened,
+    Input, decimal, finer_digits, instant, owned_text, text, time_of_day, widened,
 };
 use crate::formats::decode::{Field, JSON_DEPTH_MAX};
 use crate::types::decimal::Decimal;
@@ -227,7 +228,7 @@ fn plain<'a>(kind: &Kind, raw: Raw<'a>) -> Option<Field<'a>> {
         (Kind::Float, Raw::Fixed32(bits)) => Value::Double(widened(f32::from_bits(bits))),
         (Kind::Int32, Raw::Varint(bits)) => Value::Int((bits as i32).into()),
         (Kind::Uint32, Raw::Varint(bits)) => Value::Int((bits as u32).into()),
-        (Kind::Sint32 | Kind::Sint64, Raw::Varint(bits)) => Value::Int(from_zigzag(bits)),
+        (Kind::Sint32 | Kind::Sint64, Raw::Varint(bits)) => Value::Int(unzigzag(bits)),
         (Kind::Fixed32, Raw::Fixed32(bits)) => Value::Int(bits.into()),
         (Kind::Sfixed32, Raw::Fixed32(bits)) => Value::Int((bits as i32).into()),
         (Kind::Int64, Raw::Varint(bits)) | (Kind::Sfixed64, Raw::Fixed64(bits)) => {

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use streamgauge_ingest::csv::{self, Malformed};
+
 use super::is_most;
 use crate::types::value::read_instant;
 
@@ -147,29 +149,30 @@ pub(super) fn is_number(cell: &str) -> bool {
 
 /// The cells of a line without their quotes. Empty if a quote is out of place.
 pub fn cells(line: &str, delimiter: char) -> Cells<'_> {
-    let is_blank = |letter: char| letter != delimiter && matches!(letter, ' ' | '\t');
-    let (mut cells, mut rest) = (Cells::new(), line);
-    while cells.len() <= COLUMNS_MAX {
-        let text = rest.trim_start_matches(is_blank);
-        rest = text;
-        while let Some(inside) = rest.strip_prefix('"') {
-            let Some((_, after)) = inside.split_once('"') else {
-                return Cells::new();
-            };
-            rest = after;
-        }
-        let quoted = text.get(1..(text.len() - rest.len()).saturating_sub(1));
-        let (cell, after) = rest.split_once(delimiter).unzip();
-        match (quoted, cell.unwrap_or(rest).trim()) {
-            (None, cell) if !cell.contains('\n') => cells.push(cell.into()),
-            (Some(quoted), "") if !quoted.contains('"') => cells.push(quoted.into()),
-            (Some(quoted), "") => cells.push(quoted.replace("\"\"", "\"").into()),
-            _ => return Cells::new(),
-        }
-        match after {
-            Some(after) => rest = after,
-            None => break,
-        }
+    split(line, delimiter).unwrap_or_default()
+}
+
+/// Like [`cells`], with the reason if there are none.
+pub fn split(line: &str, delimiter: char) -> Result<Cells<'_>, Malformed> {
+    if !delimiter.is_ascii() {
+        let (line, delimiter) = (line.replace(delimiter, "\0"), delimiter.to_string());
+        let cells = split(&line, '\0')?.into_iter();
+        return Ok(cells
+            .map(|it| it.replace('\0', &delimiter).into())
+            .collect());
     }
-    cells
+    let (mut cells, mut rest) = (Cells::with_capacity(16), Some(line.as_bytes()));
+    while let Some(text) = rest.filter(|_| cells.len() <= COLUMNS_MAX) {
+        let cell;
+        (cell, rest) = csv::split(text, delimiter as u8)?;
+        // Cells end at ASCII characters, and so are UTF-8 like their line.
+        let start = cell.text.as_ptr().addr() - line.as_ptr().addr();
+        let text = line.get(start..start + cell.text.len()).unwrap_or_default();
+        cells.push(match cell.is_quoted {
+            false => text.trim().into(),
+            true if text.contains('"') => text.replace("\"\"", "\"").into(),
+            true => text.into(),
+        });
+    }
+    Ok(cells)
 }
