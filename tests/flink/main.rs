@@ -17,6 +17,7 @@ mod job;
 mod results;
 mod sql;
 mod stream;
+mod targets;
 mod trees;
 mod window;
 
@@ -110,6 +111,16 @@ fn exported_jobs_read_csv_avro_and_protobuf_in_apache_flink() {
     };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     assert!(runtime.block_on(formats::compare(&broker, &mut flink)));
+}
+
+#[test]
+fn targets_get_the_types_and_time_formats_that_apache_flink_writes() {
+    let Some((broker, mut flink)) = start("flink-targets") else {
+        return;
+    };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let differences = runtime.block_on(targets::compare(&broker, &mut flink));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[test]

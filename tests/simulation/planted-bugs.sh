@@ -8,7 +8,8 @@
 #                              that of tiered storage, those in shares/ for that of share groups, those in
 #                              jobs/ for that of the job runtime, and those in groups/ for that of consumer
 #                              groups; those in restores/ are for that of restored clusters, and those in shops/
-#                              for that of pages through faults of the cluster
+#                              for that of pages through faults of the cluster; those in values/ are for the
+#                              properties that a row is the same in every format
 #
 # The simulator tries SEEDS (default 300) seeds for each bug, for at most SECONDS_MAX (default 240).
 # The script works on a copy of the tree with its uncommitted changes, and builds in PLANTED_TARGET_DIR
@@ -22,7 +23,7 @@ export CARGO_INCREMENTAL=1 CARGO_PROFILE_DEV_CODEGEN_UNITS=256
 
 bugs=("$@")
 if [ $# = 0 ]; then
-  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch alerts/*.patch brokers/*.patch groups/*.patch jobs/*.patch restores/*.patch routing/*.patch shares/*.patch shops/*.patch tiers/*.patch)
+  while read -r patch; do bugs+=("${patch%.patch}"); done < <(cd "$patches" && ls *.patch alerts/*.patch brokers/*.patch groups/*.patch jobs/*.patch restores/*.patch routing/*.patch shares/*.patch shops/*.patch tiers/*.patch values/*.patch)
 fi
 
 copy=$(mktemp -d)
@@ -48,6 +49,8 @@ for bug in "${bugs[@]}"; do
     jobs/wake-*) target=(-p streamgauge-jobs --lib) filter=tests::wake_ups ;;
     jobs/covers-*) target=(-p streamgauge-jobs --lib) filter=tests::lost_batches ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
+    values/parquet-*) target=(-p streamgauge-files --lib) filter=the_same_row ;;
+    values/*) target=(-p streamgauge-engine --lib) filter=the_same_row ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;
     routing/*) target=(--workspace --test simulation-brokers) filter=alerts_follow ;;
@@ -75,6 +78,8 @@ for bug in "${bugs[@]}"; do
     found=$((${seed#*=} + 1))
     said=$(grep -A3 -m1 'panicked at' "$copy/run" | sed -e 1d -e '/^note/d' -e '/simulation failed/d' |
       tr -s '\n ' ' ' | cut -c1-110)
+  elif [ $code = 101 ] && passed=$(grep -Eo -m1 'successes: [0-9]+' "$copy/run"); then
+    found=$((${passed#*: } + 1)) said=$(grep -m1 'Test failed' "$copy/run" | cut -c1-110)
   elif [ $code = 124 ]; then
     found='-' said='nothing before the time was up' missed=1
   else

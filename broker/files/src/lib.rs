@@ -36,6 +36,8 @@ mod error;
 mod options;
 
 #[cfg(test)]
+mod same_values_tests;
+#[cfg(test)]
 mod tests;
 
 pub use convert::Record;

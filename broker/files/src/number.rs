@@ -149,14 +149,7 @@ impl<'c> Number<'c> {
     }
 }
 
-/// True for a usual spelling of a missing number or time. Among texts it is a text, as `NA` is.
-pub(crate) fn is_placeholder(cell: &str) -> bool {
-    const PLACEHOLDERS: [&str; 16] = [
-        "-", "--", "---", "–", "—", ".", "..", "?", "na", "n/a", "#n/a", "nan", "nat", "null",
-        "none", "\\N",
-    ];
-    cell.len() <= 4 && PLACEHOLDERS.iter().any(|it| it.eq_ignore_ascii_case(cell))
-}
+pub(crate) use streamgauge_engine::value::is_placeholder;
 
 pub(crate) fn boolean(cell: &str) -> Option<&'static str> {
     ["true", "false"]

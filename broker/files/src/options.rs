@@ -5,6 +5,7 @@ use encoding_rs::Encoding;
 use indexmap::IndexMap;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
+use streamgauge_ingest::text::encoding_named;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Reading files")]
@@ -22,7 +23,7 @@ pub struct Options {
     pub keeps_texts: bool,
     /// The text encoding, such as windows-1252 or shift_jis. Default: UTF-8, or that of a byte
     /// order mark.
-    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    #[arg(long, value_name = "NAME", value_parser = encoding_named)]
     pub encoding: Option<&'static Encoding>,
     /// The character between the cells of CSV, or tab, or space for any run of blanks.
     #[arg(long, value_name = "CHAR", value_parser = delimiter)]
@@ -175,11 +176,6 @@ impl Conventions {
 pub(crate) fn name_of(value: impl ValueEnum) -> String {
     let value = value.to_possible_value();
     value.map_or(String::new(), |it| it.get_name().to_owned())
-}
-
-fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
-    Encoding::for_label_no_replacement(name.as_bytes())
-        .ok_or("must be a name such as utf-8, utf-16le, windows-1252, gbk or shift_jis")
 }
 
 fn delimiter(text: &str) -> Result<char, &'static str> {

@@ -213,9 +213,12 @@ impl Reader {
         report
             .warnings
             .extend((bad_count > 0).then(|| format!("{bad_count} of {all} left out{bad}")));
-        report.warnings.extend(new_year.zip(options.year).map(|(place, year)| {
-            format!("a new year seems to begin in {place}, but all times are read in {year}; help: split the file there")
-        }));
+        if let Some((place, year)) = new_year.zip(options.year) {
+            return Err(Error::Invalid(format!(
+                "the times go back in {place}, so a new year may begin there, but --year is \
+                 {year}; help: split the file there, or sort it"
+            )));
+        }
         let has_event_time = self.converter.fields.values().any(|it| it.is_event_time);
         report.warnings.extend(timeless.filter(|_| has_event_time).map(|(count, place)| {
             format!("the event time is missing in {}, first in {place}; the timestamp is then that of the row before", count_text(count, "row"))

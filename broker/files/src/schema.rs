@@ -8,6 +8,7 @@
 
 use indexmap::IndexMap;
 use streamgauge_engine::adhoc::table::{has_word, names_code};
+use streamgauge_engine::value::read_number;
 
 use crate::error::{Error, flag, quoted};
 use crate::options::{Conventions, DateOrder, Decimal, Options, Type, name_of};
@@ -315,7 +316,9 @@ impl Inference<'_> {
             _ => {
                 let is_label =
                     names_code(name) || has_word(name, IDENTIFIERS) || has_word(name, "version");
-                if profile.count(NUMBERS) == values && !is_label {
+                let mut examples = profile.examples(NUMBERS);
+                let needs_reading = examples.any(|it| read_number(&it.text).is_none());
+                if profile.count(NUMBERS) == values && !is_label && needs_reading {
                     self.warnings.push(format!(
                         "column {column} has numbers as texts, such as {}, which sort as texts; \
                          help: convert them with {}",

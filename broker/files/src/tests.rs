@@ -19,8 +19,8 @@ struct Flags {
 }
 
 #[derive(Debug, Default)]
-struct Outcome {
-    records: Vec<Value>,
+pub(super) struct Outcome {
+    pub records: Vec<Value>,
     times_ms: Vec<i64>,
     warnings: String,
     event_time: String,
@@ -72,7 +72,7 @@ fn outcome(draft: Draft, topic: &mut Conventions) -> Result<Outcome, String> {
     Ok(outcome)
 }
 
-fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<Outcome, String> {
+pub(super) fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<Outcome, String> {
     import(bytes, flags, &mut Conventions::default())
 }
 
@@ -485,12 +485,8 @@ proptest! {
 #[test]
 fn a_doubtful_event_time_gets_a_warning() {
     let log = "Dec 31 23:59:00 h a: x\nJan  1 00:01:00 h a: y";
-    assert!(
-        read(log, "--year 2025")
-            .unwrap()
-            .warnings
-            .contains("begin in line 2")
-    );
+    let error = read(log, "--year 2025").err().unwrap();
+    assert!(error.contains("a new year may begin there"), "{error}");
     let warnings = read("a_date,a_time,v\n2022-04-03,0050,1", "")
         .unwrap()
         .warnings;

@@ -4,10 +4,17 @@
 use std::borrow::Cow;
 use std::io::Read;
 
-use encoding_rs::{Encoding, UTF_8};
+pub use encoding_rs::Encoding;
+use encoding_rs::UTF_8;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::Error;
+
+/// Reads the value of `--encoding`.
+pub fn encoding_named(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("must be a name such as utf-8, utf-16le, windows-1252, gbk or shift_jis")
+}
 
 /// The encoding of a text with this beginning.
 pub fn encoding_of(beginning: &[u8]) -> &'static Encoding {

@@ -399,14 +399,16 @@ mod tests {
     const T0: i64 = 20_000 * 86_400_000;
 
     fn contents(rows: &[(&str, i64, [f64; 2])], size: i64, watermark: i64) -> Contents {
-        let mut table = Table::new(2);
+        let mut table = Table::new(3);
         for (group, end, values) in rows {
             let end = T0 + end * MINUTE;
             let window = Span {
                 start: end - size * MINUTE,
                 end,
             };
-            table.put(group, || Box::from([(*group).into()]), window, *values);
+            // All records have a value, so the first column is also the count of the average.
+            let numbers = [values[0], values[1], values[0]];
+            table.put(group, || Box::from([(*group).into()]), window, numbers);
         }
         Contents {
             table,

@@ -25,6 +25,8 @@ use crate::formats::decode::columns::{Block, Outcome};
 use crate::types::codec::{
     CodecError, Reader, put_bool, put_bytes, put_optional_bytes, put_signed, put_unsigned,
 };
+use crate::types::timestamp::{Epoch, Unit};
+use crate::types::value::Value;
 use crate::windowing::disorder::Disorder;
 
 /// The most samples of one input.
@@ -105,6 +107,8 @@ pub struct Sample {
     pub source: i32,
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
+    /// The record's timestamp, if it is an epoch time in seconds. It is not encoded.
+    pub seconds: Option<i64>,
 }
 
 /// Leaves out the samples, which are users' data.
@@ -131,6 +135,8 @@ impl Sample {
             source,
             key: record.key.map(<[u8]>::to_vec),
             value: Some(value.to_vec()),
+            seconds: Some(record.timestamp)
+                .filter(|it| Epoch::of(&Value::Int(*it)).is_some_and(|it| it.unit == Unit::S)),
         })
     }
 
@@ -149,6 +155,7 @@ impl Sample {
                 source: reader.signed32()?,
                 key: reader.optional_bytes()?.map(<[u8]>::to_vec),
                 value: reader.optional_bytes()?.map(<[u8]>::to_vec),
+                seconds: None,
             })
         });
         samples.collect()

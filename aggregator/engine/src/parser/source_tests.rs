@@ -2,6 +2,7 @@
 
 use crate::compiled::plan::Plan;
 use crate::formats::decode::{RecordInput, Row};
+use crate::query::declaration::StateFormat;
 use crate::query::declaration::*;
 use crate::windowing::window::Length;
 
@@ -152,35 +153,25 @@ fn blind_alert_belongs_to_rules() {
 }
 
 #[test]
-fn a_capital_m_means_months_and_gets_a_warning() {
-    let job = with("1m", "5M");
+fn a_capital_m_is_refused_and_means_months_in_a_stored_job() {
+    let window = JOB.replace("1m", "5M");
+    for text in [
+        &window,
+        &JOB.replace("at }", "at, max_out_of_orderness: 5M }"),
+        &ALERTS.replace("1 }", "1, for: 1h 5M }"),
+    ] {
+        check_refused(text, "may count minutes or months (write ");
+    }
+    let stored = crate::tests::stored::with_format(&window, StateFormat::LEVEL_34);
+    let job = crate::tests::stored::parse_all(&stored, "f")
+        .unwrap()
+        .remove(0);
     let size = Length::Months(5);
     assert_eq!(job.window.unwrap().kind, WindowKind::Tumbling { size });
     assert_eq!(
-        job.warnings
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>(),
-        [
-            "f:5:21: window.tumbling: '5M' counts months, not minutes (write 5m for minutes, or 5mo \
-          for months)"
-        ]
-    );
-    let waits = |time: &str| with("at }", &format!("at, max_out_of_orderness: {time} }}"));
-    assert_eq!(
-        (waits("5M").warnings.len(), waits("5mo").warnings.len()),
+        (job.warnings.len(), with("1m", "5mo").warnings.len()),
         (1, 0)
     );
-    let [capital, months] = ["5M", "5mo"].map(|it| waits(it).time.max_out_of_orderness_ms);
-    assert_eq!(capital, months);
-    assert_eq!(
-        read(&ALERTS.replace("1 }", "1, for: 1h 5M }"))
-            .warnings
-            .len(),
-        1
-    );
-    let both = Declaration::parse_all(&format!("{}---\n{ALERTS}", JOB.replace("1m", "5M")), "f");
-    assert!(both.unwrap()[1].warnings.is_empty());
 }
 
 #[test]

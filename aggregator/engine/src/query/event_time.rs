@@ -201,6 +201,20 @@ impl EventTime {
             .unwrap_or_else(|error| Err(Cow::Owned(format!("time: {error}"))))
     }
 
+    /// Like [`EventTime::read`]. Unless the time `is_used`, a record needs no timestamp.
+    #[inline]
+    pub fn read_if(
+        &self,
+        is_used: bool,
+        row: &Row<'_>,
+        earliest_ms: i64,
+    ) -> Result<i64, Cow<'static, str>> {
+        match self {
+            EventTime::Record if !is_used => Ok(row.record().timestamp),
+            _ => self.read(row, earliest_ms),
+        }
+    }
+
     /// Like [`EventTime::read`] without an earliest time. Records without a time become undecided.
     pub(crate) fn read_block(&self, block: &mut Block<'_>) -> Vec<i64> {
         let settle = |(time, outcome): (Option<i64>, &mut Outcome)| {

@@ -299,7 +299,16 @@ fn results_that_no_step_leads_into_have_a_warning() {
             true,
         ),
     ] {
-        let warnings = of_records(&plan_of(&text), &CombinerCounters::default());
+        // A new job is refused for a key that is a period.
+        let is_refused = Plan::compile(&stored::parse_all(&text, "t.yaml").unwrap()[0]).is_err();
+        assert_eq!(
+            is_refused,
+            is_warned && text.contains("FROM e GROUP"),
+            "{text}"
+        );
+        let level_34 = crate::query::declaration::StateFormat::LEVEL_34;
+        let plan = plan_of(&stored::with_format(&text, level_34));
+        let warnings = of_records(&plan, &CombinerCounters::default());
         let is_it = |it: &&crate::engine::health::Warning| it.text.contains("miss the steps");
         assert_eq!(
             warnings.iter().filter(is_it).count(),

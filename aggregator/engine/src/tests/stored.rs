@@ -1,7 +1,7 @@
 //! Stored jobs as texts. A test states the bindings and the state format of a job in a trailing
 //! comment, as the files in `aggregator/testdata` do.
 
-use crate::parser::migrate::{Encoded, cache_key};
+use crate::parser::migrate::{Encoded, with_comment};
 use crate::query::declaration::{Declaration, StateFormat, StoredJob};
 use crate::types::diagnostic::Diagnostic;
 use crate::validation::documents::Documents;
@@ -13,7 +13,7 @@ pub(crate) fn job(text: &str) -> StoredJob {
 
 /// The same text for a job with this state format.
 pub(crate) fn with_format(text: &str, format: StateFormat) -> String {
-    cache_key(&format.apply_to(job(text)))
+    with_comment(&format.apply_to(job(text)), StateFormat::CURRENT)
 }
 
 /// The same text for a job of the legacy planner.

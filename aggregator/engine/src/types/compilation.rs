@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use jiff::tz::TimeZone;
 use regex::Regex;
 
 use super::regexp::RegexBudget;
@@ -14,6 +15,8 @@ pub(crate) struct Compilation {
     pub has_level_34_state: bool,
     /// True with `bad_values: reject`, so that aggregates leave no bad value out.
     pub rejects_bad_values: bool,
+    /// The time zone that a statement sets. `None` is UTC.
+    pub zone: Option<TimeZone>,
 }
 
 impl Compilation {

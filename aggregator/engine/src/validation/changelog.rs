@@ -9,8 +9,9 @@
 use std::sync::Arc;
 
 use super::binding::with_defaults;
-use super::catalogue::{self, SourceTopic, writer_of};
+use super::catalogue::{self, Definition, SourceTopic, writer_of};
 use crate::compiled::plan::Plan;
+use crate::query::declaration::StoredJob;
 use crate::query::declaration::{CHAIN_JOBS_MAX, Declaration, ResultKey};
 use crate::query::event_time::EventTime;
 use crate::query::logical::WINDOW_COLUMNS;
@@ -26,6 +27,8 @@ pub struct Changelog {
     pub chain: Vec<String>,
     /// True if the keys lack the window, so that compaction keeps only each group's last one.
     pub is_keyed_by_group: bool,
+    /// True if the bounds in the results are on the clocks of a zone.
+    has_local_bounds: bool,
     key: UpsertKey,
     /// The longest window; `None` for sessions.
     window_ms: Option<i64>,
@@ -71,6 +74,7 @@ impl Changelog {
         Changelog {
             chain: vec![plan.topic.clone()],
             is_keyed_by_group,
+            has_local_bounds: plan.has_local_bounds(),
             key: match has_sessions && is_keyed_by_group {
                 true => UpsertKey::Session,
                 false => UpsertKey::KeyAndTimestamp,
@@ -104,6 +108,7 @@ impl Changelog {
     fn lag_ms(&self, plan: &Plan) -> Option<i64> {
         match &plan.event_time {
             _ if self.key == UpsertKey::Key => None,
+            EventTime::Field { .. } if self.has_local_bounds => None,
             time if time.is_end_of_result() => Some(0),
             EventTime::Field { expression, .. } if expression.text() == "window_start" => {
                 self.window_ms.filter(|_| self.chain.len() == 1)
@@ -201,6 +206,30 @@ pub fn source_warnings(
         }
     }
     warnings
+}
+
+/// Refuses a new version that would take each revision of a source's result as a new record, unless
+/// it declares that.
+pub(super) fn check_revisions(
+    stored: &StoredJob,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Result<(), String> {
+    let definition = Definition::of(stored);
+    let (Some(job), Some(plan)) = (definition.job(), definition.plan()) else {
+        return Ok(());
+    };
+    let logical = plan.tree.iter().flat_map(|tree| &tree.logical);
+    let scans = logical.flat_map(|it| it.root.scans());
+    let undeclared = scans.filter(|it| !it.is_changelog_declared && !plan.can_take_upserts());
+    let mut topics = undeclared.flat_map(|it| &it.sources).map(|it| &it.topic);
+    let is_appended =
+        |topic: &&String| !plan.reads_as_changelog(topic) && Changelog::of(topic, find).is_some();
+    topics.find(is_appended).map_or(Ok(()), |topic| {
+        let reason = revisions_are_appended(job, topic);
+        Err(format!(
+            "{reason}, or write changelog: append if that is meant"
+        ))
+    })
 }
 
 fn counts_at_window_end(plan: &Plan) -> bool {

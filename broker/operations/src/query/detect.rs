@@ -51,6 +51,8 @@ pub(super) struct Detected {
     pub topic: String,
     pub detection: Detection,
     pub schema: Option<(i32, SchemaText)>,
+    /// True if the sampled keys have a schema id too.
+    pub has_key_schema: bool,
     /// The format that the query is written for, in place of the detected one.
     pub simpler: Option<&'static str>,
 }
@@ -84,6 +86,7 @@ impl Session {
                 topic: topic.to_owned(),
                 detection: Detection::named("json"),
                 schema: None,
+                has_key_schema: false,
                 simpler: None,
             });
         }
@@ -92,9 +95,10 @@ impl Session {
         let last = |offsets: &Range<i64>, extent: Extent| {
             offsets.start.max(offsets.end - extent.records as i64)
         };
-        let mut sample = Sample::new();
+        let (mut sample, mut has_key_schema) = (Sample::new(), true);
         for (partition, offsets) in first {
-            self.sample(partition, last(offsets, NEWEST), NEWEST, &mut sample)
+            has_key_schema &= self
+                .sample(partition, last(offsets, NEWEST), NEWEST, &mut sample)
                 .await?;
         }
         let schema = self.usual_schema(&sample).await?;
@@ -126,19 +130,20 @@ impl Session {
         Ok(Detected {
             topic: topic.to_owned(),
             detection,
+            has_key_schema: has_key_schema && schema.is_some(),
             schema,
             simpler: None,
         })
     }
 
-    /// Adds the values of one fetch to the sample.
+    /// Adds the values of one fetch to the sample. Returns whether all keys have a schema id.
     async fn sample(
         &mut self,
         partition: &TopicPartition,
         start: i64,
         extent: Extent,
         sample: &mut Sample,
-    ) -> Result<(), OperationError> {
+    ) -> Result<bool, OperationError> {
         self.consumer.unassign_all();
         self.consumer
             .set_partition_bytes_max(extent.bytes.min(TEXT.bytes) as i32);
@@ -153,10 +158,14 @@ impl Session {
             }
             batches = self.consumer.poll_batches(FETCH_WAIT).await?;
         }
+        let mut has_key_schema = true;
         for fetched in batches {
             let values = blocking(move || {
-                let (mut values, mut room) = (Vec::new(), extent.bytes);
+                let (mut values, mut room, mut has_ids) = (Vec::new(), extent.bytes, true);
                 let _ = fetched.visit(|_, record| {
+                    // A long of less than 2^24 looks like the id 0.
+                    let id = record.key.map(|key| split_schema_id(key).map(|it| it.0));
+                    has_ids &= matches!(id, None | Some(Ok(1..)));
                     if let Some(value) = record.value {
                         let kept = value.get(..extent.bytes).unwrap_or(value);
                         room = room.saturating_sub(kept.len());
@@ -164,12 +173,13 @@ impl Session {
                     }
                     Ok(break_if(room == 0 || values.len() == extent.records))
                 })?;
-                Ok(values)
+                Ok((values, has_ids))
             });
-            let values = values.await?;
+            let (values, has_ids) = values.await?;
+            has_key_schema &= has_ids;
             sample.entry(partition.clone()).or_default().extend(values);
         }
-        Ok(())
+        Ok(has_key_schema)
     }
 
     /// The schema of the last value, if most values have a schema id.

@@ -115,6 +115,9 @@ impl Prepared {
             settings
                 .formats
                 .push((it.topic.clone(), it.format().to_owned()));
+            if it.has_key_schema && sql.contains("_key") {
+                settings.decoded_keys.push(it.topic.clone());
+            }
             if it.detection.is_list {
                 statement.unnest(&it.topic);
             }
@@ -125,6 +128,17 @@ impl Prepared {
         }
         let mut declaration = declare(&statement, &settings).await?;
         let mut plan = sources.plan(&declaration)?;
+        let taken_apart = detected.iter().filter(|it| it.simpler.is_none());
+        let mut doubtful = taken_apart.filter(|it| it.detection.is_ambiguous);
+        if let Some(it) = doubtful.find(|_| !plan.writes_records()) {
+            return Err(OperationError::Refused(format!(
+                "the lines of topic '{}' can be read in two ways. {} To read them as they are, add \
+                 --format '{}'",
+                it.topic,
+                it.detection.remarks.join(" "),
+                it.format()
+            )));
+        }
         // A bound would keep a rollup from following the revisions of its source.
         let is_derived = |topic: &String| matches!(sources.find(topic), SourceTopic::Derived(_));
         let is_rollup = plan.latest.is_some() && logs.keys().all(is_derived);

@@ -11,7 +11,7 @@ use streamgauge_engine::declaration::ChartType;
 use streamgauge_engine::merge::ResultRecord;
 use streamgauge_engine::trial::Trial;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
-use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::{Panel, PanelData, PanelOptions};
 use crate::Results;
@@ -188,7 +188,16 @@ impl Case {
         cluster.create("t", 1, Some(&job("t", &declared)));
         let mut batch = BatchBuilder::new();
         for it in run(&sql, &self.records) {
-            batch.push(it.timestamp, it.key.as_deref(), it.value.as_deref(), &[]);
+            let headers = Vec::from_iter(it.headers.iter().map(|(name, value)| Header {
+                key: str::from_utf8(name).unwrap(),
+                value: value.as_deref(),
+            }));
+            batch.push(
+                it.timestamp,
+                it.key.as_deref(),
+                it.value.as_deref(),
+                &headers,
+            );
         }
         (cluster.partition("t", 0)).append_committed(batch.build().unwrap());
         cluster
@@ -293,6 +302,29 @@ proptest! {
 }
 
 #[test]
+fn an_average_is_weighted_by_its_own_count() {
+    let mut records = vec![(0, 0, 0, None, None); 9];
+    records.push((0, 0, 0, Some(400), None));
+    records.extend([(MINUTES - 1, 0, 0, Some(0), None); 9]);
+    let case = Case {
+        expression: "A".to_owned(),
+        beside: vec!['N'],
+        form: Form::Flat,
+        records,
+        by: vec!["shop", "host"],
+        shops: Vec::new(),
+        from: 0,
+        points_max: 1,
+        is_packed: false,
+    };
+    let line = &case.panels().unwrap()[0].series[0];
+    assert_eq!(
+        (line.chart.groups[0].values[0].0, line.caveat),
+        (10.0, None)
+    );
+}
+
+#[test]
 fn a_step_without_an_exact_value_says_what_it_shows() {
     let mut records = vec![(0, 0, 0, Some(40), Some(1)); 9];
     records.push((MINUTES - 1, 0, 0, Some(40), Some(1)));
@@ -300,7 +332,7 @@ fn a_step_without_an_exact_value_says_what_it_shows() {
         ("round(S, 2)", 100.0, "from rounded values"),
         ("cast(S as decimal(12, 2))", 100.0, "from rounded values"),
         ("S - Y", 90.0, "if a result is NULL"),
-        ("A", 10.0, "weighted by records"),
+        ("S / nullif(N + Y, 0)", 5.0, "weighted by records"),
         // Ten of the twelve windows are empty.
         ("U", 2.0 / 12.0, "mean of each step's results"),
     ] {

@@ -554,11 +554,11 @@ fn review(rest: &str) -> String {
 
 #[test]
 fn only_columns_with_an_exact_total_are_combined() {
-    for column in ["n", "total", "low", "share"] {
+    for column in ["n", "total", "low", "share", "mean"] {
         let chart = format!("{{ topic: windows, column: {column}, by: [shop] }}");
         assert_eq!(review(&chart), "");
     }
-    for column in ["mean", "p99", "users", "amounts", "newest"] {
+    for column in ["p99", "users", "amounts", "newest"] {
         let chart = |rest| {
             review(&format!(
                 "{{ topic: windows, columns: [n, {column}], {rest} }}"
@@ -588,7 +588,7 @@ fn a_chart_that_does_not_fit_its_topic_is_refused_or_warned_of() {
         ("windows, unit: { m: EUR }", "error", "unit names m"),
         ("windows, unit: currency", "error", "such as EUR"),
         ("windows, compare: 10s", "error", "shorter than"),
-        ("windows, compare: 1M", "error", "months, not minutes"),
+        ("windows, compare: 1M", "error", "minutes or months"),
         ("windows, compare: 1w", "warning", "too short"),
         ("windows, largest: 11", "error", "1 to 10"),
         (

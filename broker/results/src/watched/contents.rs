@@ -38,11 +38,11 @@ impl Contents {
         block_rows: Option<usize>,
     ) -> Contents {
         let table = match topic.is_table() {
-            true => Table::of_changes(topic.columns.len()),
+            true => Table::of_changes(topic.plan.numbers_per_result()),
             false if topic.plan.has_simultaneous_rows() => {
-                Table::of_simultaneous_rows(topic.columns.len())
+                Table::of_simultaneous_rows(topic.plan.numbers_per_result())
             }
-            false => Table::new(topic.columns.len()),
+            false => Table::new(topic.plan.numbers_per_result()),
         };
         Contents {
             table: match block_rows {

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use streamgauge_engine::message::with_help;
+use streamgauge_ingest::text::Encoding;
 use streamgauge_ingest::{detect_archive, detect_codec, detect_container};
 use streamgauge_protocol::compression::Compression;
 use tokio::sync::mpsc;
 
 use super::super::error::CommandError;
 use super::super::terminal::printable;
-use super::lines::Lines;
+use super::lines::{Lines, is_utf8};
 
 const LINES_WAITING_MAX: usize = 1024;
 const BUFFER_BYTES: usize = 64 << 10;
@@ -25,9 +26,12 @@ pub(super) enum Event {
     Failed(CommandError),
 }
 
-/// Fails if a file is missing or unreadable, before any record is written. Returns the progress
-/// line, which is visible only if stderr is a terminal and all inputs are regular files.
-pub(super) fn check(paths: &[PathBuf]) -> Result<ProgressBar, CommandError> {
+/// Fails if a file is missing or in another encoding, before any record is written. Returns the
+/// progress line, which is visible only if stderr is a terminal and all inputs are regular files.
+pub(super) fn check(
+    paths: &[PathBuf],
+    encoding: Option<&'static Encoding>,
+) -> Result<ProgressBar, CommandError> {
     let mut total = (!paths.is_empty()).then_some(0);
     for path in paths {
         let size = match path.as_os_str() == STDIN {
@@ -41,12 +45,28 @@ pub(super) fn check(paths: &[PathBuf]) -> Result<ProgressBar, CommandError> {
             }
             false => size_of(path).map_err(CommandError::io(path.display().to_string()))?,
         };
+        if size.is_some() {
+            check_text(path, encoding).map_err(CommandError::io(path.display().to_string()))?;
+        }
         total = total.zip(size).map(|(total, size)| total + size);
     }
     let template = "{msg} {wide_bar} {percent}% of {total_bytes}, {eta} left";
     let style = ProgressStyle::with_template(template).expect("the template is valid");
     let progress = total.map_or_else(ProgressBar::hidden, ProgressBar::new);
     Ok(progress.with_style(style))
+}
+
+/// Other errors are reported when the file is sent, after the lines before them.
+fn check_text(path: &Path, encoding: Option<&'static Encoding>) -> io::Result<()> {
+    let file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
+    let lines = lines_of(Box::new(file), true, encoding, true).into_iter();
+    match (lines.flatten().map_while(Result::ok)).position(|line| !is_utf8(&line)) {
+        None => Ok(()),
+        Some(at) => Err(io::Error::other(with_help(
+            format!("line {} is not UTF-8", at + 1),
+            "name the encoding, as in --encoding windows-1252, or send the bytes through stdin",
+        ))),
+    }
 }
 
 /// `None` for a pipe or a device, which must be opened only once.
@@ -64,6 +84,7 @@ fn size_of(path: &Path) -> io::Result<Option<u64>> {
 /// cancelled. Without paths, the input is stdin.
 pub(super) fn read(
     mut paths: Vec<PathBuf>,
+    encoding: Option<&'static Encoding>,
     splits_at_return: bool,
     progress: ProgressBar,
 ) -> mpsc::Receiver<Event> {
@@ -74,7 +95,14 @@ pub(super) fn read(
     std::thread::spawn(move || {
         for path in paths {
             let name = (path.as_os_str() != STDIN).then(|| path.display().to_string());
-            let sent = send_lines(&path, name.clone(), splits_at_return, &progress, &sender);
+            let sent = send_lines(
+                &path,
+                name.clone(),
+                encoding,
+                splits_at_return,
+                &progress,
+                &sender,
+            );
             if let Err(error) = sent {
                 let failed = CommandError::io(name.unwrap_or_else(|| "stdin".to_owned()))(error);
                 drop(sender.blocking_send(Event::Failed(failed)));
@@ -88,6 +116,7 @@ pub(super) fn read(
 fn send_lines(
     path: &Path,
     name: Option<String>,
+    encoding: Option<&'static Encoding>,
     splits_at_return: bool,
     progress: &ProgressBar,
     sender: &mpsc::Sender<Event>,
@@ -107,12 +136,22 @@ fn send_lines(
     };
     let is_file = name.is_some();
     send(Event::Opened(name))?;
-    let beginning = input.fill_buf()?;
-    if beginning.is_empty() {
-        // A terminal reports the end of its input only once.
-        return Ok(());
+    // A terminal reports the end of its input only once.
+    if !input.fill_buf()?.is_empty() {
+        for line in lines_of(input, is_file, encoding, splits_at_return)? {
+            send(Event::Line(line?))?;
+        }
     }
-    let codec = detect_codec(beginning);
+    Ok(())
+}
+
+fn lines_of(
+    mut input: Box<dyn BufRead>,
+    is_file: bool,
+    encoding: Option<&'static Encoding>,
+    splits_at_return: bool,
+) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>>> {
+    let codec = detect_codec(input.fill_buf()?);
     input = match codec {
         Some(Compression::Gzip) => {
             Box::new(BufReader::new(flate2::bufread::MultiGzDecoder::new(input)))
@@ -125,15 +164,14 @@ fn send_lines(
     if let Some(archive) = detect_archive(beginning).filter(|_| is_checked) {
         return Err(io::Error::other(archive));
     }
-    for (read, line) in Lines::new(input, splits_at_return)?.enumerate() {
-        let line = line.map_err(|error| match codec {
+    let lines = Lines::new(input, encoding, splits_at_return)?.enumerate();
+    Ok(lines.map(move |(read, line)| {
+        line.map_err(|error| match codec {
             Some(codec) => io::Error::other(format!(
                 "its {} data is damaged or cut off after line {read}: {error}",
                 codec.name()
             )),
             None => error,
-        });
-        send(Event::Line(line?))?;
-    }
-    Ok(())
+        })
+    }))
 }

@@ -1,19 +1,20 @@
 //! Splits the input of `produce` into lines, however an editor or a shell has saved it.
 //!
 //! A line ends with LF or CR LF, or with CR in a text without any LF. A byte order mark is dropped,
-//! and UTF-16, which Windows PowerShell writes, becomes UTF-8. All other bytes stay as they are.
+//! and the encoding of that mark or of `--encoding` becomes UTF-8. Other bytes stay as they are.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read, Split};
 
 use streamgauge_engine::adhoc::table::{DELIMITERS, cells, is_name};
-use streamgauge_ingest::text;
+use streamgauge_ingest::text::{self, Encoding};
 
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 pub(super) struct Lines<'i> {
     input: Box<dyn BufRead + 'i>,
     is_first: bool,
-    is_utf16: bool,
+    /// `None` unless the input is converted.
+    encoding: Option<&'static Encoding>,
     /// False if CR alone ends no line.
     splits_at_return: bool,
     /// The lines of an input that ends them with CR alone.
@@ -21,21 +22,27 @@ pub(super) struct Lines<'i> {
 }
 
 impl<'i> Lines<'i> {
-    pub fn new(mut input: impl BufRead + 'i, splits_at_return: bool) -> io::Result<Lines<'i>> {
+    pub fn new(
+        mut input: impl BufRead + 'i,
+        declared: Option<&'static Encoding>,
+        splits_at_return: bool,
+    ) -> io::Result<Lines<'i>> {
         let beginning = input.fill_buf()?;
-        let (encoding, has_mark) = (
-            text::encoding_of(beginning),
-            beginning.first() >= Some(&0xef),
-        );
+        let encoding = match Encoding::for_bom(beginning) {
+            Some((marked, _)) => marked,
+            None => declared.unwrap_or(text::encoding_of(beginning)),
+        };
+        let is_converted = encoding.name() != "UTF-8";
+        let has_mark = beginning.first() >= Some(&0xef);
         Ok(Lines {
             // The decoder waits for three bytes, which would hold back a short line from a
             // terminal.
-            input: match has_mark {
+            input: match has_mark || is_converted {
                 true => Box::new(BufReader::new(text::reader(input, encoding))),
                 false => Box::new(input),
             },
             is_first: true,
-            is_utf16: encoding.name() != "UTF-8",
+            encoding: is_converted.then_some(encoding),
             splits_at_return,
             by_return: None,
         })
@@ -48,10 +55,12 @@ impl<'i> Lines<'i> {
         let (is_first, mut line) = (std::mem::take(&mut self.is_first), Vec::new());
         let mut input = self.input.by_ref().take(LINE_BYTES_MAX as u64 + 2);
         input.read_until(b'\n', &mut line)?;
-        if self.is_utf16 && String::from_utf8_lossy(&line).contains('\u{fffd}') {
-            return Err(io::Error::other(
-                "begins as UTF-16, but is damaged; help: save it as UTF-8",
-            ));
+        if let Some(name) = self.encoding.map(Encoding::name)
+            && String::from_utf8_lossy(&line).contains('\u{fffd}')
+        {
+            return Err(io::Error::other(format!(
+                "is not {name} throughout; help: save it as UTF-8"
+            )));
         }
         if line.is_empty() {
             return Ok(None);
@@ -81,6 +90,11 @@ impl Iterator for Lines<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         self.read().transpose()
     }
+}
+
+/// False for a line in another encoding. UTF-16 without a mark has a NUL beside each letter.
+pub(super) fn is_utf8(line: &[u8]) -> bool {
+    std::str::from_utf8(line).is_ok() && !line.contains(&0)
 }
 
 /// Why the lines of an input with this first one are probably not its records.
@@ -121,7 +135,7 @@ mod tests {
     use super::*;
 
     fn lines(input: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-        Lines::new(input, true).unwrap().collect()
+        Lines::new(input, None, true).unwrap().collect()
     }
 
     #[test]
@@ -151,8 +165,17 @@ mod tests {
     #[test]
     fn lines_may_end_with_cr_alone() {
         assert_eq!(lines(b"a,1\r\rb,2\r").unwrap(), [&b"a,1"[..], b"", b"b,2"]);
-        let whole: io::Result<Vec<Vec<u8>>> = Lines::new(&b"k:a\rb"[..], false).unwrap().collect();
+        let whole: io::Result<Vec<Vec<u8>>> =
+            Lines::new(&b"k:a\rb"[..], None, false).unwrap().collect();
         assert_eq!(whole.unwrap(), [b"k:a\rb".to_vec()]);
+    }
+
+    #[test]
+    fn a_declared_encoding_is_converted() {
+        let encoding = text::encoding_named("windows-1252").ok();
+        let lines = Lines::new(&b"K\xf6ln\n\x80"[..], encoding, true).unwrap();
+        let lines = Vec::from_iter(lines.map(Result::unwrap));
+        assert_eq!(lines, ["Köln", "€"].map(str::as_bytes));
     }
 
     #[test]
@@ -165,7 +188,7 @@ mod tests {
     fn a_line_that_is_too_long_is_not_split() {
         let read = |bytes| {
             let input = [vec![b'x'; bytes], b"\r\n".to_vec()].concat();
-            Lines::new(&input[..], true)
+            Lines::new(&input[..], None, true)
                 .unwrap()
                 .collect::<io::Result<Vec<_>>>()
                 .map(|lines| lines.len())

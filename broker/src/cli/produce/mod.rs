@@ -14,6 +14,7 @@ use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use streamgauge_client::Acks;
 use streamgauge_engine::message::{Message, Severity, with_help};
+use streamgauge_ingest::text::{Encoding, encoding_named};
 use streamgauge_protocol::compression::Compression;
 
 use super::ConnectArgs;
@@ -43,6 +44,10 @@ pub(super) struct ProduceArgs {
     /// line protocol may span lines, and a JSON array gives a record for each of its objects.
     #[arg(long)]
     lines: bool,
+    /// The text encoding, such as windows-1252 or shift_jis. Default: UTF-8, or that of a byte
+    /// order mark. Other bytes from stdin are sent unchanged.
+    #[arg(long, value_name = "NAME", value_parser = encoding_named)]
+    encoding: Option<&'static Encoding>,
     /// Send every record to this partition.
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
@@ -71,7 +76,7 @@ pub(super) enum Format {
 }
 
 pub(super) async fn run(args: &ProduceArgs) -> Result<(), CommandError> {
-    let progress = input::check(&args.files)?;
+    let progress = input::check(&args.files, args.encoding)?;
     let produced = produce(args, &progress).await;
     progress.finish_and_clear();
     produced
@@ -82,9 +87,14 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
     let has_only_files = progress.length().is_some();
     let mut output = Output::connect(args, has_only_files).await?;
     let is_by_line = args.lines || args.key_separator.is_some();
-    let mut events = input::read(args.files.clone(), !is_by_line, progress.clone());
+    let mut events = input::read(
+        args.files.clone(),
+        args.encoding,
+        !is_by_line,
+        progress.clone(),
+    );
     let mut stopped = std::pin::pin!(stop_signal());
-    let mut is_stopped = false;
+    let (mut is_stopped, mut has_bytes) = (false, false);
     let ended = loop {
         if events.is_empty() && !has_only_files {
             output.flush().await?;
@@ -114,6 +124,12 @@ async fn produce(args: &ProduceArgs, progress: &ProgressBar) -> Result<(), Comma
             Some(Event::Line(line)) => {
                 if output.lines == 0 {
                     progress.suspend(|| advise(&output.file, &line, is_by_line));
+                }
+                if !has_only_files && !has_bytes && !lines::is_utf8(&line) {
+                    has_bytes = true;
+                    let (file, line) = (&output.file, output.lines + 1);
+                    let text = format!("{file}line {line} is not UTF-8, and is sent as it is");
+                    report::warn(with_help(text, "convert text with --encoding"));
                 }
                 output.push(&line).await
             }

@@ -166,7 +166,7 @@ impl Columns {
 
     /// Completes the row of a result in this window, if the source's results omit a bound.
     pub fn add_omitted_bounds(source: &Plan, window: Window, row: &mut Row<'_>) {
-        if source.omitted_bounds.is_empty() {
+        if !source.lacks_bounds() {
             return;
         }
         let times = [window.start(), window.end(), window.max_timestamp()];

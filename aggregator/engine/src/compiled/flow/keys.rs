@@ -5,7 +5,7 @@ use super::tuple::load_column;
 use super::{JoinKey, put_as_text, split_source};
 use crate::formats::decode::Field;
 use crate::types::bounds::check_row;
-use crate::types::value::{Value, nearest_double, write_json_string};
+use crate::types::value::{Value, long_number, write_json_string};
 
 /// A [`JoinKey`] of plain columns, each with its position in a row.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl ShuffleKey {
             text.push_str(before);
             let value = match field_at(event, *columns.get(split_source(source).0)?) {
                 Some(Field::Value(value)) => Some(value),
-                Some(Field::NumberOutOfRange(digits)) => nearest_double(digits),
+                Some(Field::NumberOutOfRange(digits)) => long_number(digits),
                 // The join finds such a key unreadable, or takes it for NULL.
                 _ => None,
             };

@@ -49,7 +49,7 @@ pub fn split_source(source: i32) -> (usize, i32) {
 }
 
 /// The expressions on one side of a join's equalities. The flag is set for those that are compared
-/// as text, because one side is a record's key.
+/// as text, because one side is a record's key, or may have numbers in texts.
 #[derive(Debug, Default)]
 pub(crate) struct JoinKey(pub Vec<(Expression, bool)>);
 

@@ -18,7 +18,7 @@ use super::split_source;
 use crate::formats::decode::{Field, repaired};
 use crate::types::codec::{CodecError, Reader, put_bool, put_optional_bytes, put_unsigned};
 use crate::types::timestamp::timestamp_text;
-use crate::types::value::{Value, nearest_double, write_json_string};
+use crate::types::value::{Value, long_number, write_json_string};
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{put_window, read_window};
 use crate::windowing::window::Window;
@@ -180,7 +180,7 @@ fn valid_json(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     // CSV has numbers that JSON spells otherwise.
-    let number = || nearest_double(text).map(|double| Cow::Owned(double.to_json()));
+    let number = || long_number(text).map(|value| Cow::Owned(value.to_text().to_string()));
     repaired(text.as_bytes())
         .or_else(number)
         .unwrap_or_default()

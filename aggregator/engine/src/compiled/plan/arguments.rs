@@ -17,7 +17,7 @@ use crate::formats::decode::columns::Block;
 use crate::formats::decode::{Field, Row};
 use crate::query::expression::{Column, EvaluationError, Expression, Node, StaticType};
 use crate::types::bounds::check_row;
-use crate::types::value::{Value, nearest_double};
+use crate::types::value::{Value, long_number};
 use crate::windowing::accumulator::row::{Place, RowState};
 use crate::windowing::accumulator::summary::Summary;
 use crate::windowing::accumulator::{Accumulator, AggregateFunction, IN_NUMBER_ORDER, Position};
@@ -224,7 +224,7 @@ impl Arguments {
         if has_long_numbers {
             // These have no value in the row. They follow in reverse, to be found from the end.
             computed.extend(row.fields.iter().rev().map(|field| match field {
-                Field::NumberOutOfRange(text) => nearest_double(text).unwrap_or(Value::Null),
+                Field::NumberOutOfRange(text) => long_number(text).unwrap_or(Value::Null),
                 _ => Value::Null,
             }));
         }
@@ -389,7 +389,7 @@ impl Source {
             Source::Never => NULL,
             Source::Field(slot) => match row.field(slot) {
                 Field::Value(value) => value,
-                Field::NumberOutOfRange(text) if nearest_double(text).is_some() => {
+                Field::NumberOutOfRange(text) if long_number(text).is_some() => {
                     computed.iter().nth_back(slot).unwrap_or(NULL)
                 }
                 _ => NULL,
@@ -447,7 +447,8 @@ impl Step {
                     field.field_slot().map(|slot| row.field(slot)),
                     Some(Field::Value(_))
                 ) {
-                    *has_long_numbers |= field.look(row, |value| value.is_number()).map_err(bad)?;
+                    let is_number = |it: &Value<'_>| it.is_number() || it.is_text_of_number();
+                    *has_long_numbers |= field.look(row, is_number).map_err(bad)?;
                 }
             }
             Action::CheckPresence(field) => _ = field.is_present(row).map_err(bad)?,

@@ -3,8 +3,8 @@
 use super::{EventTime, GroupColumn, Plan};
 use crate::compiled::tree::{Aggregate, Kind, Tree};
 use crate::formats::decode::PathStep;
-use crate::query::expression::{COMMON_POINT_FIELDS, Node, POINT_FIELDS, Parameter};
-use crate::query::logical::{Firing, WINDOW_COLUMNS};
+use crate::query::expression::{COMMON_POINT_FIELDS, Expression, Node, POINT_FIELDS, Parameter};
+use crate::query::logical::{Firing, Operator, Relation, Scalar, WINDOW_COLUMNS};
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::accumulator::counter::{horizon_ms, look_back_ms};
 
@@ -69,6 +69,15 @@ impl Plan {
         })
     }
 
+    /// True if that is because they are grouped by a value such as `date_trunc('hour', t)`.
+    pub(super) fn divides_counters_by_period(&self) -> bool {
+        let mut all = self.tree.iter().flat_map(|tree| tree.counters());
+        all.any(|it| {
+            let mut keys = it.aggregation.group_by.iter();
+            it.windows.is_none() && keys.any(|key| computes_period(&key.expression))
+        })
+    }
+
     /// True if `first_value` or `last_value` is grouped by a period that is not the rows' time.
     pub(crate) fn has_untimed_ends(&self) -> bool {
         use AggregateFunction::{FirstValue, LastValue};
@@ -99,10 +108,40 @@ impl Plan {
 /// True for the bound of a window, a computed time, and a part of a time such as `hour(t)`.
 fn is_period(column: &GroupColumn) -> bool {
     let expression = &column.expression;
-    if expression.field_slot().is_some() {
-        let is_bound = |name: &&str| column.name == *name || expression.text().contains(*name);
-        return WINDOW_COLUMNS.iter().any(is_bound);
+    let is_bound = |name: &&str| column.name == *name || expression.text().contains(*name);
+    match expression.field_slot() {
+        Some(_) => WINDOW_COLUMNS.iter().any(is_bound),
+        None => computes_period(expression),
     }
+}
+
+/// Orders `first_value` and `last_value` by the column whose periods are their groups, as `t` is
+/// for `date_trunc('day', t)`.
+pub(super) fn order_ends_by_period(relation: &mut Relation) {
+    relation.inputs.iter_mut().for_each(order_ends_by_period);
+    let (Operator::Aggregate(aggregate), [input]) = (&mut relation.operator, &relation.inputs[..])
+    else {
+        return;
+    };
+    let keys = aggregate.group_by.iter().map(|it| &it.expression);
+    let periods = keys.filter(|key| {
+        let compiled = key.compile(&mut input.naming().for_types());
+        compiled.is_ok_and(|it| it.field_slot().is_none() && computes_period(&it))
+    });
+    let mut times = Vec::from_iter(periods.flat_map(Scalar::columns));
+    times.dedup_by(|one, other| one.text == other.text);
+    let ([time], None) = (&times[..], &aggregate.window) else {
+        return;
+    };
+    let columns = aggregate.columns.iter_mut().map(|it| &mut it.expression);
+    for column in columns.chain(&mut aggregate.having) {
+        let ordered = column
+            .with_aggregates(&mut |call| Some(call.end_ordered_by(time).unwrap_or(call.clone())));
+        *column = ordered.unwrap_or(column.clone());
+    }
+}
+
+fn computes_period(expression: &Expression) -> bool {
     let mut reads_time = false;
     expression.node.visit(&mut |node| {
         if let Node::Call(call) = node {

@@ -22,6 +22,7 @@ pub(crate) struct Folding<'p> {
     pub(super) event_time: &'p EventTime,
     pub(super) filter: Option<&'p Expression>,
     ends_at_null: bool,
+    uses_time: bool,
     pub(super) group_by: &'p [GroupColumn],
     aggregates: &'p [Aggregate],
     pub(super) arguments: &'p Arguments,
@@ -48,6 +49,7 @@ impl Plan {
                 event_time: &self.event_time,
                 filter: self.predicate.as_ref(),
                 ends_at_null: false,
+                uses_time: self.uses_time,
                 group_by: &self.group_by,
                 aggregates: &self.aggregates,
                 arguments: &self.arguments,
@@ -62,6 +64,7 @@ impl Plan {
             event_time: &input.event_time,
             filter: scan.filter.as_ref(),
             ends_at_null: scan.ends_at_null,
+            uses_time: self.uses_time,
             group_by: &aggregation.group_by,
             aggregates: &aggregation.aggregates,
             arguments: &aggregation.arguments,
@@ -97,7 +100,7 @@ impl Folding<'_> {
         earliest_ms: i64,
         group: &mut Vec<u8>,
     ) -> Result<Reading, Unread> {
-        let event_time = self.event_time.read(row, earliest_ms);
+        let event_time = self.event_time.read_if(self.uses_time, row, earliest_ms);
         let bad = |part: &str, error: EvaluationError| Cow::Owned(format!("{part}: {error}"));
         let passes = self
             .filter

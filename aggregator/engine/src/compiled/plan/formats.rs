@@ -21,8 +21,12 @@ pub(super) fn avro_results(
         let reason = "avro needs 'select'; without it, values are passed on as they are";
         return Err(mistake(declaration, "format", reason));
     }
-    let avro =
-        AvroResults::new(columns).map_err(|reason| mistake(declaration, "format", &reason))?;
+    let target = declaration
+        .target
+        .as_ref()
+        .map_or(&[][..], |it| &it.columns);
+    let avro = AvroResults::for_target(columns, target)
+        .map_err(|reason| mistake(declaration, "format", &reason))?;
     Ok(Some(Arc::new(avro)))
 }
 

@@ -16,6 +16,7 @@ mod bounded;
 mod columns;
 mod corrected;
 mod counters;
+mod counts;
 mod folding;
 mod formats;
 mod history;
@@ -44,7 +45,7 @@ use super::flow::{Flow, Input, Selection};
 use super::tree::{Stages, Tree};
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, Projection, Schemas};
-use crate::formats::encode::AvroResults;
+use crate::formats::encode::{AvroResults, Target};
 use crate::formats::source::Source;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey};
 use crate::query::expression::Expression;
@@ -66,6 +67,7 @@ pub(crate) use write::ResultText;
 pub use crate::formats::decode::reading::{Reading, Split};
 pub use crate::query::event_time::EventTime;
 pub use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
+pub(crate) use counts::COUNTS_HEADER;
 pub use job::Scratch;
 pub use latest::Latest;
 pub use measure::{Fold, Measures, Recipe, RecipePart};
@@ -86,6 +88,12 @@ pub struct Plan {
     pub schemas: Schemas,
     /// If set, the runtime turns each result into Avro with this.
     pub avro: Option<Arc<AvroResults>>,
+    /// If set, merge converts each result with this.
+    pub(crate) target: Option<Target>,
+    /// The positions of the averages whose results have their counts in [`COUNTS_HEADER`].
+    pub(crate) counted_averages: Vec<usize>,
+    /// False for a table that a record without a timestamp can count in.
+    uses_time: bool,
     /// The `where` of a plain window or table.
     pub predicate: Option<Expression>,
     pub group_by: Vec<GroupColumn>,
@@ -207,6 +215,9 @@ impl Plan {
             rows,
             schemas,
             avro: None,
+            target: declaration.target.clone(),
+            counted_averages: counts::counted_averages(declaration, &aggregation.aggregates),
+            uses_time: true,
             predicate: None,
             group_by: aggregation.group_by,
             aggregates: aggregation.aggregates,
@@ -255,6 +266,15 @@ impl Plan {
             has_legacy_planner: declaration.has_legacy_planner(),
             has_level_34_state: !declaration.state_format.has_level_35_defaults(),
         })
+    }
+
+    /// True if the bounds in the results do not tell their windows, and their timestamps must.
+    pub(crate) fn lacks_bounds(&self) -> bool {
+        !self.omitted_bounds.is_empty() || self.has_local_bounds()
+    }
+
+    pub(crate) fn has_local_bounds(&self) -> bool {
+        (self.target.as_ref()).is_some_and(Target::has_local_bounds)
     }
 
     /// See [`Declaration::has_legacy_planner`].

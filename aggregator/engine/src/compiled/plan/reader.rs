@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use streamgauge_protocol::batch::{BatchRecords, RecordError, RecordRef};
 
+use super::counts::{COUNTS_HEADER, Count};
 use super::{Plan, StoredKey};
 use crate::compiled::row_id::replaced_row;
 use crate::formats::decode::{Field, PathStep, Projection, RecordInput, Row};
@@ -27,6 +28,8 @@ pub struct ResultReader {
     window_end: usize,
     /// Set if results omit a bound, which then follows from their timestamps.
     windows: Option<WindowAssigner>,
+    has_local_bounds: bool,
+    counts: Vec<Count>,
     groups: Vec<usize>,
     columns: Vec<usize>,
     /// Keeps memory, and what was learned of the records, from batch to batch.
@@ -59,6 +62,9 @@ pub struct StoredResult<'r> {
     layout: Layout,
     groups: &'r [usize],
     columns: &'r [usize],
+    counts: &'r [Count],
+    /// The value of [`COUNTS_HEADER`].
+    header: Option<&'r [u8]>,
     row: &'r Row<'r>,
 }
 
@@ -93,7 +99,9 @@ impl ResultReader {
             view: plan.is_series_view().then(|| Box::new(plan.clone())),
             window_start,
             window_end,
-            windows: (!plan.omitted_bounds.is_empty()).then(|| plan.window.clone()),
+            windows: plan.lacks_bounds().then(|| plan.window.clone()),
+            has_local_bounds: plan.has_local_bounds(),
+            counts: plan.counts(),
             groups,
             columns,
             row: Row::new(),
@@ -195,6 +203,7 @@ impl ResultReader {
         let time = |slot| match row.field(slot) {
             // After a join, such a column may be of another window than the row.
             _ if self.layout != Layout::GroupAndWindow || self.view.is_some() => None,
+            _ if self.has_local_bounds && record.value.is_some() => None,
             Field::Value(Value::String(text)) => read_timestamp(text),
             _ => None,
         };
@@ -216,6 +225,9 @@ impl ResultReader {
             layout: self.layout,
             groups: &self.groups,
             columns: &self.columns,
+            counts: &self.counts,
+            header: (record.headers.flatten().find(|it| it.key == COUNTS_HEADER))
+                .and_then(|it| it.value),
             row,
         })
     }
@@ -263,9 +275,10 @@ impl StoredResult<'_> {
     }
 
     /// The columns as numbers, in the declared order. NaN stands for whatever is no number. A text
-    /// is the number that it spells, true is 1 and false is 0.
+    /// is the number that it spells, true is 1 and false is 0. The counts of averages follow; see
+    /// [`Plan::numbers_per_result`].
     pub fn numbers(&self) -> impl Iterator<Item = f64> {
-        self.columns.iter().map(|slot| match self.row.field(*slot) {
+        let number = |slot: &usize| match self.row.field(*slot) {
             Field::Value(Value::Bool(value)) => f64::from(u8::from(*value)),
             Field::Value(value) => {
                 let number = value.to_number().and_then(|number| number.to_f64());
@@ -273,7 +286,13 @@ impl StoredResult<'_> {
             }
             Field::NumberOutOfRange(text) => text.parse().unwrap_or(f64::NAN),
             _ => f64::NAN,
-        })
+        };
+        let counts = self.counts.iter().map(move |count| {
+            let column = || count.column.and_then(|at| self.columns.get(at)).map(number);
+            let stored = self.header.and_then(|header| count.read(header));
+            stored.or_else(column).unwrap_or(1.0)
+        });
+        self.columns.iter().map(number).chain(counts)
     }
 }
 

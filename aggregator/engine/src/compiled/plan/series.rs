@@ -151,6 +151,7 @@ impl Plan {
         Ok(Plan {
             window,
             omitted_bounds: WINDOW_COLUMNS[..2].to_vec(),
+            counted_averages: Vec::new(),
             key: ResultKey::Window,
             allowed_lateness_ms: self.allowed_lateness_ms.saturating_add(grace_ms),
             emission: chain.early.get().unwrap_or(self.emission),

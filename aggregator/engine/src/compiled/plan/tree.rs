@@ -1,7 +1,9 @@
 //! From the logical plan of a declaration to the [`Plan`] with its tree of operators.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use super::counters::order_ends_by_period;
 use super::joins::check_joins;
 use super::{Plan, formats, pacing_line};
 use crate::compiled::tree::{Scan, Tree};
@@ -11,6 +13,7 @@ use crate::query::declaration::NEVER_MS;
 use crate::query::logical::{Firing, LogicalPlan, Operator, Relation};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::Diagnostic;
+use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 
 /// How much longer than necessary retention keeps the rows that a TTL has ended.
@@ -22,9 +25,22 @@ impl Plan {
         declaration: &Declaration,
         logical: &LogicalPlan,
     ) -> Result<Plan, Vec<Diagnostic>> {
-        let written = Plan::of_tree(declaration, logical)?;
+        let (mut written, mut logical) =
+            (Plan::of_tree(declaration, logical)?, Cow::Borrowed(logical));
         if declaration.has_legacy_planner() {
             return Ok(written);
+        }
+        if declaration.state_format.has_level_35_defaults() {
+            if written.has_untimed_ends() {
+                order_ends_by_period(&mut logical.to_mut().root);
+                written = Plan::of_tree(declaration, &logical)?;
+            }
+            if written.divides_counters_by_period() {
+                let reason = "increase, rate and their like would miss the steps between these \
+                              periods; help: group by a window, as in TUMBLE(t, INTERVAL '1' HOUR)";
+                let place = &logical.root.place;
+                return Err(vec![declaration.diagnostic(place, "sql", reason)]);
+            }
         }
         let time_field = declaration.time_source().field;
         let optimized = logical
@@ -71,6 +87,10 @@ impl Plan {
         if let (true, [input], [scan]) = (is_lone, &tree.inputs[..], &tree.scans[..]) {
             (plan.decoder, plan.predicate) = (input.decoder.clone(), scan.filter.clone());
         }
+        let goes_by_time = |it: &AggregateFunction| it.needs_position() || it.is_counter();
+        plan.uses_time = !(plan.is_table && is_lone)
+            || declaration.forget_after_ms.is_some()
+            || plan.functions.iter().any(goes_by_time);
         if plan.is_table && (is_lone || is_flat) {
             // No window can close early.
             plan.max_ahead_ms = NEVER_MS;

@@ -2,7 +2,7 @@
 
 use super::changes::ChangeEvents;
 use super::compile::{Compiler, Need, Stream, Wanted};
-use super::scan::Changes;
+use super::scan::{Changes, DELETED};
 use super::{Edge, Kind, Lateness, Output, Scan};
 use crate::compiled::flow::{Input, is_in_key};
 use crate::formats::decode::change::KeyDecoder;
@@ -149,6 +149,15 @@ impl Compiler<'_> {
                 event_time = Some(time);
                 lacks_time
             });
+            let path = [PathStep::Field(DELETED.to_owned())];
+            let is_wanted = |(_, it): &Wanted| matches!(it, Origin::Path(own) if *own == path);
+            let may_be_flattened = self.state_format.has_level_35_defaults()
+                && scan.changelog == ChangelogMode::Upsert
+                && self.decodes_keys(scan, source)
+                && !has_fixed_fields
+                && !projection.reads_member(DELETED)
+                && !slots.wanted().iter().any(is_wanted);
+            let deleted_slot = may_be_flattened.then(|| projection.slot(&path));
             let origins = slots.wanted().into_iter().map(|(_, origin)| origin);
             let mut input = Input::of_columns(
                 &of_rows,
@@ -197,6 +206,7 @@ impl Compiler<'_> {
                 has_optional_time: scan.has_optional_time,
                 outer_names: scan.outer_names.clone(),
                 absent_fields: scan.absent_fields.clone(),
+                deleted_slot,
                 order_error: scan.order_error().filter(|_| !self.tree.has_legacy_planner),
                 parent: Edge::default(),
                 discovered,

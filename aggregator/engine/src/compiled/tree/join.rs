@@ -10,6 +10,7 @@ use crate::compiled::flow::{Conditions, JoinKey, is_record_key};
 use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Origin};
 use crate::query::expression::Conjunct;
 use crate::query::logical::{self, JoinBound, Relation};
+use crate::types::declared::DeclaredType;
 use crate::types::expr::BinaryOperator;
 
 impl Compiler<'_> {
@@ -179,7 +180,15 @@ impl Compiler<'_> {
                 residual.push(whole.expression);
                 continue;
             };
-            let is_text = sides.iter().any(|side| is_record_key(side, &slots.0));
+            // `=` takes 1 and "1" as equal.
+            let types = sides.each_ref().map(|side| side.declared_type());
+            let may_differ = types
+                .iter()
+                .any(|it| matches!(it, DeclaredType::Unknown | DeclaredType::String))
+                && types != [DeclaredType::String, DeclaredType::String]
+                && !types.iter().any(|it| it.is_time() || it.is_nested());
+            let is_text = may_differ && self.state_format.has_level_35_defaults()
+                || sides.iter().any(|side| is_record_key(side, &slots.0));
             for (key, side) in keys.iter_mut().zip(sides) {
                 key.0.push((side, is_text));
             }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use crate::compiled::flow::tuple::{JsonObject, load_column};
 use crate::formats::decode::{Field, Row};
-use crate::types::value::{Value, nearest_double};
+use crate::types::value::{Value, long_number};
 
 /// The encoding of NULL.
 const NULL: &[u8] = &[0];
@@ -84,7 +84,7 @@ impl<'a> Loaded<'a> {
         match (self.row.field(slot), self.columns[slot].1) {
             (Field::Value(value), _) => value.reborrow(),
             (Field::NumberOutOfRange(text), _) => {
-                nearest_double(text).unwrap_or(Value::String(text.trim_matches('"').into()))
+                long_number(text).unwrap_or(Value::String(text.trim_matches('"').into()))
             }
             (_, "") => Value::Null,
             (_, json) => Value::of_nested(Cow::Borrowed(json)),

@@ -23,19 +23,23 @@ use crate::formats::decode::change::{Dialect, KeyDecoder};
 use crate::formats::decode::columns::{Block, Wanted};
 use crate::formats::decode::reading::Reading;
 use crate::formats::decode::rows::Unread;
-use crate::formats::decode::{DecodeError, Decoder, Row, repaired, text_or_bytes};
+use crate::formats::decode::{DecodeError, Decoder, Field, Row, repaired, text_or_bytes};
 use crate::formats::format::Format;
 use crate::query::event_time::EventTime;
 use crate::query::expression::Expression;
 use crate::query::logical::OuterNames;
 use crate::types::codec::{self, CodecError, put_bytes, put_signed, put_written};
 use crate::types::fault::Fault;
+use crate::types::value::Value;
 
 const HAS_ROW: u8 = 1;
 const HAS_SUBSTITUTE_TIME: u8 = 2;
 const IS_EXCLUDED: u8 = 4;
 const IS_COPY: u8 = 8;
 const FOLLOWS_GAP: u8 = 16;
+
+/// The field with which Debezium marks a deletion when it flattens its events.
+pub(super) const DELETED: &str = "__deleted";
 
 const NO_KEY: &str = Fault::NoUpsertKey.text();
 pub(super) const NO_BEFORE: &str = "the Debezium event names no row: declare a PRIMARY KEY, give \
@@ -74,6 +78,8 @@ pub(crate) struct Scan {
     pub outer_names: Option<OuterNames>,
     /// See [`crate::query::logical::Scan::absent_fields`].
     pub absent_fields: Vec<String>,
+    /// The slot of [`DELETED`], if the query leaves that field to the scan.
+    pub deleted_slot: Option<usize>,
     pub parent: Edge,
     /// The position of the topic among those that patterns have discovered.
     pub discovered: Option<usize>,
@@ -190,6 +196,7 @@ impl Tree {
             scan,
             partition,
             earliest_ms,
+            uses_time: self.selection.is_none(),
         };
         let row = &mut scratch.rows[number];
         row.element = scratch.element;
@@ -231,6 +238,7 @@ impl Tree {
                 }
                 let key: &[u8] = &key;
                 let event_time = match input.decode(partition, record, row) {
+                    Ok(()) if scan.is_deleted(row) => reader.put_deletion(key, record, out),
                     Ok(()) => {
                         scratch.decoded = Some(number);
                         let (event_time, passes) = reader.put_row([key, raw_key], row, out)?;
@@ -315,6 +323,14 @@ impl Scan {
         !matches!(self.changes, Changes::None)
     }
 
+    fn is_deleted(&self, row: &Row<'_>) -> bool {
+        match self.deleted_slot.map(|slot| row.field(slot)) {
+            Some(Field::Value(Value::Bool(is_deleted))) => *is_deleted,
+            Some(Field::Value(Value::String(text))) => text == "true",
+            _ => false,
+        }
+    }
+
     /// The part of a record's value that the input's decoder reads. A delete event has none.
     pub fn row_in<'v>(&self, value: &'v [u8]) -> Option<Cow<'v, [u8]>> {
         match &self.changes {
@@ -369,6 +385,8 @@ pub(super) struct Reader<'s> {
     pub scan: &'s Scan,
     partition: i32,
     earliest_ms: i64,
+    /// False for a filter.
+    uses_time: bool,
 }
 
 impl Reader<'_> {
@@ -389,7 +407,7 @@ impl Reader<'_> {
     }
 
     fn event_time(&self, row: &Row<'_>) -> Result<i64, Unread> {
-        let read = |time: &EventTime| time.read(row, self.earliest_ms);
+        let read = |time: &EventTime| time.read_if(self.uses_time, row, self.earliest_ms);
         match (read(&self.input.event_time), &self.scan.order_error) {
             (Err(_), _) if self.scan.has_optional_time || self.lacks_time(row) => {
                 Ok(read(&EventTime::Record)?)

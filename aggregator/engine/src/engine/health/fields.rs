@@ -87,11 +87,45 @@ pub(crate) fn unexpected_field(plan: &Plan, observed: &Observed) -> Option<Strin
     })
 }
 
+/// The warning for a name such as `_time`, if it reads metadata although the records have that field.
+pub(crate) fn hidden_field(plan: &Plan, observed: &Observed) -> Option<Warning> {
+    const METADATA: [(&str, &str); 6] = [
+        ("_time", "event time"),
+        ("_timestamp", "timestamp"),
+        ("_key", "key"),
+        ("_partition", "partition"),
+        ("_offset", "offset"),
+        ("_topic", "topic"),
+    ];
+    let is_named = |name: &str| plan.wording.underscored.iter().any(|it| it == name);
+    let logical = plan.tree.iter().flat_map(|tree| &tree.logical);
+    let is_declared = logical
+        .flat_map(|it| it.root.scans())
+        .any(|it| it.schema.is_closed);
+    let named = Vec::from_iter(METADATA.iter().filter(|it| !is_declared && is_named(it.0)));
+    let inputs = plan.decoders().into_iter().enumerate();
+    inputs
+        .filter(|_| !named.is_empty())
+        .find_map(|(input, decoder)| {
+            let samples = samples_as_json(plan, observed, input);
+            let (name, what) = named.iter().find(|(name, _)| {
+                let is_read = paths(decoder).any(|(_, path)| path_text(path) == *name);
+                !is_read && samples.iter().any(|it| it.get(name).is_some())
+            })?;
+            let summary = format!("`{name}` is ambiguous: the records have a field of that name");
+            let advice = format!(
+                "write \"{name}\" in quotes for the field, or declare the columns with \
+                 CREATE TABLE for the record's {what}"
+            );
+            Some(Warning::new(WarningKind::MissingField, summary, &advice))
+        })
+}
+
 /// True if a field is read only to make sure that no record has it.
 fn is_absent(plan: &Plan, input: usize, path: &[PathStep]) -> bool {
     let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
     matches!((scan, path), (Some(scan), [PathStep::Field(name)])
-        if scan.absent_fields.contains(name))
+        if scan.absent_fields.contains(name) || scan.deleted_slot.is_some() && name == "__deleted")
 }
 
 /// True if the job reads this field, and no record has it.

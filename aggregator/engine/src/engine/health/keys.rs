@@ -20,14 +20,15 @@ pub(super) fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         Format::Csv(_) | Format::Regex(_) | Format::Lines(_)
     ) && plan.source.format != crate::formats::format::OTLP;
     for site in sites(plan) {
-        let keys = site.keys.iter().flat_map(|(_, sides)| sides);
-        for key in keys {
+        let keys = site.keys.iter();
+        for (key, sides) in keys.flat_map(|(_, sides)| sides.iter().map(move |it| (it, sides))) {
             let name = name_of(&key.node).unwrap_or(key.text());
             let exemplars = observed.exemplars.iter();
-            warnings.extend(split(
-                name,
-                &values_in(plan, exemplars, site.place, &key.node),
-            ));
+            // See `numbers_as_join_keys` for those with two sides.
+            if sides.len() == 1 {
+                let values = values_in(plan, exemplars, site.place, &key.node);
+                warnings.extend(split(name, &values));
+            }
             if padded.iter().any(|it| it == name) {
                 warnings.push(merged(
                     name,

@@ -35,7 +35,6 @@ use crate::formats::decode::{CSV_HEADER_IN_ANOTHER_ORDER, Decoder, repaired};
 use crate::query::expression::{Expression, Node};
 use crate::types::blindness::Cause;
 use crate::types::message::{Message, with_help};
-use crate::types::value::Value;
 use sites::{Sampler, sample_values, sites};
 
 pub use crate::types::blindness::Sight;
@@ -47,7 +46,7 @@ pub use counters::of_mixed_series;
 pub use counts::{
     Counts, count_text, of_change_faults, of_counts, of_failures, of_inaccuracies, on_no_results,
 };
-pub(crate) use fields::{missing_outer_name, unexpected_field};
+pub(crate) use fields::{hidden_field, missing_outer_name, unexpected_field};
 pub use late::{on_future_record, on_late_records, reset_repeats_rows};
 pub use recent::{Fates, Progress, Recent};
 pub(crate) use shape::{SampleField, fields_of};
@@ -174,6 +173,8 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
         return of_results(plan, results);
     }
     let mut warnings = fields::missing(plan, observed);
+    warnings.extend(hidden_field(plan, observed));
+    warnings.extend(units::in_timestamps(plan, observed));
     warnings.extend(elements::missing(plan, observed));
     warnings.extend(shape_of_source(plan, counters));
     warnings.extend(misread(plan, observed));
@@ -287,13 +288,10 @@ fn misread(plan: &Plan, observed: &Observed) -> Vec<Warning> {
         for (name, ordered) in &site.ordered {
             let operands = [ordered.node.as_written()];
             let old = || texts::in_old_order(plan, name, operands[0], &of_rows);
-            let skips_dashes = site.extremes.contains(name) && !plan.has_level_34_state;
-            let is_dash = |it: &Value<'_>| {
-                it.is_below_numbers() && !it.to_text().contains(|it: char| it.is_ascii_digit())
-            };
+            let skips_missing = site.extremes.contains(name) && !plan.has_level_34_state;
             let competing = |node: &Node| {
                 let values = of_rows(node).into_iter();
-                Vec::from_iter(values.filter(|it| !skips_dashes || !is_dash(it)))
+                Vec::from_iter(values.filter(|it| !skips_missing || !it.is_missing()))
             };
             add_new(
                 &mut warnings,

@@ -247,11 +247,12 @@ impl<'p> Site<'p> {
         argument: Option<&'p Expression>,
         by: Option<&'p Expression>,
     ) {
+        use AggregateFunction::{Max, MaxBy, Min, MinBy};
         let ordered = ordered_by(function, argument, by);
         let counted = argument.filter(|_| function == AggregateFunction::CountDistinct);
         self.keys.extend(counted.map(|it| (name, vec![it])));
         self.ordered.extend(ordered.map(|it| (name, it)));
-        let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
+        let is_extreme = matches!(function, Min | Max | MinBy | MaxBy);
         self.extremes.extend(is_extreme.then_some(name));
         self.add(name, argument.into_iter().chain(by));
     }

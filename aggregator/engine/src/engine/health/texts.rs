@@ -17,7 +17,7 @@ use crate::query::expression::{
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::shortened;
 use crate::types::timestamp::{Epoch, needs_format};
-use crate::types::value::{Value, has_unit, is_number_with_comma, read_number};
+use crate::types::value::{Value, has_unit, is_number_with_comma, is_placeholder, read_number};
 
 /// The most times of one field that are compared with each other.
 const TIMES_MAX: usize = 32;
@@ -122,7 +122,9 @@ fn has_chosen_order(operand: &Node) -> bool {
             let is_number = text.is_text_of_number() || has_unit(spelled);
             !is_number && text.instant().is_none() && !needs_format(spelled)
         }
-        Node::Cast(written, CastTarget::Time(TimeForm::Epoch), _) => has_chosen_order(written),
+        Node::Cast(written, CastTarget::Time(TimeForm::Epoch | TimeForm::OnlyEpoch), _) => {
+            has_chosen_order(written)
+        }
         Node::Literal(_) | Node::Cast(..) | Node::EventTime(..) => true,
         Node::Call(call) if call.function.returns == Returns::TimeText => true,
         _ => [&declared, declared.element()].contains(&&DeclaredType::String),
@@ -293,7 +295,7 @@ impl Order<'_> {
             || self.all().any(Value::is_text_of_number) && has_only_placeholders(values);
         let text = self
             .texts()
-            .find(|it| has_numbers && read_number(it).is_none())?;
+            .find(|it| has_numbers && read_number(it).is_none() && !matches!(*it, "" | "-"))?;
         let advice = format!(
             "a text such as \"{}\" is greater than every number: write {}",
             shortened(text),
@@ -347,8 +349,8 @@ fn texts_in<'v>(values: &'v [Value<'static>]) -> impl Iterator<Item = &'v str> {
 
 /// True if all texts that spell no numbers stand for a missing value.
 fn has_only_placeholders(values: &[Value<'static>]) -> bool {
-    const USUAL: &str = ",-,--,?,na,n/a,nan,null,none,unknown,unavailable";
-    let is_usual = |word: &str| USUAL.split(',').any(|it| it.eq_ignore_ascii_case(word));
+    let is_usual =
+        |word: &str| is_placeholder(word) || matches!(word, "" | "unknown" | "unavailable");
     texts_in(values).all(|text| read_number(text).is_some() || is_usual(text))
 }
 

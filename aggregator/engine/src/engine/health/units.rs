@@ -1,11 +1,25 @@
 //! Finds epoch times that are taken for milliseconds although they have another unit: those of
-//! declared columns.
+//! declared columns, and the timestamps of records.
 
 use super::sites::Sampler;
 use super::texts::name_of;
 use super::{Warning, WarningKind};
-use crate::query::expression::{Node, Parameter, Returns};
+use crate::compiled::observed::Observed;
+use crate::compiled::plan::{EventTime, Plan};
+use crate::query::expression::{CastTarget, Node, Parameter, Returns, TimeForm};
 use crate::types::timestamp::{Epoch, Unit};
+
+/// The warning for a job that goes by record timestamps which a producer has set in seconds.
+pub(super) fn in_timestamps(plan: &Plan, observed: &Observed) -> Option<Warning> {
+    let goes_by_them = matches!(plan.event_time, EventTime::Record) && plan.can_be_late();
+    let seconds = (observed.samples.iter().find_map(|it| it.seconds)).filter(|_| goes_by_them)?;
+    let advice = format!(
+        "{seconds} is in 1970: let the producer send milliseconds, or take _timestamp * 1000 as \
+         the time"
+    );
+    let summary = "the timestamps of the records are in seconds".to_owned();
+    Some(Warning::new(WarningKind::MisreadValues, summary, &advice))
+}
 
 /// The warning for a call whose time is such a number in the samples.
 pub(super) fn in_node(place: &str, node: &Node, sample: Sampler<'_>) -> Option<Warning> {
@@ -44,14 +58,22 @@ pub(super) fn in_date(place: &str, node: &Node, sample: Sampler<'_>) -> Option<W
     };
     let is_cast = call.function.returns == Returns::Date
         && call.function.parameters().take(2).eq([Parameter::Time]);
-    let time = call.arguments.first().filter(|_| is_cast)?.as_written();
+    let is_checked =
+        |it: &&Node| matches!(it, Node::Cast(_, CastTarget::Time(TimeForm::OnlyEpoch), _));
+    let time = call
+        .arguments
+        .first()
+        .filter(|it| is_cast && !is_checked(it))?
+        .as_written();
     let mut numbers = sample(time).into_iter().filter(|it| it.is_number());
     let number = numbers.find(|it| it.to_f64().is_some_and(|it| FIRST_DAY_MS.contains(&it)))?;
     let (number, name) = (number.to_json(), name_of(time).unwrap_or("…"));
     let remedy = match number.parse() {
         Ok(10_000_000_u32..) => format!("write to_date({name}, 'yyyyMMdd')"),
         _ => {
-            format!("for a spreadsheet's date, write timestampadd(DAY, {name}, DATE '1899-12-30')")
+            format!(
+                "for days, write timestampadd(DAY, {name}, DATE '1970-01-01'), or '1899-12-30' for a spreadsheet"
+            )
         }
     };
     let summary = format!("`{place}` read numbers as milliseconds since 1970");

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::compiled::failures::{Failures, Inaccuracy};
 use crate::compiled::flow::Written;
-use crate::compiled::plan::{Plan, ResultText};
-use crate::compiled::row_id::partition_key;
+use crate::compiled::plan::{COUNTS_HEADER, Plan, ResultText};
+use crate::compiled::row_id::{REPLACES_HEADER, partition_key};
 use crate::engine::version::Scope;
 use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
@@ -87,17 +87,24 @@ impl Results<'_> {
         (self.exchange.as_mut()).is_some_and(|it| it.forward_event(event))
     }
 
-    fn write(&mut self, group_key: &str, key: Bytes, window: Window, value: Option<Bytes>) {
+    fn write(
+        &mut self,
+        group_key: &str,
+        key: Bytes,
+        window: Window,
+        value: Option<Bytes>,
+        counts: Option<Bytes>,
+    ) {
         let (group_key, timestamp) = (group_key.as_bytes(), window.max_timestamp());
         let is_sent = (self.exchange.as_mut()).is_some_and(|it| {
             it.send_result(
                 group_key,
-                (&key[..], value.as_deref()),
+                (&key[..], value.as_deref(), counts.as_deref()),
                 no_source(timestamp),
             )
         });
         if !is_sent {
-            self.write_own(group_key, key, timestamp, value);
+            self.write_own(group_key, key, timestamp, value, counts);
         }
     }
 
@@ -109,13 +116,14 @@ impl Results<'_> {
         key: Bytes,
         timestamp: i64,
         value: Option<Bytes>,
+        counts: Option<Bytes>,
     ) {
         let (target, sequence) = self.number(Some(group_key));
         self.outputs.bytes += value.as_ref().map_or(0, Bytes::len);
-        self.outputs.results.push(ResultRecord {
+        self.emit(ResultRecord {
             key: Some(key),
             value,
-            headers: Vec::new(),
+            headers: Vec::from_iter(counts.map(|it| (COUNTS_HEADER.into(), Some(it)))),
             timestamp,
             target,
             sequence,
@@ -130,7 +138,7 @@ impl Results<'_> {
     fn push(&mut self, written: Written) {
         let (target, sequence) = self.number(written.key.as_deref());
         self.outputs.bytes += written.value.len() + written.key.as_ref().map_or(0, Vec::len);
-        self.outputs.results.push(ResultRecord {
+        self.emit(ResultRecord {
             key: written.key.map(Bytes::from),
             value: Some(written.value.into()),
             headers: written.headers,
@@ -138,6 +146,27 @@ impl Results<'_> {
             target,
             sequence,
         });
+    }
+
+    #[inline]
+    fn emit(&mut self, mut record: ResultRecord) {
+        if let Some(target) = &self.job.target {
+            let convert =
+                |bytes: &mut Option<Bytes>, with: &mut dyn FnMut(&[u8]) -> Option<Vec<u8>>| {
+                    if let Some(converted) = bytes.as_deref().and_then(with) {
+                        *bytes = Some(converted.into());
+                    }
+                };
+            let mut failed = |column: &str| {
+                (self.failures).note(1, &format!("{column} is not of the type of its target"))
+            };
+            convert(&mut record.value, &mut |it| target.value(it, &mut failed));
+            convert(&mut record.key, &mut |it| target.key(it));
+            for (_, row) in (record.headers.iter_mut()).filter(|it| it.0 == REPLACES_HEADER) {
+                convert(row, &mut |it| target.value(it, &mut |_| {}));
+            }
+        }
+        self.outputs.results.push(record);
     }
 
     /// Returns false, and writes a dead letter, if the derived topic cannot take a result.
@@ -248,7 +277,11 @@ impl Reporter for Results<'_> {
         let key = self.result_key(report.group_key, window);
         // A revision that is too large takes back the result before it, which is outdated.
         let source = no_source(window.max_timestamp());
-        let value = value.filter(|value| self.admit(source, Some(&key), value, 0));
+        let counts = self.job.write_counts(accumulators);
+        let of_header = counts
+            .as_ref()
+            .map_or(0, |it| COUNTS_HEADER.len() + it.len() + 4);
+        let value = value.filter(|value| self.admit(source, Some(&key), value, of_header));
         if value.is_none() && !before.is_shown {
             return before;
         }
@@ -256,13 +289,14 @@ impl Reporter for Results<'_> {
             results: before.results.saturating_add(1),
             is_shown: value.is_some(),
         };
-        self.write(report.group_key, key, window, value);
+        let counts = counts.filter(|_| value.is_some()).map(Bytes::from);
+        self.write(report.group_key, key, window, value, counts);
         reported
     }
 
     fn retract(&mut self, group_key: &str, window: Window) {
         let key = self.result_key(group_key, window);
-        self.write(group_key, key, window, None);
+        self.write(group_key, key, window, None, None);
     }
 
     /// These are the state changes of alerts, which must arrive whatever their size.
@@ -303,8 +337,9 @@ impl Reporter for Results<'_> {
         }
         let (target, sequence) = self.number(Some(key));
         self.outputs.bytes += key.len();
-        self.outputs.results.push(ResultRecord {
-            key: Some(self.blocks.copy(key)),
+        let key = self.blocks.copy(key);
+        self.emit(ResultRecord {
+            key: Some(key),
             value: None,
             headers,
             timestamp,

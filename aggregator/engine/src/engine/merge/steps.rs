@@ -172,7 +172,7 @@ impl Merger {
                 }
                 Step::Result(it) => {
                     let (_, mut results) = self.reporting(outputs);
-                    results.write_own(&it.group_key, it.key, it.timestamp, it.value);
+                    results.write_own(&it.group_key, it.key, it.timestamp, it.value, it.counts);
                     Ok(())
                 }
                 Step::Rules => {

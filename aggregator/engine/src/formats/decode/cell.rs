@@ -11,7 +11,7 @@ use super::Field;
 use super::classes::{self, Classes};
 use crate::types::decimal::Decimal;
 use crate::types::value::json::{needs_no_escapes, spell_number};
-use crate::types::value::{Value, nearest_double, without_trailing_zeros};
+use crate::types::value::{Value, long_number, without_trailing_zeros};
 
 pub(super) const SHORT_BYTES_MAX: usize = 15;
 /// Longer texts are not kept. This bounds the memory of each cell.
@@ -270,7 +270,7 @@ impl Heap {
             Field::Object => Cell::new(OBJECT, 0, 0),
             Field::Array => Cell::new(ARRAY, 0, 0),
             Field::Instant(time_ms) => Cell::of_instant(*time_ms),
-            Field::NumberOutOfRange(text) => match nearest_double(text) {
+            Field::NumberOutOfRange(text) => match long_number(text) {
                 Some(Value::Double(double)) => Cell::new(DOUBLE, double.to_bits(), ROUNDED),
                 _ => Cell::UNDECIDED,
             },

@@ -48,7 +48,7 @@ use crate::formats::decode::naming::Naming;
 use crate::types::decimal::{Decimal, DecimalError};
 use crate::types::fault::Fault;
 use crate::types::timestamp::timestamp_text;
-use crate::types::value::{Value, nearest_double};
+use crate::types::value::{Value, long_number};
 use json_text::{Source, holds_json};
 use layouts::{Fields, Layouts, Notes, with_lookahead};
 
@@ -197,7 +197,10 @@ impl<'a> Field<'a> {
         match self {
             Field::Value(value) => value.write_json(out),
             Field::Nested(json) => out.push_str(json),
-            Field::NumberOutOfRange(text) => nearest_double(text)?.write_json(out),
+            Field::NumberOutOfRange(text) => match long_number(text)? {
+                Value::String(digits) => out.push_str(&digits),
+                double => double.write_json(out),
+            },
             Field::Instant(time) => Value::String(timestamp_text(*time).into()).write_json(out),
             _ => return None,
         }
@@ -369,13 +372,13 @@ impl<'a> Row<'a> {
         &self.record
     }
 
-    /// Replaces the numbers that need more than 38 digits by their nearest doubles.
+    /// Replaces the numbers that need more than 38 digits by their values; see [`long_number`].
     pub(crate) fn approximate_numbers(&mut self) {
         for field in &mut self.fields {
             if let Field::NumberOutOfRange(text) = field
-                && let Some(double) = nearest_double(text)
+                && let Some(value) = long_number(text)
             {
-                *field = Field::Value(double);
+                *field = Field::Value(value);
             }
         }
     }

@@ -271,6 +271,19 @@ fn read(
     )
 }
 
+#[test]
+fn a_renamed_constant_of_an_enum_has_its_newest_name() {
+    let schemas = registry(SchemaType::Protobuf, |is_second| {
+        let others = ["CANCELED = 1; HELD = 2;", "CANCELLED = 1;"][usize::from(is_second)];
+        format!("syntax = \"proto3\"; message M {{ enum S {{ NEW = 0; {others} }} S s = 1; }}")
+    });
+    for (number, name) in [(1, "\"CANCELLED\""), (2, "\"HELD\""), (7, "\"7\"")] {
+        let value = [0, 0, 0, 0, 1, 0, 8, number];
+        let (values, json) = read(&Format::Protobuf, &schemas, &["s"], &value);
+        assert_eq!((&*values[0], json), (name, format!("{{\"s\":{name}}}")));
+    }
+}
+
 proptest! {
     #![proptest_config(test_scale::cases(256))]
 

@@ -7,8 +7,9 @@ use super::cell::Cell;
 use super::columns::{Block, Outcome};
 use super::{DecodeError, Field, Node, Projection, Row, path_text};
 use crate::types::declared::{Conversion, DeclaredType};
-use crate::types::timestamp::INFINITIES;
-use crate::types::value::{Value, nearest_double};
+use crate::types::timestamp::clock::local_text;
+use crate::types::timestamp::{Epoch, INFINITIES, Unit};
+use crate::types::value::{Value, nearest_double, sortable_text};
 
 /// The slots whose values are converted. Empty unless a script declares the table.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +49,12 @@ impl TypedSlots {
             let Some(field) = row.fields.get_mut(*slot) else {
                 continue;
             };
+            if let Field::Value(value @ Value::Int(_)) = field
+                && projection.naming.has_infinities
+                && let Some(time) = debezium_time(value, declared)
+            {
+                *value = time;
+            }
             let (conversion, found) = match &mut *field {
                 Field::Value(value) => match declared.convert(value) {
                     Conversion::Unchanged => continue,
@@ -140,6 +147,9 @@ fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'s
         Field::NumberOutOfRange(text) => {
             let conversion = match (declared, nearest_double(text)) {
                 (DeclaredType::Double, _) => Conversion::Unchanged,
+                (DeclaredType::String, Some(_)) => {
+                    Conversion::Converted(Value::String(text.to_string().into()))
+                }
                 (_, Some(double)) => declared.convert(&double),
                 (_, None) => Conversion::Invalid,
             };
@@ -147,4 +157,26 @@ fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'s
         }
         Field::Value(_) | Field::NoContainer(_) | Field::Instant(_) => (Conversion::Unchanged, ""),
     }
+}
+
+/// Reads a number of Debezium's whose size does not tell its unit: a timestamp before 1980 or after
+/// 2199 by the declared precision, and a time of day, which is in microseconds unless it is small.
+#[cold]
+fn debezium_time(value: &Value<'_>, declared: &DeclaredType) -> Option<Value<'static>> {
+    const DAY_MS: i64 = 86_400_000;
+    let number = value.as_decimal()?.to_i64()?;
+    let per_ms = match *declared {
+        DeclaredType::TimeOfDay if (0..DAY_MS).contains(&number) => 1,
+        DeclaredType::TimeOfDay if (0..DAY_MS * 1000).contains(&number) => 1000,
+        _ if Epoch::of(value).is_some_and(|it| it.unit != Unit::S) => return None,
+        DeclaredType::Timestamp { digits, .. } => 1000_i64.pow(digits.saturating_sub(1) / 3),
+        _ => return None,
+    };
+    let nanos = number.rem_euclid(per_ms) * (1_000_000 / per_ms);
+    let time = sortable_text(number.div_euclid(per_ms), &format!("{nanos:06}"));
+    let text = local_text(&time, 0);
+    Some(Value::String(match declared {
+        DeclaredType::TimeOfDay => text.split_once(' ')?.1.to_owned().into(),
+        _ => text.into(),
+    }))
 }

@@ -4,6 +4,8 @@
 //! follows from the columns alone. Keys stay JSON.
 
 mod column_type;
+mod declared;
+mod target;
 
 use num_bigint::BigInt;
 use serde_json::{Value as Json, json};
@@ -13,16 +15,20 @@ use super::decode::{
 };
 use super::schema::avro::Schema;
 use crate::types::codec::put_signed;
+use crate::types::declared::DeclaredType;
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::Value;
 use column_type::Branch;
 
 pub use column_type::ColumnType;
+pub(crate) use target::{Target, zone_named};
 
 /// The form that the results of one job have in Avro.
 #[derive(Debug)]
 pub struct AvroResults {
     columns: Vec<(String, ColumnType)>,
+    /// For each column, the type that its target declares.
+    declared: Vec<Option<DeclaredType>>,
     /// Has a slot for each column, in their order.
     projection: Projection,
     schema_text: String,
@@ -32,6 +38,14 @@ pub struct AvroResults {
 impl AvroResults {
     /// `Err` says why Avro cannot have these columns.
     pub fn new(columns: Vec<(String, ColumnType)>) -> Result<AvroResults, String> {
+        AvroResults::for_target(columns, &[])
+    }
+
+    /// Like [`AvroResults::new`]. A column of the target has its declared type.
+    pub(crate) fn for_target(
+        columns: Vec<(String, ColumnType)>,
+        target: &[(String, DeclaredType)],
+    ) -> Result<AvroResults, String> {
         let mut projection = Projection::default();
         for (name, _) in &columns {
             if !name.is_ascii() || name.starts_with(|first: char| first.is_ascii_digit()) {
@@ -42,10 +56,17 @@ impl AvroResults {
             }
             projection.slot(&[PathStep::Field(name.clone())]);
         }
-        let fields: Vec<Json> = columns
-            .iter()
-            .map(|(name, kind)| kind.field(name))
-            .collect();
+        let fields = columns.iter().map(|(name, kind)| {
+            let declared = target.iter().find(|it| it.0 == *name).map(|it| &it.1);
+            match declared.and_then(|it| declared::schema_of(it, &format!("{name}_row"))) {
+                Some(union) => (
+                    json!({ "name": name, "type": union, "default": null }),
+                    declared.cloned(),
+                ),
+                None => (kind.field(name), None),
+            }
+        });
+        let (fields, declared): (Vec<Json>, _) = fields.unzip();
         let schema_text = json!({
             "type": "record",
             "name": "Result",
@@ -56,6 +77,7 @@ impl AvroResults {
         let schema = Schema::parse(&schema_text, &[]).map_err(|error| error.to_string())?;
         Ok(AvroResults {
             columns,
+            declared,
             projection,
             schema_text,
             schema,
@@ -88,18 +110,19 @@ impl AvroResults {
         // A row has no lists, so these are cut out of the text.
         let mut members = None;
         for (slot, (name, kind)) in self.columns.iter().enumerate() {
-            let written = match row.field(slot) {
-                Field::Value(value) => out.scalar(*kind, value),
-                Field::NumberOutOfRange(text) => text
+            let mut member = || {
+                let members = members.get_or_insert_with(|| children(str::from_utf8(json).ok()?));
+                let mut members = members.iter().flatten();
+                members.find(|(member, _)| member == name).map(|it| it.1)
+            };
+            let written = match (&self.declared[slot], row.field(slot)) {
+                (Some(declared), _) => out.declared(declared, member().unwrap_or("null")),
+                (_, Field::Value(value)) => out.scalar(*kind, value),
+                (_, Field::NumberOutOfRange(text)) => text
                     .parse()
                     .ok()
                     .and_then(|number| out.scalar(*kind, &Value::Double(number))),
-                _ => {
-                    let members =
-                        members.get_or_insert_with(|| children(str::from_utf8(json).ok()?));
-                    let member = members.iter().flatten().find(|(member, _)| member == name);
-                    member.and_then(|(_, text)| out.nested(*kind, text))
-                }
+                _ => member().and_then(|text| out.nested(*kind, text)),
             };
             written.ok_or_else(|| format!("column '{name}' is not of the type {kind:?}"))?;
         }

@@ -138,7 +138,7 @@ pub fn cache_key(job: &StoredJob) -> String {
     with_comment(job, StateFormat::LEVEL_34)
 }
 
-fn with_comment(job: &StoredJob, unmarked: StateFormat) -> String {
+pub(crate) fn with_comment(job: &StoredJob, unmarked: StateFormat) -> String {
     let mut comment = json!(job.bindings);
     if job.state_format != unmarked {
         comment[PLANNER] = json!(job.state_format);

@@ -17,6 +17,8 @@ pub(crate) struct AdHocJob {
     pub topic: String,
     /// The sources, each with its `format` as the user wrote it.
     pub formats: Vec<(String, String)>,
+    /// The sources whose keys have the format of their values.
+    pub decoded_keys: Vec<String>,
     /// The sources whose records are lists of rows.
     pub lists: Vec<String>,
     pub max_out_of_orderness: Option<&'static str>,
@@ -82,6 +84,8 @@ impl AdHocJob {
             let apply = |source: &mut Source| {
                 if source.topic == *topic {
                     source.format = format.clone().unwrap_or_default();
+                    source.key_format =
+                        format.clone().filter(|_| self.decoded_keys.contains(topic));
                     source.unnest = Vec::from_iter(is_list.then(|| "value".to_owned()));
                 }
             };

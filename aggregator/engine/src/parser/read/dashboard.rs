@@ -80,8 +80,6 @@ impl Reader<'_> {
             self.mistake(&charts.place, "charts", reason, None);
         }
         let (charts, views) = nodes.iter().filter_map(|node| self.chart(node)).unzip();
-        // A dashboard has no warnings, so an ambiguous duration such as `1M` is refused.
-        self.mistakes.append(&mut self.warnings);
         let dashboard = Dashboard {
             name: name?,
             title: title.map(|title| title.text),

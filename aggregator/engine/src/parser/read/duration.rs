@@ -78,13 +78,13 @@ impl Reader<'_> {
             replace_units(&usual, |unit| if unit == "M" { other } else { unit }.into())
         };
         if with("m") != usual {
-            let reason = format!("'{}' counts months, not minutes", text.text);
+            let reason = format!("'{}' may count minutes or months", text.text);
             let advice = format!(
                 "write {} for minutes, or {} for months",
                 with("m"),
                 with("mo")
             );
-            self.warn(text, path, reason, Some(advice));
+            self.doubt(text, path, reason, Some(advice));
         }
         usual
     }

@@ -136,6 +136,21 @@ impl Reader<'_> {
         });
     }
 
+    /// Refuses a text with two readings. A job of an earlier release keeps its own, with a warning.
+    fn doubt(&mut self, place: &Text, field: &str, reason: String, suggestion: Option<String>) {
+        match self.meaning.state_format.has_level_35_defaults() {
+            true => self.mistake(place, field, reason, suggestion),
+            false => self.warn(place, field, reason, suggestion),
+        }
+    }
+
+    fn warn_of_sql(&mut self, it: super::sql::Refusal) {
+        match it.is_ambiguous {
+            true => self.doubt(&it.place(), "sql", it.reason, it.suggestion),
+            false => self.warn(&it.place(), "sql", it.reason, it.suggestion),
+        }
+    }
+
     fn warn(&mut self, place: &Text, field: &str, reason: String, suggestion: Option<String>) {
         let warning = Diagnostic {
             file: self.file.to_string(),
@@ -310,6 +325,8 @@ impl Reader<'_> {
             is_append_only: query.settings.is_append_only,
             declares_disorder: wording.has_bound_field,
             wording,
+            session_zone: query.settings.time_zone.clone(),
+            target: query.settings.target.take(),
             omitted_bounds: take(&mut query.settings.omitted_bounds),
             tree: None,
             ad_hoc: None,
@@ -738,6 +755,7 @@ fn note_names(job: &mut Declaration) {
             .map(|it| &**it)
             .filter(|_| job.sql.is_none()),
     );
+    job.wording.underscored = texts.clone().flat_map(super::sql::underscored).collect();
     let texts = texts.filter(|it| it.text.contains("window_"));
     let quoted = Vec::from_iter(texts.flat_map(super::sql::quoted_names));
     job.wording.quoted_bounds = WINDOW_COLUMNS

@@ -162,6 +162,8 @@ impl Reader<'_> {
             declares_disorder: false,
             is_append_only: false,
             lateness: Default::default(),
+            session_zone: None,
+            target: None,
             omitted_bounds: Vec::new(),
             tree: None,
             ad_hoc: None,

@@ -50,7 +50,7 @@ impl Reader<'_> {
         match read {
             Ok(Read::Flat { flat, warnings }) => {
                 for warning in warnings {
-                    self.warn(&warning.place(), "sql", warning.reason, None);
+                    self.warn_of_sql(warning);
                 }
                 self.flat(mapping, *flat)
             }
@@ -64,7 +64,7 @@ impl Reader<'_> {
 
     fn check_comments(&mut self, sql: &Text) {
         for warning in sql::comment_warnings(sql) {
-            self.warn(&warning.place(), "sql", warning.reason, None);
+            self.warn_of_sql(warning);
         }
         let (last_line, _) = sql.place_at(sql.text.chars().count());
         let advice = sql::advice_on_slashes(sql).map(|it| (sql.line..=last_line, it));

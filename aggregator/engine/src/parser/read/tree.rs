@@ -100,12 +100,7 @@ impl Reader<'_> {
         settings: Settings,
     ) -> Query {
         for warning in &settings.warnings {
-            self.warn(
-                &warning.place(),
-                "sql",
-                warning.reason.clone(),
-                warning.suggestion.clone(),
-            );
+            self.warn_of_sql(warning.clone());
         }
         if let Some(node) = self.find(mapping, "from") {
             self.settings_of_scans(node, "from", &mut plan.root);

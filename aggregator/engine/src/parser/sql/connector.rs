@@ -6,11 +6,12 @@ use super::refusal::Refusal;
 use super::syntax::{Content, TableDefinition};
 use crate::formats::decode::PathStep;
 use crate::formats::decode::naming::{Metadata, Origin, Schema};
+use crate::formats::encode::Target;
 use crate::formats::format::{Csv, CsvType, FORMATS, Format, Plain, ResultFormat};
 use crate::formats::source::{BadValues, Source, Start};
 use crate::parser::regex_format::regex_format;
 use crate::query::declaration::Text;
-use crate::query::logical::{ChangelogMode, ColumnRef, Scalar, Scan};
+use crate::query::logical::{ChangelogMode, ColumnRef, Relation, Scalar, Scan};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
 
@@ -409,6 +410,48 @@ impl TableDefinition {
             )
             .suggest("write 'earliest-offset' or 'latest-offset'; apply --from starts at a time")),
         }
+    }
+
+    /// The columns of the table as the target of a query, in the zone of its script.
+    pub(super) fn target(
+        &self,
+        query: &Relation,
+        zone: Option<&str>,
+    ) -> Result<Option<Target>, Refusal> {
+        const FORMAT: &str = "json.timestamp-format.standard";
+        if !self.has_strict_options || self.physical().next().is_none() {
+            return Ok(None);
+        }
+        let is_iso = |option: Option<&Text>| match option.map(|it| (it, it.text.as_str())) {
+            None | Some((_, "SQL")) => Ok(false),
+            Some((_, "ISO-8601")) => Ok(true),
+            Some((place, _)) => Err(Refusal::at(place, "the time format is 'SQL' or 'ISO-8601'")),
+        };
+        let options = [
+            self.value_option(FORMAT),
+            self.option(&format!("key.{FORMAT}")),
+        ];
+        let mut is_iso = [is_iso(options[0])?, is_iso(options[1])?];
+        if self.option("key.format").is_none() {
+            is_iso[1] = is_iso[0];
+        }
+        let columns = self
+            .physical()
+            .map(|(name, kind)| (name.clone(), kind.clone()));
+        let scope = query.typed_scope(false);
+        let found = |name: &str| {
+            scope
+                .first()
+                .map(|it| it.schema.type_of(name))
+                .unwrap_or_default()
+        };
+        Ok(Some(Target::new(
+            columns.collect(),
+            found,
+            &self.key_columns(),
+            is_iso,
+            zone,
+        )))
     }
 
     /// The table as the target of INSERT INTO.

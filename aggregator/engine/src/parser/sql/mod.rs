@@ -34,6 +34,7 @@ pub(crate) use syntax::computes_with_value;
 pub use syntax::{FileTables, Inspection, with_tumble};
 pub(super) use syntax::{
     Settings, advice_on_slashes, column_name, comment_warnings, quoted_names, similar_time_zone,
+    underscored,
 };
 
 /// `topic` is that of the declaration. It chooses among the targets of a script.

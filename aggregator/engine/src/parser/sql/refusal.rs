@@ -12,6 +12,8 @@ pub(crate) struct Refusal {
     pub suggestion: Option<String>,
     /// True if an aggregation alone cannot give these columns, but a projection above it can.
     pub(super) needs_projection: bool,
+    /// True for a warning about a text with two readings. A new job is refused for it.
+    pub is_ambiguous: bool,
 }
 
 impl Refusal {
@@ -34,6 +36,11 @@ impl Refusal {
 
     pub(super) fn suggest(mut self, suggestion: impl Into<String>) -> Refusal {
         self.suggestion = Some(suggestion.into());
+        self
+    }
+
+    pub(super) fn ambiguous(mut self) -> Refusal {
+        self.is_ambiguous = true;
         self
     }
 

@@ -41,6 +41,7 @@ use schemars::JsonSchema;
 use super::expression::{CompileError, Scalar, without_own_names};
 use super::logical::LogicalPlan;
 use crate::formats::decode::naming::Schema;
+use crate::formats::encode::{Target, zone_named};
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
@@ -229,6 +230,11 @@ pub struct Declaration {
     /// The bounds of their windows that results have only in their keys.
     #[schemars(skip)]
     pub(crate) omitted_bounds: Vec<&'static str>,
+    /// The time zone that a statement sets. `None` is UTC.
+    #[schemars(skip)]
+    pub(crate) session_zone: Option<String>,
+    #[schemars(skip)]
+    pub(crate) target: Option<Target>,
     /// The whole query, if the fields above cannot hold it. They then describe only its first
     /// topic, and its outermost aggregation if it ends with one.
     #[schemars(skip)]
@@ -392,6 +398,7 @@ impl Declaration {
         compilation.has_level_34_state = !self.state_format.has_level_35_defaults();
         compilation.rejects_bad_values =
             self.sources().any(|it| it.bad_values == BadValues::Reject);
+        compilation.zone = self.session_zone.as_deref().and_then(zone_named);
         compilation
     }
 

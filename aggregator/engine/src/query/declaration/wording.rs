@@ -38,6 +38,8 @@ pub(crate) struct Wording {
     pub tables: Vec<String>,
     /// The names of window bounds that stand in quotes, and so are meant as fields.
     pub quoted_bounds: Vec<&'static str>,
+    /// The words without quotes that begin with `_`, as the names of metadata do.
+    pub underscored: Vec<String>,
     /// The line and the column of each aggregation that has HAVING.
     pub having: Vec<(usize, usize)>,
 }

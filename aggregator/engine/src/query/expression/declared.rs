@@ -54,9 +54,11 @@ impl Node {
                 DeclaredType::BIGINT
             }
             Node::Literal(Value::Timestamp(_)) => DeclaredType::INSTANT,
-            Node::Cast(inner, CastTarget::Time(TimeForm::Epoch), _) => Some(inner.declared_type())
-                .filter(DeclaredType::is_time)
-                .unwrap_or_default(),
+            Node::Cast(inner, CastTarget::Time(TimeForm::Epoch | TimeForm::OnlyEpoch), _) => {
+                Some(inner.declared_type())
+                    .filter(DeclaredType::is_time)
+                    .unwrap_or_default()
+            }
             Node::Cast(inner, CastTarget::Time(form), _) => form.type_of([inner.declared_type()]),
             Node::Cast(_, CastTarget::String | CastTarget::Varchar(_) | CastTarget::Char(_), _) => {
                 DeclaredType::String
@@ -200,9 +202,11 @@ impl TimeForm {
             TimeForm::Date => DeclaredType::Date,
             TimeForm::Local => DeclaredType::Timestamp { has_zone, digits },
             TimeForm::Utc | TimeForm::JoinKey => DeclaredType::Instant { digits },
-            TimeForm::Sortable | TimeForm::SortableOrNumber | TimeForm::Epoch => {
-                DeclaredType::Unknown
-            }
+            TimeForm::Sortable
+            | TimeForm::SortableOrNumber
+            | TimeForm::SortableForMax
+            | TimeForm::Epoch
+            | TimeForm::OnlyEpoch => DeclaredType::Unknown,
         }
     }
 }

@@ -9,7 +9,7 @@ use super::{Arithmetic, Comparison, EvaluationError, Expression, LikePattern, Li
 use crate::formats::decode::{Field, Row, text_or_bytes};
 use crate::types::bounds::ROW_BYTES_MAX;
 use crate::types::diagnostic::shortened;
-use crate::types::value::{Value, nearest_double};
+use crate::types::value::{Value, long_number};
 
 /// Ends the reason of a failed conversion.
 pub(crate) const GAVE_NULL: &str = "gave NULL";
@@ -387,7 +387,7 @@ fn field_value<'r>(field: &'r Field<'_>, name: &str) -> Result<Value<'r>, Evalua
         Field::NoContainer(kind) => {
             return Err(error(name, format!("{THROUGH} {kind}")));
         }
-        Field::NumberOutOfRange(text) => nearest_double(text).ok_or_else(|| match *text {
+        Field::NumberOutOfRange(text) => long_number(text).ok_or_else(|| match *text {
             "" => error(name, "the number needs more than 38 digits"),
             _ => error(name, "the number is NaN or infinite"),
         })?,

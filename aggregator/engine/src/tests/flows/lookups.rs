@@ -3,9 +3,11 @@
 
 use proptest::prelude::*;
 use proptest::sample::select;
+use streamgauge_protocol::batch::BatchBuilder;
 
 use super::{NOTHING, Rig, plain};
 use crate::compiled::flow::source_id;
+use crate::query::declaration::StateFormat;
 use crate::tests::stored;
 use crate::tests::stored::marked;
 
@@ -35,8 +37,8 @@ proptest! {
              - {{ table: u, on: u.key = e.j, type: {second} }}\n\
              dead_letter: {{ topic: d }}\nlate: {{ topic: l }}\n{sink}"
         );
-        let [new, legacy] = [text.clone(), marked(&text)].map(|text| {
-            let mut rig = Rig::new(&text);
+        let [new, legacy] = [StateFormat::LEVEL_34, StateFormat::LEGACY].map(|format| {
+            let mut rig = Rig::new(&stored::with_format(&text, format));
             for (id, (input, back, [k, j], n, flush)) in (40..).zip(&arrivals) {
                 let time = id / 2 - back;
                 let row = format!("{{'n':{n},'v':{}}}", j.replace("[]", "3").replace("e45", ""));
@@ -186,4 +188,23 @@ fn a_join_waits_for_the_watermark_of_its_table_until_that_is_quiet() {
         rig.combiner.watermark() < 90,
         "a table advances no watermark"
     );
+}
+
+#[test]
+fn between_partitions_the_timestamps_decide_whether_a_row_is_deleted() {
+    let text = "topic: t\nfrom: { topic: s, as: s }\ntime: record\n\
+                join: [{ table: r, as: r, on: s.k = r.key, type: left }]\nselect: { v: r.v }\n";
+    for (partition_of_row, expected) in [(1, "3000 {v:null}"), (0, "3000 {v:1}")] {
+        let plan = crate::validation::check::compile("t", stored::job(text)).unwrap();
+        let mut rig = Rig::with_partitions(plan, 2);
+        let record = |time_ms, value| BatchBuilder::new().record(time_ms, Some(b"b"), value);
+        rig.add_to(source_id(1, 0), record(2_000, None));
+        rig.flush();
+        rig.add_to(
+            source_id(1, partition_of_row),
+            record(1_000, Some(br#"{"v":1}"#)),
+        );
+        rig.send(0, 3_000, "{'k':'b'}");
+        assert_eq!(rig.advance(9_000), [expected]);
+    }
 }

@@ -12,6 +12,7 @@ use crate::compiled::flow::source_id;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
+use crate::query::declaration::StateFormat;
 use crate::tests::cluster::Cluster;
 use crate::tests::stored;
 use crate::tests::stored::marked;
@@ -30,6 +31,11 @@ const SINKS: &[&str] = &[
     "select: [a: a.id, b: b.id, c: c.id]\nkey: [KEY]",
     "pattern: { by: [KEY], sequence: [x: true, y: true], within: 9ms }\nselect: [t: _time]",
 ];
+
+/// Up to level 34, a join keeps undeclared keys of different types apart, as result keys do.
+fn with_typed_keys(fields: &str) -> String {
+    stored::with_format(fields, StateFormat::LEVEL_34)
+}
 
 fn plan(fields: &str) -> Arc<Plan> {
     let text = format!("topic: t\ntime: {{ max_out_of_orderness: 8ms }}\n{fields}");
@@ -228,8 +234,9 @@ fn joins_are_partitioned_if_their_key_is_that_of_the_results() {
     ] {
         let fields =
             format!("from: {{ topic: a }}\njoin: [{{ topic: b, {join} }}]\n{sink}: [{key}]");
+        assert!(!plan(&fields).is_copartitioned(), "{fields}");
         assert_eq!(
-            plan(&fields).is_copartitioned(),
+            plan(&with_typed_keys(&fields)).is_copartitioned(),
             is_copartitioned,
             "{fields}"
         );
@@ -268,7 +275,8 @@ proptest! {
     ) {
         let parts = ["a", "b", "c"].map(|it| format!("SELECT k, j, id, _timestamp AS t FROM {it}"));
         let key = if key.is_empty() { String::new() } else { format!("key: [{key}]") };
-        let plan = plan(&format!("sql: WITH u AS ({}) {query}\n{key}", parts.join(" UNION ALL ")));
+        let text = format!("sql: WITH u AS ({}) {query}\n{key}\n", parts.join(" UNION ALL "));
+        let plan = plan(&if query.contains("JOIN") { with_typed_keys(&text) } else { text });
         prop_assert_eq!(plan.is_copartitioned(), is_copartitioned);
         let records = (100..).zip(arrivals).map(|(id, (input, back, k, j, flush))| {
             (input, id - back, format!(r#"{{"id":{id},"j":{j},"k":{k}}}"#), flush == 0)

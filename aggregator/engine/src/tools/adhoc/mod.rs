@@ -28,7 +28,7 @@ use serde_json::json;
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
-use crate::engine::health::{missing_outer_name, misused_bound, unexpected_field};
+use crate::engine::health::{hidden_field, missing_outer_name, misused_bound, unexpected_field};
 pub use crate::engine::runs::external_sort::SpillStore;
 use crate::parser::{AdHocJob, AdHocStatement};
 pub use crate::parser::{Environment, FileTables, Inspection, Samples, ScanBounds, with_tumble};
@@ -68,6 +68,8 @@ pub struct Settings {
     pub job: Option<String>,
     /// The first source and then others, each with the YAML of its `format`.
     pub formats: Vec<(String, String)>,
+    /// Those of them whose keys have that format too.
+    pub decoded_keys: Vec<String>,
     pub max_out_of_orderness: Option<&'static str>,
 }
 
@@ -125,6 +127,7 @@ impl AdHoc {
                 file: FILE,
                 topic: self.topic(settings).to_owned(),
                 formats: settings.formats.clone(),
+                decoded_keys: settings.decoded_keys.clone(),
                 lists: self.1.clone(),
                 max_out_of_orderness: settings.max_out_of_orderness,
             };
@@ -155,8 +158,17 @@ impl AdHoc {
     fn header(&self, settings: &Settings) -> String {
         let mut lines = vec![format!("topic: {}", scalar(self.topic(settings)))];
         let sources = settings.formats.iter();
-        let mut sources = sources
-            .map(|(topic, format)| detect::source_text(topic, format, self.1.contains(topic)));
+        let mut sources =
+            sources.map(
+                |(topic, format)| match settings.decoded_keys.contains(topic) {
+                    true => detect::source_text(
+                        topic,
+                        &format!("{format}, key_format: {format}"),
+                        false,
+                    ),
+                    false => detect::source_text(topic, format, self.1.contains(topic)),
+                },
+            );
         lines.extend(sources.next().map(|first| format!("from: {first}")));
         let joined = Vec::from_iter(sources).join(", ");
         lines.extend((!joined.is_empty()).then(|| format!("join: [{joined}]")));
@@ -213,7 +225,10 @@ impl AdHoc {
 /// aggregate reads a window bound that is no field, or an ORDER BY that takes only a time has found
 /// none in most records of its topic.
 fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
-    if let Some(warning) = missing_outer_name(plan, &counters.observed) {
+    let observed = &counters.observed;
+    if let Some(warning) =
+        missing_outer_name(plan, observed).or_else(|| hidden_field(plan, observed))
+    {
         return Err(warning.text);
     }
     if let Some(error) = unexpected_field(plan, &counters.observed) {

@@ -33,7 +33,10 @@ pub(super) fn key_of<'v>(key: &OrderKey, value: Value<'v>, time: Option<(i64, u3
     match time {
         Some((time, nanos)) => (Value::Timestamp(time), nanos),
         None => {
-            let number = (!key.is_declared_text).then(|| value.spelled_number());
+            let number = (!key.is_declared_text).then(|| match key.is_descending {
+                true => value.number_descending(),
+                false => value.spelled_number(),
+            });
             (
                 number
                     .flatten()

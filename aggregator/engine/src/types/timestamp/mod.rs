@@ -4,6 +4,7 @@
 //! every record. Its rare forms are left to jiff, which takes many times as long. `spellings` reads
 //! the other unambiguous forms, and `pattern` those that a declaration describes.
 
+pub(crate) mod clock;
 mod epoch;
 pub(crate) mod interval;
 mod parts;

@@ -31,10 +31,10 @@ use super::decimal::{Decimal, compare_with_double};
 use super::timestamp::timestamp_text;
 use crate::types::fault::Fault;
 
-pub use spelling::read_number;
 pub(crate) use spelling::{
-    has_unit, is_number_with_comma, nearest_double, read_instant, sortable_text,
+    has_unit, is_number_with_comma, long_number, nearest_double, read_instant, sortable_text,
 };
+pub use spelling::{is_placeholder, read_number};
 
 /// The years 1980 to 2199 in milliseconds. Only such a number is compared with a timestamp: any
 /// other is in another unit.

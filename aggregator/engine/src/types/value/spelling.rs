@@ -29,9 +29,29 @@ pub(crate) fn nearest_double(number: &str) -> Option<Value<'static>> {
     double.is_finite().then_some(Value::Double(double))
 }
 
+/// The value of a number with more than 38 digits. A whole one that no double spells is an
+/// identifier, and stays text so that it keeps its digits.
+pub(crate) fn long_number(number: &str) -> Option<Value<'static>> {
+    let double = nearest_double(number)?;
+    let is_whole = !number.contains(['.', 'e', 'E']);
+    Some(match is_whole && double.to_json() != number {
+        true => Value::String(number.to_owned().into()),
+        false => double,
+    })
+}
+
 /// True for `1,5` and `1,234.5`. Their meaning depends on the sender's locale.
 pub(crate) fn is_number_with_comma(text: &str) -> bool {
     text.contains(',') && read_number(&text.replace([',', '.'], "")).is_some()
+}
+
+/// True for a usual spelling of a missing number or time. Among texts it is a text, as `NA` is.
+pub fn is_placeholder(text: &str) -> bool {
+    const PLACEHOLDERS: [&str; 16] = [
+        "-", "--", "---", "–", "—", ".", "..", "?", "na", "n/a", "#n/a", "nan", "nat", "null",
+        "none", "\\N",
+    ];
+    text.len() <= 4 && PLACEHOLDERS.iter().any(|it| it.eq_ignore_ascii_case(text))
 }
 
 /// True for `93ms` and `1.5 GB`.
@@ -64,9 +84,24 @@ impl Value<'_> {
             .then(|| read_number(text))?
     }
 
-    /// True for a text such as `-` or the empty one, which is compared as less than all numbers.
-    pub(crate) fn is_below_numbers(&self) -> bool {
-        matches!(self, Value::String(text) if **text < *"0") && self.spelled_number().is_none()
+    /// True for the empty text, and for an [`is_placeholder`]. Any other value is the greater one
+    /// in `max` and `max_by`.
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self, Value::String(text) if text.is_empty() || is_placeholder(text))
+    }
+
+    /// The value in whose place a text is sorted, if the greatest comes first. The empty text and
+    /// `-` follow all numbers, as they follow all other texts.
+    pub(crate) fn number_descending(&self) -> Option<Value<'static>> {
+        match self {
+            Value::String(text) if matches!(&**text, "" | "-") => Some(Value::Bool(text == "-")),
+            _ => self.spelled_number(),
+        }
+    }
+
+    /// Like [`Value::sortable`], for the greatest of some values.
+    pub(crate) fn sortable_for_max(&self) -> Option<Value<'static>> {
+        (self.is_missing().then_some(Value::Bool(false))).or_else(|| self.sortable())
     }
 
     /// The value in whose place a text is sorted: its number, or its [`Value::sortable_time`].

@@ -6,6 +6,7 @@ mod patterns;
 use std::sync::Arc;
 
 use super::catalogue::{self, Definition, writer_of};
+use super::changelog::check_revisions;
 use super::changelog::{Changelog, is_table};
 use super::check::{CompileFailure, SourceTopic, parts_for_new_version};
 use super::documents::in_lines;
@@ -156,6 +157,7 @@ pub fn check_lateness(
             "late records cannot revise the results of this query: {reason}{help}"
         ));
     }
+    check_revisions(stored, find)?;
     let definition = Definition::of(stored);
     let is_append_only = definition.job().is_some_and(|job| job.is_append_only);
     match definition

@@ -119,6 +119,14 @@ impl Accumulator {
         }
     }
 
+    /// The number of values in an average.
+    pub(crate) fn averaged(&self) -> Option<u64> {
+        match self {
+            Accumulator::Avg(average) => Some(average.count()),
+            _ => None,
+        }
+    }
+
     pub fn function(&self) -> AggregateFunction {
         match self {
             Accumulator::Count(_) => AggregateFunction::Count,

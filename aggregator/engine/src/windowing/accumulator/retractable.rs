@@ -47,9 +47,7 @@ pub(crate) struct Operands<'v> {
 
 fn sortable(function: AggregateFunction, of: Operands<'_>) -> Option<Value<'static>> {
     match *of.by == super::IN_NUMBER_ORDER {
-        true if function == AggregateFunction::Max && of.value.is_below_numbers() => {
-            Some(Value::Bool(false))
-        }
+        true if function == AggregateFunction::Max => of.value.sortable_for_max(),
         true => of.value.sortable(),
         false => of.value.sortable_time(),
     }

@@ -3,8 +3,8 @@
 //!
 //! A column is a [`Formula`] over aggregates. Its [`Recipe`] is that formula with each aggregate,
 //! or a larger part, replaced by a column that has it and can be folded. So `errors / requests`
-//! divides two sums of columns. Where the columns lack a dividend, as with `avg(x)` beside
-//! `count(x)`, the quotient is weighted by its divisor.
+//! divides two sums of columns. Where the columns lack a dividend, the quotient is weighted by its
+//! divisor. The count of an average (`counts.rs`) is a further column.
 
 mod algebra;
 
@@ -88,9 +88,10 @@ impl Recipe {
 impl Plan {
     /// How charts combine the columns of the results.
     pub fn measures(&self) -> Measures<'_> {
+        let counts = self.counts().into_iter().map(|it| it.formula);
         Measures {
             plan: self,
-            formulas: self.formulas(),
+            formulas: self.formulas().into_iter().chain(counts).collect(),
         }
     }
 
@@ -263,7 +264,10 @@ impl Measures<'_> {
     fn recipe(&self, column: usize, across: Across) -> Option<Recipe> {
         let formula = self.formula(column);
         let fold = formula.folding(across).and_then(|it| it.way.fold());
-        let others = (0..self.formulas.len()).filter(|at| *at != column);
+        // Unlike `count(x)`, the count of an average leaves bad values out.
+        let shown = self.plan.results.columns.len();
+        let others = (shown..self.formulas.len()).chain(0..shown.min(self.formulas.len()));
+        let others = others.filter(|at| *at != column);
         let folded = [column].into_iter().chain(others).filter_map(|at| {
             let folding = self.formula(at).folding(across)?;
             // Extremes may be texts or times, of which charts have no value.

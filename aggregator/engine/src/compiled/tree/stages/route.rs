@@ -13,7 +13,7 @@ use crate::compiled::tree::{Action, Calc, Change, Kind, Loaded, Node, Tree, Upse
 use crate::formats::decode::Field;
 use crate::types::codec::Reader;
 use crate::types::timestamp::timestamp_text;
-use crate::types::value::{Value, nearest_double};
+use crate::types::value::{Value, long_number};
 use crate::windowing::accumulator::Position;
 
 /// Results without a key change their partition after so many offsets, which keeps batches large.
@@ -309,7 +309,7 @@ pub(crate) fn column_at(mut row: &[u8], column: usize) -> &[u8] {
 /// True if an expression can read the only column of a row as a field.
 fn has_single_value(row: &Loaded<'_>) -> bool {
     match row.row.field(0) {
-        Field::NumberOutOfRange(digits) => nearest_double(digits).is_some(),
+        Field::NumberOutOfRange(digits) => long_number(digits).is_some(),
         field => matches!(field, Field::Value(_)),
     }
 }

@@ -7,6 +7,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::*;
 use crate::compiled::flow::source_id;
+use crate::query::declaration::StateFormat;
 use crate::tests::stored;
 use crate::tools::trial::{Outcome, Trial};
 use crate::validation::check::{SourceTopic, compile, compile_over};
@@ -296,7 +297,7 @@ fn lookups_that_miss_are_counted_and_all_of_them_name_key_format() {
 fn expressions_are_examined_wherever_they_stand() {
     let records = [
         r#"{"cur":"EUR","v":30,"l":[1]}"#,
-        r#"{"cur":"EUR","v":"n/a","l":[2]}"#,
+        r#"{"cur":"EUR","v":"unknown","l":[2]}"#,
     ];
     let (never, mixed) = ("cur is 'EUR'", "compared numbers with texts");
     let (counts, having) = (
@@ -427,11 +428,12 @@ fn all_kinds_of_doubtful_values_are_bad_values_in_json() {
 fn a_word_that_outranks_the_numbers_is_named() {
     let (max, advice) = (
         "aggregate: { m: max(b) }",
-        "\"n/a\" is greater than every number",
+        "\"unknown\" is greater than every number",
     );
-    check(max, &[r#"{"b":"30.0"}"#, r#"{"b":"n/a"}"#], &[advice]);
-    check(max, &[r#"{"b":30}"#, r#"{"b":"n/a"}"#], &[advice]);
+    check(max, &[r#"{"b":"30.0"}"#, r#"{"b":"unknown"}"#], &[advice]);
+    check(max, &[r#"{"b":30}"#, r#"{"b":"unknown"}"#], &[advice]);
     check(max, &[r#"{"b":30}"#, r#"{"b":"-"}"#], &[]);
+    check(max, &[r#"{"b":30}"#, r#"{"b":"n/a"}"#], &[]);
 }
 
 #[test]
@@ -555,8 +557,9 @@ fn an_epoch_that_is_taken_for_milliseconds_is_named() {
         check_text(&legacy, &[&seconds], &[]);
         check_text(&legacy, &[&milliseconds], &[]);
         let declared = text.replace("sql:", "sql: CREATE TABLE s (t BIGINT);");
+        check_text(&declared, &[&seconds], &[]);
         check_text(
-            &declared,
+            &stored::with_format(&declared, StateFormat::LEVEL_34),
             &[&seconds],
             &["read epoch seconds as milliseconds"],
         );

@@ -8,14 +8,14 @@ use super::*;
 const CASES: [[&str; 4]; 10] = [
     [
         "aggregate: { m: max(x) }",
-        r#"{"x":"NaN"}"#,
+        r#"{"x":"unknown"}"#,
         r#"{"x":"9"}"#,
         "try_cast(x as double)",
     ],
     [
         "aggregate: { m: max(x) }",
         r#"{"x":1}"#,
-        r#"{"x":"n/a"}"#,
+        r#"{"x":"timeout"}"#,
         "numbers with texts",
     ],
     [
@@ -121,11 +121,10 @@ fn numbers_that_are_versions_or_dates_get_a_warning() {
         &["2.1 and 2.10 are one key"],
     );
     for day in ["20260101,a", "46085,a"] {
-        check_text(
-            &job("select: { d: cast(x as date) }", ""),
-            &[&[day]],
-            &["1970"],
-        );
+        let text = job("select: { d: cast(x as date) }", "");
+        let level_34 = crate::query::declaration::StateFormat::LEVEL_34;
+        let stored = crate::tests::stored::with_format(&text, level_34);
+        check_text(&stored, &[&[day]], &["1970"]);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Gathers the results of windows that are sharded among more tasks than may write them.
 //!
 //! ```text
-//! columns of a row   group key bytes | key bytes | value optional bytes
+//! columns of a row   group key bytes | key bytes | value optional bytes | any counts
 //! ```
 
 use bytes::Bytes;
@@ -18,6 +18,8 @@ pub(crate) struct WindowResult {
     pub group_key: Bytes,
     pub key: Bytes,
     pub value: Option<Bytes>,
+    /// See [`crate::compiled::plan::COUNTS_HEADER`].
+    pub counts: Option<Bytes>,
     pub timestamp: i64,
 }
 
@@ -29,6 +31,8 @@ impl WindowResult {
             group_key: columns.slice_ref(reader.bytes()?),
             key: columns.slice_ref(reader.bytes()?),
             value: reader.optional_bytes()?.map(|it| columns.slice_ref(it)),
+            counts: (!reader.is_empty())
+                .then(|| columns.slice(columns.len() - reader.remaining()..)),
             timestamp: row.position.event_time,
         })
     }
@@ -40,7 +44,7 @@ impl Exchange {
     pub fn send_result(
         &mut self,
         group_key: &[u8],
-        (key, value): (&[u8], Option<&[u8]>),
+        (key, value, counts): (&[u8], Option<&[u8]>, Option<&[u8]>),
         position: Position,
     ) -> bool {
         if self.stages.gathered_windows().is_none() {
@@ -50,6 +54,7 @@ impl Exchange {
         put_bytes(&mut columns, group_key);
         put_bytes(&mut columns, key);
         put_optional_bytes(&mut columns, value);
+        columns.extend_from_slice(counts.unwrap_or_default());
         let row = Row {
             node: 0,
             side: 0,

@@ -85,6 +85,8 @@ pub(super) struct Change<'a> {
     pub may_lack_earlier: bool,
     /// True if the record lacks the time field, so that it has its Kafka timestamp.
     pub has_substitute_time: bool,
+    /// The partition of a record that is itself the version.
+    pub partition: Option<i32>,
 }
 
 /// The outcome of one of several lookups.
@@ -113,6 +115,8 @@ struct Version {
     /// The value by which the index finds this version. In a table without an index, it is set
     /// only if no lookup is to find the version.
     indexed: Option<Arc<[u8]>>,
+    /// The [`Change::partition`] of a deletion.
+    deleted_in: Option<i32>,
 }
 
 impl<X: Clone + Debug + Send + 'static> Table<X> {
@@ -148,6 +152,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             time,
             columns: change.columns.map(Arc::from),
             indexed: indexed.map(Arc::from),
+            deleted_in: change.partition.filter(|_| change.columns.is_none()),
         };
         if let Some(value) = version.indexed.as_ref().filter(|_| !self.is_by_key) {
             self.index.update(value, |keys| keys.add(key, 1));
@@ -157,8 +162,11 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
                 (self.has_gaps || change.may_lack_earlier) && row.versions.is_empty();
             row.kept_ms = self.kept_ms;
             // A deletion has no time field, and its timestamp may be later than the time of what
-            // follows it. It must not delete that.
-            let is_outdated = |last: &mut Version| last.columns.is_none() && last.time > time;
+            // follows it in its partition. It must not delete that. Between partitions, times decide.
+            let is_outdated = |last: &mut Version| {
+                let partitions = last.deleted_in.zip(change.partition);
+                last.columns.is_none() && last.time > time && partitions.is_none_or(|(a, b)| a == b)
+            };
             while let Some(deletion) = row.versions.pop_back_if(is_outdated) {
                 row.bytes -= deletion.bytes();
             }
@@ -486,7 +494,10 @@ impl<X: Clone + Debug + Send + 'static> Cell for Versions<X> {
         for version in &self.versions {
             put_signed(out, version.time);
             put_optional_bytes(out, version.columns.as_deref());
-            put_optional_bytes(out, version.indexed.as_deref());
+            // A deletion is not indexed, so its partition takes that place.
+            let partition = version.deleted_in.map(i32::to_be_bytes);
+            let partition = partition.as_ref().map(|it| &it[..]);
+            put_optional_bytes(out, version.indexed.as_deref().or(partition));
         }
     }
 
@@ -497,10 +508,14 @@ impl<X: Clone + Debug + Send + 'static> Cell for Versions<X> {
             ..Versions::default()
         };
         for _ in 0..reader.count()? {
+            let (time, columns) = (reader.signed()?, reader.optional_bytes()?);
+            let last = reader.optional_bytes()?;
+            let partition = last.filter(|_| columns.is_none());
             row.add(Version {
-                time: reader.signed()?,
-                columns: reader.optional_bytes()?.map(Arc::from),
-                indexed: reader.optional_bytes()?.map(Arc::from),
+                time,
+                columns: columns.map(Arc::from),
+                indexed: columns.and(last).map(Arc::from),
+                deleted_in: partition.and_then(|it| it.try_into().ok().map(i32::from_be_bytes)),
             });
         }
         Ok(row)
@@ -523,6 +538,7 @@ mod tests {
                 follows_gap: false,
                 may_lack_earlier: false,
                 has_substitute_time: columns.is_some(),
+                partition: None,
             });
         }
         for watermark in [0, 100] {

@@ -165,6 +165,7 @@ impl LookupStage {
             follows_gap: version.follows_gap,
             may_lack_earlier: version.may_lack_earlier,
             has_substitute_time: version.has_substitute_time,
+            partition: (!self.takes_rows).then_some(position.partition),
         };
         if let Some(lookups) = self.lookups.as_ref().filter(|it| it.have_reached(time))
             && let Some(superseded) = self.state.table.superseded_by(at, &change)

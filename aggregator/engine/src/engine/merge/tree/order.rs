@@ -116,7 +116,10 @@ impl Ordered {
         let key = |key: &SortKey| -> Result<Key, String> {
             let value = key.value.value(row, position)?;
             let value = value.array_key().filter(|_| key.is_exact).unwrap_or(value);
-            let number = key.orders_numbers.then(|| value.spelled_number());
+            let number = key.orders_numbers.then(|| match key.is_descending {
+                true => value.number_descending(),
+                false => value.spelled_number(),
+            });
             let value = number.flatten().unwrap_or(value);
             let is_string = || {
                 let expression = key.expression.as_ref();

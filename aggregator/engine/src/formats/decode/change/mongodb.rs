@@ -48,10 +48,11 @@ fn scalar_of<'j>(wrapper: &Object<'j>) -> Option<Cow<'j, str>> {
     let value = wrapper.get(name)?;
     Some(match name {
         "$oid" | "$uuid" | "$symbol" => value.into(),
-        "$numberInt" | "$numberLong" | "$numberDouble" | "$numberDecimal" => {
-            let number = text_of(value).filter(|text| is_number(text));
-            number.unwrap_or(value.into())
-        }
+        "$numberInt" | "$numberLong" | "$numberDouble" | "$numberDecimal" => match text_of(value) {
+            Some(text) if is_number(&text) => text,
+            Some(text) if text.parse::<f64>().is_ok() => "null".into(),
+            _ => value.into(),
+        },
         "$date" => {
             let time = unwrapped(value);
             let of_text = || read_timestamp(&text_of(&time)?);

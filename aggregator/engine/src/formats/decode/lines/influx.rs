@@ -130,8 +130,8 @@ fn key(text: &[u8]) -> Option<(Cow<'_, [u8]>, &[u8])> {
     })
 }
 
-/// NaN and the infinities are texts, so they fail only where a number is needed.
 fn field_value(text: &[u8]) -> Result<(Token<'_>, &[u8]), &'static str> {
+    const NO_VALUE: &str = "influx: a field is no number of 64 bits, boolean or quoted string";
     if text.starts_with(b"\"") {
         let (inside, rest) = split_quoted(text).ok_or("influx: a quote is not closed")?;
         let unescape = |text: &[u8]| unescape_signs(text, b"\"\\nrt");
@@ -145,7 +145,7 @@ fn field_value(text: &[u8]) -> Result<(Token<'_>, &[u8]), &'static str> {
         [digits @ .., b'i'] if is_number::<i64>(digits) => Token::Number(digits),
         [digits @ .., b'u'] if is_number::<u64>(digits) => Token::Number(digits),
         _ if is_float(word) => Token::Number(word),
-        _ => return Err("influx: a field is no number of 64 bits, boolean or quoted string"),
+        _ => Token::NotFinite(not_finite(word).ok_or(NO_VALUE)?),
     };
     Ok((value, rest))
 }
@@ -156,10 +156,13 @@ fn is_number<N: FromStr>(text: &[u8]) -> bool {
 
 fn is_float(word: &[u8]) -> bool {
     let mut parts = word.splitn(2, |byte| *byte == b'.');
-    let is_spelled_out = || word.last().is_some_and(u8::is_ascii_alphabetic);
-    parts.all(is_short_number)
-        || parsed::<f64>(word).is_some_and(|number| number.is_finite() || is_spelled_out())
-        || word == b"+Inf"
+    parts.all(is_short_number) || parsed::<f64>(word).is_some_and(f64::is_finite)
+}
+
+/// NaN or an infinity that is written as a word.
+fn not_finite(word: &[u8]) -> Option<f64> {
+    let unsigned = word.strip_prefix(b"+").unwrap_or(word);
+    parsed(unsigned).filter(|_| word.last().is_some_and(u8::is_ascii_alphabetic))
 }
 
 /// True for digits that fit every type. Most values are such, and need not be parsed.

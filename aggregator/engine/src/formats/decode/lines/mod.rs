@@ -48,6 +48,8 @@ enum Token<'a> {
     Number(&'a [u8]),
     /// A time such as `Jan  1 12:00:01`, and the record's timestamp, which supplies the year.
     BsdTime(&'a [u8], i64),
+    /// NaN or an infinity.
+    NotFinite(f64),
     Bool(bool),
     Null,
 }
@@ -211,6 +213,7 @@ impl<'a> Token<'a> {
             Token::BsdTime(text, sent_ms) => Value::String(
                 syslog::iso_time(text, sent_ms).map_or_else(|| text_of(text), Cow::Owned),
             ),
+            Token::NotFinite(number) => Value::Double(number),
             Token::Bool(value) => Value::Bool(value),
             Token::Null => Value::Null,
         })

@@ -212,7 +212,7 @@ impl Compiler<'_> {
 
     fn single(&self, kind: Kind, node: usize) -> Target {
         let paths = &self.nodes[node];
-        let shape = match (Scalar::of(kind.clone()), kind) {
+        let shape = match (Scalar::of(kind.clone(), self.versions.first()), kind) {
             // A path such as `created.seconds` looks into a well-known message.
             (_, Kind::Message(message)) if paths.slot.is_none() => self.members(&message, node),
             (Ok(Scalar::Timestamp), _) if paths.is_only_time => Shape::Scalar(Scalar::EventTime),

@@ -120,7 +120,7 @@ impl Writer<'_> {
             .last()
             .copied()
             .unwrap_or(Raw::zero(wire_type(&kind)));
-        match Scalar::of(kind) {
+        match Scalar::of(kind, self.reader) {
             Ok(scalar) => scalar
                 .read(last)?
                 .write_decoded(self.reader.is_some(), &mut self.json),

@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::WireType;
-use prost_reflect::{DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{
+    DynamicMessage, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor,
+};
 use streamgauge_protocol::varint::unzigzag;
 
 use crate::formats::decode::binary::{
@@ -139,6 +141,8 @@ fn group(mut input: Input<'_>) -> Option<(&[u8], Input<'_>)> {
 #[derive(Debug)]
 pub(super) enum Scalar {
     Plain(Kind),
+    /// An enum as the reader declares it, and then as the writer does.
+    Enum([EnumDescriptor; 2]),
     /// `Int64Value` and its like.
     Wrapper(Kind),
     Timestamp,
@@ -153,7 +157,12 @@ pub(super) enum Scalar {
 
 impl Scalar {
     /// `Err` has a message that is no single value.
-    pub fn of(kind: Kind) -> Result<Scalar, MessageDescriptor> {
+    pub fn of(kind: Kind, reader: Option<&FileDescriptor>) -> Result<Scalar, MessageDescriptor> {
+        if let (Kind::Enum(written), Some(reader)) = (&kind, reader)
+            && let Some(newest) = reader.parent_pool().get_enum_by_name(written.full_name())
+        {
+            return Ok(Scalar::Enum([newest, written.clone()]));
+        }
         let Kind::Message(message) = kind else {
             return Ok(Scalar::Plain(kind));
         };
@@ -175,6 +184,10 @@ impl Scalar {
     pub fn read<'a>(&self, raw: Raw<'a>) -> Option<Field<'a>> {
         Some(match self {
             Scalar::Plain(kind) => plain(kind, raw)?,
+            Scalar::Enum([newest, written]) => {
+                let number = raw.integer()? as i32;
+                symbol(newest.get_value(number).map_or(written, |_| newest), number)
+            }
             Scalar::Wrapper(kind) => plain(kind, raw.members([wire_type(kind)])?[0])?,
             Scalar::Timestamp | Scalar::EventTime => {
                 let [seconds, nanos] = raw.members([VARINT; 2])?.map(Raw::integer);

@@ -143,6 +143,9 @@ impl AdHocStatement {
         let before = script.settings.warnings.len();
         let mut findings = bind(&mut script, &meaning, Some(fields));
         let warnings = script.settings.warnings.iter().skip(before);
+        if let Some(refusal) = warnings.clone().find(|it| it.is_ambiguous) {
+            return Err(refusal.clone());
+        }
         read.warnings = warnings.map(|it| it.reason.clone()).collect();
         for item in named.iter().flatten() {
             findings.edits.add_alias(&item.expr, &item.name());

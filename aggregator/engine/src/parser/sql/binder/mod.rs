@@ -334,9 +334,11 @@ fn format_of_other_dialect(call: &Expr) -> Option<Refusal> {
         .skip(1)
         .any(|it| it.starts_with(char::is_alphabetic));
     has_conversion.then(|| {
-        format.refuse(
-            "date_format takes a pattern such as 'HH:mm'; help: for one with %, call strftime",
-        )
+        format
+            .refuse(
+                "date_format takes a pattern such as 'HH:mm'; help: for one with %, call strftime",
+            )
+            .ambiguous()
     })
 }
 
@@ -351,6 +353,6 @@ fn truncated_literal(literal: &Expr) -> Option<Refusal> {
         .bytes()
         .take_while(u8::is_ascii_digit);
     digits.skip(3).any(|it| it != b'0').then(|| {
-        literal.refuse("a TIMESTAMP literal is cut to milliseconds; help: to compare all digits, write only the string")
+        literal.refuse("a TIMESTAMP literal is cut to milliseconds; help: to compare all digits, write only the string").ambiguous()
     })
 }

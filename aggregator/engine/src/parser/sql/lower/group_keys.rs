@@ -60,7 +60,7 @@ impl Lowering<'_> {
 }
 
 /// A column of SELECT as a key of GROUP BY, where a number alone would be a position.
-fn as_key(item: &Item) -> Expr {
+pub(super) fn as_key(item: &Item) -> Expr {
     match item.expr.number() {
         Some(_) => item.expr.word().nested(item.expr.clone()),
         None => item.expr.clone(),

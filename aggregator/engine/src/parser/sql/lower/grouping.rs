@@ -2,6 +2,7 @@
 //! writes the results of a job itself.
 
 use super::Lowering;
+use super::group_keys::as_key;
 use super::grouping_sets::{GroupingSets, is_grouping};
 use super::window::{declared, group_window};
 use crate::parser::sql::refusal::Refusal;
@@ -62,6 +63,11 @@ impl<'l> Grouped<'l> {
             .clone();
         let sets = lowering.grouping_sets(select, input, &word)?;
         let keys = sets.as_ref().map_or(select.keys(), |it| &it.keys).to_vec();
+        if sets.as_ref().is_some_and(GroupingSets::has_several) {
+            // A number that is a key is NULL in the sets without it.
+            let is_key = |item: &&mut Item| keys.iter().any(|it| it.is_spelled_as(&as_key(item)));
+            (select.items_mut().filter(is_key)).for_each(|item| item.replace(as_key(item)));
+        }
         let mut grouped = Grouped {
             lowering,
             word,

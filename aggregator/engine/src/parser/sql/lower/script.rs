@@ -73,6 +73,7 @@ impl Lowering<'_> {
         if let Some((sink, target)) = sink.zip(first.target.as_ref()) {
             settings.topic = topic.map(|topic| target.name.with_text(topic.to_owned()));
             settings.format = Some(sink.format);
+            settings.target = target.target(&plan.root, self.zone)?;
             settings.is_append_only = sink.is_append_only;
             if target.physical().next().is_some() && !self.is_legacy() {
                 let is_omitted = |name: &&str| first.columns.iter().all(|it| it != name);

@@ -204,3 +204,14 @@ pub(crate) fn quoted_names(sql: &Text) -> Vec<String> {
         .map(str::to_owned)
         .collect()
 }
+
+/// The words of a script, or of an expression, that begin with `_` and have no quotes.
+pub(crate) fn underscored(sql: &Text) -> Vec<String> {
+    let mut words = sql
+        .text
+        .split(|it: char| !it.is_alphanumeric() && it != '_');
+    let tokens = words.any(|it| it.starts_with('_')).then(|| tokenize(sql));
+    let words = tokens.into_iter().flatten().flatten();
+    let words = words.filter(|it| it.text().starts_with('_'));
+    words.map(|it| it.text().to_owned()).collect()
+}

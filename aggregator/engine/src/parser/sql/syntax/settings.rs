@@ -2,6 +2,7 @@
 
 use super::table;
 use super::token::{Token, cut, text_of};
+use crate::formats::encode::Target;
 use crate::formats::format::ResultFormat;
 use crate::parser::sql::refusal::Refusal;
 use crate::query::declaration::{PARALLELISM_MAX, Text};
@@ -17,6 +18,7 @@ pub(crate) struct Settings {
     pub format: Option<ResultFormat>,
     /// The bounds of a window for which a declared target has no column.
     pub omitted_bounds: Vec<&'static str>,
+    pub target: Option<Target>,
     /// Both are durations, as they are written.
     pub time_to_live: Option<Text>,
     pub idle_timeout: Option<Text>,
@@ -57,9 +59,19 @@ impl Settings {
                 let refusal = Refusal::at(&value, "the legacy planner has no time zones");
                 return Err(refusal.suggest("write CONVERT_TZ(t, 'Europe/Berlin', 'UTC')"));
             }
-            other => self
-                .warnings
-                .push(Refusal::at(&name, format!("'{other}' has no effect"))),
+            other => {
+                let warning = Refusal::at(&name, format!("'{other}' has no effect"));
+                let is_near = |it: &&str| strsim::levenshtein(it, other) <= 2;
+                let near = [TIME_TO_LIVE, "table.local-time-zone"]
+                    .into_iter()
+                    .find(is_near);
+                self.warnings.push(match near {
+                    Some(near) => warning
+                        .suggest(format!("did you mean '{near}'?"))
+                        .ambiguous(),
+                    None => warning,
+                });
+            }
         }
         Ok(())
     }

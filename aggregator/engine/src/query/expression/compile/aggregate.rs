@@ -597,6 +597,7 @@ impl Compiler<'_, '_> {
         let may_be_nested = is_by && self.may_give_nested(&node);
         if is_by && may_be_time && !self.has_legacy_state() {
             let form = match self.orders_numbers(&node) {
+                true if function == AggregateFunction::MaxBy => TimeForm::SortableForMax,
                 true => TimeForm::SortableOrNumber,
                 false => TimeForm::Sortable,
             };

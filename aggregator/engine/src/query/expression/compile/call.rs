@@ -110,7 +110,7 @@ impl Compiler<'_, '_> {
         let mut arguments = Vec::new();
         for (parameter, mut node) in with_times_read_alike(operands) {
             if parameter == Parameter::Time {
-                self.infer_unit(&mut node);
+                self.infer_unit_of_argument(&mut node, invocation.function.name());
             }
             arguments.push(node);
         }

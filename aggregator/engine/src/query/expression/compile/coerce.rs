@@ -231,8 +231,10 @@ impl Compiler<'_, '_> {
                 }
             }
             other
-                if matches!(form, TimeForm::Sortable | TimeForm::SortableOrNumber)
-                    && !self.has_own_spelling(&other) =>
+                if matches!(
+                    form,
+                    TimeForm::Sortable | TimeForm::SortableOrNumber | TimeForm::SortableForMax
+                ) && !self.has_own_spelling(&other) =>
             {
                 other
             }
@@ -299,7 +301,8 @@ impl Compiler<'_, '_> {
     fn type_in_text(&self, node: &Node) -> Option<DeclaredType> {
         let declared = node.declared_type();
         let is_typed = matches!(declared, DeclaredType::Double | DeclaredType::Boolean)
-            || declared.is_nested();
+            || declared.is_nested()
+            || declared.scale() > Some(0) && !self.compilation.has_level_34_state;
         match () {
             () if TimeForm::of(&declared).is_some() || is_typed && self.has_types() => {
                 Some(declared)
@@ -312,8 +315,11 @@ impl Compiler<'_, '_> {
 
     fn convert_as(&mut self, node: &mut Node, declared: DeclaredType) {
         let value = self.as_declared(self.on_its_clock(std::mem::replace(node, NULL)));
+        let has_clock = declared.digits().is_some() || declared.is_nested();
+        let zone = self.compilation.zone.clone().filter(|_| has_clock);
         *node = Call::text_of(self.as_time(value), declared);
         if let Node::Call(call) = node {
+            call.constants.extend(zone.map(Constant::Zone));
             call.declared = Some(DeclaredType::String);
         }
     }

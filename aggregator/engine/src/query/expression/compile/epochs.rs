@@ -1,6 +1,6 @@
 //! Infers the unit of a number that is used as a time, as `time.field` does.
 //!
-//! The record's timestamp and the numbers of declared tables are milliseconds.
+//! The record's timestamp is in milliseconds, and so is a declared number in `to_timestamp_ltz`.
 
 use super::operands::time_literal;
 use super::{Compiler, NULL};
@@ -17,6 +17,20 @@ impl Compiler<'_, '_> {
         }
         let number = Box::new(std::mem::replace(node, NULL));
         *node = Node::Cast(number, CastTarget::Time(TimeForm::Epoch), false);
+    }
+
+    /// Like [`Compiler::infer_unit`]. A field with any other number is a bad value.
+    pub(super) fn infer_unit_of_argument(&mut self, node: &mut Node, function: &str) {
+        let is_checked = matches!(node, Node::Field { name, .. } if !names_clock(name))
+            && !function.starts_with("to_timestamp")
+            && !self.compilation.has_level_34_state
+            && !self.is_untyped()
+            && (node.declared_type().is_integer() || self.may_be_epoch(node));
+        if !is_checked {
+            return self.infer_unit(node);
+        }
+        let number = Box::new(std::mem::replace(node, NULL));
+        *node = Node::Cast(number, CastTarget::Time(TimeForm::OnlyEpoch), false);
     }
 
     /// Infers the unit of the one operand of a comparison that is not known to be a time. Several

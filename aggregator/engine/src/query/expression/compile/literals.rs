@@ -5,7 +5,7 @@ use crate::query::expression::evaluate::lower;
 use crate::query::expression::{CastTarget, LikePattern, LikeStep, Node, StaticType};
 use crate::types::decimal::Decimal;
 use crate::types::expr::{Expr, Literal, SqlType, TypeKind};
-use crate::types::value::{Value, nearest_double};
+use crate::types::value::{Value, long_number};
 
 pub(super) fn literal(expr: &Expr, value: &Literal) -> Result<Typed, CompileError> {
     Ok(match value {
@@ -25,7 +25,7 @@ pub(super) fn literal(expr: &Expr, value: &Literal) -> Result<Typed, CompileErro
                 .map(Value::from_decimal)
                 .or_else(|error| {
                     let refusal = || refuse(expr, format!("the number {text} {error}"));
-                    nearest_double(text).ok_or_else(refusal)
+                    long_number(text).ok_or_else(refusal)
                 })?;
             (Node::Literal(number), StaticType::Number)
         }

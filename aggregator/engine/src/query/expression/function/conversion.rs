@@ -9,7 +9,8 @@ use crate::formats::decode::children;
 use crate::query::expression::compute::cast;
 use crate::query::expression::{CastTarget, Node};
 use crate::types::declared::DeclaredType;
-use crate::types::timestamp::{Epoch, TimeReading};
+use crate::types::timestamp::clock::{is_wall_clock, local_text, offset_ms};
+use crate::types::timestamp::{Epoch, TimeReading, read_timestamp};
 use crate::types::value::{Value, sortable_text};
 
 /// A spelling of times in which equal times have equal bytes. Where the first three meet, the last
@@ -28,8 +29,13 @@ pub(crate) enum TimeForm {
     Sortable,
     /// See [`Value::sortable`].
     SortableOrNumber,
+    /// See [`Value::sortable_for_max`].
+    SortableForMax,
     /// Like `Utc` for an epoch time and for [`Value::open_end`]. Any other text stays as it is.
     Epoch,
+    /// Like `Epoch`. The unit of any other number is unknown, so it becomes a value that no
+    /// function takes for a time. 0 is the same in all units, and 20260302 is a date.
+    OnlyEpoch,
 }
 
 impl TimeForm {
@@ -38,6 +44,13 @@ impl TimeForm {
         match self {
             TimeForm::Sortable => return value.sortable_time(),
             TimeForm::SortableOrNumber => return value.sortable(),
+            TimeForm::SortableForMax => return value.sortable_for_max(),
+            TimeForm::OnlyEpoch if value.is_number() && Epoch::of(value).is_none() => {
+                let date = || read_timestamp(&value.to_text()).map(Value::Timestamp);
+                let zero = (*value == Value::Int(0)).then_some(Value::Timestamp(0));
+                return Some(zero.or_else(date).unwrap_or(Value::Bool(false)));
+            }
+            TimeForm::OnlyEpoch => return TimeForm::Epoch.convert(value),
             _ => {}
         }
         let digits;
@@ -68,16 +81,6 @@ impl TimeForm {
             (_, "") => Value::Timestamp(time),
             _ => string(text() + "Z"),
         })
-    }
-}
-
-/// A sortable time with a space for its `T`, and with at least so many digits in its fraction.
-fn local_text(sortable: &str, digits: usize) -> String {
-    let (seconds, fraction) = sortable.split_once('.').unwrap_or((sortable, ""));
-    let (seconds, fraction) = (seconds.replace('T', " "), fraction.trim_end_matches('0'));
-    match digits.max(fraction.len()) {
-        0 => seconds,
-        digits => format!("{seconds}.{fraction:0<digits$}"),
     }
 }
 
@@ -194,7 +197,13 @@ impl Arguments<'_, '_> {
     ) -> Fallible<()> {
         let digits = declared.digits();
         let is_timestamp = digits.is_some() || matches!(value, Value::Timestamp(_));
-        if is_timestamp && let Some(time) = TimeForm::Utc.convert(value) {
+        if is_timestamp && let Some(mut time) = TimeForm::Utc.convert(value) {
+            let is_local = matches!(value, Value::String(text) if is_wall_clock(text));
+            if let Some((zone, (utc, below))) = self.call.zone().zip(time.instant())
+                && !is_local
+            {
+                time = string(sortable_text(utc + offset_ms(zone, utc), below));
+            }
             let text = time.to_text();
             let digits = digits.unwrap_or(3) as usize;
             return self.append(out, &local_text(text.trim_end_matches('Z'), digits));
@@ -206,6 +215,11 @@ impl Arguments<'_, '_> {
             (Value::Null | Value::Bool(_), _) => value.to_json().to_uppercase().into(),
             (_, Some(number)) if *declared == DeclaredType::Double || !number.is_finite() => {
                 double_text(number).into()
+            }
+            (Value::Int(_) | Value::Decimal(_), _) if declared.scale() > Some(0) => {
+                let (text, scale) = (value.to_text(), declared.scale().unwrap_or(0) as usize);
+                let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
+                format!("{whole}.{fraction:0<scale$}").into()
             }
             _ => value.to_text(),
         };

@@ -10,21 +10,9 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use super::arguments::{Arguments, Fallible, Outcome};
 use super::calendar::{DAY_MS, HOUR_MS, from_milliseconds, to_milliseconds};
 use super::{Call, Constant, TimeForm};
-use crate::types::timestamp::{TimeReading, read_timestamp};
+pub(crate) use crate::types::timestamp::clock::is_wall_clock;
+use crate::types::timestamp::clock::offset_ms;
 use crate::types::value::Value;
-
-/// True for a text that spells a date or a time, and has no offset.
-pub(crate) fn is_wall_clock(text: &str) -> bool {
-    static EAST: TimeZone = TimeZone::fixed(Offset::constant(1));
-    let in_the_east = || TimeReading::default().read_text_in(text, Some(&EAST), None);
-    !text.ends_with('Z') && read_timestamp(text).is_some_and(|it| in_the_east() != Some(it))
-}
-
-/// The milliseconds by which a zone's clocks are ahead of UTC at an instant.
-fn offset_ms(zone: &TimeZone, instant_ms: i64) -> i64 {
-    let instant = jiff::Timestamp::from_millisecond(instant_ms);
-    instant.map_or(0, |it| i64::from(zone.to_offset(it).seconds()) * 1000)
-}
 
 /// The local time of an instant in a zone.
 pub(super) fn local(zone: &TimeZone, utc: DateTime) -> DateTime {

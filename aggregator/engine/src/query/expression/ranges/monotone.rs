@@ -74,7 +74,9 @@ impl Monotone {
                 zone = field.reading.zone().cloned();
                 (inner, true)
             }
-            Node::Cast(inner, Time(Epoch | Utc | Local | Sortable), _) => (inner, true),
+            Node::Cast(inner, Time(Epoch | TimeForm::OnlyEpoch | Utc | Local | Sortable), _) => {
+                (inner, true)
+            }
             Node::Cast(inner, BigInt | Decimal(_) | Double, _) => (inner, false),
             Node::Arithmetic(Arithmetic::Modulo, ..) => return None,
             Node::Arithmetic(operator, left, right) => match (left.constant(), right.constant()) {

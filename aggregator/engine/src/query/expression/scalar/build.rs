@@ -5,8 +5,8 @@ use crate::formats::decode::PathStep;
 use crate::query::declaration::Text;
 use crate::query::expression::{CompileError, is_bare_name};
 use crate::types::expr::{
-    Argument, BinaryOperator, CastKind, ColumnName, Expr, FunctionCall, Literal, Name, Position,
-    SqlType,
+    Argument, BinaryOperator, CastKind, Clause, ColumnName, Expr, FunctionCall, Literal, Name,
+    OrderKey, Position, SqlType,
 };
 
 impl Scalar {
@@ -120,6 +120,26 @@ impl Scalar {
             .tree()
             .map(|tree| Expr::Cast(CastKind::Cast, Box::new(tree.clone()), target));
         Scalar::of_tree(self, self.words + 3, tree)
+    }
+
+    /// `None` unless this is a call of `first_value` or `last_value` without an order.
+    pub fn end_ordered_by(&self, key: &Scalar) -> Option<Scalar> {
+        let Expr::Call(mut call) = self.tree().ok()?.clone() else {
+            return None;
+        };
+        let is_end = call.is_named("first_value") || call.is_named("last_value");
+        (is_end && call.clauses.is_empty()).then_some(())?;
+        call.clauses.push(Clause::OrderBy(vec![OrderKey {
+            expr: key.tree().ok()?.clone(),
+            is_descending: false,
+            nulls_first: None,
+            suffix: String::new(),
+        }]));
+        Some(Scalar::of_tree(
+            self,
+            self.words + 2 + key.words,
+            Ok(Expr::Call(call)),
+        ))
     }
 
     /// Connects conditions with AND. `None` if there are none.

@@ -174,9 +174,9 @@ impl<'l> Table<'l> {
                 && cell.len() <= 7
                 && is_number(cell)
         };
-        if let Some(cell) = self.rows.iter().flatten().find(may_be_grouped)
-            && (self.delimiter == ';' || !remarks.is_empty())
-        {
+        let grouped = self.rows.iter().flatten().find(may_be_grouped);
+        let grouped = grouped.filter(|_| self.delimiter == ';' || !remarks.is_empty());
+        if let Some(cell) = grouped {
             remarks.push(format!(
                 "The point in {cell} is read as a decimal point. If it separates thousands, load \
                  the file with streamgauge import."
@@ -204,6 +204,7 @@ impl<'l> Table<'l> {
         }
         Detection {
             remarks,
+            is_ambiguous: grouped.is_some() || self.rows.len() < count,
             whole: Some(TEXT),
             changes_count: true,
             has_number_value: columns.iter().any(|it| it == "value: number"),

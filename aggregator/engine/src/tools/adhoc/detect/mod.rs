@@ -46,6 +46,8 @@ pub struct Detection {
     pub lacks_header: bool,
     /// Remarks on the format, for the user.
     pub remarks: Vec<String>,
+    /// True if a remark names another reading that would change figures.
+    pub is_ambiguous: bool,
     /// The format that reads the same records without taking them apart, and its fields.
     whole: Option<(&'static str, &'static [&'static str])>,
     /// True if some records are not one row each, such as a header.
@@ -70,6 +72,7 @@ impl Detection {
             changelog: None,
             lacks_header: false,
             remarks: Vec::new(),
+            is_ambiguous: false,
             whole: None,
             changes_count: false,
             has_number_value: false,

@@ -179,7 +179,7 @@ fn a_remark_says_how_to_read_what_stays_text() {
 fn a_header_in_another_order_is_reported_and_changes_no_type() {
     let found = detect(&["a,b\n1,2\n3,4\nb,a\n10,20"]);
     assert_eq!(found.format, "{ csv: [a: number, b: number] }");
-    assert!(found.remarks.concat().starts_with("Another header"));
+    assert!(found.is_ambiguous && found.remarks.concat().starts_with("Another header"));
 }
 
 #[test]

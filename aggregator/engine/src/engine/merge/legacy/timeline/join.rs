@@ -194,6 +194,7 @@ impl Table<Setting> {
             follows_gap: event.follows_gap,
             may_lack_earlier: false,
             has_substitute_time: change.has_substitute_time,
+            partition: None,
         });
         has_value.map(drop)
     }

@@ -59,7 +59,7 @@ pub(in crate::parser) fn warnings(sql: &Text) -> impl Iterator<Item = Refusal> {
         let reason = "YAML joins these lines, so the comment hides those after it; write sql: |";
         Refusal::at(&place(sql, at), reason)
     });
-    ambiguous.into_iter().chain(folded)
+    ambiguous.into_iter().chain(folded).map(Refusal::ambiguous)
 }
 
 /// Advice for any error in a statement in which a word follows a `//` that divides.

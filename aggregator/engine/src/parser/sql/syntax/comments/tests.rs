@@ -96,7 +96,7 @@ fn a_division_that_may_be_meant_as_a_comment_names_the_remedy() {
 }
 
 #[test]
-fn a_comment_that_hides_the_rest_of_a_folded_block_causes_a_warning() {
+fn a_comment_that_hides_the_rest_of_a_folded_block_is_refused() {
     for (style, sign, count) in [
         (">", "//", 1),
         (">", "--", 1),
@@ -104,8 +104,11 @@ fn a_comment_that_hides_the_rest_of_a_folded_block_causes_a_warning() {
         ("|", "--", 0),
     ] {
         let text = format!("topic: t\nsql: {style}\n  SELECT k FROM a {sign} all\n  WHERE x > 3\n");
-        let jobs = Declaration::parse_all(&text, "t.yaml").unwrap();
-        assert_eq!(jobs[0].warnings.len(), count, "{text}");
+        let errors = Declaration::parse_all(&text, "t.yaml").err().into_iter();
+        let errors = errors
+            .flatten()
+            .filter(|it| it.reason.ends_with("write sql: |"));
+        assert_eq!(errors.count(), count, "{text}");
     }
 }
 
