@@ -207,12 +207,14 @@ fn an_upward_import_is_found_however_it_is_written() {
 }
 
 #[test]
-fn only_the_parsers_use_sqlparser() {
+fn only_the_syntax_uses_sqlparser_and_only_for_its_tokens() {
     let source = root().join("aggregator/engine/src");
-    let parsers = ["parser/sql/syntax", "query/expression/parse"].map(|it| source.join(it));
+    let syntax = source.join("query/syntax");
     let mut others = files(&source, "rs");
     others.retain(|file| {
-        !parsers.iter().any(|it| file.starts_with(it)) && read(file).contains("sqlparser::")
+        let text = read(file);
+        text.contains("sqlparser::parser")
+            || !file.starts_with(&syntax) && text.contains("sqlparser::")
     });
     assert!(others.is_empty(), "{others:?}");
 }

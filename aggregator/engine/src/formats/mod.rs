@@ -3,5 +3,6 @@
 pub mod decode;
 pub mod encode;
 pub mod format;
+pub(crate) mod regex_format;
 pub mod schema;
 pub mod source;

@@ -2,7 +2,6 @@
 
 pub mod migrate;
 mod read;
-mod regex_format;
 mod sql;
 pub mod yaml;
 

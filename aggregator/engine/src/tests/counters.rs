@@ -300,7 +300,7 @@ fn results_that_no_step_leads_into_have_a_warning() {
         ),
     ] {
         // A new job is refused for a key that is a period.
-        let is_refused = Plan::compile(&stored::parse_all(&text, "t.yaml").unwrap()[0]).is_err();
+        let is_refused = stored::parse_all(&text, "t.yaml").is_err();
         assert_eq!(
             is_refused,
             is_warned && text.contains("FROM e GROUP"),

@@ -131,11 +131,13 @@ impl Mistakes<'_> {
         (diagnostic.line, diagnostic.column) = text.place(error.line, error.column);
         let is_promql =
             CONDITIONS.contains(&field) && PROMQL_SIGNS.iter().any(|sign| text.text.contains(sign));
-        diagnostic.suggestion = error.suggestion.or_else(|| {
-            let hint = "this looks like PromQL; a rule is an SQL condition over the columns of the \
-                        results";
-            is_promql.then(|| hint.to_string())
-        });
+        let hint = "this looks like PromQL; a rule is an SQL condition over the columns of the \
+                    results";
+        let hint = is_promql.then(|| hint.to_owned());
+        diagnostic.suggestion = match text.text.contains('[') {
+            true => hint.or(error.suggestion),
+            false => error.suggestion.or(hint),
+        };
         self.found.push(diagnostic);
     }
 }

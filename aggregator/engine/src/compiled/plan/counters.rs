@@ -74,7 +74,8 @@ impl Plan {
         let mut all = self.tree.iter().flat_map(|tree| tree.counters());
         all.any(|it| {
             let mut keys = it.aggregation.group_by.iter();
-            it.windows.is_none() && keys.any(|key| computes_period(&key.expression))
+            it.windows.is_none()
+                && keys.any(|key| key.expression.field_slot().is_none() && is_period(key))
         })
     }
 

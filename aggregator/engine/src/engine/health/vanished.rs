@@ -206,7 +206,7 @@ mod tests {
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;
-    use crate::query::expression::PARSED;
+    use crate::query::syntax::PARSED;
     use crate::tools::trial::Trial;
     use crate::validation::check::compile;
 

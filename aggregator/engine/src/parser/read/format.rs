@@ -6,7 +6,7 @@ use std::iter::repeat_n;
 use super::{Kind, Mapping, Node, Reader};
 use crate::formats::format::{CSV_TYPES, FORMATS};
 use crate::formats::format::{Csv, CsvType, Format, ResultFormat};
-use crate::parser::regex_format::regex_format;
+use crate::formats::regex_format::regex_format;
 use crate::query::declaration::Text;
 
 const CSV_FORM: &str = "needs its columns in order, as in { csv: [shop, amount: number] }";

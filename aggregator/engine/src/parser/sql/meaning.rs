@@ -2,9 +2,9 @@
 
 use std::cell::RefCell;
 
-use super::syntax::Expr;
 use crate::query::declaration::StateFormat;
 use crate::query::declaration::Text;
+use crate::query::syntax::Expr;
 
 /// The most corrections that are remembered.
 const MISREAD_MAX: usize = 8;

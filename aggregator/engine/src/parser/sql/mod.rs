@@ -12,14 +12,20 @@
 
 mod adhoc;
 mod binder;
-mod connector;
 mod lower;
 mod meaning;
-mod refusal;
-mod syntax;
 
 use crate::query::declaration::StateFormat;
 use crate::query::declaration::Text;
+pub(super) use crate::query::syntax::Refusal;
+use crate::query::syntax::SqlText;
+pub(crate) use crate::query::syntax::Truncation;
+pub(crate) use crate::query::syntax::computes_with_value;
+pub use crate::query::syntax::{FileTables, Inspection, with_tumble};
+pub(super) use crate::query::syntax::{
+    Settings, advice_on_slashes, column_name, comment_warnings, quoted_names, similar_time_zone,
+    underscored,
+};
 pub(crate) use adhoc::{AdHocStatement, OrderKey};
 pub use adhoc::{Environment, ScanBounds};
 pub use binder::Samples;
@@ -27,15 +33,6 @@ use binder::bind;
 use lower::Lowering;
 pub(super) use lower::Read;
 pub(super) use meaning::Meaning;
-pub(super) use refusal::Refusal;
-use syntax::SqlText;
-pub(crate) use syntax::Truncation;
-pub(crate) use syntax::computes_with_value;
-pub use syntax::{FileTables, Inspection, with_tumble};
-pub(super) use syntax::{
-    Settings, advice_on_slashes, column_name, comment_warnings, quoted_names, similar_time_zone,
-    underscored,
-};
 
 /// `topic` is that of the declaration. It chooses among the targets of a script.
 pub(super) fn read(sql: &Text, topic: Option<&str>, meaning: &Meaning) -> Result<Read, Refusal> {

@@ -26,12 +26,12 @@ mod evaluate;
 mod function;
 mod legacy;
 mod naming;
-mod parse;
 pub(crate) mod ranges;
 mod scalar;
 mod signature;
 mod time_field;
 
+pub(crate) use super::syntax::is_bare_name;
 pub(crate) use columns::Column;
 pub(crate) use compile::conjuncts::Conjunct;
 pub(crate) use compile::matches::{MatchExpression, Register, RegisterKind};
@@ -48,9 +48,6 @@ pub(crate) use evaluate::GAVE_NULL;
 pub(crate) use function::calendar::{find_zone, keyword_of};
 pub(crate) use function::zone::is_wall_clock;
 pub(crate) use naming::without_own_names;
-#[cfg(test)]
-pub(crate) use parse::PARSED;
-pub(crate) use parse::{is_bare_name, span_at};
 pub(crate) use scalar::{
     NamedScalar, OUTER_VALUE, SEVERAL_ROWS, SINGLE_VALUE, SUBQUERY_CALL, Scalar, quoted,
 };

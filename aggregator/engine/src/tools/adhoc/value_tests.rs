@@ -200,7 +200,7 @@ fn the_last_order_of_a_query_goes_by_all_its_rows() {
     statuses.extend(["ab", "cd", "ef"].map(Value::from));
     assert_eq!(warnings(&statuses), "");
     let mixed = [json!(30), json!("-")];
-    assert_eq!(warnings(&mixed), "`ORDER BY` compared numbers with texts");
+    assert_eq!(warnings(&mixed), "", "a dash is last in both directions");
     let mixed = [json!(NOON_S), json!("2025-01-01")];
     assert_eq!(warnings(&mixed), "`ORDER BY` compared times as texts");
 }

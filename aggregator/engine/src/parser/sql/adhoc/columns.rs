@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::parser::sql::lower::window_column;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Body, Edits, Expr, Item, Kind, Query, Select, SqlText};
 use crate::query::declaration::is_column_name;
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Body, Edits, Expr, Item, Kind, Query, Select, SqlText};
 
 /// The most words of an expression that its column is named after.
 const NAME_WORDS_MAX: usize = 3;

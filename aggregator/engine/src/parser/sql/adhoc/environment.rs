@@ -1,10 +1,10 @@
 //! The context of a statement: the current time, and a time zone, which SET can change.
 
 use crate::parser::sql::lower::{conjunction, conjuncts};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax;
-use crate::parser::sql::syntax::{Body, Edits, Expr, Query, Script, SqlText, time_zone_named};
 use crate::query::declaration::Text;
+use crate::query::syntax;
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Body, Edits, Expr, Query, Script, SqlText, time_zone_named};
 use crate::types::message::with_help;
 
 /// The circumstances in which an ad hoc query is read.

@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use super::binder::{Samples, bind};
 use super::lower::{Lowering, NO_POSITIONS, Read, whole_number, window_column};
 use super::meaning::Meaning;
-use super::refusal::Refusal;
-use super::syntax::{
-    Binding, Body, Edits, Expr, Item, Query, Script, Select, SqlText, advice_on_slashes,
-};
 use crate::query::declaration::Text;
 use crate::query::logical::{Operator, WINDOW_COLUMNS};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
+    Binding, Body, Edits, Expr, Item, Query, Script, Select, SqlText, advice_on_slashes,
+};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::Diagnostic;
 use columns::{divides, first_select, name_columns, write_out_positions};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::parser::sql::lower::conjuncts;
-use crate::parser::sql::syntax::{Expr, Select, TableSource, WindowFunction};
+use crate::query::syntax::{Expr, Select, TableSource, WindowFunction};
 
 const ALL: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 

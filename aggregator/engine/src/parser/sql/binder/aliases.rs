@@ -14,8 +14,8 @@ use std::ops::Range;
 
 use super::Binder;
 use super::scope::{Input, Presence};
-use crate::parser::sql::syntax::{Binding, Expr, Item, Kind, Select};
 use crate::query::logical::WINDOW_COLUMNS;
+use crate::query::syntax::{Binding, Expr, Item, Kind, Select};
 
 /// The columns of a SELECT, as its other clauses see them.
 #[derive(Default)]

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::Binder;
 use super::aliases::Aliases;
-use crate::parser::sql::syntax::{Binding, Expr, Kind};
+use crate::query::syntax::{Binding, Expr, Kind};
 
 /// The functions whose value is a duration if their first argument is one.
 const KEEPING: [&str; 19] = [

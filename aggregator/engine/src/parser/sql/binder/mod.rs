@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::meaning::Meaning;
-use super::refusal::Refusal;
-use super::syntax::{
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
     Binding, Body, Definition, Edits, Expr, Kind, Named, Query, Script, Select, Subquery, View,
 };
 use aliases::{Aliases, Clause, Position};

@@ -7,8 +7,8 @@ use indexmap::IndexMap;
 
 use super::Binder;
 use crate::formats::decode::{PathStep, children};
-use crate::parser::sql::syntax::{Binding, Expr, Kind, Select};
 use crate::query::expression::unescaped;
+use crate::query::syntax::{Binding, Expr, Kind, Select};
 use crate::types::timestamp::{Epoch, Unit};
 use crate::types::value::read_number;
 

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::Binder;
-use crate::parser::sql::syntax::{Binding, ColumnId, Expr, Kind};
+use crate::query::syntax::{Binding, ColumnId, Expr, Kind};
 
 const SYSTEM_COLUMNS: [&str; 7] = [
     "_key",

@@ -5,10 +5,10 @@
 
 use super::Binder;
 use super::scope::Presence;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::Binding;
-use crate::parser::sql::syntax::{Expr, Select, Word};
 use crate::query::declaration::COLUMNS_MAX;
+use crate::query::syntax::Binding;
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, Select, Word};
 
 /// The most nodes that the keys of DISTINCT ON may add to a SELECT.
 const ADDED_NODES_MAX: usize = 10_000;

@@ -6,13 +6,13 @@ use std::rc::Rc;
 use super::Binder;
 use super::aliases::{Aliases, Clause, Position};
 use super::scope::{Input, Presence, Scope};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
+use crate::query::declaration::{COLUMNS_MAX, INPUTS_MAX};
+use crate::query::logical::WINDOW_COLUMNS;
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
     Expr, FromClause, Item, Kind, Named, Recognize, Select, Selected, Star, Table, TableSource,
     UnnestClause, find_definition,
 };
-use crate::query::declaration::{COLUMNS_MAX, INPUTS_MAX};
-use crate::query::logical::WINDOW_COLUMNS;
 
 impl Binder<'_> {
     pub(super) fn from(&mut self, from: &mut FromClause) -> Result<Vec<Input>, Refusal> {

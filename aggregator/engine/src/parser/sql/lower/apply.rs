@@ -14,12 +14,12 @@
 use super::query::rename;
 use super::subquery::{LoweredSubquery, Test};
 use super::{Lowering, outer_names};
-use crate::parser::sql::refusal::Refusal;
 use crate::query::declaration::{JoinKind, Text};
 use crate::query::expression::SINGLE_VALUE;
 use crate::query::logical::{
     APPLIED, Aggregate, Correlation, JoinBound, NamedScalar, Operator, Relation, Scalar,
 };
+use crate::query::syntax::Refusal;
 use crate::types::expr::BinaryOperator;
 use crate::types::expr::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, Or};
 

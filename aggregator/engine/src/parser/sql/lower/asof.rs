@@ -6,12 +6,12 @@
 
 use super::Lowering;
 use super::condition::COMPARISONS;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, JoinClause};
 use crate::query::logical::{
     Firing, JoinBound, NamedScalar, Operator, PlanError, Rank, RankFunction, Relation, Scalar,
     SortKey, TimeUse,
 };
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, JoinClause};
 use crate::types::expr::BinaryOperator;
 
 /// A part of the condition, with the expression over the left side first.

@@ -14,12 +14,10 @@ use super::plain::Missing;
 use super::query::Target;
 use super::sources::Spelling;
 use super::star::free_name;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
-    Binding, Expr, Grouping, Item, Kind, Select, Selected, TableFunction,
-};
 use crate::query::expression::EXPRESSION_TOKENS_MAX;
 use crate::query::logical::{NamedScalar, Operator, Project, Relation, TimeUse, WINDOW_COLUMNS};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Binding, Expr, Grouping, Item, Kind, Select, Selected, TableFunction};
 
 /// The most nodes that aliases add to an expression, and the longest chain of aliases.
 const ADDED_NODES_MAX: usize = 10_000;

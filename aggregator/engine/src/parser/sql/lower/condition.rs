@@ -1,8 +1,8 @@
 //! Takes a condition apart, and finds the bounds on time in that of a join.
 
 use super::Lowering;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, REACH_MS_MAX};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, REACH_MS_MAX};
 
 pub(super) const COMPARISONS: [&str; 5] = ["<", "<=", ">", ">=", "="];
 

@@ -1,9 +1,9 @@
 //! Lowers the frame of a window: ROWS, RANGE or GROUPS, its bounds, and EXCLUDE.
 
 use super::Lowering;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, FrameBound, FrameClause, Word};
 use crate::query::logical::{Exclusion, Frame, FrameUnit, Offset};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, FrameBound, FrameClause, Word};
 use crate::types::decimal::Decimal;
 
 /// The most rows that a frame, LAG or LEAD reaches on a stream.

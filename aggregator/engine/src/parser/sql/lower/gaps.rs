@@ -9,11 +9,11 @@ use super::Lowering;
 use super::condition::conjuncts;
 use super::over::INTERPOLATE;
 use super::query::Target;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, GAPFILL, GAPFILL_USAGE, Kind, Select, Word};
 use crate::query::logical::{
     Fill, FillBound, FillSide, NamedScalar, Operator, Relation, Scalar, SortKey,
 };
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, GAPFILL, GAPFILL_USAGE, Kind, Select, Word};
 
 /// The functions that give a gap a value from its neighbours.
 const FILLERS: [&str; 2] = ["locf", "interpolate"];

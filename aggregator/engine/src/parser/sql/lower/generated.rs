@@ -4,12 +4,12 @@
 use super::Lowering;
 use super::query::Target;
 use super::window::check_step;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, Kind, Table, UnnestClause, Word};
 use crate::query::declaration::{COLUMNS_MAX, Text};
 use crate::query::logical::{
     Elements, ListedRow, NamedScalar, Operator, Relation, Scalar, Unnest, VALUES_MAX,
 };
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, Kind, Table, UnnestClause, Word};
 use crate::types::expr::BinaryOperator;
 
 /// A query that ends joins more constant rows than this by their keys, which is faster than

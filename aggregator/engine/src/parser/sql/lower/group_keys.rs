@@ -4,9 +4,9 @@
 use super::Lowering;
 use super::block::{expand_all, expanded};
 use super::grouping_sets::{GroupingSets, WRITTEN_NODES_MAX, too_long};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Binding, Expr, Item, Select, Word};
 use crate::query::logical::Relation;
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Binding, Expr, Item, Select, Word};
 
 impl Lowering<'_> {
     /// Reads GROUP BY. `None` with the legacy planner, which takes only expressions there.

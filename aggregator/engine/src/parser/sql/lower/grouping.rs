@@ -5,13 +5,13 @@ use super::Lowering;
 use super::group_keys::as_key;
 use super::grouping_sets::{GroupingSets, is_grouping};
 use super::window::{declared, group_window};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
-    Binding, Expr, Item, Kind, Select, TableFunction, WindowCall, WindowFunction, Word,
-};
 use crate::query::declaration::COLUMNS_MAX;
 use crate::query::logical::{
     Aggregate, Firing, NamedScalar, Operator, Relation, Scalar, WINDOW_COLUMNS,
+};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
+    Binding, Expr, Item, Kind, Select, TableFunction, WindowCall, WindowFunction, Word,
 };
 
 /// The groups and the window of a SELECT.

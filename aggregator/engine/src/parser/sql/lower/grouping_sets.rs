@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use super::Lowering;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, Kind, Word};
 use crate::query::declaration::COLUMNS_MAX;
 use crate::query::logical::{
     Aggregate, Firing, ListedRow, NamedScalar, Operator, Relation, Scalar, Unnest,
 };
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, Kind, Word};
 
 /// The most grouping sets of one GROUP BY, as in Flink.
 const SETS_MAX: usize = 64;

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::Lowering;
 use super::condition::{conjunction, conjuncts};
 use super::joins::Joined;
-use crate::parser::sql::syntax::{Expr, FromClause, Kind};
 use crate::query::declaration::JoinKind;
 use crate::query::logical::Relation;
+use crate::query::syntax::{Expr, FromClause, Kind};
 
 /// Orders the first tables, as far as only commas and CROSS JOIN are between them. Returns the
 /// names of all tables in their old order if that has changed.

@@ -6,10 +6,10 @@ use super::plain::Missing;
 use super::sources::Spelling;
 use crate::formats::decode::naming::PROCTIME;
 use crate::formats::source::Start;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, FromClause, JoinClause, Table};
 use crate::query::declaration::JoinKind;
 use crate::query::logical::{Join, JoinBound, Operator, Relation, Role, Scalar, TimeUse, Unnest};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, FromClause, JoinClause, Table};
 
 /// A table after JOIN, and the parts that USING or a LATERAL subquery adds to the condition.
 pub(super) type Joined = (Relation, Vec<Expr>);

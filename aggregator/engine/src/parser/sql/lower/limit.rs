@@ -2,11 +2,11 @@
 
 use super::Lowering;
 use crate::formats::decode::{Projection, Row};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, Tail};
 use crate::query::logical::{
     Firing, Operator, Project, RANK_MAX, Rank, RankFunction, Relation, Role, Scalar, SortKey,
 };
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, Tail};
 use crate::types::expr::BinaryOperator;
 
 pub(crate) const NO_POSITIONS: &str =

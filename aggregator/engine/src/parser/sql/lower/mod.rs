@@ -32,10 +32,10 @@ mod window;
 use std::ops::Range;
 
 use super::meaning::Meaning;
-use super::refusal::Refusal;
-use super::syntax::{DEPTH_MAX, Expr, Kind, Script, SqlText, View, Word};
 use crate::query::declaration::Text;
 use crate::query::logical::{OPERATORS_MAX, PlanError, Project, Relation, Scalar};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{DEPTH_MAX, Expr, Kind, Script, SqlText, View, Word};
 use crate::types::column::InternalNames;
 use crate::types::message::not_in_legacy_state;
 pub(super) use condition::{conjunction, conjuncts};

@@ -4,8 +4,8 @@
 //! own, and only its records can show otherwise: see [`OuterNames`].
 
 use crate::formats::decode::naming::InputName;
-use crate::parser::sql::syntax::Subquery;
 use crate::query::logical::{OuterNames, Relation};
+use crate::query::syntax::Subquery;
 
 /// Notes in the scans of a lowered subquery which of its names the outer query may have.
 pub(super) fn note(inner: &mut Relation, subquery: &Subquery, outer: &Relation) {

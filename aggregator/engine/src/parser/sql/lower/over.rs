@@ -1,13 +1,13 @@
 //! Window functions: the calls that OVER follows, and the clause WINDOW.
 
 use super::Lowering;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, Kind, Word};
 use crate::query::expression::{WINDOW_FUNCTIONS, is_aggregate};
 use crate::query::logical::{
     Distribution, Firing, Frame, FrameUnit, NamedScalar, Nth, Operator, Over, OverCall, Rank,
     RankFunction, Relation, Role, TimeUse,
 };
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, Kind, Word};
 use crate::types::diagnostic::did_you_mean;
 
 /// The most different window functions of one SELECT.

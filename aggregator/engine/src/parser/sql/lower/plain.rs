@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use super::Lowering;
 use super::select::has_duplicate;
 use super::sources::Spelling;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
+use crate::query::logical::{Relation, WINDOW_COLUMNS};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
     Body, Expr, FromClause, Item, Kind, Script, Star, Table, TableSource, Word,
 };
-use crate::query::logical::{Relation, WINDOW_COLUMNS};
 
 /// True if the script is one plain statement.
 pub(super) fn is_plain(script: &Script, lowering: &Lowering<'_>) -> bool {

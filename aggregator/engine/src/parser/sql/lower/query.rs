@@ -1,12 +1,12 @@
 //! Lowers a query, whatever its kind.
 
 use super::Lowering;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Body, Query, Tail, Word};
 use crate::query::declaration::Text;
 use crate::query::logical::NamedScalar;
 use crate::query::logical::Scalar;
 use crate::query::logical::{Aggregate, Distinct, Operator, Relation};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Body, Query, Tail, Word};
 
 /// The use of a query's rows.
 #[derive(Clone, Copy, Default)]

@@ -2,10 +2,8 @@
 //! SELECT or WHERE. Each becomes a further table in FROM, and the call a column of that table.
 
 use super::Lowering;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
-    Expr, JoinClause, Kind, Select, Table, TableSource, UnnestClause,
-};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, JoinClause, Kind, Select, Table, TableSource, UnnestClause};
 
 impl Lowering<'_> {
     /// Rewrites the first such call. Returns false if the SELECT has none.

@@ -3,12 +3,12 @@
 use super::Lowering;
 use super::plain::is_plain;
 use super::query::{Target, unite};
-use crate::parser::sql::connector::Sink;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Script, Settings, Statement, TableDefinition};
 use crate::query::declaration::Text;
 use crate::query::logical::flat::Flat;
 use crate::query::logical::{Firing, LogicalPlan, Operator, Relation, ScanTime, WINDOW_COLUMNS};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::Sink;
+use crate::query::syntax::{Script, Settings, Statement, TableDefinition};
 
 /// The query that an SQL text declares.
 #[derive(Clone, Debug)]

@@ -7,10 +7,10 @@ use super::grouping::Grouped;
 use super::grouping_sets::is_grouping;
 use super::query::Target;
 use super::window::window_column;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Binding, Expr, Item, Select};
 use crate::query::expression::quoted;
 use crate::query::logical::{Aggregate, NamedScalar, Relation, Scalar, WINDOW_COLUMNS};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Binding, Expr, Item, Select};
 
 impl Grouped<'_> {
     /// `None` if the SELECT needs a projection above its aggregation. If only a name is the reason,

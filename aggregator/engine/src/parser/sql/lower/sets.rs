@@ -4,9 +4,9 @@
 
 use super::Lowering;
 use super::query::{Target, rename, unite};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Body, SetOperand, Word};
 use crate::query::logical::{Aggregate, NamedScalar, Operator, RankFunction, Relation, Scalar};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Body, SetOperand, Word};
 use crate::types::expr::BinaryOperator;
 
 impl Lowering<'_> {

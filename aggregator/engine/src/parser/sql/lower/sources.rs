@@ -9,14 +9,14 @@ use super::query::{Target, rename};
 use super::using::Merged;
 use super::window::declared;
 use crate::formats::decode::naming::PROCTIME;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
-    Expr, FromClause, Item, JoinClause, Recognize, Select, Table, TableDefinition, TableFunction,
-    TableSource, View, WindowFunction, Word,
-};
 use crate::query::declaration::{JOINS_MAX, Text};
 use crate::query::logical::Scalar;
 use crate::query::logical::{Match, NamedScalar, Operator, Relation, TimeUse, WINDOW_COLUMNS};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
+    Expr, FromClause, Item, JoinClause, Recognize, Select, Table, TableDefinition, TableFunction,
+    TableSource, View, WindowFunction, Word,
+};
 
 /// The names that the columns of a SELECT have in its relation: without their table, if it has only
 /// one.

@@ -3,10 +3,10 @@
 use super::Lowering;
 use super::block::expand_all;
 use super::sources::Spelling;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Item, JoinClause, Select, Selected, Star, Word};
 use crate::query::declaration::COLUMNS_MAX;
 use crate::query::logical::{NamedScalar, Project, Relation};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Item, JoinClause, Select, Selected, Star, Word};
 
 impl Lowering<'_> {
     pub(super) fn add_star(

@@ -12,12 +12,12 @@ use super::group_keys::expand_aliases;
 use super::legacy::unsupported_correlation;
 use super::limit::whole_number;
 use super::query::Target;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
-    Binding, Expr, Kind, Query, Select, Subquery, TableSource, UnnestClause, Word,
-};
 use crate::query::expression::{OUTER_VALUE, SUBQUERY_CALL};
 use crate::query::logical::{Relation, Scalar};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
+    Binding, Expr, Kind, Query, Select, Subquery, TableSource, UnnestClause, Word,
+};
 use crate::types::expr::BinaryOperator;
 
 /// The subqueries of a statement. A call has the position of its subquery.

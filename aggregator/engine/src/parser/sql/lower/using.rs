@@ -2,10 +2,10 @@
 
 use super::Lowering;
 use crate::formats::decode::naming::InputName;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Binding, Expr, JoinClause, Word};
 use crate::query::declaration::{COLUMNS_MAX, JoinKind};
 use crate::query::logical::{NamedScalar, Project};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Binding, Expr, JoinClause, Word};
 
 /// The merged columns of a FROM clause, in the order of `*`.
 #[derive(Default)]

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 use jiff::tz::TimeZoneDatabase;
 
 use super::Lowering;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, Kind, WindowCall, WindowFunction, Word};
 use crate::query::declaration::window::OVERLAP_MAX;
 use crate::query::declaration::{Window, WindowKind};
 use crate::query::logical::WINDOW_COLUMNS;
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, Kind, WindowCall, WindowFunction, Word};
 use crate::windowing::window::Length;
 
 const DAY_MS: i64 = 86_400_000;

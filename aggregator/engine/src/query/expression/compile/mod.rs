@@ -33,7 +33,7 @@ use crate::types::declared::DeclaredType;
 use crate::types::expr::{BinaryOperator, Expr, Matching, Test, TypeKind, UnaryOperator};
 use crate::types::value::Value;
 
-pub(super) use super::parse::parse;
+pub(super) use crate::query::syntax::parse;
 pub(super) use call::check_clauses;
 pub(crate) use coerce::TIME_AS_NUMBER;
 pub(crate) use epochs::names_clock;

@@ -4,7 +4,7 @@ use super::{WITH_TIME_ZONE, call, operand};
 use crate::query::expression::CompileError;
 use crate::query::expression::compile::refuse;
 use crate::query::expression::function::Function;
-use crate::query::expression::parse::parse_at;
+use crate::query::syntax::parse_at;
 use crate::types::expr::Expr;
 
 /// Ends a usage that can take the time zone of its parameter `t`.

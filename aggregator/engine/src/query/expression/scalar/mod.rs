@@ -14,9 +14,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::CompileError;
-use super::parse::check_words;
 use crate::formats::decode::naming::Computed;
 use crate::query::declaration::{Column, Text};
+use crate::query::syntax::check_words;
 use crate::types::expr::Expr;
 pub(crate) use build::quoted;
 pub(super) use parts::conjuncts;
@@ -63,7 +63,11 @@ impl Scalar {
         Scalar::new(place.with_text(text), words, tree)
     }
 
-    pub(super) fn new(spelling: Text, words: usize, tree: Result<Expr, CompileError>) -> Scalar {
+    pub(in crate::query) fn new(
+        spelling: Text,
+        words: usize,
+        tree: Result<Expr, CompileError>,
+    ) -> Scalar {
         Scalar {
             spelling,
             words,

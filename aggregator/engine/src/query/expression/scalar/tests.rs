@@ -1,7 +1,7 @@
 use super::*;
 use crate::compiled::plan::Plan;
 use crate::query::declaration::Declaration;
-use crate::query::expression::parse::TOKENIZED;
+use crate::query::syntax::TOKENIZED;
 use crate::tools::adhoc::{AdHoc, Settings};
 
 /// The texts that are tokenized as expressions while a job is declared and compiled.

@@ -5,11 +5,11 @@ use crate::parser::sql::lower::Lowering;
 use crate::parser::sql::lower::block::expanded;
 use crate::parser::sql::lower::condition::{conjunction, conjuncts};
 use crate::parser::sql::lower::query::Target;
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{
+use crate::query::logical::Relation;
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{
     Binding, Body, Expr, Grouping, Query, Select, Subquery, misplaced_subquery,
 };
-use crate::query::logical::Relation;
 
 /// The conjuncts of a subquery's WHERE, by the tables that they read.
 #[derive(Default)]

@@ -6,9 +6,9 @@ use crate::parser::sql::lower::condition::{conjunction, conjuncts};
 use crate::parser::sql::lower::joins::Joined;
 use crate::parser::sql::lower::query::Target;
 use crate::parser::sql::lower::{Lowering, outer_names};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Body, Subquery, Word};
 use crate::query::logical::{NamedScalar, Operator, Relation};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Body, Subquery, Word};
 
 impl Lowering<'_> {
     /// `number` is that of the subquery in FROM, and `first` the first table there.

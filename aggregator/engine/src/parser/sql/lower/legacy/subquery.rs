@@ -13,10 +13,10 @@ use crate::parser::sql::lower::query::{Target, rename};
 use crate::parser::sql::lower::sources::Spelling;
 use crate::parser::sql::lower::subquery::{operators, values_in};
 use crate::parser::sql::lower::{Lowering, outer_names};
-use crate::parser::sql::refusal::Refusal;
-use crate::parser::sql::syntax::{Expr, Kind, Subquery, Word};
 use crate::query::declaration::JoinKind;
 use crate::query::logical::{Join, JoinBound, NamedScalar, Operator, Project, Relation, Scalar};
+use crate::query::syntax::Refusal;
+use crate::query::syntax::{Expr, Kind, Subquery, Word};
 use crate::types::expr::BinaryOperator;
 
 /// The aggregates that are 0 for no rows. The others are NULL.

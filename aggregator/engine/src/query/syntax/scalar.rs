@@ -1,0 +1,182 @@
+//! Parses the text or the tokens of one expression, within the bounds on its size.
+
+use sqlparser::dialect::GenericDialect;
+use sqlparser::tokenizer::{Token as TokenKind, Tokenizer};
+
+use super::lower::{Mistake, lower};
+use super::token::Token;
+use super::{Parser, Refusal};
+use crate::query::declaration::{StateFormat, Text};
+use crate::query::expression::{
+    CompileError, EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX, Scalar,
+};
+use crate::types::expr::{Expr, Position};
+
+#[cfg(test)]
+thread_local! {
+    /// The texts that this thread has tokenized as expressions.
+    pub(crate) static TOKENIZED: std::cell::RefCell<Vec<String>> = Default::default();
+    /// The number of expressions that this thread has parsed.
+    pub(crate) static PARSED: std::cell::Cell<usize> = Default::default();
+}
+
+/// The places in the tree and in errors are those in the text.
+pub(crate) fn parse(text: &str) -> Result<Expr, CompileError> {
+    parse_tokens(text, &tokens(text, |line, column| (line, column))?)
+}
+
+/// Parses a text that stands for the expression at this position.
+pub(crate) fn parse_at(text: &str, position: Position) -> Result<Expr, CompileError> {
+    parse_tokens(text, &tokens(text, |_, _| position.0.unwrap_or_default())?)
+}
+
+impl Scalar {
+    /// Parses a field of a declaration.
+    pub fn of(text: &Text) -> Scalar {
+        match tokens(&text.text, |line, column| text.place(line, column)) {
+            Ok(tokens) => scalar_of(text.clone(), &tokens),
+            Err(error) => Scalar::new(text.clone(), 0, Err(error)),
+        }
+    }
+}
+
+pub(super) fn scalar_of(spelling: Text, tokens: &[Token]) -> Scalar {
+    let tree = parse_tokens(&spelling.text, tokens);
+    Scalar::new(spelling, word_count(tokens), tree)
+}
+
+/// True if the word is a name without quotes. Many of SQL's keywords are, such as `status`.
+pub(crate) fn is_bare_name(word: &str) -> bool {
+    // Released names have these in quotes.
+    let is_quoted = ["EXISTS", "INTERVAL", "STRUCT", "TRIM"].contains(&&*word.to_ascii_uppercase());
+    !is_quoted
+        && match lex(word, |_, _| (0, 0)).and_then(|tokens| parse_tokens(word, &tokens)) {
+            Ok(Expr::Column(column)) if column.is_keyword => !column.is_clock(),
+            Ok(tree) => tree.as_name() == Some(word),
+            Err(_) => false,
+        }
+}
+
+fn tokens(
+    text: &str,
+    place: impl Fn(usize, usize) -> (usize, usize),
+) -> Result<Vec<Token>, CompileError> {
+    #[cfg(test)]
+    TOKENIZED.with_borrow_mut(|texts| texts.push(text.to_owned()));
+    let (line, column) = place(1, 1);
+    check_bytes(text).map_err(|error| CompileError {
+        line,
+        column,
+        ..error
+    })?;
+    lex(text, place)
+}
+
+/// `place` gives the place in the file of a line and a column of the text.
+fn lex(
+    text: &str,
+    place: impl Fn(usize, usize) -> (usize, usize),
+) -> Result<Vec<Token>, CompileError> {
+    let lexed = Tokenizer::new(&GenericDialect {}, text).tokenize_with_location();
+    let lexed = lexed.map_err(|error| {
+        let at = place(error.location.line as usize, error.location.column as usize);
+        no_expression(&error.message, at)
+    })?;
+    let mut is_spaced = false;
+    let tokens = lexed.into_iter().filter_map(|it| {
+        let is_space = matches!(it.token, TokenKind::Whitespace(_));
+        let follows_space = std::mem::replace(&mut is_spaced, is_space);
+        let at = place(it.span.start.line as usize, it.span.start.column as usize);
+        (!is_space).then(|| Token::new(it.token, follows_space, at))
+    });
+    Ok(tokens.collect())
+}
+
+/// `text` is the spelling of the tokens.
+fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, CompileError> {
+    #[cfg(test)]
+    PARSED.set(PARSED.get() + 1);
+    check_bytes(text)?;
+    check_words(word_count(tokens))?;
+    let first = (tokens.first()).ok_or_else(|| no_expression("it is empty", (1, 1)))?;
+    // The rewrites of later formats are for statements, and those have had them by now.
+    let mut parser = Parser::new(StateFormat::LEGACY, None);
+    parser.operands = EXPRESSION_DEPTH_MAX;
+    let refused = |it: Refusal| no_expression(&it.reason, (it.line, it.column));
+    let tree = parser.expression(tokens, first).map_err(refused)?;
+    lower(&tree).map_err(|Mistake { token, is_last }| {
+        let token = token.as_deref().unwrap_or(first);
+        let word = token.text();
+        match is_last {
+            true => no_expression(&format!("something is missing after '{word}'"), token.at()),
+            false => CompileError {
+                suggestion: advice_on_rest(word, text).map(str::to_owned),
+                ..no_expression(&format!("unexpected '{word}'"), token.at())
+            },
+        }
+    })
+}
+
+fn no_expression(reason: &str, (line, column): (usize, usize)) -> CompileError {
+    CompileError {
+        line,
+        column,
+        ..CompileError::new(format!("is not an SQL expression: {reason}"))
+    }
+}
+
+/// Advice for a word after the end of an expression, as other query languages would have it.
+fn advice_on_rest(word: &str, text: &str) -> Option<&'static str> {
+    let follows_number = text
+        .split(word)
+        .any(|it| it.trim_end().ends_with(|last: char| last.is_ascii_digit()));
+    match word.to_lowercase().trim_end_matches('s') {
+        _ if follows_number && word.starts_with(['.', ':']) => {
+            Some("write an address or a time in single quotes")
+        }
+        "k" | "kb" | "mb" | "gb" if follows_number => {
+            Some("write the number in full, without a unit")
+        }
+        "=>" => Some("did you mean '>='?"),
+        "for" => Some("in a rule, `for` is a field beside `expr`, as in for: 5m"),
+        "" | "m" | "h" | "d" | "min" | "second" | "minute" | "hour" | "day" if follows_number => {
+            Some(match text.contains(['+', '-']) {
+                true => "write a duration like INTERVAL '5' MINUTE",
+                false => "write a plain number, in the unit of the column",
+            })
+        }
+        _ => None,
+    }
+}
+
+/// The literals after the first in an IN list add no depth, and do not count.
+fn word_count(tokens: &[Token]) -> usize {
+    let (mut count, mut since_in) = (0, None);
+    for token in tokens {
+        since_in = match (&token.kind, since_in) {
+            _ if token.is("IN") => Some(0),
+            (TokenKind::LParen, Some(0)) => Some(1),
+            (
+                TokenKind::Comma | TokenKind::Number(..) | TokenKind::SingleQuotedString(_),
+                Some(since @ 1..),
+            ) => Some(since + 1),
+            _ => None,
+        };
+        count += usize::from(since_in <= Some(2));
+    }
+    count
+}
+
+pub(crate) fn check_words(words: usize) -> Result<(), CompileError> {
+    let reason = || format!("has more than {EXPRESSION_TOKENS_MAX} tokens");
+    (words <= EXPRESSION_TOKENS_MAX)
+        .then_some(())
+        .ok_or_else(|| CompileError::new(reason()))
+}
+
+fn check_bytes(text: &str) -> Result<(), CompileError> {
+    let reason = || format!("is longer than {EXPRESSION_BYTES_MAX} bytes");
+    (text.len() <= EXPRESSION_BYTES_MAX)
+        .then_some(())
+        .ok_or_else(|| CompileError::new(reason()))
+}
