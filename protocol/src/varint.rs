@@ -147,6 +147,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn all_readers_read_what_all_writers_write(
             bits: u64,

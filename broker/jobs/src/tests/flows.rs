@@ -258,6 +258,11 @@ fn a_join_by_the_key_of_its_results_is_partitioned_unless_it_began_in_one_partit
             world.cluster.create("__aggregation-paired", 1, None);
         }
         declare(&world.cluster, "paired", 3, &format!("{FROM}\n{PAIRED}"));
+        // In later formats, undeclared keys of different types match, so a layout divides the join.
+        let job = world.cluster.derived_topic("paired").unwrap().declaration;
+        world
+            .cluster
+            .alter("paired", StateFormat::LEVEL_34.apply_to(&job));
         world.live(|cluster, statuses| async move {
             wait_until(|| results(&cluster, "paired").len() == 9, &statuses).await;
             let internals = cluster.partitions("__aggregation-paired");

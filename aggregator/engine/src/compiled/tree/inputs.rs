@@ -153,7 +153,7 @@ impl Compiler<'_> {
             let is_wanted = |(_, it): &Wanted| matches!(it, Origin::Path(own) if *own == path);
             let may_be_flattened = self.state_format.has_level_35_defaults()
                 && scan.changelog == ChangelogMode::Upsert
-                && self.decodes_keys(scan, source)
+                && !self.is_derived(source)
                 && !has_fixed_fields
                 && !projection.reads_member(DELETED)
                 && !slots.wanted().iter().any(is_wanted);
@@ -272,15 +272,18 @@ impl Compiler<'_> {
         (Changes::Events(Box::new(events)), Format::Json)
     }
 
+    fn is_derived(&self, source: &Source) -> bool {
+        let (bindings, topic) = (&self.declaration.bindings, &source.topic);
+        bindings.tables.contains(topic) && !bindings.compacted.contains(topic)
+            || bindings.results.contains(topic)
+    }
+
     /// See [`Scan::keys`]. Another job's results have one spelling for each key.
     fn decodes_keys(&self, scan: &logical::Scan, source: &Source) -> bool {
-        let (bindings, topic) = (&self.declaration.bindings, &source.topic);
-        let is_derived = bindings.tables.contains(topic) && !bindings.compacted.contains(topic)
-            || bindings.results.contains(topic);
         let is_raw = scan.key_format.as_deref() == Some("raw");
         !self.tree.has_legacy_planner
             && (scan.changelog.dialect().is_some()
-                || scan.changelog == ChangelogMode::Upsert && !is_derived && !is_raw)
+                || scan.changelog == ChangelogMode::Upsert && !self.is_derived(source) && !is_raw)
     }
 
     /// The name with which the time field of a scan may begin.

@@ -407,11 +407,16 @@ pub(super) fn times_as_keys(plan: &Plan, observed: &Observed) -> Vec<Warning> {
     warnings
 }
 
-/// The warning for a join of numbers with texts that spell numbers, which never match.
+/// The warning for a join of numbers with texts such as "2.50", which never match.
 pub(super) fn numbers_as_join_keys(plan: &Plan, observed: &Observed) -> Option<Warning> {
-    let mismatch = |one: &[Value<'_>], other: &[Value<'_>]| {
+    let mismatch = |one: &[Value<'_>], other: &[Value<'_>], is_text: bool| {
+        let is_plain = |text: &Value<'_>| {
+            text.to_number()
+                .is_some_and(|it| it.to_json() == text.to_text())
+        };
+        let mut texts = other.iter().filter(|it| it.is_text_of_number());
+        let text = texts.find(|it| !(is_text && is_plain(it)))?;
         let number = one.iter().find(|it| it.is_number())?;
-        let text = other.iter().find(|it| it.is_text_of_number())?;
         Some((number.to_json(), shortened(&text.to_json())))
     };
     let mut nodes = plan.tree.as_ref()?.nodes.iter().enumerate();
@@ -420,11 +425,10 @@ pub(super) fn numbers_as_join_keys(plan: &Plan, observed: &Observed) -> Option<W
             return None;
         };
         let values = |key: &Node| sample_values(plan, observed, Place::Node(at), key);
-        let pairs = join.keys[0].0.iter().zip(&join.keys[1].0);
-        let mut pairs = pairs.filter(|((_, is_text), _)| !is_text);
-        pairs.find_map(|(left, right)| {
-            let (left, right) = (values(&left.0.node), values(&right.0.node));
-            mismatch(&left, &right).or_else(|| mismatch(&right, &left))
+        let mut pairs = join.keys[0].0.iter().zip(&join.keys[1].0);
+        pairs.find_map(|((left, is_text), (right, _))| {
+            let (left, right) = (values(&left.node), values(&right.node));
+            mismatch(&left, &right, *is_text).or_else(|| mismatch(&right, &left, *is_text))
         })
     })?;
     let advice = format!(

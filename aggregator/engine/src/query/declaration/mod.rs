@@ -18,6 +18,7 @@
 //! including the doc comments.
 
 pub(crate) mod bindings;
+mod column;
 pub(crate) mod dashboard;
 mod expressions;
 mod join;
@@ -45,6 +46,8 @@ use crate::formats::encode::{Target, zone_named};
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::emission::Emission;
+pub use column::Column;
+pub(crate) use column::is_column_name;
 
 pub use dashboard::{
     CHARTS_MAX, ChartReduce, ChartSize, ChartType, ChartUnit, ChartView, Dashboard, DashboardChart,
@@ -355,13 +358,6 @@ impl Limits {
     }
 }
 
-/// A named expression.
-#[derive(Clone, Debug)]
-pub struct Column {
-    pub name: String,
-    pub expression: Text,
-}
-
 impl Column {
     /// Advice for a column that has the name of another.
     pub(crate) fn advice_on_clash(&self) -> String {
@@ -501,12 +497,6 @@ impl Declaration {
             warning.remove_margin((lines, indent));
         }
     }
-}
-
-/// True if a column of a result can have this name.
-pub(crate) fn is_column_name(name: &str) -> bool {
-    let is_plain = |letter: char| letter.is_alphanumeric() || letter == '_';
-    !name.is_empty() && name.chars().all(is_plain)
 }
 
 /// The JSON Schema of a declaration, for editors.

@@ -41,7 +41,7 @@ pub use compile::{
     AggregateCall, CompileError, InnerAggregates, ResultName, aggregate_functions, compile,
     compile_aggregate, compile_over_results, is_aggregate, is_aggregate_call, result_type,
 };
-pub(crate) use compile::{CLOCKS, TIME_AS_NUMBER, compile_rule, names_clock, over_any_results};
+pub(crate) use compile::{TIME_AS_NUMBER, compile_rule, names_clock, over_any_results};
 pub(crate) use declared::is_integer_average;
 pub use dialect::function_synonyms;
 pub(crate) use evaluate::GAVE_NULL;
@@ -54,6 +54,9 @@ pub(crate) use scalar::{
 
 use crate::formats::decode::naming::TimeField;
 use crate::types::declared::DeclaredType;
+pub use crate::types::expr::source::{
+    EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX,
+};
 use crate::types::value::Value;
 use function::Call;
 pub(crate) use function::nested::{unescaped, value_of};
@@ -76,14 +79,6 @@ pub(crate) const WINDOW_FUNCTIONS: [&str; 9] = [
     "lead",
     "nth_value",
 ];
-
-/// The longest text of an expression, in bytes.
-pub const EXPRESSION_BYTES_MAX: usize = 4096;
-/// The most words and signs in an expression. This bounds the parser's tree, which is walked by
-/// recursion.
-pub const EXPRESSION_TOKENS_MAX: usize = 400;
-/// The deepest nesting of an expression; a chain of ANDs or ORs counts as one level.
-pub const EXPRESSION_DEPTH_MAX: usize = 50;
 
 /// An expression's type, as far as it is known before any record is seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Window functions and their frames.
 
 use super::{Firing, NamedScalar, RankFunction, Scalar, SortKey};
+pub(crate) use crate::query::syntax::Exclusion;
 use crate::types::decimal::Decimal;
 
 /// Adds a column for each call, computed from the rows of a partition.
@@ -84,14 +85,6 @@ pub(crate) enum Offset {
     Number(Decimal),
     Milliseconds(i64),
     Months(i64),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exclusion {
-    NoOthers,
-    CurrentRow,
-    Group,
-    Ties,
 }
 
 /// A frame that a stream can have, in rows or in milliseconds before the current row.

@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use super::table::TableDefinition;
+use super::table_nodes::TableDefinition;
 
 /// Precedes the key of an abbreviation, which applies only if nothing else has that name.
 const ABBREVIATION: &str = "*.";

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token as TokenKind;
 use super::Refusal;
 use super::token::{Token, closing, split};
 use crate::query::declaration::Text;
-use crate::query::expression::EXPRESSION_DEPTH_MAX;
+use crate::types::expr::source::EXPRESSION_DEPTH_MAX;
 
 /// The words with which a clause begins.
 pub(super) const CLAUSES: [&str; 13] = [
@@ -23,6 +23,8 @@ pub(super) const CLAUSES: [&str; 13] = [
     "WINDOW",
     "QUALIFY",
 ];
+
+pub(super) const SET_OPERATORS: [&str; 3] = ["UNION", "EXCEPT", "INTERSECT"];
 
 /// The words that begin a join, or otherwise change the table before them.
 pub(super) const AFTER_TABLE: [&str; 17] = [

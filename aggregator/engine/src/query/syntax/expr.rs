@@ -9,13 +9,11 @@ use std::rc::Rc;
 use super::Refusal;
 use super::build::Word;
 use super::over::FrameClause;
-use super::scalar::scalar_of;
 use super::token::{Token, spelling, text_of};
 use super::tree::Subquery;
 use crate::formats::decode::PathStep;
 use crate::query::declaration::Text;
-use crate::query::expression::{SUBQUERY_CALL, is_aggregate};
-use crate::query::logical::Scalar;
+use crate::types::expr::source::SUBQUERY_CALL;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Expr(pub(super) Rc<Node>);
@@ -290,15 +288,6 @@ impl Expr {
         }
     }
 
-    /// True for the call of an aggregate without OVER.
-    pub fn is_aggregate(&self) -> bool {
-        matches!(self.kind(), Kind::Call) && self.first().name().is_some_and(is_aggregate)
-    }
-
-    pub fn has_aggregate(&self) -> bool {
-        self.nodes().any(Expr::is_aggregate)
-    }
-
     pub fn has_over(&self) -> bool {
         self.nodes()
             .any(|it| matches!(it.kind(), Kind::Over { .. }))
@@ -427,18 +416,6 @@ impl Expr {
         }
     }
 
-    /// The expression of the logical plan, as it is meant in a time zone.
-    pub fn to_scalar(&self, zone: Option<&str>) -> Scalar {
-        let tokens = self.tokens();
-        let fields = tokens.iter().filter(|(_, is_field)| *is_field);
-        let fields = Vec::from_iter(fields.map(|(it, _)| (Some(it.at()), it.name())));
-        let compiled = Vec::from_iter(tokens.iter().map(|(it, _)| it.as_compiled()));
-        let scalar = scalar_of(self.text(), &compiled).with_names(&mut |it| {
-            it.binding.is_field = fields.contains(&(it.position.0, Some(it.first_name())));
-        });
-        zone.map(|zone| scalar.in_time_zone(zone)).unwrap_or(scalar)
-    }
-
     pub(super) fn first(&self) -> &Token {
         match &self.0.parts[0] {
             Piece::Token(token) => token,
@@ -458,7 +435,7 @@ impl Expr {
     }
 
     /// The flag is true for a name that is known to be a field.
-    fn tokens(&self) -> Vec<(&Token, bool)> {
+    pub(super) fn tokens(&self) -> Vec<(&Token, bool)> {
         fn add<'e>(expr: &'e Expr, all: &mut Vec<(&'e Token, bool)>) {
             let is_field = matches!(expr.kind(), Kind::Column { is_field: true });
             for (at, part) in expr.0.parts.iter().enumerate() {

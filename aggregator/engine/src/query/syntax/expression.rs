@@ -9,12 +9,12 @@ use sqlparser::tokenizer::Token as TokenKind;
 
 use super::Parser;
 use super::Refusal;
+use super::cursor::SET_OPERATORS;
 use super::cursor::{Cursor, misplaced_subquery};
 use super::expr::{Expr, Kind, Piece, pieces};
 use super::keywords::BEFORE_VALUES;
-use super::query::SET_OPERATORS;
 use super::token::{Token, closing, cut, name_as_needed, split, without_parentheses};
-use crate::query::expression::{CLOCKS, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX};
+use crate::types::expr::source::{CLOCKS, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX};
 use crate::types::timestamp::interval::unit_named;
 
 /// The greatest height of a tree, with its subqueries. No valid expression is that long.
@@ -420,7 +420,12 @@ fn is_keyword_in(owner: &str, cursor: &Cursor<'_>) -> bool {
         || match owner {
             "" | "CAST" | "TRY_CAST" | "SAFE_CAST" | "FLOOR" | "CEIL" => false,
             "SUBSTRING" | "SUBSTR" | "OVERLAY" | "POSITION" => false,
-            "CASE" => word.is("WHEN"),
+            "CASE" => {
+                word.is("WHEN")
+                    && cursor.tokens[..cursor.at]
+                        .last()
+                        .is_some_and(|it| it.is("CASE"))
+            }
             "FILTER" => word.is("WHERE"),
             "GROUP" => word.is_any(&["ORDER", "BY"]) && cursor.at < 2,
             "{" => is_first && word.is("fn"),

@@ -26,7 +26,9 @@ mod interval;
 mod keywords;
 mod lower;
 mod over;
+mod parser;
 mod path;
+mod planning;
 mod query;
 mod recognize;
 mod refusal;
@@ -35,6 +37,7 @@ mod script;
 mod settings;
 mod table;
 mod table_function;
+mod table_nodes;
 mod token;
 mod tree;
 mod tumble;
@@ -46,7 +49,6 @@ use std::ops::Range;
 
 use crate::query::declaration::StateFormat;
 use crate::query::declaration::Text;
-use crate::types::compilation::Compilation;
 pub(crate) use build::Word;
 pub(crate) use catalog::{Definition, Named, find_definition};
 use clock::at_time;
@@ -63,17 +65,20 @@ pub use inspection::Inspection;
 pub(crate) use interval::REACH_MS_MAX;
 pub(crate) use keywords::{GAPFILL, GAPFILL_USAGE};
 use keywords::{mark_asof_joins, mark_exclusions, quote_members, quote_offsets};
-pub(crate) use over::{FrameBound, FrameClause};
+pub(crate) use over::{Exclusion, FrameBound, FrameClause};
+use parser::Parser;
 pub(crate) use query::DEPTH_MAX;
-pub(crate) use recognize::Recognize;
 pub(crate) use refusal::Refusal;
 #[cfg(test)]
 pub(crate) use scalar::{PARSED, TOKENIZED};
-pub(crate) use scalar::{check_words, is_bare_name, parse, parse_at};
+pub(crate) use scalar::{
+    check_words, is_bare_name, needs_quotes, parse, parse_at, parse_field, quoted,
+};
 pub(crate) use script::{Script, Statement};
 pub(crate) use settings::Settings;
-pub(crate) use table::{Content, TableDefinition};
-pub(crate) use table_function::{TableFunction, WindowCall, WindowFunction};
+pub(crate) use table_nodes::{
+    Content, Recognize, TableDefinition, TableFunction, WindowCall, WindowFunction,
+};
 use token::{Token, laid_out, tokenize};
 pub(crate) use tree::{
     Body, FromClause, Grouping, Item, JoinClause, Query, Select, Selected, SetOperand, Star,
@@ -93,31 +98,6 @@ pub(crate) struct SqlText {
     pub state_format: StateFormat,
     /// `None` is UTC.
     pub zone: Option<String>,
-}
-
-/// The state of the recursive descent. Its methods are in the file of each construct.
-struct Parser {
-    regex_budget: Compilation,
-    state_format: StateFormat,
-    zone: Option<String>,
-    /// The numbers of queries and of operands around the current place.
-    queries: usize,
-    operands: usize,
-    /// The greatest height of an expression in the current subquery.
-    height: usize,
-}
-
-impl Parser {
-    fn new(state_format: StateFormat, zone: Option<String>) -> Parser {
-        Parser {
-            regex_budget: Compilation::begin(),
-            state_format,
-            zone,
-            queries: 0,
-            operands: 0,
-            height: 0,
-        }
-    }
 }
 
 impl SqlText {

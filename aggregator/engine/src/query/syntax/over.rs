@@ -11,7 +11,14 @@ use super::cursor::{Cursor, unsupported};
 use super::expr::{Expr, Kind, Piece, pieces};
 use super::expression::taken;
 use super::token::{Token, split, split_at};
-use crate::query::logical::Exclusion;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exclusion {
+    NoOthers,
+    CurrentRow,
+    Group,
+    Ties,
+}
 
 #[derive(Debug)]
 pub(crate) struct FrameClause {

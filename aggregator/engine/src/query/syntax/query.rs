@@ -7,6 +7,7 @@ use sqlparser::tokenizer::Token as TokenKind;
 use super::Parser;
 use super::Refusal;
 use super::build::Word;
+use super::cursor::SET_OPERATORS;
 use super::cursor::{CLAUSES, Cursor, unsupported};
 use super::expr::{Expr, Kind};
 use super::keywords::BEFORE_VALUES;
@@ -20,7 +21,6 @@ use crate::query::declaration::COLUMNS_MAX;
 
 /// The deepest nesting of subqueries and views.
 pub(crate) const DEPTH_MAX: usize = 24;
-pub(super) const SET_OPERATORS: [&str; 3] = ["UNION", "EXCEPT", "INTERSECT"];
 
 impl Parser {
     /// `first` is the first of the tokens.

@@ -8,6 +8,7 @@ use super::build::Word;
 use super::cursor::{Cursor, unsupported};
 use super::expr::Expr;
 use super::interval::{REACH_MS_MAX, interval};
+use super::table_nodes::Recognize;
 use super::token::{Token, split, text_of};
 use super::tree::{Item, Selected, Table};
 use crate::query::declaration::{
@@ -25,19 +26,6 @@ const PARTS: [&str; 7] = [
     "PATTERN (",
     "DEFINE",
 ];
-
-#[derive(Clone, Debug)]
-pub(crate) struct Recognize {
-    pub word: Word,
-    /// The pattern without its expressions.
-    pub pattern: Pattern,
-    pub partition_by: Vec<Item>,
-    pub time: Expr,
-    pub measures: Vec<Item>,
-    /// The conditions of DEFINE, by variable.
-    pub conditions: BTreeMap<String, Expr>,
-    pub alias: Option<String>,
-}
 
 impl Parser {
     pub(super) fn recognize(

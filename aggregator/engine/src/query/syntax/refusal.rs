@@ -1,7 +1,6 @@
 //! A validation error in an SQL text.
 
 use crate::query::declaration::Text;
-use crate::query::logical::PlanError;
 
 /// The part of a statement that cannot be run, its place in the file, and the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,14 +46,5 @@ impl Refusal {
     pub fn needs_projection(mut self) -> Refusal {
         self.needs_projection = true;
         self
-    }
-}
-
-impl From<PlanError> for Refusal {
-    fn from(error: PlanError) -> Refusal {
-        Refusal {
-            suggestion: error.suggestion,
-            ..Refusal::at(&error.place, error.reason)
-        }
     }
 }

@@ -7,8 +7,8 @@ use super::lower::{Mistake, lower};
 use super::token::Token;
 use super::{Parser, Refusal};
 use crate::query::declaration::{StateFormat, Text};
-use crate::query::expression::{
-    CompileError, EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX, Scalar,
+use crate::types::expr::source::{
+    CompileError, EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX, EXPRESSION_TOKENS_MAX,
 };
 use crate::types::expr::{Expr, Position};
 
@@ -30,19 +30,12 @@ pub(crate) fn parse_at(text: &str, position: Position) -> Result<Expr, CompileEr
     parse_tokens(text, &tokens(text, |_, _| position.0.unwrap_or_default())?)
 }
 
-impl Scalar {
-    /// Parses a field of a declaration.
-    pub fn of(text: &Text) -> Scalar {
-        match tokens(&text.text, |line, column| text.place(line, column)) {
-            Ok(tokens) => scalar_of(text.clone(), &tokens),
-            Err(error) => Scalar::new(text.clone(), 0, Err(error)),
-        }
+/// The number of words in a field of a declaration, and its tree.
+pub(crate) fn parse_field(text: &Text) -> (usize, Result<Expr, CompileError>) {
+    match tokens(&text.text, |line, column| text.place(line, column)) {
+        Ok(tokens) => (word_count(&tokens), parse_tokens(&text.text, &tokens)),
+        Err(error) => (0, Err(error)),
     }
-}
-
-pub(super) fn scalar_of(spelling: Text, tokens: &[Token]) -> Scalar {
-    let tree = parse_tokens(&spelling.text, tokens);
-    Scalar::new(spelling, word_count(tokens), tree)
 }
 
 /// True if the word is a name without quotes. Many of SQL's keywords are, such as `status`.
@@ -93,7 +86,7 @@ fn lex(
 }
 
 /// `text` is the spelling of the tokens.
-fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, CompileError> {
+pub(super) fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, CompileError> {
     #[cfg(test)]
     PARSED.set(PARSED.get() + 1);
     check_bytes(text)?;
@@ -104,17 +97,28 @@ fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, CompileError> {
     parser.operands = EXPRESSION_DEPTH_MAX;
     let refused = |it: Refusal| no_expression(&it.reason, (it.line, it.column));
     let tree = parser.expression(tokens, first).map_err(refused)?;
-    lower(&tree).map_err(|Mistake { token, is_last }| {
-        let token = token.as_deref().unwrap_or(first);
-        let word = token.text();
-        match is_last {
-            true => no_expression(&format!("something is missing after '{word}'"), token.at()),
-            false => CompileError {
-                suggestion: advice_on_rest(word, text).map(str::to_owned),
-                ..no_expression(&format!("unexpected '{word}'"), token.at())
-            },
-        }
-    })
+    lower(&tree).map_err(
+        |Mistake {
+             token,
+             is_last,
+             expected,
+         }| {
+            let token = token.as_deref().unwrap_or(first);
+            let word = token.text();
+            match is_last {
+                true => {
+                    let missing = expected.unwrap_or("something");
+                    no_expression(&format!("{missing} is missing after '{word}'"), token.at())
+                }
+                false => CompileError {
+                    suggestion: advice_on_rest(word, text)
+                        .map(str::to_owned)
+                        .or(expected.map(|it| format!("expected {it}"))),
+                    ..no_expression(&format!("unexpected '{word}'"), token.at())
+                },
+            }
+        },
+    )
 }
 
 fn no_expression(reason: &str, (line, column): (usize, usize)) -> CompileError {
@@ -150,7 +154,7 @@ fn advice_on_rest(word: &str, text: &str) -> Option<&'static str> {
 }
 
 /// The literals after the first in an IN list add no depth, and do not count.
-fn word_count(tokens: &[Token]) -> usize {
+pub(super) fn word_count(tokens: &[Token]) -> usize {
     let (mut count, mut since_in) = (0, None);
     for token in tokens {
         since_in = match (&token.kind, since_in) {
@@ -179,4 +183,20 @@ fn check_bytes(text: &str) -> Result<(), CompileError> {
     (text.len() <= EXPRESSION_BYTES_MAX)
         .then_some(())
         .ok_or_else(|| CompileError::new(reason()))
+}
+
+/// A name as an expression has it: in quotes if it needs them.
+pub(crate) fn quoted(name: &str) -> String {
+    match needs_quotes(name) {
+        true => format!("\"{}\"", name.replace('"', "\"\"")),
+        false => name.to_owned(),
+    }
+}
+
+pub(crate) fn needs_quotes(name: &str) -> bool {
+    let is_plain = name.starts_with(|letter: char| letter.is_ascii_alphabetic())
+        && name
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+    !is_plain || !is_bare_name(name)
 }

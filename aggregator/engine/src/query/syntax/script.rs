@@ -10,7 +10,7 @@ use super::catalog::{Definition, Named, Namespace, find_definition};
 use super::cursor::{Cursor, unsupported};
 use super::keywords::{GAPFILL, refuse_other_spellings};
 use super::settings::Settings;
-use super::table::TableDefinition;
+use super::table_nodes::TableDefinition;
 use super::token::{Token, paths, split_at, text_of_topic};
 use super::tree::{Query, View};
 use super::{Parser, catalog, inspection, table};

@@ -8,49 +8,16 @@ use super::catalog::{Definition, Named, find_definition};
 use super::cursor::{Cursor, unsupported};
 use super::expr::{Expr, Kind};
 use super::interval::interval;
+use super::table_nodes::{Content, TableColumn, TableDefinition};
 use super::token::{Token, arguments, cut, is_path, split, text_of_topic, tokenize};
 use super::{Parser, column_type};
 use crate::formats::decode::naming::{Computed, UNREADABLE_METADATA};
 use crate::query::declaration::Text;
 use crate::query::logical::Scalar;
-use crate::types::compilation::Compilation;
 use crate::types::declared::DeclaredType;
 
 /// The most columns of a table.
 const COLUMNS_MAX: usize = 1_000;
-
-/// A table as its statement declares it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TableDefinition {
-    pub name: Text,
-    pub columns: Vec<TableColumn>,
-    pub primary_key: Vec<String>,
-    /// The budget that the formats of all tables of the script share.
-    pub regex_budget: Compilation,
-    /// False in a stored job that an earlier release has accepted with any options.
-    pub has_strict_options: bool,
-    /// The column, and its delay in milliseconds.
-    pub watermark: Option<(Text, i64)>,
-    /// The names and the values after WITH. Each text is what stands between its quotes.
-    pub options: Vec<(Text, Text)>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct TableColumn {
-    pub name: String,
-    pub content: Content,
-    /// True if INSERT INTO takes a value for it: a field, or metadata that is not VIRTUAL.
-    pub is_persisted: bool,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Content {
-    /// A field of the records, with its type.
-    Physical(DeclaredType),
-    /// An expression over the record.
-    Computed(Computed),
-    ProcessingTime,
-}
 
 impl TableColumn {
     pub fn is_scalar(&self) -> bool {

@@ -5,29 +5,9 @@ use sqlparser::tokenizer::Token as TokenKind;
 use super::Parser;
 use super::Refusal;
 use super::build::Word;
-use super::expr::Expr;
 use super::interval::interval;
+use super::table_nodes::{TableFunction, WindowCall, WindowFunction};
 use super::token::{Token, arguments, split, split_at};
-
-/// A window function and its arguments.
-#[derive(Clone, Debug)]
-pub(crate) struct WindowCall {
-    pub kind: WindowFunction,
-    /// The arguments after the time, in milliseconds, ordered as [`WindowFunction::parameters`].
-    pub durations: Vec<i64>,
-    /// The column with the event time.
-    pub time: Expr,
-    /// The function's name, as the place of mistakes.
-    pub name: Word,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WindowFunction {
-    Tumble,
-    Hop,
-    Cumulate,
-    Session,
-}
 
 impl WindowFunction {
     pub const ALL: [WindowFunction; 4] = [
@@ -64,15 +44,6 @@ impl WindowFunction {
         let mut kinds = WindowFunction::ALL.into_iter();
         kinds.find(|kind| name.is(kind.name()) && open.kind == TokenKind::LParen)
     }
-}
-
-/// A window table function: `TUMBLE(TABLE orders, DESCRIPTOR(order_time), INTERVAL '1' MINUTE)`.
-#[derive(Clone, Debug)]
-pub(crate) struct TableFunction {
-    pub window: WindowCall,
-    pub offset_ms: i64,
-    /// The columns of PARTITION BY.
-    pub partition_by: Vec<Expr>,
 }
 
 impl TableFunction {

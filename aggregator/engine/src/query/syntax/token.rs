@@ -5,10 +5,10 @@ use sqlparser::tokenizer::{Token as TokenKind, Tokenizer, Whitespace};
 
 use super::Refusal;
 use super::hint::Hint;
+use super::scalar::quoted;
 use super::with_dashes;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
-use crate::query::expression::quoted;
 
 /// The longest statement, in bytes.
 const STATEMENT_BYTES_MAX: usize = 64 * 1024;

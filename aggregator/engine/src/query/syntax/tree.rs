@@ -7,9 +7,9 @@ use std::rc::Rc;
 use super::Refusal;
 use super::build::Word;
 use super::expr::Expr;
-use super::recognize::Recognize;
-use super::table::TableDefinition;
-use super::table_function::TableFunction;
+use super::table_nodes::Recognize;
+use super::table_nodes::TableDefinition;
+use super::table_nodes::TableFunction;
 use crate::query::declaration::{JoinKind, Text, is_column_name};
 
 #[derive(Clone, Debug)]

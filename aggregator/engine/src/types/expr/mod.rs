@@ -8,6 +8,7 @@ mod column;
 mod display;
 mod operands;
 mod operator;
+pub(crate) mod source;
 mod sql_type;
 
 pub(crate) use call::{Argument, Clause, Form, FormKind, FunctionCall, OnNull, OrderKey};

@@ -34,39 +34,17 @@ use crate::types::expr::{BinaryOperator, Expr, Matching, Test, TypeKind, UnaryOp
 use crate::types::value::Value;
 
 pub(super) use crate::query::syntax::parse;
+pub use crate::types::expr::source::CompileError;
 pub(super) use call::check_clauses;
 pub(crate) use coerce::TIME_AS_NUMBER;
 pub(crate) use epochs::names_clock;
 pub(super) use literals::escape_letter;
 use literals::{cast_target, like_pattern, literal};
-pub(crate) use names::CLOCKS;
 
 pub use aggregate::{
     AggregateCall, aggregate_functions, compile_aggregate, is_aggregate, is_aggregate_call,
     result_type,
 };
-
-/// Why an expression cannot be compiled, and the position in its text, counted from 1.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
-pub struct CompileError {
-    pub reason: String,
-    pub line: usize,
-    pub column: usize,
-    pub suggestion: Option<String>,
-}
-
-impl CompileError {
-    /// An error about the expression as a whole.
-    pub fn new(reason: impl Into<String>) -> CompileError {
-        CompileError {
-            reason: reason.into(),
-            line: 1,
-            column: 1,
-            suggestion: None,
-        }
-    }
-}
 
 /// A column of a result, as the expressions over results know it.
 #[derive(Clone, Copy, Debug)]

@@ -9,16 +9,8 @@ use crate::query::expression::function::pointers::{NEEDS_END, RECENT};
 use crate::query::expression::{CastTarget, Node, StaticType, is_integer_average};
 use crate::types::declared::DeclaredType;
 use crate::types::diagnostic::did_you_mean;
+use crate::types::expr::source::CLOCKS;
 use crate::types::expr::{ColumnName, Expr};
-
-/// SQL's names of the current time.
-pub(crate) const CLOCKS: [&str; 5] = [
-    "CURRENT_TIMESTAMP",
-    "CURRENT_DATE",
-    "CURRENT_TIME",
-    "LOCALTIME",
-    "LOCALTIMESTAMP",
-];
 
 impl ColumnName {
     pub(crate) fn is_clock(&self) -> bool {

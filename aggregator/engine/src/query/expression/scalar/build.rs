@@ -3,7 +3,9 @@
 use super::Scalar;
 use crate::formats::decode::PathStep;
 use crate::query::declaration::Text;
-use crate::query::expression::{CompileError, is_bare_name};
+use crate::query::expression::CompileError;
+use crate::query::syntax::needs_quotes;
+pub(crate) use crate::query::syntax::quoted;
 use crate::types::expr::{
     Argument, BinaryOperator, CastKind, Clause, ColumnName, Expr, FunctionCall, Literal, Name,
     OrderKey, Position, SqlType,
@@ -193,20 +195,4 @@ fn identifier(name: &str) -> Name {
         true => Name::quoted(name),
         false => Name::bare(name),
     }
-}
-
-/// A name as an expression has it: in quotes if it needs them.
-pub(crate) fn quoted(name: &str) -> String {
-    match needs_quotes(name) {
-        true => format!("\"{}\"", name.replace('"', "\"\"")),
-        false => name.to_owned(),
-    }
-}
-
-fn needs_quotes(name: &str) -> bool {
-    let is_plain = name.starts_with(|letter: char| letter.is_ascii_alphabetic())
-        && name
-            .chars()
-            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    !is_plain || !is_bare_name(name)
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use super::CompileError;
 use crate::formats::decode::naming::Computed;
 use crate::query::declaration::{Column, Text};
-use crate::query::syntax::check_words;
+use crate::query::syntax::{check_words, parse_field};
 use crate::types::expr::Expr;
 pub(crate) use build::quoted;
 pub(super) use parts::conjuncts;
@@ -61,6 +61,12 @@ impl Scalar {
             .as_ref()
             .map_or(place.text.clone(), ToString::to_string);
         Scalar::new(place.with_text(text), words, tree)
+    }
+
+    /// Parses a field of a declaration.
+    pub fn of(text: &Text) -> Scalar {
+        let (words, tree) = parse_field(text);
+        Scalar::new(text.clone(), words, tree)
     }
 
     pub(in crate::query) fn new(

@@ -5,10 +5,9 @@ use super::Scalar;
 use super::parts::operands;
 use crate::query::declaration::Text;
 use crate::query::expression::CompileError;
+pub(crate) use crate::types::expr::source::SUBQUERY_CALL;
 use crate::types::expr::{Argument, BinaryOperator, Expr, Position, UnaryOperator};
 
-/// Precedes the number in the name of such a call. No query can write it without quotes.
-pub(crate) const SUBQUERY_CALL: &str = "$select";
 /// Precedes the number in the name that an outer value has within a subquery.
 pub(crate) const OUTER_VALUE: &str = "$outer";
 /// The column of a scalar subquery, from which MAX takes the only value.

@@ -17,7 +17,7 @@ use super::expr::{self as syntax, Kind};
 use super::expression::infix_at;
 use super::token::{Token, text_of};
 use crate::formats::decode::PathStep;
-use crate::query::expression::CLOCKS;
+use crate::types::expr::source::CLOCKS;
 use crate::types::expr::{
     Access, BinaryOperator, CastKind, ColumnName, Expr, IntervalLiteral, Literal, Matching, Name,
     Position, Quantifier, Test, TypeKind, UnaryOperator,
@@ -154,6 +154,10 @@ fn access(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
         parts.after("]")?;
         access
     };
+    if let (Expr::Column(column), Access::Member(name)) = (&mut value, &access) {
+        column.push_member(name);
+        return Ok(value);
+    }
     match (&value, &access) {
         (Expr::Unsupported { .. }, _) => return Ok(value),
         // The path is a column, and the slice a call.
@@ -258,6 +262,10 @@ fn other(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
     use UnaryOperator::{BitNot, Minus, Plus};
     let first = node.first();
     if let Some(value) = parts.optional_value()? {
+        if let (Expr::Column(name), true) = (&value, parts.is_at("(")) {
+            let reason = format!("unknown function '{}': its name has no dots", name.spelling);
+            return Ok(unsupported(node, &reason));
+        }
         // The operator lacks its last operand.
         if infix_at(&Cursor::new(&parts.clone().words())).is_some() {
             parts.rest = &[];
@@ -280,7 +288,13 @@ fn other(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
             has_keyword: !first.opens(),
         },
         () if parts.take("{") => odbc(parts)?,
-        () => return Err(parts.mistake()),
+        () => {
+            // The name before `=>` is no operand, and not the mistake either.
+            if first.name().is_some() {
+                parts.skip();
+            }
+            return Err(parts.mistake());
+        }
     })
 }
 

@@ -12,13 +12,15 @@ use crate::types::expr::{Expr, SqlType};
 pub(in super::super) struct Mistake {
     pub token: Option<Box<Token>>,
     pub is_last: bool,
+    /// The keyword that belongs there.
+    pub expected: Option<&'static str>,
 }
 
 impl Mistake {
     pub(super) fn unexpected(token: &Token) -> Mistake {
         Mistake {
             token: Some(token.clone().into()),
-            is_last: false,
+            ..Mistake::default()
         }
     }
 }
@@ -62,10 +64,13 @@ impl<'n> Parts<'n> {
     }
 
     /// Takes a phrase that must come next.
-    pub fn after(&mut self, phrase: &str) -> Result<&mut Self, Mistake> {
+    pub fn after(&mut self, phrase: &'static str) -> Result<&mut Self, Mistake> {
         match self.take(phrase) {
             true => Ok(self),
-            false => Err(self.mistake()),
+            false => Err(Mistake {
+                expected: Some(phrase).filter(|it| it.starts_with(char::is_alphabetic)),
+                ..self.mistake()
+            }),
         }
     }
 
@@ -84,6 +89,7 @@ impl<'n> Parts<'n> {
             None => Mistake {
                 token: last.map(Box::new),
                 is_last: true,
+                expected: None,
             },
         }
     }
@@ -134,7 +140,7 @@ impl<'n> Parts<'n> {
     }
 
     /// A list of values, and the bracket that closes it.
-    pub fn values(&mut self, close: &str) -> Result<Vec<Expr>, Mistake> {
+    pub fn values(&mut self, close: &'static str) -> Result<Vec<Expr>, Mistake> {
         let values = self.list(Parts::value)?;
         self.after(close)?;
         Ok(values)

@@ -4,7 +4,9 @@ use proptest::sample::select;
 use crate::query::syntax::parse;
 
 /// Released names of columns have these spellings.
-const SPELLINGS: [(&str, &str); 16] = [
+const SPELLINGS: [(&str, &str); 18] = [
+    ("j.'k'", "j.'k'"),
+    ("case when a then when end", "CASE WHEN a THEN when END"),
     ("a==1 or b!=2", "a = 1 OR b <> 2"),
     ("x not null", "x IS NOT NULL"),
     ("a.tags[1:2]", "(a.tags)[1:2]"),
@@ -45,7 +47,8 @@ fn a_syntax_error_names_its_word_and_place() {
         ("a + ", 3, "something is missing after '+'"),
         ("f(a b)", 5, "unexpected 'b'"),
         ("cast(a, int)", 7, "unexpected ','"),
-        ("case when a then b", 18, "something is missing after 'b'"),
+        ("case when a then b", 18, "END is missing after 'b'"),
+        ("v => 10", 3, "unexpected '=>'"),
         ("a not + b", 7, "unexpected '+'"),
     ] {
         let error = parse(text).unwrap_err();
