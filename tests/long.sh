@@ -9,8 +9,8 @@
 #                      large-state, upgrade, machine, planted
 #   long.sh --check    only reports the programs that are missing
 #
-# They need Java 17 with Maven, Python 3, Node 20, Go, kcat, OpenSSL 3, curl and Chromium, and root
-# or `unshare -rm` for the full disks. tests/packaging/run.sh and tests/machine/run.sh need more.
+# They need Java 25 with Maven, Python 3.14, Node 26, Go 1.27, kcat, OpenSSL 3, curl and Chromium,
+# and root or `unshare -rm` for the full disks. tests/packaging and tests/machine need more.
 # The first run downloads clients, Kafka, Flink, Debezium and PostgreSQL into target/e2e-cache. A
 # test whose program is missing is skipped, or fails if CI is set.
 #
@@ -37,10 +37,10 @@ need() {
   done
   missing+=("$1")
 }
-need 'Java 17' java
+need 'Java 25' java
 need Maven mvn
 need 'Python 3' python3
-need 'Node 20 with npm' npm
+need 'Node 26 with npm' npm
 need Go go
 need kcat kcat kafkacat
 need 'OpenSSL 3' openssl
@@ -187,7 +187,7 @@ run_part() {
     workspace) command=("${on_unoptimised[@]}" nice -n 10 "${cargo_test[@]}" --no-fail-fast) ;;
     ignored)
       if ! command -v mvn >/dev/null && [ -z "${STEPS_DRY_RUN-}" ]; then
-        skip ignored "Kafka's log tool needs Java 17 and Maven"
+        skip ignored "Kafka's log tool needs Java 25 and Maven"
         return
       fi
       step fetch-log-tool mvn -q -B -f tests/clients/java/pom.xml \

@@ -18,14 +18,18 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests download Debian 12's programs, and need root to mount disks and to create
     # namespaces. An init process reaps the children of the processes that they kill.
-    container: { image: "rust:1.95-bookworm", options: --privileged --init --shm-size=1g }
+    container: { image: "rust:1.100-bookworm", options: --privileged --init --shm-size=1g }
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
-        with: { go-version: "1.26", cache: false }
+        with: { go-version: "1.27", cache: false }
       - uses: actions/setup-node@v4
-        with: { node-version: 20 }
+        with: { node-version: 26 }
+      - uses: actions/setup-java@v4
+        with: { distribution: temurin, java-version: 25 }
+      - uses: actions/setup-python@v5
+        with: { python-version-file: .python-version }
       # tests/packaging/run.sh gets Helm and Docker Compose with micromamba.
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none, micromamba-binary-path: /usr/local/bin/micromamba }
@@ -35,6 +39,5 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update
           apt-get install -y --no-install-recommends \
-            openjdk-17-jdk-headless maven python3-pip python3-venv procps \
-            libpq5 libicu72 libldap-2.5-0 libxml2
+            maven procps libpq5 libicu72 libldap-2.5-0 libxml2
       - run: .ci/run

@@ -177,7 +177,7 @@ impl Connection {
     fn check_produced(&mut self, topic: &str) {
         let at = 4 + 4 + 2 + topic.len() + 4;
         // Each partition has index, error, offset, append time and log start.
-        for partition in self.read_answer()[at..].chunks_exact(4 + 2 + 3 * 8) {
+        for partition in self.read_answer()[at..].as_chunks::<{ 4 + 2 + 3 * 8 }>().0 {
             assert_eq!(i16_at(partition, 4), 0, "a produce request failed");
         }
     }

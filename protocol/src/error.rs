@@ -1,4 +1,4 @@
-//! Kafka's error codes: the enum of the message crate, complete up to Kafka 4.1.
+//! Kafka's error codes: the enum of the message crate, complete up to Kafka 4.4.
 //!
 //! The enum has no variant for 0: an answer without an error is `None`, see [`code_of`].
 

@@ -101,8 +101,7 @@ pub fn take_request_header(frame: &mut Bytes) -> Result<(RequestHeader, &'static
     ))
 }
 
-/// A whole response frame, size field included. `version` is the codec's, see
-/// [`Api::codec_version`].
+/// A whole response frame, size field included.
 pub fn encode_response<R: Encodable + HeaderVersion>(
     correlation_id: i32,
     version: i16,
@@ -161,7 +160,7 @@ pub fn decode_checked_response<R: Request>(
 ) -> Result<(i32, R::Response), FrameError> {
     let api = versions::lookup(R::KEY).ok_or(FrameError::UnknownApi(R::KEY))?;
     // The message crate decodes some further versions, which the layouts do not describe.
-    if !api.serves(version) || version > R::VERSIONS.max {
+    if !api.serves(version) {
         let reason = format!("no response layout for version {version}");
         return Err(FrameError::Codec(api.name, reason));
     }
@@ -212,7 +211,7 @@ pub fn decode_request<R: Decodable>(
     mut frame: Bytes,
 ) -> Result<R, FrameError> {
     guard::check_request(api, version, &frame)?;
-    R::decode(&mut frame, api.codec_version(version))
+    R::decode(&mut frame, version)
         .map_err(|error| FrameError::Codec(api.name, format!("{error:#}")))
 }
 

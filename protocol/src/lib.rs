@@ -12,8 +12,6 @@ pub mod batch;
 pub mod guard;
 pub mod monitoring;
 
-pub mod newer;
-
 pub mod share_fetch_response;
 
 pub mod compression;

@@ -10,14 +10,14 @@
 //! questions are new targets: a second version of the messages would be hard to introduce, because
 //! ApiVersions answers do not list the API.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{
     Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
 };
 
-use crate::newer::{compact_length, nullable_string, put_unsigned_varint, skip_tags};
+use crate::varint;
 use crate::versions::MONITORING;
 
 const ONLY_VERSION: VersionRange = VersionRange { min: 0, max: 0 };
@@ -67,8 +67,8 @@ impl HeaderVersion for MonitoringResponse {
 
 impl Decodable for MonitoringRequest {
     fn decode<B: ByteBuf>(buf: &mut B, _: i16) -> Result<Self> {
-        let method = nullable_string(buf)?.unwrap_or_default();
-        let target = nullable_string(buf)?.unwrap_or_default();
+        let method = string(buf)?;
+        let target = string(buf)?;
         let body = nullable_bytes(buf)?;
         skip_tags(buf)?;
         Ok(Self {
@@ -116,8 +116,30 @@ impl Encodable for MonitoringResponse {
     }
 }
 
+fn unsigned_varint<B: ByteBuf>(buf: &mut B) -> Result<usize> {
+    let value = varint::read(|| buf.try_get_u8())?.and_then(|it| u32::try_from(it).ok());
+    Ok(value.context("a varint has more than 32 bits")? as usize)
+}
+
+/// No tagged field is defined in these messages.
+fn skip_tags<B: ByteBuf>(buf: &mut B) -> Result<()> {
+    for _ in 0..unsigned_varint(buf)? {
+        let _tag = unsigned_varint(buf)?;
+        let size = unsigned_varint(buf)?;
+        buf.try_get_bytes(size)?;
+    }
+    Ok(())
+}
+
+/// Reads a compact string; null is empty.
+fn string<B: ByteBuf>(buf: &mut B) -> Result<StrBytes> {
+    Ok(StrBytes::from_utf8(
+        nullable_bytes(buf)?.unwrap_or_default(),
+    )?)
+}
+
 fn nullable_bytes<B: ByteBuf>(buf: &mut B) -> Result<Option<Bytes>> {
-    let length = compact_length(buf)?;
+    let length = unsigned_varint(buf)?.checked_sub(1);
     length
         .map(|length| Ok(buf.try_get_bytes(length)?))
         .transpose()
@@ -131,7 +153,7 @@ fn put_nullable<B: ByteBufMut>(buf: &mut B, bytes: Option<&[u8]>) -> Result<()> 
     };
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     ensure!(length < i32::MAX as u32, "{length} bytes are too many");
-    put_unsigned_varint(buf, length + 1);
+    varint::put(buf, u64::from(length) + 1);
     buf.put_slice(bytes);
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use crate::messages;
 use crate::monitoring::MonitoringResponse;
-use crate::newer::{Cordonable, DescribedShareOffsets, Newer, ShareAcknowledged, WithTopicIds};
 
 pub trait Throttled {
     /// Does nothing if the response has no field for it. Versions without the field leave it out.
@@ -36,6 +35,7 @@ with_field! {
     DescribeTopicPartitionsResponse AddRaftVoterResponse RemoveRaftVoterResponse
     ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse ShareGroupHeartbeatResponse
     ShareGroupDescribeResponse AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
+    ShareAcknowledgeResponse DescribeShareGroupOffsetsResponse
 }
 
 impl Throttled for messages::SaslHandshakeResponse {}
@@ -43,33 +43,3 @@ impl Throttled for messages::WriteTxnMarkersResponse {}
 impl Throttled for messages::SaslAuthenticateResponse {}
 impl Throttled for messages::DescribeQuorumResponse {}
 impl Throttled for MonitoringResponse {}
-
-impl<M: Throttled> Throttled for Newer<M> {
-    fn set_throttle_time_ms(&mut self, time_ms: i32) {
-        self.0.set_throttle_time_ms(time_ms);
-    }
-}
-
-impl Throttled for Cordonable {
-    fn set_throttle_time_ms(&mut self, time_ms: i32) {
-        self.response.set_throttle_time_ms(time_ms);
-    }
-}
-
-impl Throttled for ShareAcknowledged {
-    fn set_throttle_time_ms(&mut self, time_ms: i32) {
-        self.response.throttle_time_ms = time_ms;
-    }
-}
-
-impl Throttled for DescribedShareOffsets {
-    fn set_throttle_time_ms(&mut self, time_ms: i32) {
-        self.throttle_time_ms = time_ms;
-    }
-}
-
-impl<M: Throttled> Throttled for WithTopicIds<M> {
-    fn set_throttle_time_ms(&mut self, time_ms: i32) {
-        self.message.set_throttle_time_ms(time_ms);
-    }
-}

@@ -15,9 +15,6 @@ pub struct Api {
     /// Lowest and highest versions that are really answered.
     pub min: i16,
     pub max: i16,
-    /// Highest version that can be coded, by the message crate or by [`crate::newer`]. Later
-    /// versions have the same layout.
-    pub codec_max: i16,
     /// First version with compact lengths and tagged fields (KIP-482); `i16::MAX` for none.
     pub flexible_from: i16,
     /// Whether ApiVersions answers list the API. Those of our own are not listed, because clients
@@ -28,11 +25,6 @@ pub struct Api {
 impl Api {
     pub fn serves(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
-    }
-
-    /// The version to code with.
-    pub fn codec_version(&self, version: i16) -> i16 {
-        version.min(self.codec_max)
     }
 
     pub fn is_flexible(&self, version: i16) -> bool {
@@ -56,13 +48,8 @@ pub const APIS: &[Api] = &[
         ..api(0, "Produce", 3, 13, 9)
     },
     api(1, "Fetch", 4, 18, 12),
-    // Version 11 differs from 10 only in the special timestamps that it allows.
-    Api {
-        codec_max: 10,
-        ..api(2, "ListOffsets", 1, 11, 6)
-    },
+    api(2, "ListOffsets", 1, 11, 6),
     api(3, "Metadata", 0, 13, 9),
-    // `newer` reads the requests of version 10 (topic ids), as the message crate cannot.
     api(8, "OffsetCommit", 2, 10, 8),
     api(9, "OffsetFetch", 1, 10, 6),
     api(10, "FindCoordinator", 0, 6, 3),
@@ -74,7 +61,6 @@ pub const APIS: &[Api] = &[
     api(16, "ListGroups", 0, 5, 3),
     // Like Kafka, advertise these on listeners without SASL, and refuse them there.
     api(17, "SaslHandshake", 0, 1, i16::MAX),
-    // Version 5 is coded by `newer`.
     api(18, "ApiVersions", 0, 5, 3),
     api(19, "CreateTopics", 2, 7, 5),
     api(20, "DeleteTopics", 1, 6, 4),
@@ -84,20 +70,16 @@ pub const APIS: &[Api] = &[
     api(24, "AddPartitionsToTxn", 0, 5, 3),
     api(25, "AddOffsetsToTxn", 0, 4, 3),
     api(26, "EndTxn", 0, 5, 3),
-    // Version 2 is read by `newer`.
     api(27, "WriteTxnMarkers", 1, 2, 1),
-    // Version 6 is coded by `newer`.
     api(28, "TxnOffsetCommit", 0, 6, 3),
     api(29, "DescribeAcls", 1, 3, 2),
     api(30, "CreateAcls", 1, 3, 2),
     api(31, "DeleteAcls", 1, 3, 2),
     api(32, "DescribeConfigs", 1, 4, 4),
     api(33, "AlterConfigs", 0, 2, 2),
-    // Version 5 is coded by `newer`.
     api(35, "DescribeLogDirs", 1, 5, 2),
     api(36, "SaslAuthenticate", 0, 2, 2),
     api(37, "CreatePartitions", 0, 3, 2),
-    // Version 3 is coded by `newer`.
     api(42, "DeleteGroups", 0, 3, 2),
     api(43, "ElectLeaders", 0, 2, 2),
     api(44, "IncrementalAlterConfigs", 0, 1, 1),
@@ -123,13 +105,10 @@ pub const APIS: &[Api] = &[
     api(75, "DescribeTopicPartitions", 0, 0, 0),
     api(76, "ShareGroupHeartbeat", 1, 1, 0),
     api(77, "ShareGroupDescribe", 1, 1, 0),
-    // Version 2 of both is coded by `newer`.
     api(78, "ShareFetch", 1, 2, 0),
     api(79, "ShareAcknowledge", 1, 2, 0),
-    // Version 1 is read by `newer`.
     api(80, "AddRaftVoter", 0, 1, 0),
     api(81, "RemoveRaftVoter", 0, 0, 0),
-    // Version 1 is coded by `newer`.
     api(90, "DescribeShareGroupOffsets", 0, 1, 0),
     api(91, "AlterShareGroupOffsets", 0, 0, 0),
     api(92, "DeleteShareGroupOffsets", 0, 0, 0),
@@ -146,7 +125,6 @@ const fn api(key: i16, name: &'static str, min: i16, max: i16, flexible_from: i1
         advertised_min: min,
         min,
         max,
-        codec_max: max,
         flexible_from,
         is_advertised: true,
     }
@@ -171,7 +149,7 @@ mod tests {
         assert!(APIS.is_sorted_by(|a, b| a.key < b.key));
         for api in APIS.iter().filter(|api| api.is_advertised) {
             let key = ApiKey::try_from(api.key).unwrap();
-            for version in api.min..=api.codec_max {
+            for version in api.min..=api.max {
                 assert_eq!(
                     api.request_header_version(version),
                     key.request_header_version(version),

@@ -287,7 +287,7 @@ fn decode_head(bytes: &[u8]) -> Option<Head> {
     if u32::from_be_bytes(*crc) != head_checksum(bytes, header.len()) {
         return None;
     }
-    let epoch = |bytes| {
+    let epoch = |bytes: &[u8; EPOCH_BYTES]| {
         let mut fields = Fields(bytes);
         Some(EpochEntry {
             term: Term(u64::from_be_bytes(fields.take()?)),
@@ -298,7 +298,7 @@ fn decode_head(bytes: &[u8]) -> Option<Head> {
     Some(Head {
         summary,
         files,
-        epochs: epochs.chunks_exact(EPOCH_BYTES).map_while(epoch).collect(),
+        epochs: epochs.as_chunks().0.iter().map_while(epoch).collect(),
     })
 }
 

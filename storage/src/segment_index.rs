@@ -169,11 +169,12 @@ impl SparseIndex {
     /// `log_bytes` bytes; the indexes must be rebuilt then.
     pub fn decode(offsets: &[u8], times: &[u8], log_bytes: u64) -> Option<Self> {
         let mut index = Self::default();
-        let offset_entries = offsets.chunks_exact(OFFSET_ENTRY_BYTES);
-        let time_entries = times.chunks_exact(TIME_ENTRY_BYTES);
-        if !offset_entries.remainder().is_empty() || !time_entries.remainder().is_empty() {
+        let ((offset_entries, []), (time_entries, [])) = (
+            offsets.as_chunks::<OFFSET_ENTRY_BYTES>(),
+            times.as_chunks::<TIME_ENTRY_BYTES>(),
+        ) else {
             return None;
-        }
+        };
         for entry in offset_entries {
             let entry = OffsetEntry::decode(entry)?;
             let follows = index.offsets.last().is_none_or(|last| {

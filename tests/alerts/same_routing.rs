@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use serde_json::{Value, json};
 use streamgauge_tests::broker::only_streamgauge;
 use streamgauge_tests::process::poll;
@@ -118,7 +118,8 @@ impl Case {
     fn interval(&mut self, now: Timestamp) -> Value {
         let later = now + SignedDuration::from_mins(STEADY_MINUTES);
         let zones = ZONES.map(|zone| [now, later].map(|at| at.in_tz(zone).expect("a zone")));
-        let is_steady = |[a, b]: &&[Zoned; 2]| a.date() == b.date() && a.offset() == b.offset();
+        let is_steady =
+            |[a, b]: &&[ZonedDateTime; 2]| a.date() == b.date() && a.offset() == b.offset();
         let steady = Vec::from_iter(zones.iter().filter(is_steady));
         let [local, _] = *self.random.one_of(&steady);
         let mut interval = json!({});

@@ -1,7 +1,6 @@
 //! A dead letter that cannot be written raises an alert and is counted.
 
 use streamgauge_protocol::messages as m;
-use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
 use streamgauge_tests::broker::only_streamgauge;
 use streamgauge_tests::http::get;
 use streamgauge_tests::process::poll;
@@ -39,12 +38,8 @@ fn acquire(wire: &mut Wire, topic_id: Uuid) {
         .with_min_bytes(1)
         .with_max_records(10)
         .with_topics(vec![topic]);
-    let request = ShareFetch {
-        request,
-        ..ShareFetch::default()
-    };
     let answer = wire.ask(1, &request).unwrap();
-    let acquired = &answer.0.responses[0].partitions[0].acquired_records[0];
+    let acquired = &answer.responses[0].partitions[0].acquired_records[0];
     assert_eq!((acquired.first_offset, acquired.last_offset), (1, 2));
 }
 
@@ -65,12 +60,8 @@ fn reject(wire: &mut Wire, topic_id: Uuid, session_epoch: i32, offset: i64) {
         .with_member_id(Some(text("m")))
         .with_share_session_epoch(session_epoch)
         .with_topics(vec![topic]);
-    let request = ShareAcknowledge {
-        request,
-        is_renew_ack: false,
-    };
     let answer = wire.ask(1, &request).unwrap();
-    assert_eq!(answer.response.responses[0].partitions[0].error_code, 0);
+    assert_eq!(answer.responses[0].partitions[0].error_code, 0);
 }
 
 #[test]

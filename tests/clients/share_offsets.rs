@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde_json::json;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages as m;
-use streamgauge_protocol::newer::Newer;
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::http::{get, get_json};
 use streamgauge_tests::process::poll;
@@ -104,7 +103,7 @@ fn describe(wire: &mut Wire, topic: &str, partition: i32) -> (i64, i64) {
         .with_group_id(text("g"))
         .with_topics(Some(vec![topic]));
     let request = m::DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
-    let response = wire.ask(1, &Newer(request)).unwrap();
+    let response = wire.ask(1, &request).unwrap();
     let described = &response.groups[0].topics[0].partitions[0];
     assert_eq!(described.error_code, 0);
     (described.start_offset, described.lag)

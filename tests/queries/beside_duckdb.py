@@ -98,7 +98,7 @@ def are_equal(one, other):
     if is_number(one) and is_number(other):
         return math.isclose(one, other, rel_tol=1e-9, abs_tol=1e-9)
     if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(are_equal, one, other))
+        return len(one) == len(other) and all(map(are_equal, one, other, strict=True))
     return one == other and type(one) is type(other)
 
 

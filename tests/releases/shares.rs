@@ -9,7 +9,6 @@
 //! | 8 | not delivered |
 
 use streamgauge_protocol::messages as m;
-use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::http::get_json;
 use streamgauge_tests::process::poll;
@@ -156,16 +155,13 @@ fn consume(broker: &Broker, deliveries: &[Delivery]) {
         .with_min_bytes(1)
         .with_max_records(100)
         .with_topics(vec![topic]);
-    let mut fetch = ShareFetch {
-        request,
-        ..ShareFetch::default()
-    };
+    let mut fetch = request;
     let mut acquired = Vec::new();
     // A last delivery takes a fetch of its own.
     poll(TIME_MAX, || {
-        let response = wire.ask(1, &fetch).expect("a response").0;
+        let response = wire.ask(1, &fetch).expect("a response");
         assert_eq!(response.error_code, 0);
-        fetch.request.share_session_epoch += 1;
+        fetch.share_session_epoch += 1;
         for range in &response.responses.first()?.partitions[0].acquired_records {
             let offsets = range.first_offset..=range.last_offset;
             acquired.extend(offsets.map(|offset| (offset, range.delivery_count)));
@@ -198,11 +194,7 @@ fn acknowledge(wire: &mut Wire, topic_id: Uuid, deliveries: &[Delivery]) {
         .with_member_id(Some(text(MEMBER)))
         .with_share_session_epoch(-1)
         .with_topics(vec![topic]);
-    let request = ShareAcknowledge {
-        request,
-        is_renew_ack: false,
-    };
-    let response = wire.ask(1, &request).expect("a response").response;
+    let response = wire.ask(1, &request).expect("a response");
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
 }
 

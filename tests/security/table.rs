@@ -10,7 +10,6 @@ use std::ops::RangeInclusive;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_protocol::codec::Request;
 use streamgauge_protocol::messages::*;
-use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
 use streamgauge_protocol::versions::{self, Api};
 use streamgauge_tests::wire::Wire;
 use uuid::Uuid;
@@ -70,7 +69,7 @@ impl Rows {
         let api = versions::lookup(R::KEY).unwrap();
         self.0.push(Row {
             api,
-            versions: api.min..=api.max.min(R::VERSIONS.max),
+            versions: api.min..=api.max,
             needs,
             remark: "",
             ask: Box::new(move |wire, version| {
@@ -272,7 +271,7 @@ fn of_share_delivery(rows: &mut Rows, id: Uuid) {
         member_id = Some(text("fetcher")),
         topics = vec![topic]
     );
-    rows.add(needs, new!(ShareFetch, request = request));
+    rows.add(needs, request);
     let topic = new!(
         share_acknowledge_request::AcknowledgeTopic,
         topic_id = id,
@@ -285,7 +284,7 @@ fn of_share_delivery(rows: &mut Rows, id: Uuid) {
         share_session_epoch = 1,
         topics = vec![topic]
     );
-    rows.add(needs, new!(ShareAcknowledge, request = request));
+    rows.add(needs, request);
 }
 
 fn of_topics(rows: &mut Rows, id: Uuid) {

@@ -108,7 +108,7 @@ pub fn kafka_4_4_jars() -> Option<PathBuf> {
 fn maven(name: &str, pom: &Path, settings: &[&str]) -> Option<PathBuf> {
     if !on_path("java") || !on_path("mvn") {
         return missing(
-            "Java 17 and Maven",
+            "Java 25 and Maven",
             "Apache Kafka's own clients, tools and broker, Apache Flink and Debezium,",
         );
     }
@@ -168,7 +168,7 @@ pub fn node_modules() -> Option<PathBuf> {
 /// The directory of the Node modules that a package file below `tests/` names.
 pub fn node_packages(name: &str, package: &str) -> Option<PathBuf> {
     if !on_path("node") || !on_path("npm") {
-        return missing("Node 20 with npm", "the page and KafkaJS");
+        return missing("Node 26 with npm", "the page and KafkaJS");
     }
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join(package);
     let directory = cached(name, &package, |into| {
@@ -228,7 +228,7 @@ pub fn collector(source: &Path) -> Option<PathBuf> {
 
 /// The tests of franz-go's package `kgo`, as a program.
 pub fn franz_go_tests() -> Option<PathBuf> {
-    const MODULE: &str = "module suite\ngo 1.26.0\nrequire github.com/twmb/franz-go v1.22.5\n";
+    const MODULE: &str = "module suite\ngo 1.27.0\nrequire github.com/twmb/franz-go v1.22.6\n";
     if !on_path("go") {
         return missing("Go", "franz-go's tests");
     }
@@ -317,7 +317,7 @@ pub fn clients_dir() -> PathBuf {
 }
 
 /// The build directory of the workspace, found from the running test
-/// (`<target>/<profile>/deps/<test>`).
+/// (see [`profile_dir`]).
 pub fn target_dir() -> PathBuf {
     profile_dir()
         .parent()
@@ -328,9 +328,11 @@ pub fn target_dir() -> PathBuf {
 /// The directory of the profile that the running test was built with.
 pub fn profile_dir() -> PathBuf {
     let test = std::env::current_exe().expect("a running program has a path");
-    let deps = test.parent().expect("a program lies in a directory");
-    deps.parent()
-        .expect("test binaries lie in deps/")
+    // Tests lie in `<profile>/build/<package>/<hash>/out`.
+    let build = test.ancestors().find(|it| it.ends_with("build"));
+    let profile = build.and_then(Path::parent);
+    profile
+        .expect("tests lie in Cargo's build directory")
         .to_owned()
 }
 

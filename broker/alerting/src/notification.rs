@@ -197,7 +197,7 @@ impl Notification {
         let Reported { change, is_firing } = alert;
         let time = |at_ms| {
             let at = Timestamp::from_millisecond(at_ms).unwrap_or(Timestamp::MAX);
-            Value::Time(at.to_zoned(TimeZone::UTC))
+            Value::Time(at.to_zoned_datetime(TimeZone::UTC))
         };
         Value::object(move |name| {
             Some(match name {

@@ -297,12 +297,7 @@ impl Connection {
             }
             None => return Err(unsupported()),
         };
-        // This uses the message crate's limit and not `codec_max`, which includes versions that
-        // only `newer` can read and the client cannot write.
-        let version = served_max
-            .min(api.max)
-            .min(R::VERSIONS.max)
-            .min(version_max);
+        let version = served_max.min(api.max).min(version_max);
         if version < served_min.max(api.min) {
             return Err(unsupported());
         }

@@ -26,6 +26,7 @@ use super::TopicPartition;
 use super::cluster::{ANY_VERSION, Client, name_of, text};
 use super::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ReadFailure, StartOffset};
 use super::error::{ClientError, check};
+use super::group_admin::OFFSET_COMMIT_VERSION_MAX;
 use super::range_assignor::{
     RANGE, assign, decode_assignment, decode_subscription, encode_assignment, encode_subscription,
 };
@@ -195,7 +196,7 @@ impl GroupConsumer {
     ) -> Result<(), ClientError> {
         let client = &mut self.consumer.client;
         let response = client
-            .call_broker(coordinator, request, ANY_VERSION)
+            .call_broker(coordinator, request, OFFSET_COMMIT_VERSION_MAX)
             .await?;
         for topic in response.topics {
             for partition in topic.partitions {

@@ -11,7 +11,7 @@ use super::retry::retrying;
 use super::{CommittedOffset, TopicPartition};
 
 /// Later versions name topics by id.
-const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
+pub(super) const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
 
 impl Client {
     /// Commits offsets for a group without members. Partitions of one topic should be adjacent.

@@ -12,7 +12,6 @@ use streamgauge_protocol::messages::{
     AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, GroupId,
     ShareGroupDescribeRequest,
 };
-use streamgauge_protocol::newer::Newer;
 
 use super::TopicPartition;
 use super::admin::{DescribedGroup, GroupMember};
@@ -96,7 +95,7 @@ impl Client {
         let asked = DescribeShareGroupOffsetsRequestGroup::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(None);
-        let request = Newer(DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]));
+        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
         let response = self.call_broker(coordinator, &request, ANY_VERSION).await?;
         let Some(described) = response.groups.into_iter().next() else {
             return Err(ClientError::Invalid {

@@ -46,7 +46,6 @@ fn time_ms<R: Request>(api: &str, version: i16, mut frame: Bytes) -> Option<i32>
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_protocol::codec::Message;
     use streamgauge_protocol::frame::{FRAME_SIZE_BYTES, encode_response};
     use streamgauge_protocol::{messages, versions};
 
@@ -59,7 +58,7 @@ mod tests {
             type Response = <R as Request>::Response;
             let api = versions::lookup(R::KEY).unwrap();
             let response = Response::default().with_throttle_time_ms(1234);
-            for version in api.min..=api.max.min(<R as Message>::VERSIONS.max) {
+            for version in api.min..=api.max {
                 let frame = encode_response(7, version, &response).unwrap();
                 let frame = frame.slice(FRAME_SIZE_BYTES..);
                 let (_, decoded) = decode_response::<Response>(frame.clone(), version).unwrap();

@@ -61,7 +61,7 @@ impl Cache {
     pub fn write(
         &self,
         topic_id: Uuid,
-        payloads: impl Iterator<Item = postcard::Result<Vec<u8>>>,
+        payloads: impl Iterator<Item = io::Result<Vec<u8>>>,
     ) -> io::Result<()> {
         let _changing = lock(&self.changing);
         let unfinished = self.directory.join("unfinished");
@@ -76,7 +76,7 @@ impl Cache {
                 .chain(payloads)
                 .chain([Ok(Vec::new())])
             {
-                let payload = payload.map_err(io::Error::other)?;
+                let payload = payload?;
                 let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
                 checksum.update(&payload);
                 file.write_all(

@@ -93,7 +93,7 @@ async fn caught_up(
     topic: &str,
     before: u32,
     end: Instant,
-) -> Result<JobStatus, Option<JobStatus>> {
+) -> Result<JobStatus, Option<Box<JobStatus>>> {
     let mut stored = None;
     loop {
         let status = newest_version(client, topic).await;
@@ -110,7 +110,7 @@ async fn caught_up(
             return Ok(status);
         }
         if Instant::now() >= end || status.state == JobState::Failed {
-            return Err(is_new.then_some(status));
+            return Err(is_new.then(|| Box::new(status)));
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }

@@ -94,7 +94,9 @@ impl Sampler {
                 false => keep_newest(&mut records, last as usize),
             }
             // The keys of a changelog may have the format of its values.
-            let of_values = Some(&source.format).filter(|_| plan.reads_as_changelog(&source.topic));
+            let of_values = plan
+                .reads_as_changelog(&source.topic)
+                .then_some(&source.format);
             let key_format = source.key_format.as_ref().or(of_values);
             for (partition, records) in records {
                 for record in &records {

@@ -5,10 +5,6 @@ use streamgauge_protocol::codec::Decodable;
 use streamgauge_protocol::frame::{self, FrameError};
 use streamgauge_protocol::messages as m;
 use streamgauge_protocol::monitoring::MonitoringRequest;
-use streamgauge_protocol::newer::{
-    AddressedApiVersions, Newer, ShareAcknowledge, ShareFetch, TxnMarkers, VoterAddition,
-    WithTopicIds,
-};
 use streamgauge_protocol::versions::{Api, MONITORING};
 
 /// Calls a generic function with the request type that belongs to an API key.
@@ -19,8 +15,8 @@ macro_rules! with_request_type {
             1 => $function::<m::FetchRequest>($($argument),*),
             2 => $function::<m::ListOffsetsRequest>($($argument),*),
             3 => $function::<m::MetadataRequest>($($argument),*),
-            8 => $function::<Newer<m::OffsetCommitRequest>>($($argument),*),
-            9 => $function::<Newer<m::OffsetFetchRequest>>($($argument),*),
+            8 => $function::<m::OffsetCommitRequest>($($argument),*),
+            9 => $function::<m::OffsetFetchRequest>($($argument),*),
             10 => $function::<m::FindCoordinatorRequest>($($argument),*),
             11 => $function::<m::JoinGroupRequest>($($argument),*),
             12 => $function::<m::HeartbeatRequest>($($argument),*),
@@ -29,7 +25,7 @@ macro_rules! with_request_type {
             15 => $function::<m::DescribeGroupsRequest>($($argument),*),
             16 => $function::<m::ListGroupsRequest>($($argument),*),
             17 => $function::<m::SaslHandshakeRequest>($($argument),*),
-            18 => $function::<AddressedApiVersions>($($argument),*),
+            18 => $function::<m::ApiVersionsRequest>($($argument),*),
             19 => $function::<m::CreateTopicsRequest>($($argument),*),
             20 => $function::<m::DeleteTopicsRequest>($($argument),*),
             21 => $function::<m::DeleteRecordsRequest>($($argument),*),
@@ -38,17 +34,17 @@ macro_rules! with_request_type {
             24 => $function::<m::AddPartitionsToTxnRequest>($($argument),*),
             25 => $function::<m::AddOffsetsToTxnRequest>($($argument),*),
             26 => $function::<m::EndTxnRequest>($($argument),*),
-            27 => $function::<TxnMarkers>($($argument),*),
-            28 => $function::<WithTopicIds<m::TxnOffsetCommitRequest>>($($argument),*),
+            27 => $function::<m::WriteTxnMarkersRequest>($($argument),*),
+            28 => $function::<m::TxnOffsetCommitRequest>($($argument),*),
             29 => $function::<m::DescribeAclsRequest>($($argument),*),
             30 => $function::<m::CreateAclsRequest>($($argument),*),
             31 => $function::<m::DeleteAclsRequest>($($argument),*),
             32 => $function::<m::DescribeConfigsRequest>($($argument),*),
             33 => $function::<m::AlterConfigsRequest>($($argument),*),
-            35 => $function::<Newer<m::DescribeLogDirsRequest>>($($argument),*),
+            35 => $function::<m::DescribeLogDirsRequest>($($argument),*),
             36 => $function::<m::SaslAuthenticateRequest>($($argument),*),
             37 => $function::<m::CreatePartitionsRequest>($($argument),*),
-            42 => $function::<Newer<m::DeleteGroupsRequest>>($($argument),*),
+            42 => $function::<m::DeleteGroupsRequest>($($argument),*),
             43 => $function::<m::ElectLeadersRequest>($($argument),*),
             45 => $function::<m::AlterPartitionReassignmentsRequest>($($argument),*),
             46 => $function::<m::ListPartitionReassignmentsRequest>($($argument),*),
@@ -73,11 +69,11 @@ macro_rules! with_request_type {
             75 => $function::<m::DescribeTopicPartitionsRequest>($($argument),*),
             76 => $function::<m::ShareGroupHeartbeatRequest>($($argument),*),
             77 => $function::<m::ShareGroupDescribeRequest>($($argument),*),
-            78 => $function::<ShareFetch>($($argument),*),
-            79 => $function::<ShareAcknowledge>($($argument),*),
-            80 => $function::<VoterAddition>($($argument),*),
+            78 => $function::<m::ShareFetchRequest>($($argument),*),
+            79 => $function::<m::ShareAcknowledgeRequest>($($argument),*),
+            80 => $function::<m::AddRaftVoterRequest>($($argument),*),
             81 => $function::<m::RemoveRaftVoterRequest>($($argument),*),
-            90 => $function::<Newer<m::DescribeShareGroupOffsetsRequest>>($($argument),*),
+            90 => $function::<m::DescribeShareGroupOffsetsRequest>($($argument),*),
             91 => $function::<m::AlterShareGroupOffsetsRequest>($($argument),*),
             92 => $function::<m::DeleteShareGroupOffsetsRequest>($($argument),*),
             MONITORING => $function::<MonitoringRequest>($($argument),*),
@@ -119,6 +115,5 @@ pub fn decodes_unguarded(api: &Api, version: i16, body: &[u8]) -> bool {
     fn reads<R: Decodable>(version: i16, body: &[u8]) -> bool {
         R::decode(&mut Bytes::copy_from_slice(body), version).is_ok()
     }
-    let version = api.codec_version(version);
     with_request_type!(api.key, reads(version, body))
 }

@@ -5,7 +5,6 @@ use streamgauge_protocol::codec::{Decodable, Encodable, HeaderVersion, Request};
 use streamgauge_protocol::frame::{self, FrameError};
 use streamgauge_protocol::messages as m;
 use streamgauge_protocol::monitoring::MonitoringRequest;
-use streamgauge_protocol::newer::{Newer, ShareAcknowledge, ShareFetch};
 use streamgauge_protocol::versions::{APIS, Api};
 
 /// Every API and version that the client can negotiate, with its codec.
@@ -113,11 +112,11 @@ const CODECS: &[Codec] = &[
     codec::<m::DescribeTopicPartitionsRequest>(),
     codec::<m::ShareGroupHeartbeatRequest>(),
     codec::<m::ShareGroupDescribeRequest>(),
-    codec::<ShareFetch>(),
-    codec::<ShareAcknowledge>(),
+    codec::<m::ShareFetchRequest>(),
+    codec::<m::ShareAcknowledgeRequest>(),
     codec::<m::AddRaftVoterRequest>(),
     codec::<m::RemoveRaftVoterRequest>(),
-    codec::<Newer<m::DescribeShareGroupOffsetsRequest>>(),
+    codec::<m::DescribeShareGroupOffsetsRequest>(),
     codec::<m::AlterShareGroupOffsetsRequest>(),
     codec::<m::DeleteShareGroupOffsetsRequest>(),
     codec::<MonitoringRequest>(),

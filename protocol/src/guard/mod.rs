@@ -73,7 +73,7 @@ pub fn check_request(api: &Api, version: i16, body: &[u8]) -> Result<(), GuardEr
 }
 
 /// Checks the body of a response, and returns an upper bound on the bytes that decoding allocates.
-/// `version` must be served, and the message crate must be able to write its request.
+/// `version` must be served.
 pub fn check_response(api: &Api, version: i16, body: &[u8]) -> Result<usize, GuardError> {
     let fields = responses::fields(api.name).ok_or(GuardError::NoLayout(api.key))?;
     let mut walk = Walk {

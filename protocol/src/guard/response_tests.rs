@@ -20,9 +20,8 @@ use response::negotiable;
 fn the_layout_of_every_negotiable_version_is_the_message_crates() {
     for (api, version, codec) in negotiable() {
         let name = format!("{} {version}", api.name);
-        // Our own decoders drop unknown tags, so they cannot write them back.
-        let is_newer = ["ShareAcknowledge", "DescribeShareGroupOffsets"].contains(&api.name);
-        let unknown_tags = usize::from(api.is_advertised && !is_newer);
+        // The decoder of our own API drops unknown tags, so it cannot write them back.
+        let unknown_tags = usize::from(api.is_advertised);
         let full = response_body(
             api,
             version,

@@ -1,4 +1,4 @@
-//! The layout of every response, in wire order, in the versions that the client can negotiate.
+//! The layout of every response, in wire order, in the versions that are served.
 //!
 //! The fields are those of the message crate's structs, in the same order. Only sizes matter, so
 //! `I8` also stands for a boolean, and `I64` for a float.
@@ -53,14 +53,14 @@ const LAYOUTS: &[(&str, &[Field])] = &[
         ]),
         I32.since(8).until(10), I16.since(13),
     ]),
-    ("OffsetCommit", &[I32.since(3), array(&[TEXT, array(&[I32, I16])])]),
+    ("OffsetCommit", &[I32.since(3), array(&[TEXT.until(9), UUID.since(10), array(&[I32, I16])])]),
     ("OffsetFetch", &[
         I32.since(3),
         array(&[TEXT, array(&[I32, I64, I32.since(5), TEXT, I16])]).until(7),
         I16.since(2).until(7),
         array(&[
             TEXT,
-            array(&[TEXT, array(&[I32, I64, I32, TEXT, I16])]),
+            array(&[TEXT.until(9), UUID.since(10), array(&[I32, I64, I32, TEXT, I16])]),
             I16,
         ]).since(8),
     ]),
@@ -114,7 +114,7 @@ const LAYOUTS: &[(&str, &[Field])] = &[
     ("AddOffsetsToTxn", &[I32, I16]),
     ("EndTxn", &[I32, I16, I64.since(5), I16.since(5)]),
     ("WriteTxnMarkers", &[array(&[I64, array(&[TEXT, array(&[I32, I16])])])]),
-    ("TxnOffsetCommit", &[I32, array(&[TEXT, array(&[I32, I16])])]),
+    ("TxnOffsetCommit", &[I32, array(&[TEXT.until(5), UUID.since(6), array(&[I32, I16])])]),
     ("DescribeAcls", &[I32, I16, TEXT, array(&[I8, TEXT, I8, array(&[TEXT, TEXT, I8, I8])])]),
     ("CreateAcls", &[I32, array(&[I16, TEXT])]),
     ("DeleteAcls", &[
@@ -134,12 +134,12 @@ const LAYOUTS: &[(&str, &[Field])] = &[
         array(&[
             I16, TEXT,
             array(&[TEXT, array(&[I32, I64, I64, I8])]),
-            I64.since(4), I64.since(4),
+            I64.since(4), I64.since(4), I8.since(5),
         ]),
     ]),
     ("SaslAuthenticate", &[I16, TEXT, BLOB, I64.since(1)]),
     ("CreatePartitions", &[I32, array(&[TEXT, I16, TEXT])]),
-    ("DeleteGroups", &[I32, array(&[TEXT, I16])]),
+    ("DeleteGroups", &[I32, array(&[TEXT, I16, TEXT.since(3)])]),
     ("ElectLeaders", &[I32, I16.since(1), array(&[TEXT, array(&[I32, I16, TEXT])])]),
     ("IncrementalAlterConfigs", &[I32, array(&[I16, TEXT, I8, TEXT])]),
     ("AlterPartitionReassignments", &[

@@ -458,10 +458,8 @@ fn decode(bytes: &[u8]) -> Option<Record> {
     let mut number = || Some(u64::from_be_bytes(take(&mut body)?));
     let (term, vote, commit, conf_index) = (number()?, number()?, number()?, number()?);
     let [auto_leave] = take(&mut body)?;
-    let mut ids = body
-        .get(COUNTS_BYTES..)?
-        .chunks_exact(8)
-        .filter_map(|id| Some(u64::from_be_bytes(id.try_into().ok()?)));
+    let (ids, _) = body.get(COUNTS_BYTES..)?.as_chunks();
+    let mut ids = ids.iter().copied().map(u64::from_be_bytes);
     let [voters, learners, voters_outgoing, learners_next] =
         counts.map(|count| ids.by_ref().take(count).collect());
     let settled = ids.next().unwrap_or(0);

@@ -18,7 +18,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter};
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::frame::{decode_response, encode_request};
 use streamgauge_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -201,13 +200,7 @@ impl Client {
             .with_replica_id((-1).into())
             .with_timeout_ms(5_000)
             .with_topics(vec![topic.with_partitions(vec![partition])]);
-        // Version 11 only allows one more timestamp, and the message crate lacks it.
-        let mut frame = encode_request(7, "wire", 10, &request).unwrap().to_vec();
-        frame[6..8].copy_from_slice(&11_i16.to_be_bytes());
-        let mut wire = self.wire();
-        wire.send(&frame);
-        let (_, mut answer): (_, ListOffsetsResponse) =
-            decode_response(Bytes::from(wire.answer()?), 10).unwrap();
+        let mut answer: ListOffsetsResponse = self.wire().ask(11, &request)?;
         answer.topics.remove(0).partitions.pop()
     }
 

@@ -349,7 +349,7 @@ fn events(random: &mut Random, count: i64, seconds_each: i64, has_late: bool) ->
         Event {
             id,
             time: BASE_MS + (id * seconds_each - random.below(back_max + 1) as i64) * 1_000,
-            key: Some(random.below(3)).filter(|_| !random.one_in(15)),
+            key: (!random.one_in(15)).then(|| random.below(3)),
             value: random.below(10),
         }
     };

@@ -40,7 +40,7 @@ pub fn recognized(seed: u64, random: &mut Random) -> Case {
         2 => (format!("to first {last}"), ""),
         _ => (format!("to last {last}"), ""),
     };
-    let within = Some(8 + random.below(20)).filter(|_| !random.one_in(4));
+    let within = (!random.one_in(4)).then(|| 8 + random.below(20));
     let (select, measured) = columns(&measures);
     let selected: Vec<String> = (0..measures.len()).map(|at| format!("c{at}")).collect();
     let options = within.map_or(String::new(), |within| format!("within: {within}s"));

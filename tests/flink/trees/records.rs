@@ -90,9 +90,9 @@ fn stream(
         );
         let value = json!({
             "id": id,
-            "k": Some(random.below(4).to_string()).filter(|_| !random.one_in(15)),
-            "v": Some(random.below(10)).filter(|_| !random.one_in(20)),
-            "numbers": Some(numbers).filter(|_| !random.one_in(10)),
+            "k": (!random.one_in(15)).then(|| random.below(4).to_string()),
+            "v": (!random.one_in(20)).then(|| random.below(10)),
+            "numbers": (!random.one_in(10)).then_some(numbers),
             "items": items,
         });
         record(BASE_MS + second_of(id, random) * 1_000, value)

@@ -3,7 +3,7 @@ const { ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } = require('@opentelemetr
 const { resourceFromAttributes } = require('@opentelemetry/resources');
 const { BatchLogRecordProcessor, LoggerProvider } = require('@opentelemetry/sdk-logs');
 const { MeterProvider, PeriodicExportingMetricReader } = require('@opentelemetry/sdk-metrics');
-const { BasicTracerProvider, BatchSpanProcessor } = require('@opentelemetry/sdk-trace-base');
+const { BatchSpanProcessor, TracerProvider } = require('@opentelemetry/sdk-trace');
 
 const [url, encoding] = process.argv.slice(2);
 const { OTLPLogExporter } = require(`@opentelemetry/exporter-logs-otlp-${encoding}`);
@@ -15,8 +15,8 @@ const afterNoon = (ms) => [1767268800, ms * 1e6];
 const resource = resourceFromAttributes({ 'service.name': 'cart' });
 
 const spans = new OTLPTraceExporter({ url: to('traces'), compression: 'gzip' });
-const spanProcessors = [new BatchSpanProcessor(spans)];
-const traces = new BasicTracerProvider({ resource, spanProcessors });
+const spanProcessors = [new BatchSpanProcessor({ exporter: spans })];
+const traces = new TracerProvider({ resource, spanProcessors });
 const tracer = traces.getTracer('shop');
 const request = tracer.startSpan('GET /cart', { kind: SpanKind.SERVER, startTime: afterNoon(0) });
 request.setAttributes({ 'http.route': '/cart', tries: [1, 2], cached: false });

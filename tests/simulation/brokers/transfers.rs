@@ -474,7 +474,7 @@ impl Producer {
                 .with_group_id(GroupId(text(&self.group())))
                 .with_producer_id(ProducerId(self.id))
                 .with_producer_epoch(self.epoch)
-                .with_generation_id(-1)
+                .with_generation_id_or_member_epoch(-1)
                 .with_topics(vec![topic.clone()]);
             let group = self.group();
             let coordinator = find(&mut self.client, GROUP_KEY, &group).await;

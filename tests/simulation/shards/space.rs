@@ -66,8 +66,8 @@ pub fn run_until_freed(seed: u64) {
         world.pass_tick();
     }
     assert!((0..small).any(|node| world.is_low(node)), "no disk fills");
-    for node in 0..small {
-        let free = world.nodes[node].disk.free_bytes();
+    for (node, it) in world.nodes[..small].iter().enumerate() {
+        let free = it.disk.free_bytes();
         assert!(free > Some(FLOOR_BYTES / 8), "node {node} has {free:?}");
     }
     if small < nodes {

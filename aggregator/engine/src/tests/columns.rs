@@ -274,7 +274,8 @@ impl Records {
                 Some(b"\xff"),
                 Some(b"a key of many bytes"),
             ][self.below(4)];
-            let value = Some(self.value(time_ms)).filter(|_| self.below(50) > 0);
+            let value = self.value(time_ms);
+            let value = (self.below(50) > 0).then_some(value);
             let headers = [Header {
                 key: "h",
                 value: key,

@@ -317,7 +317,7 @@ fn a_rollup() {
                   time: record\naggregate: { s: max(s) }";
     let rollup = "topic: t\nfrom: { topic: m }\ngroup_by: [k]\nwindow: { session: 1h }\n\
                   time: record\naggregate: { s: max(s) }";
-    let find = |topic: &str| SourceTopic::of(Some(source).filter(|_| topic == "m"));
+    let find = |topic: &str| SourceTopic::of((topic == "m").then_some(source));
     let mut log = Log::of(plan_over(&parse(rollup).unwrap(), find).unwrap());
     log.rows(0, KEYS, 40);
     assert_eq!(log.check().results.len(), KEYS);

@@ -176,7 +176,7 @@ impl Incomplete {
         let end = self
             .0
             .partition_point(|it| (it.cause, it.from) <= (new.cause, new.to));
-        let mut pieces: SmallVec<[LostRange; 4]> = SmallVec::new();
+        let mut pieces: SmallVec<LostRange, 4> = SmallVec::new();
         let mut push = |from: i64, to: i64, size| match pieces.last_mut() {
             _ if from >= to => {}
             Some(last) if last.size == size => last.to = to,

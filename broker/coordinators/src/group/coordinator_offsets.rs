@@ -164,7 +164,7 @@ impl PartitionCoordinator {
         now_ms: i64,
     ) -> Decision {
         let group_id = request.group_id.as_str();
-        let generation = request.generation_id;
+        let generation = request.generation_id_or_member_epoch;
         let (member_id, instance_id) = (&*request.member_id, request.group_instance_id.as_deref());
         let checked = match (
             self.groups.get(group_id),

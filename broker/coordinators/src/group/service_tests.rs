@@ -932,7 +932,7 @@ fn transaction(offset: i64) -> TxnOffsetCommitRequest {
     TxnOffsetCommitRequest::default()
         .with_group_id(GroupId(text("g")))
         .with_producer_id(ProducerId(9))
-        .with_generation_id(-1)
+        .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic])
 }
 
@@ -1027,7 +1027,7 @@ async fn a_member_that_is_not_of_the_group_commits_nothing() {
     let coordinator = coordinator(&log);
     assert_eq!(commit(&coordinator, 5).await, 0);
     let request = transaction(6)
-        .with_generation_id(3)
+        .with_generation_id_or_member_epoch(3)
         .with_member_id(text("m"));
     let answer = coordinator.commit_in_transaction(request, HashMap::new(), None);
     let code = answer.await.unwrap().topics[0].partitions[0].error_code;

@@ -331,7 +331,7 @@ pub(super) fn hex_id(id: &[u8]) -> Result<Option<Hex>> {
         ));
     }
     let mut hex = Hex([0; 32], 2 * id.len());
-    for (digits, byte) in hex.0.chunks_exact_mut(2).zip(id) {
+    for (digits, byte) in hex.0.as_chunks_mut::<2>().0.iter_mut().zip(id) {
         digits.copy_from_slice(
             &[byte >> 4, byte & 15].map(|it| b"0123456789abcdef"[usize::from(it)]),
         );

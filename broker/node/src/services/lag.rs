@@ -184,7 +184,8 @@ async fn ask(
         Bytes::new()
     });
     let places = wanted.iter().map(|(place, _)| *place);
-    let ends = answer.chunks_exact(ANSWER_BYTES).map(|mut end| {
+    let ends = answer.as_chunks::<ANSWER_BYTES>().0.iter().map(|end| {
+        let mut end = end.as_slice();
         let (offset, since_ms) = (end.get_i64(), end.get_i64());
         (offset != UNKNOWN).then_some(PartitionEnd {
             offset,
@@ -199,7 +200,8 @@ pub async fn serve(broker: &Arc<Broker>, question: Bytes) -> Bytes {
     let here = Arc::clone(broker);
     let looking = blocking::run(move || {
         let mut ends = Vec::with_capacity(question.len() / QUESTION_BYTES);
-        for mut wanted in question.chunks_exact(QUESTION_BYTES) {
+        for wanted in question.as_chunks::<QUESTION_BYTES>().0 {
+            let mut wanted = wanted.as_slice();
             let mut topic_id = [0; 16];
             wanted.copy_to_slice(&mut topic_id);
             let wanted = Wanted {

@@ -174,7 +174,7 @@ impl Space {
         };
         let claimed = &self.claimed_bytes;
         claimed
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, claim)
             .is_ok()
     }
 
@@ -212,7 +212,7 @@ impl Space {
         let due =
             |last_ms: i64| (now_ms.abs_diff(last_ms) >= MEASURE_INTERVAL_MS).then_some(now_ms);
         let measured_at = &self.measured_at_ms;
-        let is_due = measured_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, due);
+        let is_due = measured_at.try_update(Ordering::Relaxed, Ordering::Relaxed, due);
         if is_due.is_ok() {
             self.update();
         }

@@ -23,6 +23,7 @@ mod totals;
 mod tests;
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::Mutex;
 
 pub(super) use column::{PackedSamples, Samples};
@@ -265,15 +266,16 @@ impl Table {
     }
 
     /// The groups of a packed table, each encoded for [`Table::restore_group`].
-    pub(super) fn encoded_groups(&self) -> impl Iterator<Item = postcard::Result<Vec<u8>>> {
+    pub(super) fn encoded_groups(&self) -> impl Iterator<Item = io::Result<Vec<u8>>> {
         self.groups.iter().map(|(name, group)| {
             let blocks = group.packed.as_ref().map_or(&[][..], |it| it.blocks());
-            postcard::to_stdvec(&(name, &group.labels, blocks))
+            postcard::to_vec(&(name, &group.labels, blocks)).map_err(io::Error::other)
         })
     }
 
-    pub(super) fn restore_group(&mut self, encoded: &[u8]) -> postcard::Result<()> {
-        let (name, labels, blocks): (&str, _, _) = postcard::from_bytes(encoded)?;
+    pub(super) fn restore_group(&mut self, encoded: &[u8]) -> io::Result<()> {
+        let (name, labels, blocks): (&str, _, _) =
+            postcard::from_bytes(encoded).map_err(io::Error::other)?;
         self.add_group(name, || labels);
         self.change_packed(name, i64::MIN, |it| it.restore(blocks));
         Ok(())

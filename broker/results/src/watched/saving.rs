@@ -114,7 +114,7 @@ impl Watched {
         };
         let saving = self.change(turn, move |watched, state| {
             (state.saved, state.is_saved_stale) = (saved, false);
-            let payloads = [postcard::to_stdvec(&header)]
+            let payloads = [postcard::to_vec(&header).map_err(io::Error::other)]
                 .into_iter()
                 .chain(state.contents.table.encoded_groups());
             cache.write(watched.topic.derived.topic_id, payloads)

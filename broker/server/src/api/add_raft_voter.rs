@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::newer::{Newer, VoterAddition};
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Context;
-use super::kafka::{AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use super::kafka::{
+    AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+};
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
@@ -30,20 +31,16 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// this, in milliseconds, is not made a voter (Kafka's `LeaderState.isReplicaCaughtUp`).
 const HEARD_MS_MAX: i64 = 60 * 60 * 1_000;
 
-pub async fn add(context: Context, addition: VoterAddition) -> Newer<AddRaftVoterResponse> {
-    Newer(match try_add(&context, addition).await {
+pub async fn add(context: Context, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
+    match try_add(&context, request).await {
         Ok(()) => AddRaftVoterResponse::default(),
         Err(refusal) => AddRaftVoterResponse::default()
             .with_error_code(refusal.code.code())
             .with_error_message(Some(StrBytes::from_string(refusal.message))),
-    })
+    }
 }
 
-async fn try_add(context: &Context, addition: VoterAddition) -> Result<(), Refusal> {
-    let VoterAddition {
-        request,
-        ack_when_committed,
-    } = addition;
+async fn try_add(context: &Context, request: AddRaftVoterRequest) -> Result<(), Refusal> {
     let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let cluster_id = request.cluster_id.map(|id| id.to_string());
     let (id, directory_id) = (request.voter_id, request.voter_directory_id);
@@ -51,7 +48,7 @@ async fn try_add(context: &Context, addition: VoterAddition) -> Result<(), Refus
         check_cluster(image, cluster_id.as_deref())?;
         add_voter(image, voters, id, directory_id)
     };
-    if ack_when_committed {
+    if request.ack_when_committed {
         return change(context, decide, patience).await;
     }
     // Nobody waits for the change, so nobody would take it back if the new voter never caught up.

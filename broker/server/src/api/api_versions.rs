@@ -14,7 +14,6 @@ use streamgauge_cluster::controller::levels::{self, Levels, METADATA_VERSION};
 use streamgauge_coordinators::transaction::state::EPOCH_BUMP_VERSION;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::newer::{AddressedApiVersions, Newer};
 use streamgauge_protocol::versions::APIS;
 
 use super::kafka::ApiVersionsRequest;
@@ -23,6 +22,7 @@ use super::kafka::api_versions_response::{
 };
 use super::{Answer, Context, RequestError, encode};
 
+const NO_NODE: i32 = -1;
 const UNSUPPORTED_VERSION_ANSWER: i16 = 0;
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const GROUP_VERSION: &str = "group.version";
@@ -33,20 +33,21 @@ pub(super) const SHARE_LEVELS: Levels = Levels { min: 1, max: 2 };
 /// again.
 pub async fn handle_addressed(
     context: Context,
-    addressed: AddressedApiVersions,
-) -> Newer<ApiVersionsResponse> {
+    request: ApiVersionsRequest,
+) -> ApiVersionsResponse {
     let node = &context.broker.node;
     let is_this_cluster = |id: &str| node.controller.read(|image| image.cluster_id() == id);
-    let error = match (addressed.cluster_id, addressed.node_id) {
+    let node_id = Some(request.node_id).filter(|id| *id != NO_NODE);
+    let error = match (&request.cluster_id, node_id) {
         (None, None) => None,
-        (Some(cluster), Some(id)) if id == node.config.node_id && is_this_cluster(&cluster) => None,
+        (Some(cluster), Some(id)) if id == node.config.node_id && is_this_cluster(cluster) => None,
         (Some(_), Some(_)) => Some(ErrorCode::RebootstrapRequired),
         _ => Some(ErrorCode::InvalidRequest),
     };
-    Newer(match error {
+    match error {
         Some(error) => ApiVersionsResponse::default().with_error_code(error.code()),
-        None => handle(context, addressed.request).await,
-    })
+        None => handle(context, request).await,
+    }
 }
 
 pub async fn handle(context: Context, request: ApiVersionsRequest) -> ApiVersionsResponse {

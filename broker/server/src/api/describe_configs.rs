@@ -267,11 +267,7 @@ impl Describer<'_> {
         let mut synonyms: Vec<_> = said
             .iter()
             .map(|(name, text, source)| {
-                synonym(
-                    name,
-                    Some(*text).filter(|_| !definition.is_sensitive()),
-                    *source,
-                )
+                synonym(name, (!definition.is_sensitive()).then_some(*text), *source)
             })
             .collect();
         if of_one_broker && let Some(default) = definition.default {

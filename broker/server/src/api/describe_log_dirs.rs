@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_protocol::codec::StrBytes;
-use streamgauge_protocol::newer::{Cordonable, Newer};
 use streamgauge_security::{Operation, Resource};
 
 use super::Context;
@@ -16,12 +15,9 @@ use super::kafka::describe_log_dirs_response::{
 use super::kafka::{DescribeLogDirsRequest, TopicName};
 use super::metadata::topic_name;
 
-pub async fn handle(context: Context, Newer(request): Newer<DescribeLogDirsRequest>) -> Cordonable {
+pub async fn handle(context: Context, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if let Err(code) = context.rights.check(Operation::Describe, Resource::Cluster) {
-        return Cordonable {
-            response: DescribeLogDirsResponse::default().with_error_code(code.code()),
-            is_cordoned: false,
-        };
+        return DescribeLogDirsResponse::default().with_error_code(code.code());
     }
     let broker = &context.broker;
     let wanted = request.topics.map(|topics| {
@@ -67,10 +63,7 @@ pub async fn handle(context: Context, Newer(request): Newer<DescribeLogDirsReque
         .with_topics(topics)
         .with_total_bytes(total_bytes)
         .with_usable_bytes(usable_bytes);
-    Cordonable {
-        response: DescribeLogDirsResponse::default().with_results(vec![result]),
-        is_cordoned: false,
-    }
+    DescribeLogDirsResponse::default().with_results(vec![result])
 }
 
 /// The size and the free space of the file system; -1 if they are not known.

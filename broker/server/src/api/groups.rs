@@ -123,6 +123,11 @@ pub async fn delete(context: Context, mut request: DeleteGroupsRequest) -> Delet
             .with_group_id(id)
             .with_error_code(ErrorCode::GroupAuthorizationFailed.code())
     }));
+    // Without a message, clients show their own text for the code.
+    for result in &mut response.results {
+        result.error_message = (result.error_code == ErrorCode::NonEmptyGroup.code())
+            .then(|| "The group is not empty. Stop its members first.".into());
+    }
     response
 }
 

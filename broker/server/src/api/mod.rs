@@ -75,7 +75,6 @@ use streamgauge_protocol::codec::{Decodable, Encodable, HeaderVersion, StrBytes}
 use streamgauge_protocol::frame::{self, FrameError};
 use streamgauge_protocol::messages as kafka;
 use streamgauge_protocol::messages::ApiKey;
-use streamgauge_protocol::newer::Newer;
 use streamgauge_protocol::throttled::Throttled;
 use streamgauge_protocol::versions::{Api, MONITORING};
 use streamgauge_replica::shard::event::Held;
@@ -352,14 +351,14 @@ impl Request {
     {
         let request = self.decode::<R>()?;
         let (name, correlation_id) = (self.api.name, self.context.correlation_id);
-        let codec_version = self.api.codec_version(self.context.version);
+        let version = self.context.version;
         let account = self.context.account.clone();
         let response = handler(self.context, request);
         Ok(Handling {
             answer: Box::pin(async move {
                 let mut response = response.await;
                 response.set_throttle_time_ms(account.throttle_time_ms());
-                encode(name, correlation_id, codec_version, &response)
+                encode(name, correlation_id, version, &response)
             }),
         })
     }
@@ -448,9 +447,7 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::SyncGroup => request.answer(groups::sync),
         ApiKey::DescribeGroups => request.answer(groups::describe),
         ApiKey::ListGroups => request.answer(groups::list),
-        ApiKey::DeleteGroups => request.answer(|context, Newer(request)| async {
-            Newer(groups::delete(context, request).await)
-        }),
+        ApiKey::DeleteGroups => request.answer(groups::delete),
         ApiKey::ConsumerGroupHeartbeat => request.answer(consumer_groups::heartbeat),
         ApiKey::ConsumerGroupDescribe => request.answer(consumer_groups::describe),
         ApiKey::ShareGroupHeartbeat => request.answer(share_groups::heartbeat),
@@ -471,7 +468,7 @@ fn dispatch(request: Request) -> Result<Handling, RequestError> {
         ApiKey::AddPartitionsToTxn => request.answer(add_partitions_to_txn::handle),
         ApiKey::AddOffsetsToTxn => request.answer(add_offsets_to_txn::handle),
         ApiKey::EndTxn => request.answer(end_txn::handle),
-        ApiKey::TxnOffsetCommit => request.answer(txn_offset_commit::handle_with_ids),
+        ApiKey::TxnOffsetCommit => request.answer(txn_offset_commit::handle),
         ApiKey::DescribeTransactions => request.answer(describe_transactions::handle),
         ApiKey::ListTransactions => request.answer(list_transactions::handle),
         ApiKey::WriteTxnMarkers => request.answer(write_txn_markers::handle),

@@ -3,7 +3,6 @@
 
 use streamgauge_coordinators::group::service_offsets::{failed_commit, failed_fetch, fetch_each};
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::newer::Newer;
 use streamgauge_security::{Operation, Resource};
 use uuid::Uuid;
 
@@ -21,10 +20,7 @@ use super::kafka::{
 /// First version of OffsetCommit and OffsetFetch that names topics by id.
 const TOPIC_ID_VERSION: i16 = 10;
 
-pub async fn commit(
-    context: Context,
-    Newer(mut request): Newer<OffsetCommitRequest>,
-) -> OffsetCommitResponse {
+pub async fn commit(context: Context, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
     let of_group = context
         .rights
         .check(Operation::Read, Resource::Group(&request.group_id));
@@ -45,10 +41,7 @@ pub async fn commit(
     response
 }
 
-pub async fn fetch(
-    context: Context,
-    Newer(request): Newer<OffsetFetchRequest>,
-) -> OffsetFetchResponse {
+pub async fn fetch(context: Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let require_stable = request.require_stable;
     fetch_each(context.version, request, |group| {
         fetch_group(&context, group, require_stable)

@@ -16,7 +16,6 @@ use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::fetch_response::{CurrentLeader, NodeEndpoint};
-use streamgauge_protocol::newer::{ShareAcknowledge, ShareAcknowledged, ShareFetch};
 use streamgauge_protocol::share_fetch_response::{
     ShareFetchPartition, ShareFetchResponse, ShareFetchTopic,
 };
@@ -33,9 +32,16 @@ use super::fetch::{check_leader, endpoints};
 use super::kafka::share_acknowledge_response::{
     self as acknowledged, PartitionData, ShareAcknowledgeTopicResponse,
 };
-use super::kafka::{BrokerId, ShareAcknowledgeResponse};
+use super::kafka::{
+    BrokerId, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
+};
 use super::produce::is_misdirected;
 use super::{Answer, Context, Handling, Request, RequestError};
+
+/// The acquire mode in which `max_records` may be exceeded up to the end of a batch.
+const BATCH_OPTIMIZED: i8 = 0;
+/// The acquire mode in which it may not.
+const RECORD_LIMIT: i8 = 1;
 
 /// The acknowledgements of each partition. `None` if it has none.
 type Commits = Vec<(PartitionKey, Result<Option<Commit>, Refusal>)>;
@@ -44,7 +50,7 @@ type Commits = Vec<(PartitionKey, Result<Option<Commit>, Refusal>)>;
 type Parts = BTreeMap<PartitionKey, ShareFetchPartition>;
 
 pub(super) fn fetch(request: Request) -> Result<Handling, RequestError> {
-    let fetch: ShareFetch = request.decode()?;
+    let fetch: ShareFetchRequest = request.decode()?;
     let context = request.context;
     // The request's frame must not stay in memory while it waits.
     let (limits, begun) = (limits(&context, &fetch), begin_fetch(&context, &fetch));
@@ -64,12 +70,15 @@ pub(super) fn fetch(request: Request) -> Result<Handling, RequestError> {
     })
 }
 
-pub(super) async fn acknowledge(context: Context, request: ShareAcknowledge) -> ShareAcknowledged {
+pub(super) async fn acknowledge(
+    context: Context,
+    request: ShareAcknowledgeRequest,
+) -> ShareAcknowledgeResponse {
     let (session, commits) = match begin_acknowledge(&context, &request) {
         Ok(begun) => begun,
         Err(refusal) => {
-            let mut refused = ShareAcknowledged::default();
-            (refused.response.error_code, refused.response.error_message) = told(refusal);
+            let mut refused = ShareAcknowledgeResponse::default();
+            (refused.error_code, refused.error_message) = told(refusal);
             return refused;
         }
     };
@@ -87,12 +96,10 @@ pub(super) async fn acknowledge(context: Context, request: ShareAcknowledge) -> 
             .with_port(leader.port)
             .with_rack(leader.rack)
     });
-    ShareAcknowledged {
-        response: ShareAcknowledgeResponse::default()
-            .with_responses(topics.collect())
-            .with_node_endpoints(leaders.collect()),
-        acquisition_lock_timeout_ms: session.lock_duration_ms(),
-    }
+    ShareAcknowledgeResponse::default()
+        .with_responses(topics.collect())
+        .with_node_endpoints(leaders.collect())
+        .with_acquisition_lock_timeout_ms(session.lock_duration_ms())
 }
 
 fn acknowledged_partition(part: ShareFetchPartition) -> PartitionData {
@@ -106,8 +113,7 @@ fn acknowledged_partition(part: ShareFetchPartition) -> PartitionData {
     data
 }
 
-fn limits(context: &Context, fetch: &ShareFetch) -> Limits {
-    let request = &fetch.request;
+fn limits(context: &Context, request: &ShareFetchRequest) -> Limits {
     let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
     let bytes_max = size(
         request
@@ -118,18 +124,20 @@ fn limits(context: &Context, fetch: &ShareFetch) -> Limits {
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     Limits {
         records_max: request.max_records.into(),
-        is_strict: fetch.share_acquire_mode == ShareFetch::RECORD_LIMIT,
+        is_strict: request.share_acquire_mode == RECORD_LIMIT,
         bytes_min: size(request.min_bytes).min(bytes_max),
         bytes_max,
         deadline: Instant::now() + max_wait,
     }
 }
 
-fn begin_fetch(context: &Context, fetch: &ShareFetch) -> Result<(Session, Commits), Refusal> {
-    let request = &fetch.request;
+fn begin_fetch(
+    context: &Context,
+    request: &ShareFetchRequest,
+) -> Result<(Session, Commits), Refusal> {
     let group = request.group_id.as_ref().map_or("", |id| id.as_str());
     context.demand(Operation::Read, Resource::Group(group))?;
-    check_fetch(fetch)?;
+    check_fetch(request)?;
     let (mut named, mut acknowledged, mut forgotten) = (Vec::new(), Vec::new(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -163,16 +171,15 @@ fn begin_fetch(context: &Context, fetch: &ShareFetch) -> Result<(Session, Commit
         });
         (
             key,
-            lookup.acknowledge(&session, key, batches, fetch.is_renew_ack),
+            lookup.acknowledge(&session, key, batches, request.is_renew_ack),
         )
     });
     let commits = commits.collect();
     Ok((session, commits))
 }
 
-fn check_fetch(fetch: &ShareFetch) -> Result<(), Refusal> {
+fn check_fetch(request: &ShareFetchRequest) -> Result<(), Refusal> {
     let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidRequest, message));
-    let request = &fetch.request;
     let wanted = [
         request.max_wait_ms,
         request.min_bytes,
@@ -180,20 +187,19 @@ fn check_fetch(fetch: &ShareFetch) -> Result<(), Refusal> {
         request.max_records,
     ];
     // The renewed locks could run out while the request waits for records.
-    if fetch.is_renew_ack && wanted != [0; 4] {
+    if request.is_renew_ack && wanted != [0; 4] {
         return invalid("a renewal must set MaxWaitMs, MinBytes, MaxBytes and MaxRecords to 0");
     }
-    match fetch.share_acquire_mode {
-        ShareFetch::BATCH_OPTIMIZED | ShareFetch::RECORD_LIMIT => Ok(()),
+    match request.share_acquire_mode {
+        BATCH_OPTIMIZED | RECORD_LIMIT => Ok(()),
         _ => invalid("the acquire mode is neither batch_optimized nor record_limit"),
     }
 }
 
 fn begin_acknowledge(
     context: &Context,
-    acknowledge: &ShareAcknowledge,
+    request: &ShareAcknowledgeRequest,
 ) -> Result<(Session, Commits), Refusal> {
-    let request = &acknowledge.request;
     let group = request.group_id.as_ref().map_or("", |id| id.as_str());
     context.demand(Operation::Read, Resource::Group(group))?;
     let (mut named, mut acknowledged) = (Vec::new(), Vec::new());
@@ -223,7 +229,7 @@ fn begin_acknowledge(
         });
         (
             key,
-            lookup.acknowledge(&session, key, batches, acknowledge.is_renew_ack),
+            lookup.acknowledge(&session, key, batches, request.is_renew_ack),
         )
     });
     let commits = commits.collect();

@@ -13,9 +13,6 @@ use streamgauge_coordinators::group::share::Failures;
 use streamgauge_node::services::group_progress::{self, PartitionProgress};
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::newer::{
-    DescribedShareOffsets, Newer, ShareGroupOffsets, SharePartitionOffset, ShareTopicOffsets,
-};
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_security::{Operation, Resource};
 use uuid::Uuid;
@@ -26,6 +23,11 @@ use super::kafka::alter_share_group_offsets_response::{
 };
 use super::kafka::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
 use super::kafka::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
+use super::kafka::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup,
+    DescribeShareGroupOffsetsResponsePartition as SharePartitionOffset,
+    DescribeShareGroupOffsetsResponseTopic,
+};
 use super::kafka::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, TopicName,
@@ -42,9 +44,12 @@ type Described = BTreeMap<Arc<str>, (Uuid, Vec<SharePartitionOffset>)>;
 
 pub async fn describe(
     context: Context,
-    Newer(request): Newer<DescribeShareGroupOffsetsRequest>,
-) -> DescribedShareOffsets {
-    let (mut seen, mut response) = (BTreeSet::new(), DescribedShareOffsets::default());
+    request: DescribeShareGroupOffsetsRequest,
+) -> DescribeShareGroupOffsetsResponse {
+    let (mut seen, mut response) = (
+        BTreeSet::new(),
+        DescribeShareGroupOffsetsResponse::default(),
+    );
     for asked in request.groups {
         if !seen.insert(asked.group_id.clone()) {
             continue;
@@ -52,17 +57,18 @@ pub async fn describe(
         let outcome = describe_group(&context, &asked.group_id, asked.topics).await;
         let (error_code, error_message) = error_of(&outcome);
         let topics = outcome.unwrap_or_default().into_iter();
-        let topics = topics.map(|(name, (topic_id, partitions))| ShareTopicOffsets {
-            topic_name: TopicName(StrBytes::from_string(name.to_string())),
-            topic_id,
-            partitions,
+        let topics = topics.map(|(name, (topic_id, partitions))| {
+            DescribeShareGroupOffsetsResponseTopic::default()
+                .with_topic_name(TopicName(StrBytes::from_string(name.to_string())))
+                .with_topic_id(topic_id)
+                .with_partitions(partitions)
         });
-        response.groups.push(ShareGroupOffsets {
-            group_id: asked.group_id,
-            topics: topics.collect(),
-            error_code,
-            error_message,
-        });
+        let group = DescribeShareGroupOffsetsResponseGroup::default()
+            .with_group_id(asked.group_id)
+            .with_topics(topics.collect())
+            .with_error_code(error_code)
+            .with_error_message(error_message);
+        response.groups.push(group);
     }
     response
 }
@@ -134,23 +140,19 @@ fn offset_of(read: &PartitionProgress) -> SharePartitionOffset {
     if !read.is_state_read {
         return without_offset(read.partition, ErrorCode::CoordinatorNotAvailable.code());
     }
-    SharePartitionOffset {
-        start_offset: read.offset.unwrap_or(UNKNOWN.into()),
-        leader_epoch: read.leader_epoch,
-        lag: read.records().unwrap_or(UNKNOWN.into()),
-        ..without_offset(read.partition, 0)
-    }
+    without_offset(read.partition, 0)
+        .with_start_offset(read.offset.unwrap_or(UNKNOWN.into()))
+        .with_leader_epoch(read.leader_epoch)
+        .with_lag(read.records().unwrap_or(UNKNOWN.into()))
 }
 
 fn without_offset(partition_index: i32, error_code: i16) -> SharePartitionOffset {
-    SharePartitionOffset {
-        partition_index,
-        start_offset: UNKNOWN.into(),
-        leader_epoch: UNKNOWN.into(),
-        lag: UNKNOWN.into(),
-        error_code,
-        error_message: None,
-    }
+    SharePartitionOffset::default()
+        .with_partition_index(partition_index)
+        .with_start_offset(UNKNOWN.into())
+        .with_leader_epoch(UNKNOWN.into())
+        .with_lag(UNKNOWN.into())
+        .with_error_code(error_code)
 }
 
 pub async fn alter(

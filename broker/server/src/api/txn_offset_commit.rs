@@ -7,7 +7,6 @@ use streamgauge_coordinators::transaction::coordinator::Producer;
 use streamgauge_node::services::verify::{GuardSearch, Search, verify};
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
-use streamgauge_protocol::newer::WithTopicIds;
 use streamgauge_replica::topics::GROUP_METADATA_TOPIC;
 use streamgauge_security::{Operation, Resource};
 use streamgauge_storage::producer_state::{
@@ -36,50 +35,30 @@ const LOADING_VERSION: i16 = 2;
 /// The batches of coordinators have no sequence.
 const NO_SEQUENCE: i32 = -1;
 
-pub async fn handle_with_ids(
+pub async fn handle(
     context: Context,
-    request: WithTopicIds<TxnOffsetCommitRequest>,
-) -> WithTopicIds<TxnOffsetCommitResponse> {
-    let WithTopicIds {
-        mut message,
-        topic_ids,
-    } = request;
-    let mut answer = WithTopicIds::<TxnOffsetCommitResponse>::default();
-    if context.version < TOPIC_ID_VERSION {
-        answer.message = handle(context, message).await;
-        return answer;
-    }
-    let allowed = check_ids(&context, &message);
-    let mut ids = HashMap::new();
-    for (topic, id) in std::mem::take(&mut message.topics)
-        .into_iter()
-        .zip(topic_ids)
-    {
-        match context.broker.node.topics.by_id(id) {
-            Some(known) => {
-                let name = known.name.to_string();
-                ids.insert(name.clone(), id);
-                message
-                    .topics
-                    .push(topic.with_name(StrBytes::from_string(name).into()));
-            }
-            None => {
-                let code = allowed.err().unwrap_or(ErrorCode::UnknownTopicId);
-                answer.message.topics.push(failed(&topic, code));
-                answer.topic_ids.push(id);
-            }
-        }
-    }
-    for topic in handle_named(&context, message, allowed, &ids).await.topics {
-        answer.topic_ids.extend(ids.get(topic.name.as_str()));
-        answer.message.topics.push(topic);
-    }
-    answer
-}
-
-pub async fn handle(context: Context, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+    mut request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
     let allowed = check_ids(&context, &request);
-    handle_named(&context, request, allowed, &HashMap::new()).await
+    let (mut ids, mut unknown) = (HashMap::new(), Vec::new());
+    if context.version >= TOPIC_ID_VERSION {
+        request.topics.retain_mut(|topic| {
+            let Some(known) = context.broker.node.topics.by_id(topic.topic_id) else {
+                let code = allowed.err().unwrap_or(ErrorCode::UnknownTopicId);
+                unknown.push(failed(topic, code).with_topic_id(topic.topic_id));
+                return false;
+            };
+            ids.insert(known.name.to_string(), topic.topic_id);
+            topic.name = StrBytes::from_string(known.name.to_string()).into();
+            true
+        });
+    }
+    let mut response = handle_named(&context, request, allowed, &ids).await;
+    for topic in &mut response.topics {
+        topic.topic_id = ids.get(topic.name.as_str()).copied().unwrap_or_default();
+    }
+    response.topics.splice(..0, unknown);
+    response
 }
 
 /// Checks the client's rights on the transactional id and the group.

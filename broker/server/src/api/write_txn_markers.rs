@@ -11,17 +11,17 @@ use futures_util::future::join_all;
 use streamgauge_coordinators::transaction::ending::Marker;
 use streamgauge_node::services::markers;
 use streamgauge_protocol::error::{ErrorCode, code_of};
-use streamgauge_protocol::newer::{Newer, TxnMarker, TxnMarkers};
 use streamgauge_security::{Operation, Resource};
 
 use super::Context;
 use super::fetch::check_leader;
+use super::kafka::write_txn_markers_request::WritableTxnMarker;
 use super::kafka::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use super::kafka::{ProducerId, TopicName, WriteTxnMarkersResponse};
+use super::kafka::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-pub async fn handle(context: Context, request: TxnMarkers) -> Newer<WriteTxnMarkersResponse> {
+pub async fn handle(context: Context, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
     let mut writes = Vec::new();
     for wanted in &request.markers {
         let marker = marker(wanted);
@@ -54,15 +54,15 @@ pub async fn handle(context: Context, request: TxnMarkers) -> Newer<WriteTxnMark
             .with_producer_id(ProducerId(producer_id))
             .with_topics(topics.collect())
     });
-    Newer(WriteTxnMarkersResponse::default().with_markers(markers.collect()))
+    WriteTxnMarkersResponse::default().with_markers(markers.collect())
 }
 
-fn marker(wanted: &TxnMarker) -> Marker {
+fn marker(wanted: &WritableTxnMarker) -> Marker {
     Marker {
-        producer_id: wanted.producer_id,
+        producer_id: wanted.producer_id.0,
         producer_epoch: wanted.producer_epoch,
         coordinator_epoch: wanted.coordinator_epoch,
-        committed: wanted.committed,
+        committed: wanted.transaction_result,
         transaction_version: wanted.transaction_version,
     }
 }

@@ -18,7 +18,6 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords, RecordV
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages as m;
-use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
 use streamgauge_replica::shard::event::Acks;
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::view::PartitionKey;
@@ -29,6 +28,7 @@ use crate::server::{self, RunningBroker};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const LEASE: Duration = Duration::from_millis(250);
+const RECORD_LIMIT: i8 = 1;
 const GROUP: &str = "workers";
 const TOPIC: &str = "orders";
 const GROUP_RESOURCE: i8 = 32;
@@ -190,21 +190,18 @@ impl Member {
     ) -> m::ShareFetchResponse {
         use m::share_fetch_request::{FetchPartition, FetchTopic};
         let topic = FetchTopic::default().with_topic_id(self.key.topic_id);
-        let mut fetch = ShareFetch {
-            request: m::ShareFetchRequest::default()
-                .with_group_id(Some(m::GroupId(text(GROUP))))
-                .with_member_id(Some(text(self.id)))
-                .with_share_session_epoch(self.epoch)
-                .with_max_wait_ms(wait_ms)
-                .with_max_bytes(1 << 20)
-                .with_max_records(records)
-                .with_topics(vec![topic.with_partitions(vec![FetchPartition::default()])]),
-            share_acquire_mode: ShareFetch::RECORD_LIMIT,
-            is_renew_ack: false,
-        };
-        change(&mut fetch.request);
+        let mut fetch = m::ShareFetchRequest::default()
+            .with_group_id(Some(m::GroupId(text(GROUP))))
+            .with_member_id(Some(text(self.id)))
+            .with_share_session_epoch(self.epoch)
+            .with_max_wait_ms(wait_ms)
+            .with_max_bytes(1 << 20)
+            .with_max_records(records)
+            .with_topics(vec![topic.with_partitions(vec![FetchPartition::default()])])
+            .with_share_acquire_mode(RECORD_LIMIT);
+        change(&mut fetch);
         self.epoch += 1;
-        self.connection.call(&fetch, 2, PATIENCE).await.unwrap().0
+        self.connection.call(&fetch, 2, PATIENCE).await.unwrap()
     }
 
     /// Waits for records. Also returns those that the response carries.
@@ -231,17 +228,14 @@ impl Member {
             .with_acknowledge_types(types.to_vec());
         let partition = AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
         let topic = AcknowledgeTopic::default().with_topic_id(self.key.topic_id);
-        let acknowledge = ShareAcknowledge {
-            request: m::ShareAcknowledgeRequest::default()
-                .with_group_id(Some(m::GroupId(text(GROUP))))
-                .with_member_id(Some(text(self.id)))
-                .with_share_session_epoch(self.epoch)
-                .with_topics(vec![topic.with_partitions(vec![partition])]),
-            is_renew_ack: false,
-        };
+        let acknowledge = m::ShareAcknowledgeRequest::default()
+            .with_group_id(Some(m::GroupId(text(GROUP))))
+            .with_member_id(Some(text(self.id)))
+            .with_share_session_epoch(self.epoch)
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
         self.epoch += 1;
         let answer = self.connection.call(&acknowledge, 2, PATIENCE).await;
-        let response = answer.unwrap().response;
+        let response = answer.unwrap();
         ErrorCode::try_from_code(response.responses[0].partitions[0].error_code)
     }
 }

@@ -53,7 +53,7 @@ impl<T: Send + Sync + 'static> Renewing<T> {
         if self
             .0
             .next_look_ms
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next)
             .is_ok()
         {
             let shared = Arc::clone(&self.0);

@@ -10,7 +10,6 @@ use streamgauge_protocol::messages::incremental_alter_configs_request::{
 use streamgauge_protocol::messages::{
     DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRequest,
 };
-use streamgauge_protocol::newer::Newer;
 use streamgauge_tests::requests;
 use tokio::task::JoinHandle;
 
@@ -135,7 +134,7 @@ async fn start_offsets(client: &mut Client, group: &str) -> Option<Vec<i64>> {
     let group = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(text(group))
         .with_topics(Some(vec![topic]));
-    let request = Newer(DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]));
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
     let answer = client.call(coordinator, 1, &request).await?;
     let partitions = &answer.groups.first()?.topics.first()?.partitions;
     let starts = (0..PARTITIONS).map(|index| {

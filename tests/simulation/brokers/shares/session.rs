@@ -11,7 +11,6 @@ use streamgauge_protocol::messages::share_fetch_request::{
     self, FetchPartition, FetchTopic, ForgottenTopic,
 };
 use streamgauge_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
-use streamgauge_protocol::newer::{ShareAcknowledge, ShareFetch};
 use uuid::Uuid;
 
 use super::fate::{Ack, Outcome};
@@ -20,6 +19,8 @@ use crate::client::{Client, text};
 use crate::transfers::PARTITIONS;
 
 pub const RENEWAL_VERSION: i16 = 2;
+const BATCH_OPTIMIZED: i8 = 0;
+const RECORD_LIMIT: i8 = 1;
 const FINAL_EPOCH: i32 = -1;
 
 pub type Acks = BTreeMap<Position, Ack>;
@@ -56,7 +57,6 @@ impl Session {
         let request = self.fetch_request(client, wanted, &acks);
         let sent = self.shared.lock().send(self.holder, acks);
         let answer = client.call(self.holder.node, self.version, &request).await;
-        let answer = answer.map(|it| it.0);
         let topics = answer.iter().flat_map(|it| &it.responses);
         let partitions = Vec::from_iter(topics.flat_map(|it| &it.partitions));
         let outcomes = (partitions.iter())
@@ -72,8 +72,8 @@ impl Session {
             acquired.extend(model.fetched(&sent, data)?);
         }
         drop(model);
-        let (count, limit) = (acquired.len(), request.request.max_records);
-        if request.share_acquire_mode == ShareFetch::RECORD_LIMIT && count > limit as usize {
+        let (count, limit) = (acquired.len(), request.max_records);
+        if request.share_acquire_mode == RECORD_LIMIT && count > limit as usize {
             return Err(format!("a fetch with the limit {limit} acquired {count}"));
         }
         self.held.extend(acquired);
@@ -85,7 +85,6 @@ impl Session {
         let request = self.acknowledge_request(&acks);
         let sent = self.shared.lock().send(self.holder, acks);
         let answer = client.call(self.holder.node, self.version, &request).await;
-        let answer = answer.map(|it| it.response);
         let topics = answer.iter().flat_map(|it| &it.responses);
         let partitions = topics.flat_map(|it| &it.partitions);
         let outcomes = partitions.map(|it| (it.partition_index, outcome(it.error_code)));
@@ -112,7 +111,7 @@ impl Session {
         }
     }
 
-    fn fetch_request(&self, client: &mut Client, wanted: &[i32], acks: &Acks) -> ShareFetch {
+    fn fetch_request(&self, client: &mut Client, wanted: &[i32], acks: &Acks) -> ShareFetchRequest {
         let partitions = (0..PARTITIONS).filter_map(|index| {
             let batches = batches(acks, index)
                 .into_iter()
@@ -156,17 +155,15 @@ impl Session {
                 .with_batch_size(records_max);
         }
         let share_acquire_mode = match self.version >= RENEWAL_VERSION && client.random.one_in(2) {
-            true => ShareFetch::RECORD_LIMIT,
-            false => ShareFetch::BATCH_OPTIMIZED,
+            true => RECORD_LIMIT,
+            false => BATCH_OPTIMIZED,
         };
-        ShareFetch {
-            request,
-            share_acquire_mode,
-            is_renew_ack,
-        }
+        request
+            .with_share_acquire_mode(share_acquire_mode)
+            .with_is_renew_ack(is_renew_ack)
     }
 
-    fn acknowledge_request(&self, acks: &Acks) -> ShareAcknowledge {
+    fn acknowledge_request(&self, acks: &Acks) -> ShareAcknowledgeRequest {
         let partitions = (0..PARTITIONS).map(|index| {
             let batches = batches(acks, index)
                 .into_iter()
@@ -189,10 +186,7 @@ impl Session {
             .with_member_id(Some(text(&self.holder.member.to_string())))
             .with_share_session_epoch(self.epoch)
             .with_topics(vec![topic]);
-        ShareAcknowledge {
-            request,
-            is_renew_ack: renews(acks),
-        }
+        request.with_is_renew_ack(renews(acks))
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct Tuple {
     /// The window in which it is joined, if the joins go by windows.
     pub window: Option<Window>,
     /// By input.
-    pub(super) parts: SmallVec<[Option<Arc<[u8]>>; 2]>,
+    pub(super) parts: SmallVec<Option<Arc<[u8]>>, 2>,
 }
 
 impl Tuple {

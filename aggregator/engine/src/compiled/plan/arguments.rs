@@ -351,7 +351,7 @@ fn read_numbers(cells: &mut [Cell], heaps: &mut Heaps<'_>) {
 /// The arguments of a block of records, in the order of those in [`Arguments`].
 pub(crate) struct ArgumentColumns<'c> {
     pub summarised: Vec<Column<'c>>,
-    pub by_of_summaries: SmallVec<[&'static Value<'static>; 4]>,
+    pub by_of_summaries: SmallVec<&'static Value<'static>, 4>,
     pub own: Vec<(Column<'c>, Column<'c>)>,
 }
 

@@ -188,7 +188,7 @@ impl Plan {
                 (0, or_all(it.time_to_live_ms))
             }
             Kind::Rank(it) if it.firing == Firing::Continuous && it.takes_retractions => {
-                (0, Some(i64::MAX).filter(|_| self.waits_for_event_time())?)
+                (0, self.waits_for_event_time().then_some(i64::MAX)?)
             }
             Kind::Over(it) if it.successors() > 0 => (or_all(it.kept_ms()), or_all(it.kept_ms())),
             Kind::Over(it) => (0, or_all(it.kept_ms())),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Zoned};
+use jiff::{SignedDuration, ZonedDateTime};
 use serde_json::Value as Json;
 
 use super::numbers::float_text;
@@ -27,7 +27,7 @@ pub enum Value<'m> {
     /// A missing value, with its text. It is false, and compares with no other value.
     NoData(&'static str),
     Bool(bool),
-    Time(Zoned),
+    Time(ZonedDateTime),
     List(Rc<[Value<'m>]>),
     /// A row or a map in a result.
     Row(Rc<[(String, Value<'m>)]>),
@@ -213,7 +213,7 @@ impl<'m> Value<'m> {
     }
 }
 
-pub(super) fn formatted<'m>(time: &Zoned, layout: &Value<'m>) -> Option<Value<'m>> {
+pub(super) fn formatted<'m>(time: &ZonedDateTime, layout: &Value<'m>) -> Option<Value<'m>> {
     let [(layout, origin)] = <[_; 1]>::try_from(layout.pieces().ok()?).ok()?;
     let (mut text, mut rest) = (String::new(), layout.as_str());
     while let Some(letter) = rest.chars().next() {

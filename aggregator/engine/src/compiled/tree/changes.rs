@@ -371,7 +371,7 @@ impl Writer<'_> {
         }
         let old = before.map(|before| self.key(Some(before))).transpose()?;
         if let Some(old) = old.filter(|old| old.is_keyless || old.identity != key.identity) {
-            let new_identity = Some(&key.identity[..]).filter(|_| !unchanged.is_empty());
+            let new_identity = (!unchanged.is_empty()).then_some(&key.identity[..]);
             self.put_change(&old, Some(time), &[], Action::Delete { new_identity }, out);
         }
         let has_large_value = || {

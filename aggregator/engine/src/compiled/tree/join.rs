@@ -68,7 +68,7 @@ impl Compiler<'_> {
                 }
                 _ => [None; 2],
             };
-        let is_open = Some(join.is_open).filter(|_| times != [None; 2] && shape.is_none());
+        let is_open = (times != [None; 2] && shape.is_none()).then_some(join.is_open);
         let join = &logical::Join {
             bound: join.bound.closed(is_open.unwrap_or_default()),
             ..join.clone()

@@ -49,10 +49,10 @@ impl Combiner {
         let offsets = self.sources.values().map(|it| i128::from(it.next_offset));
         let position: i128 = offsets.sum();
         self.backlog.hold = match self.backlog.hold {
-            Some(hold) => Some(hold).filter(|_| {
+            Some(hold) => {
                 let is_recent = now_ms.abs_diff(hold.since_ms) < HOLD_MS_MAX;
-                lag > 0 && position < hold.to_position && is_recent
-            }),
+                (lag > 0 && position < hold.to_position && is_recent).then_some(hold)
+            }
             None if lag >= OFFSETS_MIN && self.reports_early && self.marks_backlogs() => {
                 Some(Hold {
                     since_ms: now_ms,

@@ -39,7 +39,7 @@ pub fn on_late_records(plan: &Plan, late: u64, disorder: &Disorder) -> Option<St
         return None;
     }
     let reset = format!("streamgauge job reset {} --from earliest", plan.topic);
-    let reset = Some(reset).filter(|_| !reset_repeats_rows(plan));
+    let reset = (!reset_repeats_rows(plan)).then_some(reset);
     let may_revise = plan.declares_lateness && plan.needs_floor();
     let advice = match reset {
         Some(reset) if may_revise => {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// A chunk with more items is split.
 const CHUNK_ITEMS_MAX: usize = if cfg!(test) { 4 } else { 512 };
@@ -12,7 +12,7 @@ const CHUNK_ITEMS_MAX: usize = if cfg!(test) { 4 } else { 512 };
 #[derive(Debug)]
 pub(super) struct Chunked<T> {
     /// There is at least one. None is empty, unless it is the only one.
-    chunks: SmallVec<[Chunk<T>; 1]>,
+    chunks: SmallVec<Chunk<T>, 1>,
 }
 
 #[derive(Debug)]
@@ -25,10 +25,10 @@ struct Chunk<T> {
 impl<T> Chunked<T> {
     pub fn new() -> Chunked<T> {
         Chunked {
-            chunks: smallvec![Chunk {
+            chunks: SmallVec::from([Chunk {
                 first: 0,
-                items: VecDeque::new()
-            }],
+                items: VecDeque::new(),
+            }]),
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) const PACKED_BYTES_MAX: usize = 320;
 /// How many groups are fetched together.
 pub(super) const FETCHED_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
-pub(super) type Fetched<T> = SmallVec<[T; FETCHED_MAX]>;
+pub(super) type Fetched<T> = SmallVec<T, FETCHED_MAX>;
 
 /// So many groups are in the processor's cache anyway.
 const CACHED_MAX: usize = if cfg!(test) { 1 } else { 8_192 };

@@ -13,7 +13,7 @@ use crate::windowing::accumulator::Position;
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     due: i64,
-    tuples: SmallVec<[Tuple; 1]>,
+    tuples: SmallVec<Tuple, 1>,
     bytes: usize,
 }
 

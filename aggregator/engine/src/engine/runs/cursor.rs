@@ -182,7 +182,7 @@ pub(crate) struct Merged {
     /// The oldest run first.
     cursors: Vec<Cursor>,
     /// The cursors that are at the first entry, in the same order.
-    first: SmallVec<[usize; 4]>,
+    first: SmallVec<usize, 4>,
 }
 
 impl Merged {

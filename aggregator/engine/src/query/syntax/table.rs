@@ -175,10 +175,9 @@ impl TableDefinition {
             &[]
         };
         let takes = |part: &str| {
-            let choice = choices
-                .chunks_exact(2)
-                .rfind(|pair| pair[1].is_any(&[part, "ALL"]));
-            choice.is_none_or(|pair| !pair[0].is("EXCLUDING"))
+            let (pairs, _) = choices.as_chunks();
+            let choice = pairs.iter().rfind(|[_, of]| of.is_any(&[part, "ALL"]));
+            choice.is_none_or(|[verb, _]| !verb.is("EXCLUDING"))
         };
         let inherited = other.columns.iter().filter(|column| {
             (takes("GENERATED") || matches!(column.content, Content::Physical(_)))

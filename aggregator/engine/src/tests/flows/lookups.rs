@@ -42,7 +42,7 @@ proptest! {
             for (id, (input, back, [k, j], n, flush)) in (40..).zip(&arrivals) {
                 let time = id / 2 - back;
                 let row = format!("{{'n':{n},'v':{}}}", j.replace("[]", "3").replace("e45", ""));
-                let row = Some(&*row).filter(|_| *n < 3);
+                let row = (*n < 3).then_some(&*row);
                 match input {
                     1 | 2 => rig.put(*input, time, Some(k.trim_matches('\'')), row),
                     _ => rig.send(0, time, &format!("{{'id':{id},'k':{k},'j':{j}}}")),

@@ -122,7 +122,7 @@ fn records(random: &mut Random) -> Vec<Sent> {
         event["source"] = json!({ "table": "t", "ts_ms": time_ms, "lsn": id + 1 });
         records.extend([
             sent("r", time_ms, Some(k), Some(row.clone())),
-            sent("c", time_ms, Some(k), Some(row).filter(|_| !is_deleted)),
+            sent("c", time_ms, Some(k), (!is_deleted).then_some(row)),
             sent("db", time_ms, Some(k), Some(event)),
         ]);
     }

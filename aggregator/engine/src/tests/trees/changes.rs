@@ -76,7 +76,7 @@ impl Database {
         };
         let (before, key) = (
             self.rows.remove(at),
-            Some(id).filter(|_| spread != Spread::NoKey),
+            (spread != Spread::NoKey).then_some(id),
         );
         let old = key.map_or(before.clone(), |id| json!({ "id": id }));
         let (mut row, delete) = (before, json!({ "op": "d", "before": old }));
@@ -106,7 +106,7 @@ impl Database {
                 );
             }
             None => {
-                let before = Some(old).filter(|_| key.is_none());
+                let before = key.is_none().then_some(old);
                 self.send(
                     key,
                     json!({ "op": "u", "before": before, "after": after }),

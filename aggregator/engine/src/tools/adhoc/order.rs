@@ -12,7 +12,7 @@ use crate::types::value::Value;
 /// A sort value. A time comes with the nanoseconds after its millisecond.
 pub(super) type Key<'v> = (Value<'v>, u32);
 /// The sort values of a row, one for each [`OrderKey`].
-pub(super) type Keys<'v> = SmallVec<[Key<'v>; 1]>;
+pub(super) type Keys<'v> = SmallVec<Key<'v>, 1>;
 
 /// The keys with what the plan says about their types.
 pub(super) fn with_types(order: &[OrderKey], plan: &Plan) -> Vec<OrderKey> {

@@ -178,7 +178,7 @@ impl Rows {
     pub fn order_warnings(&self, plan: &Plan) -> Vec<Warning> {
         let keys = self.order.iter().zip(&self.key_values);
         let warnings = keys.filter_map(|(key, values)| {
-            let field = Some(&*key.column).filter(|_| !self.hidden.contains(&key.column));
+            let field = (!self.hidden.contains(&key.column)).then_some(&*key.column);
             let warning = values.borrow().warning(field);
             warning.filter(|_| !plan.has_string_column(&key.column))
         });

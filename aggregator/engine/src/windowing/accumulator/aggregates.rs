@@ -23,7 +23,7 @@ use crate::types::codec::{CodecError, Reader, put_unsigned};
 #[derive(Debug, Clone, Default)]
 pub struct Aggregates {
     records: u64,
-    summaries: SmallVec<[Summary; 1]>,
+    summaries: SmallVec<Summary, 1>,
     others: Option<Box<Others>>,
 }
 

@@ -51,7 +51,7 @@ impl<'a> Upsert<'a> {
             replaces_from: reader.signed()?,
             is_revision: flags & IS_REVISION != 0,
             may_be_recomputed: flags & MAY_BE_RECOMPUTED != 0,
-            row: Some(reader.exact(reader.remaining())?).filter(|_| flags & HAS_ROW != 0),
+            row: (flags & HAS_ROW != 0).then_some(reader.exact(reader.remaining())?),
         })
     }
 }

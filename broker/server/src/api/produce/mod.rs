@@ -76,10 +76,7 @@ impl Failure {
 /// must be verified first, and for deferred batches. The answer waits for the commits.
 pub fn handle(request: Request) -> Result<Handling, RequestError> {
     let produce: ProduceRequest = request.decode()?;
-    let (name, codec_version) = (
-        request.api.name,
-        request.api.codec_version(request.context.version),
-    );
+    let (name, version) = (request.api.name, request.context.version);
     let mut context = request.context;
     context
         .account
@@ -102,7 +99,7 @@ pub fn handle(request: Request) -> Result<Handling, RequestError> {
                     ..Answer::default()
                 });
             }
-            encode(name, context.correlation_id, codec_version, &response)
+            encode(name, context.correlation_id, version, &response)
         }),
     })
 }

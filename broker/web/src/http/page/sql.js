@@ -115,7 +115,7 @@ export function sourcesOf(sql) {
  * The query for the records that have a value in a column of a statement's result.
  * @param {string} sql
  * @param {string} column
- * @returns {?(literal: string) => string} Null unless the column is a field of the only topic.
+ * @returns {((literal: string) => string) | null} Null unless the column is a field of the only topic.
  */
 export function recordsWith(sql, column) {
   const all = tokens(sql).filter(({ kind }) => kind !== 'comment');

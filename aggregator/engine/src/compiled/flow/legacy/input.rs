@@ -94,7 +94,7 @@ impl Flow {
         };
         *decoded = (!is_deletion).then_some(number);
         if input.is_table {
-            let row = Some(&*row).filter(|_| !is_deletion);
+            let row = (!is_deletion).then_some(&*row);
             return input.read_version(record, row, part, out);
         }
         let event_time = input.event_time.read(row, earliest_ms)?;

@@ -231,7 +231,7 @@ impl Matcher {
     /// A match makes the other runs with the same first event needless.
     fn drop_other_branches(&mut self) {
         let matched = self.runs.iter().filter(|run| run.phase == Phase::Matched);
-        let matched: SmallVec<[u64; 4]> = matched.map(|run| run.first).collect();
+        let matched: SmallVec<u64, 4> = matched.map(|run| run.first).collect();
         if !matched.is_empty() {
             self.runs.retain(|run| {
                 run.phase == Phase::Matched || matched.binary_search(&run.first).is_err()
@@ -379,7 +379,7 @@ impl Offer<'_> {
     }
 
     /// The steps that take the event, the preferred one first.
-    fn takers(&mut self, run: &Run) -> SmallVec<[usize; 4]> {
+    fn takers(&mut self, run: &Run) -> SmallVec<usize, 4> {
         let mut takers = SmallVec::new();
         // Reluctant steps come after all later ones.
         let mut eager = 0;

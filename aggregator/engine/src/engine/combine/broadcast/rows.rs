@@ -73,13 +73,13 @@ pub(super) struct Rows {
 struct Index {
     values: Dictionary,
     /// For each value, the keys that have had it.
-    holders: Vec<SmallVec<[u32; 4]>>,
+    holders: Vec<SmallVec<u32, 4>>,
 }
 
 #[derive(Debug)]
 struct Key {
     /// In the order of their times. Only the last one can be a deletion.
-    versions: SmallVec<[Version; 1]>,
+    versions: SmallVec<Version, 1>,
     /// Like [`Rows::sure_from`].
     sure_from: i64,
     /// That of the last version; 0 for a deletion.
@@ -149,7 +149,7 @@ impl Rows {
     /// Approximate memory.
     pub fn bytes(&self) -> usize {
         let of_index = self.index.as_ref().map_or(0, |index| {
-            index.values.bytes() + index.holders.capacity() * size_of::<SmallVec<[u32; 4]>>()
+            index.values.bytes() + index.holders.capacity() * size_of::<SmallVec<u32, 4>>()
         });
         let spilled = self.versions.saturating_sub(self.keys.len());
         (self.numbers.bytes() + self.shared.bytes() + self.heap.bytes() + of_index)
@@ -412,18 +412,18 @@ impl Rows {
 }
 
 /// Marks the columns that repeat the key, so that rows which differ only in these are shared.
-fn without_key(mut columns: &[u8], key: &[u8]) -> SmallVec<[u8; 128]> {
+fn without_key(mut columns: &[u8], key: &[u8]) -> SmallVec<u8, 128> {
     let mut marked = SmallVec::new();
     while let Some((column, rest)) =
         Value::encoded_length(columns).and_then(|length| columns.split_at_checked(length))
     {
         match column == key {
             true => marked.push(KEY_MARK),
-            false => marked.extend_from_slice(column),
+            false => marked.extend(column),
         }
         columns = rest;
     }
-    marked.extend_from_slice(columns);
+    marked.extend(columns);
     marked
 }
 

@@ -58,7 +58,7 @@ pub(super) struct Deduplication {
     pub mark: Option<i64>,
 }
 
-type Key = SmallVec<[u8; 24]>;
+type Key = SmallVec<u8, 24>;
 
 #[derive(Debug)]
 struct Table {
@@ -265,7 +265,7 @@ impl Table {
 
     /// Finds or adds a key, and adds its memory to `total_bytes`.
     fn insert(&mut self, key: &[u8], total_bytes: &mut usize) -> usize {
-        let entry = self.keys.entry(SmallVec::from_slice(key));
+        let entry = self.keys.entry(SmallVec::from(key));
         let bytes = bytes_of(entry.key());
         let index = entry.index();
         entry.or_insert_with(|| {

@@ -446,10 +446,11 @@ fn whole_strides(
 ) -> usize {
     const STRIDE: usize = if cfg!(test) { 2 } else { 16 };
     let (length, mut count) = (span.end.saturating_sub(span.start).max(0) as u64, 0);
-    for (times, outcomes) in times
-        .chunks_exact(STRIDE)
-        .zip(outcomes.chunks_exact(STRIDE))
-    {
+    let (times, outcomes) = (
+        times.as_chunks::<STRIDE>().0,
+        outcomes.as_chunks::<STRIDE>().0,
+    );
+    for (times, outcomes) in times.iter().zip(outcomes) {
         // A time before the span is far behind it here.
         let distances = times.iter().map(|it| it.wrapping_sub(span.start) as u64);
         let furthest = distances.fold(0, u64::max);

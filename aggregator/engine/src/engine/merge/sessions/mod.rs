@@ -242,7 +242,7 @@ impl SessionsOfGroup {
         reporter: &mut GroupReporter<'_>,
     ) -> Reported {
         // A single part gets its aggregates back below.
-        let only = Some(range.start).filter(|_| range.len() == 1);
+        let only = (range.len() == 1).then_some(range.start);
         let sum = match only {
             Some(at) => (self.parts.get_mut(at)).and_then(|part| part.aggregates.take()),
             None => {

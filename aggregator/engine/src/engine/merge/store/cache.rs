@@ -216,7 +216,7 @@ impl<C: Cell> Disk<C> {
         let decode = || {
             let mut reader = Reader::new("cell", value);
             let (counted_bytes, serial) = (reader.unsigned()? as usize, reader.unsigned()?);
-            let (key, mut cell) = (SmallVec::from_slice(key), (self.decode)(&mut reader)?);
+            let (key, mut cell) = (SmallVec::from(key), (self.decode)(&mut reader)?);
             if let Some(lifetime) = end.and(self.lifetime.as_ref())
                 && (cell.timers().and_then(|it| it.expiry)).is_some_and(|it| it <= horizon)
             {
@@ -322,11 +322,11 @@ impl<C: Cell> Store<C> {
 
     /// The key of the first stored timer, if that is before all timers in memory.
     #[inline]
-    fn key_before_first(&self, kind: TimerKind) -> Option<SmallVec<[u8; 64]>> {
+    fn key_before_first(&self, kind: TimerKind) -> Option<SmallVec<u8, 64>> {
         let stored = self.disk.as_ref()?.cold.first_timer(kind)?;
         let first = self.hot.queue(kind).first();
         let is_before = first.is_none_or(|it| (stored.time, stored.serial) < (it.0, it.1));
-        is_before.then(|| SmallVec::from_slice(stored.key))
+        is_before.then(|| SmallVec::from(stored.key))
     }
 
     /// Loads all cells whose deadline is at or before `time`.

@@ -34,7 +34,7 @@ pub(super) struct Hot<C> {
 
 #[derive(Debug, Default)]
 pub(super) struct Slot<C> {
-    pub key: SmallVec<[u8; INLINE_KEY_BYTES]>,
+    pub key: SmallVec<u8, INLINE_KEY_BYTES>,
     pub serial: u64,
     pub cell: C,
 }
@@ -145,10 +145,11 @@ impl<C: Cell> Hot<C> {
         let slot = self.slot_mut(id);
         (slot.serial, slot.cell) = (serial, cell);
         if key.len() <= INLINE_KEY_BYTES {
-            slot.key = SmallVec::from_buf_and_len([0; INLINE_KEY_BYTES], key.len());
+            slot.key = SmallVec::from([0; INLINE_KEY_BYTES]);
+            slot.key.truncate(key.len());
             slot.key.copy_from_slice(key);
         } else {
-            slot.key = SmallVec::from_slice(key);
+            slot.key = SmallVec::from(key);
         }
         self.table.insert(hash, id);
         self.move_timers(id, Timers::default(), timers);

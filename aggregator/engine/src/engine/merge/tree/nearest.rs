@@ -37,7 +37,7 @@ pub(super) struct NearestStage {
 struct Held {
     /// `None` if a part is NULL, which only a left row can have.
     key: Option<Box<[u8]>>,
-    order: SmallVec<[Key; 1]>,
+    order: SmallVec<Key, 1>,
     position: Position,
     row: Box<[u8]>,
 }

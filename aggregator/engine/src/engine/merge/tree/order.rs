@@ -17,7 +17,7 @@ use crate::windowing::accumulator::retractable::read_value;
 /// Rows with equal keys are in the order of their positions.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Ordered {
-    pub keys: SmallVec<[Key; 1]>,
+    pub keys: SmallVec<Key, 1>,
     /// True if the later of two rows with equal keys comes first.
     prefers_later: bool,
     pub position: Position,
@@ -142,8 +142,8 @@ impl Ordered {
         };
         let may_be_epoch = keys.first().is_some_and(|key| key.may_be_epoch);
         // Collecting a `Result` copies each key several times.
-        let keys: SmallVec<_> = match keys {
-            [only] => SmallVec::from_buf([key(only)?]),
+        let keys: SmallVec<_, _> = match keys {
+            [only] => SmallVec::from([key(only)?]),
             keys => keys.iter().map(key).collect::<Result<_, String>>()?,
         };
         let is_latest_first = |key: &Key| {
@@ -278,7 +278,7 @@ pub(super) fn by_exact_time<T>(
     let rest = pop(
         &mut |position, row| match node.nanos(0, position.event_time, row) {
             0 => emit(position, row),
-            nanos => later.push((nanos, position, SmallVec::<[u8; 64]>::from_slice(row))),
+            nanos => later.push((nanos, position, SmallVec::<u8, 64>::from(row))),
         },
     );
     later.sort_by_key(|it| it.0);

@@ -31,11 +31,11 @@ pub(super) struct RankStage {
 #[derive(Debug, Default)]
 struct Partition {
     /// In order, and none after a row of `rest`. Until it is settled, it may have too many or few.
-    top: SmallVec<[Arc<Ordered>; 1]>,
+    top: SmallVec<Arc<Ordered>, 1>,
     /// With the number of copies of each.
     rest: BTreeMap<Arc<Ordered>, u64>,
     /// The rows that were emitted, each with its rank.
-    shown: SmallVec<[(Arc<Ordered>, u64); 1]>,
+    shown: SmallVec<(Arc<Ordered>, u64), 1>,
     /// The latest event time of a change.
     latest: i64,
     timers: Timers,
@@ -209,8 +209,8 @@ impl Partition {
     }
 
     /// Leaves exactly the rows within the limit in `top`, and returns their ranks.
-    fn settle(&mut self, rank: &Rank) -> SmallVec<[u64; 2]> {
-        let mut ranks = SmallVec::<[u64; 2]>::with_capacity(self.top.len());
+    fn settle(&mut self, rank: &Rank) -> SmallVec<u64, 2> {
+        let mut ranks = SmallVec::<u64, 2>::with_capacity(self.top.len());
         loop {
             let at = ranks.len();
             if at == self.top.len() {
@@ -248,7 +248,7 @@ impl Partition {
         self.timers.deadline = None;
         let ranks = self.settle(rank).into_iter();
         let ranks = ranks.map(|place| if rank.shows_rank { place } else { 0 });
-        let now: SmallVec<[_; 1]> = self.top.iter().cloned().zip(ranks).collect();
+        let now: SmallVec<_, 1> = self.top.iter().cloned().zip(ranks).collect();
         for (row, place) in missing(&self.shown, &now) {
             put(
                 Head::retraction(row.position, self.latest),

@@ -122,7 +122,7 @@ fn split_length(text: &[u8]) -> Option<(usize, &[u8])> {
 
 fn split_priority(text: &[u8]) -> Option<(usize, &[u8])> {
     let (priority, rest) = split_number(text.strip_prefix(b"<")?, 3)?;
-    Some((priority, rest.strip_prefix(b">")?)).filter(|_| priority / 8 < FACILITIES.len())
+    (priority / 8 < FACILITIES.len()).then_some((priority, rest.strip_prefix(b">")?))
 }
 
 fn split_number(text: &[u8], digits_max: usize) -> Option<(usize, &[u8])> {

@@ -169,9 +169,9 @@ impl AdHocStatement {
             });
             read.has_added_bounds = matches!(&planned.0.root.operator, Operator::Project(it)
                 if it.columns.iter().any(|it| it.name == WINDOW_COLUMNS[0]));
-            let all = Some(&planned.0.root)
-                .filter(|_| read.has_positions())
-                .map(|it| lowering.all_of(it, written));
+            let all = read
+                .has_positions()
+                .then(|| lowering.all_of(&planned.0.root, written));
             columns = all
                 .filter(|it| it.rest.is_empty())
                 .map(|it| Vec::from_iter(it.columns.into_iter().map(|it| it.name)));

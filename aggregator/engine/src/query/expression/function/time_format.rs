@@ -53,7 +53,7 @@ impl TimeFormat {
     pub(super) fn write(&self, time: DateTime, instant_ms: i64, zone: Option<&TimeZone>) -> String {
         let zoned = || {
             let instant = jiff::Timestamp::from_millisecond(instant_ms).unwrap_or_default();
-            instant.to_zoned(zone.cloned().unwrap_or(TimeZone::UTC))
+            instant.to_zoned_datetime(zone.cloned().unwrap_or(TimeZone::UTC))
         };
         let mut text = String::new();
         for piece in &self.0 {

@@ -10,7 +10,7 @@ import { place, set } from '../state.js';
  * @typedef {object} Chart
  * @property {string[]} shown Its columns.
  * @property {boolean} lacksValue True if it has none for the time at which the alert began.
- * @property {?() => void} openRecords Opens the records of that time, if the chart has one group.
+ * @property {(() => void) | null} openRecords Opens the records of that time, if the chart has one group.
  */
 
 /** The most steps that a chart can have. A merged step would hide the window that fired. */
@@ -33,7 +33,7 @@ export const firedAt = () => Number(place().params.get('at')) || null;
  */
 export function ruleLine(columns, choose) {
   const node = h('div', { class: 'rule-line', hidden: true });
-  /** @type {?() => void} */
+  /** @type {(() => void) | null} */
   let open = null;
 
   /**

@@ -198,7 +198,7 @@ export function query(main, { onLeave }) {
   /**
    * @param {Query} asked
    * @param {string} column
-   * @returns {?(literal: string) => void}
+   * @returns {((literal: string) => void) | null}
    */
   function finderOf({ sql, format }, column) {
     const statement = recordsWith(sql, column);

@@ -27,7 +27,7 @@ const PORTION_BYTES: usize = if cfg!(test) { 400 } else { 256 << 10 };
 /// The size of an entry beside its row.
 const ENTRY_BYTES: usize = 256;
 
-type Key = SmallVec<[u8; 24]>;
+type Key = SmallVec<u8, 24>;
 
 #[derive(Debug)]
 pub(super) struct Truncation {
@@ -127,7 +127,7 @@ impl ChangeTable {
             if !is_affected || key < first || next.as_deref().is_some_and(|next| key > next) {
                 return;
             }
-            let key = Key::from_slice(key);
+            let key = Key::from(key);
             bytes += bytes_of(&key);
             keys.push(key);
             while bytes > KEYS_BYTES_MAX && keys.len() > 1 {

@@ -207,10 +207,10 @@ impl Sequence for Frames {
         let (over, node, mut doubts) = (&*self.0, context.node, Doubts::default());
         let nanos_of = |(position, row): &Row<'_>| node.nanos(0, position.event_time, row);
         for peers in rows.chunk_by(|one, next| nanos_of(one) == nanos_of(next)) {
-            let (nanos, mut parts) = (nanos_of(&peers[0]), SmallVec::<[_; 1]>::new());
+            let (nanos, mut parts) = (nanos_of(&peers[0]), SmallVec::<_, 1>::new());
             context.each_row(peers, |position, row, context| {
                 let calls = over.calls.iter().map(|it| Arguments::of(it, row, position));
-                let arguments: SmallVec<[_; 2]> = calls.collect::<Result<_, _>>()?;
+                let arguments: SmallVec<_, 2> = calls.collect::<Result<_, _>>()?;
                 let arguments = arguments.into_iter().map(|it| Arguments { nanos, ..it });
                 let (is_peer, _) = state.begin(over, position.event_time, context);
                 let mut own = Vec::with_capacity(row.bytes.len() + 32);

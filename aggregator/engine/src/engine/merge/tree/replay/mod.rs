@@ -210,11 +210,11 @@ impl<S: Cell> Replay<S> {
             let (key, row) = super::latest::Latest::split(bytes).unwrap_or_default();
             (key, (head, row))
         });
-        let rows = SmallVec::<[_; 1]>::from_iter(rows);
+        let rows = SmallVec::<_, 1>::from_iter(rows);
         if let [(key, row)] = rows[..] {
             self.add(operator, key, &[row], to);
         } else {
-            let mut by_key = IndexMap::<_, SmallVec<[_; 1]>, RandomState>::default();
+            let mut by_key = IndexMap::<_, SmallVec<_, 1>, RandomState>::default();
             for (key, row) in &rows {
                 by_key.entry(*key).or_default().push(*row);
             }
@@ -238,7 +238,7 @@ impl<S: Cell> Replay<S> {
         context: &mut Context<'_>,
     ) {
         let (time, node) = (changes[0].0.time(), context.node);
-        let mut rows = SmallVec::<[Row<'_>; 1]>::from_iter(changes.iter().map(as_row));
+        let mut rows = SmallVec::<Row<'_>, 1>::from_iter(changes.iter().map(as_row));
         rows.sort_by(|one, other| order(node, one, other));
         let has_retraction = changes.iter().any(|(head, _)| head.is_retraction());
         let is_next = |log: Option<&Log<S>>| {
@@ -405,7 +405,7 @@ impl<S: Cell> Replay<S> {
                 start = time;
             }
             let has_new_row = moment.iter().any(|(_, is_new)| *is_new);
-            let rows = SmallVec::<[Row<'_>; 1]>::from_iter(moment.iter().map(|it| it.0));
+            let rows = SmallVec::<Row<'_>, 1>::from_iter(moment.iter().map(|it| it.0));
             capture(results, context, has_new_row, |context| {
                 operator.add(state, key, &rows, context);
             });

@@ -59,7 +59,7 @@ pub(super) struct Changes {
 
 /// The last records of a key. Only sessions with `key: group` have several.
 #[derive(Debug, Default)]
-pub(super) struct Records(SmallVec<[Record; 1]>);
+pub(super) struct Records(SmallVec<Record, 1>);
 
 #[derive(Debug)]
 struct Record {
@@ -177,7 +177,7 @@ impl LatestKeys {
             return blocks.expire_some(time);
         }
         self.store.expire_some(time, |_, Records(records)| {
-            records.retain(|record| {
+            records.retain_mut(|record| {
                 if record.expiry <= time {
                     let until = record.rows.iter().filter_map(&kept_until).max();
                     record.expiry = until.unwrap_or(record.expiry);
