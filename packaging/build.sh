@@ -103,7 +103,9 @@ build_deb() {
 
   # dpkg-shlibdeps runs only in a source tree, for which an empty control file is enough.
   touch "$work/debian/control"
-  libraries=$(cd "$work" && dpkg-shlibdeps -O "$root/usr/bin/streamgauge")
+  # Debian's libraries come before those of a toolchain that is installed elsewhere.
+  libraries=/usr/lib/$(dpkg-architecture -qDEB_HOST_MULTIARCH)
+  libraries=$(cd "$work" && dpkg-shlibdeps -O -l"$libraries" "$root/usr/bin/streamgauge")
   # With a tilde, a pre-release sorts before its release.
   local deb_version=${version//-/\~}
   cat "$packaging/deb/control" - >"$root/DEBIAN/control" <<END

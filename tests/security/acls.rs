@@ -179,7 +179,14 @@ fn walk(peer: Peer) -> BTreeMap<(String, String), BTreeSet<String>> {
     for (n, user) in users().into_keys().enumerate() {
         let mut wire = logged_in(&broker, &format!("u{n}"));
         for (at, row) in rows.iter().enumerate() {
-            for version in BTreeSet::from([*row.versions.start(), *row.versions.end()]) {
+            let newest = match row.api.name {
+                // Kafka 4.3 lacks the later ones.
+                "ApiVersions" => 4,
+                "DeleteGroups" => 2,
+                "TxnOffsetCommit" => 5,
+                _ => *row.versions.end(),
+            };
+            for version in BTreeSet::from([*row.versions.start(), newest]) {
                 let request = format!("row {at}, {} {version}", row.api.name);
                 let answer = (row.ask)(&mut wire, version)
                     .unwrap_or_else(|| panic!("{peer:?} has closed at {request} of {user}"));

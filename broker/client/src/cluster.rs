@@ -26,6 +26,8 @@ use super::transport::Transport;
 /// Up to this version topics are asked for by name; later ones can also ask by id.
 const METADATA_VERSION_MAX: i16 = 12;
 pub(super) const ANY_VERSION: i16 = i16::MAX;
+/// Later versions name topics by id.
+pub(super) const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
 /// After waiting this long for a connection, the client also looks for another broker.
 const CONNECTION_PATIENCE: Duration = Duration::from_secs(1);
 

@@ -23,10 +23,9 @@ use streamgauge_protocol::messages::{
 use tokio::time::Instant;
 
 use super::TopicPartition;
-use super::cluster::{ANY_VERSION, Client, name_of, text};
+use super::cluster::{ANY_VERSION, Client, OFFSET_COMMIT_VERSION_MAX, name_of, text};
 use super::consumer::{ConsumedRecord, Consumer, ConsumerOptions, ReadFailure, StartOffset};
 use super::error::{ClientError, check};
-use super::group_admin::OFFSET_COMMIT_VERSION_MAX;
 use super::range_assignor::{
     RANGE, assign, decode_assignment, decode_subscription, encode_assignment, encode_subscription,
 };

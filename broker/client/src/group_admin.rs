@@ -5,13 +5,12 @@ use streamgauge_protocol::messages::offset_commit_request::{
 };
 use streamgauge_protocol::messages::{DeleteGroupsRequest, GroupId, OffsetCommitRequest};
 
-use super::cluster::{ANY_VERSION, Client, name_of, text};
+use super::cluster::{ANY_VERSION, Client, OFFSET_COMMIT_VERSION_MAX, name_of, text};
 use super::error::{ClientError, check};
 use super::retry::retrying;
 use super::{CommittedOffset, TopicPartition};
 
-/// Later versions name topics by id.
-pub(super) const OFFSET_COMMIT_VERSION_MAX: i16 = 9;
+
 
 impl Client {
     /// Commits offsets for a group without members. Partitions of one topic should be adjacent.
