@@ -34,7 +34,7 @@ query.end(NOON_NS + 3 * 10**6)
 request.end(NOON_NS + 12_500_000)
 
 logs = LoggerProvider(resource=resource)
-exporter = import_module(f"{package}._log_exporter").OTLPLogExporter()
+exporter = import_module(f"{package}.log_exporter").OTLPLogExporter()
 logs.add_log_record_processor(BatchLogRecordProcessor(exporter))
 logs.get_logger("shop").emit(
     timestamp=NOON_NS,

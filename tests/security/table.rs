@@ -502,7 +502,7 @@ fn of_groups(rows: &mut Rows) {
         "Delete Group",
         new!(DeleteGroupsRequest, groups_names = vec![text(MISSING)]),
     );
-    rows.add("Read Group, Read Topic", commit());
+    rows.add("Read Group, Read Topic", commit()).only(2..=9);
     let topic = new!(
         OffsetFetchRequestTopic,
         name = text(TOPIC),

@@ -10,8 +10,6 @@ use super::error::{ClientError, check};
 use super::retry::retrying;
 use super::{CommittedOffset, TopicPartition};
 
-
-
 impl Client {
     /// Commits offsets for a group without members. Partitions of one topic should be adjacent.
     pub async fn set_offsets(

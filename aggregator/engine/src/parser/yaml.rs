@@ -170,8 +170,18 @@ fn read_documents(text: &str, is_config: bool) -> Result<Vec<Document>, YamlErro
                         unread.nth(skipped - 1);
                     }
                     read += skipped;
-                    let written = unread.clone().take(span.len());
-                    place.find_parts(written.skip(quotes / 2));
+                    let mut written = unread.clone().take(span.len()).skip(quotes / 2).peekable();
+                    // The span of a block begins with its header, which may have a comment.
+                    if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded) {
+                        while written.next_if(|it| *it != '\n').is_some() {}
+                        while let Some(space) = written.next_if(char::is_ascii_whitespace) {
+                            (place.line, place.column) = match space {
+                                '\n' => (place.line + 1, 1),
+                                _ => (place.line, place.column + 1),
+                            };
+                        }
+                    }
+                    place.find_parts(written);
                 }
                 Node {
                     place,
