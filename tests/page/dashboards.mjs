@@ -44,10 +44,10 @@ export async function dashboards({ address, complaints, open, shoot, check, unti
   await form.getByLabel('Topic').selectOption('sales');
   await form.getByLabel('Type').selectOption('figure');
   await form.getByLabel('Title').fill('Orders: all');
-  await form.getByLabel('mean').check();
+  await form.getByLabel('middle').check();
   await page.keyboard.press('Enter');
-  await sees('.refusal', /^column mean of topic sales cannot be combined/);
-  await form.getByLabel('mean').uncheck();
+  await sees('.refusal', /^column middle of topic sales cannot be combined/);
+  await form.getByLabel('middle').uncheck();
   await page.keyboard.press('Enter');
   await sees('.framed h2', /^Orders: all$/);
   await shoot(page, 'board-editor');

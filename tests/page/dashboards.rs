@@ -12,7 +12,7 @@ from: { topic: orders }
 time: { field: at }
 group_by: [shop, country]
 window: { tumbling: 1m }
-aggregate: { orders: count(*), revenue: sum(amount), mean: avg(amount) }
+aggregate: { orders: count(*), revenue: sum(amount), middle: median(amount) }
 configs: { retention.ms: 3024000000 }
 ---
 topic: disks
@@ -61,7 +61,7 @@ fn apply_refuses_a_wrong_total_and_warns_of_a_short_retention() {
     let broker = Broker::start("page-dashboard-apply");
     on(&broker, "topic create orders", "").expect_success("topic create");
     let dashboard = |chart: &str| format!("dashboard: d\ncharts: [{{ topic: sales, {chart} }}]\n");
-    let wrong = dashboard("column: mean, by: [shop]");
+    let wrong = dashboard("column: middle, by: [shop]");
     let is_refused = |finished: Finished| {
         let has_remedy = finished.stderr.contains("in a job with group_by: [shop]");
         assert!(has_remedy, "{}", finished.stderr);

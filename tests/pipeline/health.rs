@@ -173,7 +173,7 @@ fn a_bad_value_leaves_its_record_counted_and_degrades_the_job_if_it_is_frequent(
 }
 
 #[test]
-fn a_job_that_is_well_gets_no_warning_and_a_capital_m_gets_one() {
+fn a_job_that_is_well_gets_no_warning_and_a_capital_m_is_refused() {
     let Some(user) = User::of_new_broker("health-well") else {
         return;
     };
@@ -187,10 +187,14 @@ fn a_job_that_is_well_gets_no_warning_and_a_capital_m_gets_one() {
     let months = well.replace("topic: well\n", "topic: months\n");
     let months = months.replace("1m }", "5M }");
     for arguments in [&TEST[..], &APPLY] {
-        let said = user.run(arguments, &months).stderr;
-        assert!(said.contains("5mo"), "{arguments:?}: {said}");
+        let mut command = streamgauge();
+        command
+            .args(arguments)
+            .args(["-b", &user.broker.bootstrap()]);
+        let refused = run_with_input(command, months.as_bytes(), TIME_MAX);
+        assert!(!refused.status.success(), "{arguments:?}");
+        assert!(refused.stderr.contains("5mo"), "{}", refused.stderr);
     }
-    user.until_said(&["job", "describe", "months"], "5mo");
 }
 
 #[test]

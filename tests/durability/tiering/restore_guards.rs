@@ -178,7 +178,8 @@ fn a_job_without_a_save_point_resumes_only_if_its_results_stay_right() {
         ),
         ("filtered-total", "filter", TOTAL, ""),
         ("lookup", "events", &lookup, "'prices' is a table"),
-        ("compacted", "prices", TOTAL, "'prices' is compacted"),
+        ("upserts", "prices", TOTAL, ""),
+        ("compacted", "prices", MINUTES, "'prices' is compacted"),
         ("changed", "events", MINUTES, "query was changed"),
         (
             "latest",

@@ -109,6 +109,10 @@ impl Compiler<'_, '_> {
         constants.extend(on_null.map(|it| Constant::AbsentOnNull(*it == OnNull::Absent)));
         let mut arguments = Vec::new();
         for (parameter, mut node) in with_times_read_alike(operands) {
+            // The time column names one instant in the hour that daylight saving repeats.
+            if function.name() == "epoch_ms" && node.declared_type().is_time() {
+                node = self.as_time(node);
+            }
             if parameter == Parameter::Time {
                 self.infer_unit_of_argument(&mut node, invocation.function.name());
             }
