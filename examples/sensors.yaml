@@ -5,7 +5,8 @@
 #   {"sensor":"hall-3","celsius":21.4,"time":"2026-01-01T12:00:03Z"}
 #
 # With `empty: zero`, a sensor that has sent something within the last ten minutes has a result
-# for every minute. If `measurements` is 0, it has fallen silent.
+# for every minute. If `measurements` is 0, it has fallen silent. A reading holds until the next
+# one, so `weighted` and `current` have values then too.
 #
 # To try it:
 #
@@ -25,5 +26,7 @@ aggregate:
   coldest: min(celsius)
   warmest: max(celsius)
   last: last_value(celsius)
+  weighted: time_weighted_avg(celsius)
+  current: locf(celsius)
 empty: zero
 forget_after: 10m

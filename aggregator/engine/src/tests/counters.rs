@@ -317,3 +317,66 @@ fn results_that_no_step_leads_into_have_a_warning() {
         );
     }
 }
+
+/// The time-weighted average and the last reading of a window. The readings are those of one group,
+/// in the order of their positions.
+fn held(readings: &[Reading], window: &std::ops::Range<i64>) -> (Option<f64>, Option<i64>) {
+    let known = Vec::from_iter(readings.iter().filter_map(|it| Some((it.time, it.value?))));
+    let at = |time: i64| {
+        known
+            .iter()
+            .rfind(|it| it.0 <= time)
+            .filter(|it| time - it.0 < HORIZON_MS)
+    };
+    // All times are multiples of this.
+    let samples = Vec::from_iter(window.clone().step_by(500).filter_map(at).map(|it| it.1));
+    let mean = samples.iter().sum::<i64>() as f64 / samples.len() as f64;
+    (
+        (!samples.is_empty()).then_some(mean),
+        samples.last().copied(),
+    )
+}
+
+proptest! {
+    #![proptest_config(test_scale::cases(400))]
+
+    #[test]
+    fn a_reading_holds_until_the_next_one(
+        readings in readings(),
+        (windows, _) in prop::sample::select(&WINDOWS[..]),
+        settings in prop::sample::select(&SETTINGS[..]),
+        (is_changelog, fills_gaps) in any::<(bool, bool)>(),
+        batch in 1usize..6,
+    ) {
+        let is_session = windows.contains("SESSION");
+        let empty = if fills_gaps && !is_session { "empty: zero\nforget_after: 12s" } else { "" };
+        let key = if is_changelog { ", PRIMARY KEY (id) NOT ENFORCED" } else { "" };
+        let plan = plan_of(&format!(
+            "topic: t\n{settings}\n{empty}\n\
+             sql: CREATE TABLE e (id INT, g INT, x INT{key}); \
+             SELECT g, time_weighted_avg(x) AS mean, locf(x) AS held FROM TABLE({windows}) \
+             GROUP BY window_start, window_end, g"
+        ));
+        let sent = Vec::from_iter(readings.iter().map(|it| Sent {
+            topic: "e".to_owned(),
+            time_ms: it.time,
+            key: Some(it.id.to_string().into_bytes()),
+            value: Some(json!({ "id": it.id, "g": it.group, "x": it.value }).to_string().into()),
+        }));
+        let outputs = run(&plan, &sent, batch, 1);
+
+        let rows = readings.chunk_by(|one, next| is_changelog && one.id == next.id);
+        let mut rows = Vec::from_iter(rows.filter_map(<[Reading]>::last).copied());
+        rows.sort_by_key(|it| it.time);
+        prop_assert_eq!(outputs.results.is_empty(), rows.is_empty());
+        for result in &outputs.results {
+            let found: Value = serde_json::from_slice(result.value.as_ref().unwrap()).unwrap();
+            let bound = |name: &str| read_timestamp(found[name].as_str().unwrap()).unwrap();
+            let own = Vec::from_iter(rows.iter().copied().filter(|it| found["g"] == it.group));
+            let expected = held(&own, &(bound("window_start")..bound("window_end")));
+            prop_assert_eq!(found["held"].as_i64(), expected.1, "{}", found);
+            let [mean, expected] = [found["mean"].as_f64(), expected.0].map(|it| it.unwrap_or(-1.0));
+            prop_assert!((mean - expected).abs() < 1e-9, "{} for {}", expected, found);
+        }
+    }
+}

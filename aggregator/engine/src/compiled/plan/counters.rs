@@ -20,6 +20,14 @@ impl Plan {
             || self.tree.as_ref().is_some_and(|tree| tree.has_counters())
     }
 
+    pub(crate) fn holds_readings(&self) -> bool {
+        let nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
+        let functions = nodes.flat_map(|node| &node.functions);
+        functions
+            .chain(&self.functions)
+            .any(|it| it.holds_readings())
+    }
+
     pub(crate) fn has_histogram_counters(&self) -> bool {
         let nodes = self.tree.iter().flat_map(|tree| &tree.nodes);
         let mut functions = nodes

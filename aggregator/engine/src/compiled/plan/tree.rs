@@ -36,8 +36,9 @@ impl Plan {
                 written = Plan::of_tree(declaration, &logical)?;
             }
             if written.divides_counters_by_period() {
-                let reason = "increase, rate and their like would miss the steps between these \
-                              periods; help: group by a window, as in TUMBLE(t, INTERVAL '1' HOUR)";
+                let reason = "increase, time_weighted_avg and their like would miss the steps \
+                              between these periods; help: group by a window, as in \
+                              TUMBLE(t, INTERVAL '1' HOUR)";
                 let place = &logical.root.place;
                 return Err(vec![declaration.diagnostic(place, "sql", reason)]);
             }

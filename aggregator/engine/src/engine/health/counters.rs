@@ -11,6 +11,7 @@ use crate::types::timestamp::Epoch;
 fn functions(plan: &Plan) -> &'static str {
     match plan.has_histogram_counters() {
         true => "increase, rate and histogram_increase",
+        false if plan.holds_readings() => "time_weighted_avg and locf",
         false => "increase and rate",
     }
 }

@@ -50,9 +50,9 @@ impl ColumnType {
         match function {
             Count | CountDistinct | ApproxCountDistinct => ColumnType::Long,
             Sum | SumDistinct | Increase => ColumnType::Number,
-            Avg | AvgDistinct | Rate | VarPop | VarSamp | StddevPop | StddevSamp
-            | Percentile(_) | ApproxPercentile(_) => ColumnType::Double,
-            Min | Max | FirstValue | LastValue | MinBy | MaxBy | Collect => ColumnType::Any,
+            Avg | AvgDistinct | TimeWeightedAvg | Rate | VarPop | VarSamp | StddevPop
+            | StddevSamp | Percentile(_) | ApproxPercentile(_) => ColumnType::Double,
+            Min | Max | FirstValue | LastValue | MinBy | MaxBy | Locf | Collect => ColumnType::Any,
             ArrayAgg { .. } | ListBy { .. } | Combined(Combination::Array) => ColumnType::List,
             Combined(Combination::Bivariate(Statistic::Count)) => ColumnType::Long,
             Combined(Combination::Bivariate(_)) => ColumnType::Double,

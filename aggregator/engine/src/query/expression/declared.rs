@@ -160,7 +160,10 @@ impl DeclaredType {
             Combined(Combination::Bivariate(_)) => DeclaredType::Double,
             Combined(_) if function.picks() => argument,
             Sum | SumDistinct | Avg | AvgDistinct if argument.is_integer() => DeclaredType::BIGINT,
-            Sum | SumDistinct | Min | Max | FirstValue | LastValue | MinBy | MaxBy => argument,
+            Sum | SumDistinct | Min | Max | FirstValue | LastValue | MinBy | MaxBy | Locf => {
+                argument
+            }
+            TimeWeightedAvg => DeclaredType::Double,
             _ if function.needs_numbers() && argument == DeclaredType::Double => argument,
             _ if is_untyped => DeclaredType::Unknown,
             Combined(Combination::Array) => DeclaredType::Array(argument.into()),

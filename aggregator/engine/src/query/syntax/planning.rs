@@ -9,7 +9,15 @@ use crate::query::logical::{PlanError, Scalar};
 impl Expr {
     /// True for the call of an aggregate without OVER.
     pub fn is_aggregate(&self) -> bool {
-        matches!(self.kind(), Kind::Call) && self.first().name().is_some_and(is_aggregate)
+        matches!(self.kind(), Kind::Call)
+            && self.first().name().is_some_and(is_aggregate)
+            && !self.fills_gaps()
+    }
+
+    /// True for a call that gives a gap the result of an aggregate in other buckets.
+    pub fn fills_gaps(&self) -> bool {
+        self.calls(&["interpolate"])
+            || self.calls(&["locf"]) && self.operands().into_iter().any(Expr::has_aggregate)
     }
 
     pub fn has_aggregate(&self) -> bool {

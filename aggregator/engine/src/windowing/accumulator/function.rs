@@ -59,6 +59,8 @@ pub enum AggregateFunction {
     Rate,
     SumDistinct,
     AvgDistinct,
+    TimeWeightedAvg,
+    Locf,
 }
 
 impl AggregateFunction {
@@ -79,6 +81,7 @@ impl AggregateFunction {
                 | Rate
                 | SumDistinct
                 | AvgDistinct
+                | TimeWeightedAvg
         )
     }
 
@@ -96,6 +99,8 @@ impl AggregateFunction {
                 | Combined(_)
                 | Increase
                 | Rate
+                | TimeWeightedAvg
+                | Locf
         ) && self.multiset().is_none()
             && self != Combined(Combination::HistogramMerge)
     }
@@ -103,8 +108,10 @@ impl AggregateFunction {
     /// True if the result is one of the values.
     pub(crate) fn picks(self) -> bool {
         use AggregateFunction::*;
-        matches!(self, Min | Max | FirstValue | LastValue | MinBy | MaxBy)
-            || self.multiset().is_some_and(MultisetFunction::picks)
+        matches!(
+            self,
+            Min | Max | FirstValue | LastValue | MinBy | MaxBy | Locf
+        ) || self.multiset().is_some_and(MultisetFunction::picks)
     }
 
     /// True if the state can grow with every record, however small the records are.
@@ -126,6 +133,7 @@ impl AggregateFunction {
                 | Rate
                 | SumDistinct
                 | AvgDistinct
+                | TimeWeightedAvg
         ) && !matches!(self, Combined(Combination::Bivariate(_)))
     }
 
@@ -136,13 +144,21 @@ impl AggregateFunction {
         }
     }
 
-    /// True for `increase`, `rate` and `histogram_increase`.
+    /// True if a reading counts until the next one, also in later windows.
+    pub(crate) fn holds_readings(self) -> bool {
+        matches!(
+            self,
+            AggregateFunction::TimeWeightedAvg | AggregateFunction::Locf
+        )
+    }
+
+    /// True if a window's result depends on the last reading before it, as that of `increase` does.
     pub(crate) fn is_counter(self) -> bool {
         use AggregateFunction::{Combined, Increase, Rate};
         matches!(
             self,
             Increase | Rate | Combined(Combination::HistogramIncrease)
-        )
+        ) || self.holds_readings()
     }
 
     /// True if the result is a histogram.
@@ -229,6 +245,8 @@ impl AggregateFunction {
             AggregateFunction::Combined(Combination::Multiset(_)) => 32,
             AggregateFunction::Combined(Combination::HistogramIncrease) => 33,
             AggregateFunction::Combined(Combination::HistogramMerge) => 34,
+            AggregateFunction::TimeWeightedAvg => 35,
+            AggregateFunction::Locf => 36,
         }
     }
 }

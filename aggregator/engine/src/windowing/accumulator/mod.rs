@@ -109,7 +109,7 @@ impl Accumulator {
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::new(function)))
             }
-            Increase | Rate | Combined(Combination::HistogramIncrease) => {
+            Increase | Rate | TimeWeightedAvg | Locf | Combined(Combination::HistogramIncrease) => {
                 Accumulator::Counter(Box::new(Counter::new(function)))
             }
             Combined(Combination::HistogramMerge) => Accumulator::Histograms(Box::default()),
@@ -401,7 +401,7 @@ impl Accumulator {
             FirstValue | LastValue | MinBy | MaxBy => {
                 Accumulator::Pick(Box::new(Pick::decode(function, reader)?))
             }
-            Increase | Rate | Combined(Combination::HistogramIncrease) => {
+            Increase | Rate | TimeWeightedAvg | Locf | Combined(Combination::HistogramIncrease) => {
                 Accumulator::Counter(Box::new(Counter::decode(function, reader)?))
             }
             Combined(Combination::HistogramMerge) => {

@@ -55,7 +55,9 @@ impl RowLayout {
 
     /// True if the state of a row can grow with every record, however small.
     pub fn grows(&self) -> bool {
-        self.own.iter().any(|function| function.grows())
+        self.own
+            .iter()
+            .any(|function| function.grows() || function.is_counter())
     }
 
     /// Accumulators to take what does not fit the summaries: one for each function. Those of

@@ -36,6 +36,8 @@ pub(super) struct PaneRules {
     forget_after_ms: Option<i64>,
     /// The aggregates of a window without records.
     empty: Vec<Accumulator>,
+    /// True if such windows are reported, and have the values of earlier readings.
+    fills_gaps: bool,
     /// True if closed panes go to an archive.
     has_floor: bool,
     /// True if the result counts of closed windows go there too.
@@ -53,6 +55,7 @@ impl PaneRules {
             recent: Box::default(),
             forget_after_ms,
             empty: empty_row(functions),
+            fills_gaps: forget_after_ms.is_some() && functions.iter().any(|it| it.holds_readings()),
             has_floor: false,
             counts_results: false,
         }
@@ -185,6 +188,15 @@ impl PanesOfGroup {
                 self.note_change(rules, &pane, late_at);
             }
         }
+        if rules.fills_gaps {
+            let later = self
+                .reported
+                .keys()
+                .filter(|it| it.start() >= pane.span.end() && !it.is_closed_at(late_at));
+            self.changed
+                .extend(later.filter(|it| panes_within(&self.panes, **it).is_empty()));
+            self.next = self.find_next(rules);
+        }
     }
 
     fn note_known(&mut self, mut known: Known) {
@@ -230,7 +242,18 @@ impl PanesOfGroup {
         let layout = &rules.layout;
         let range = panes_within(&self.panes, window);
         let (first, count, mut sum) = (range.start, range.len(), Aggregates::default());
+        let link = |group: &PanesOfGroup, total: &mut [Accumulator]| {
+            let earlier = group.panes.range(..first).rev();
+            let earlier = earlier.map(|row| row.aggregates.own());
+            let windows = &rules.assigner.windows;
+            (group.last_readings).link((window, total), earlier, windows, rules.read_from);
+        };
         match count {
+            0 if rules.assigner.fills_gaps => {
+                let mut held = rules.assigner.empty.clone();
+                link(self, &mut held);
+                return reporter.report_accumulators(window, &held, before);
+            }
             0 => return reporter.report_accumulators(window, &rules.assigner.empty, before),
             1 if layout.own.is_empty() => {
                 return reporter.report(window, &mut self.panes[first].aggregates, before);
@@ -251,14 +274,7 @@ impl PanesOfGroup {
                 self.totals = totals;
             }
         }
-        let earlier = self.panes.range(..first).rev();
-        let earlier = earlier.map(|row| row.aggregates.own());
-        (self.last_readings).link(
-            sum.own_mut(),
-            earlier,
-            &rules.assigner.windows,
-            rules.read_from,
-        );
+        link(self, sum.own_mut());
         let reported = reporter.report(window, &mut sum, before);
         if count == 1 {
             self.panes[first].aggregates = sum;

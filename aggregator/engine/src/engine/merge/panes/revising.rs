@@ -141,6 +141,14 @@ impl RevisingWindows {
         }
         for pane in changed {
             let (mut key, changed_to) = (String::new(), pane.last.end());
+            // A reading holds in the empty windows after its pane.
+            if let Some(ms) = self
+                .rules()
+                .forget_after_ms
+                .filter(|_| self.rules().fills_gaps)
+            {
+                known_until = pane.span.end().saturating_add(ms);
+            }
             reporter.write_group_key(&group, &mut key);
             let first = (self.rules().windows).first_ending_after(&pane, floor.saturating_add(1));
             self.list(
@@ -195,7 +203,16 @@ impl RevisingWindows {
         if reporter.keeps_latest_only() && panes.has_later_result(window) {
             return 1;
         }
-        let (mut total, count) = panes.total(window, self.horizon_ms);
+        let (mut total, count) = panes.total(window);
+        let rules = &panes.shared.assigner;
+        let mut held = (total.is_none() && rules.fills_gaps).then(|| rules.empty.clone());
+        let linked = total
+            .as_mut()
+            .map(Aggregates::own_mut)
+            .or(held.as_deref_mut());
+        if let Some((linked, horizon_ms)) = linked.zip(self.horizon_ms) {
+            panes.link(window, linked, horizon_ms);
+        }
         let Shared {
             assigner, layout, ..
         } = &self.open.shared;
@@ -214,7 +231,11 @@ impl RevisingWindows {
             });
             entry.reported = Some(match &mut total {
                 Some(total) => reporter.report(window, total, before),
-                None => reporter.report_accumulators(window, &assigner.empty, before),
+                None => reporter.report_accumulators(
+                    window,
+                    held.as_ref().unwrap_or(&assigner.empty),
+                    before,
+                ),
             });
         });
         count
@@ -240,8 +261,8 @@ impl RevisingWindows {
                 match unchanged.filter(|entry| entry.reported.is_some()) {
                     // The zeros after a later pane reach further.
                     Some(entry) if entry.aggregates.is_some() => run.known_until = i64::MIN,
-                    Some(_) => {}
-                    None => work += self.revise(window, &key, &group, reporter) / 8,
+                    Some(_) if !self.rules().fills_gaps => {}
+                    _ => work += self.revise(window, &key, &group, reporter) / 8,
                 }
                 self.list(
                     self.rules().windows.next_ending_after(window.end()),
@@ -303,7 +324,7 @@ impl<'a> Panes<'a> {
     }
 
     /// The aggregates of a window, unless it is empty, and the number of its panes.
-    fn total(&self, window: Window, horizon_ms: Option<i64>) -> (Option<Aggregates>, usize) {
+    fn total(&self, window: Window) -> (Option<Aggregates>, usize) {
         let (mut total, mut count) = (None::<Aggregates>, 0);
         for pane in self
             .from(window.start())
@@ -316,15 +337,17 @@ impl<'a> Panes<'a> {
                     .merge(&self.shared.layout, row);
             }
         }
-        if let Some((total, horizon_ms)) = total.as_mut().zip(horizon_ms) {
-            let windows = &self.shared.assigner.windows;
-            let before = |span: &Window| Some(windows.pane_at(span.start() - 1)?.span);
-            let from = (window.start().saturating_sub(horizon_ms)).max(self.closed.first_end());
-            let earlier = successors(before(&window), before).take_while(|it| it.end() >= from);
-            let earlier = earlier.filter_map(|span| self.get(span).map(Piece));
-            LastReadings::default().link(total.own_mut(), earlier, windows, self.shared.read_from);
-        }
         (total, count)
+    }
+
+    /// Gives the aggregates of a window the last readings before it.
+    fn link(&self, window: Window, total: &mut [Accumulator], horizon_ms: i64) {
+        let windows = &self.shared.assigner.windows;
+        let before = |span: &Window| Some(windows.pane_at(span.start() - 1)?.span);
+        let from = (window.start().saturating_sub(horizon_ms)).max(self.closed.first_end());
+        let earlier = successors(before(&window), before).take_while(|it| it.end() >= from);
+        let earlier = earlier.filter_map(|span| self.get(span).map(Piece));
+        LastReadings::default().link((window, total), earlier, windows, self.shared.read_from);
     }
 }
 

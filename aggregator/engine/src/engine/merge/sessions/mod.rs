@@ -261,7 +261,7 @@ impl SessionsOfGroup {
         let earlier = earlier.filter_map(|at| self.parts.get(at)?.accumulators());
         let windows = WindowAssigner::Session(rules.assigner);
         self.last_readings
-            .link(sum.own_mut(), earlier, &windows, None);
+            .link((window, sum.own_mut()), earlier, &windows, None);
         let reported = reporter.report(window, &mut sum, before);
         if let Some(part) = only.and_then(|at| self.parts.get_mut(at)) {
             part.aggregates = Some(sum);

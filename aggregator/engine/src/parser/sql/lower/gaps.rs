@@ -15,8 +15,6 @@ use crate::query::logical::{
 use crate::query::syntax::Refusal;
 use crate::query::syntax::{Expr, GAPFILL, GAPFILL_USAGE, Kind, Select, Word};
 
-/// The functions that give a gap a value from its neighbours.
-const FILLERS: [&str; 2] = ["locf", "interpolate"];
 /// Stands for the groups and the bucket in the window of those, until both have their names.
 const SERIES: &str = "$series";
 const DAY_MS: i64 = 86_400_000;
@@ -46,7 +44,7 @@ impl Lowering<'_> {
                 .flat_map(Expr::nodes)
         };
         let written = Vec::from_iter(nodes().filter(|it| it.calls(&[GAPFILL])));
-        let filler = nodes().find(|it| it.calls(&FILLERS)).map(Expr::word);
+        let filler = nodes().find(|it| it.fills_gaps()).map(Expr::word);
         let Some(first) = written.first() else {
             let refuse = |it: Word| {
                 it.refuse(format!("{} needs {GAPFILL}", it.text()))
@@ -69,7 +67,8 @@ impl Lowering<'_> {
             return Err(refusal.suggest("write a UNION ALL of one SELECT for each set"));
         }
         if !self.is_bounded {
-            self.check_in_job(select, &gapfill, filler.as_ref())?;
+            let other = nodes().find(|it| it.fills_gaps() && held_value(it).is_none());
+            self.check_in_job(select, &gapfill, other.map(Expr::word).as_ref())?;
         }
         let places = Vec::from_iter(written.iter().map(|call| call.word().at()));
         let bounds = gapfill.bounds(select.predicate.as_ref(), self);
@@ -113,8 +112,8 @@ impl Lowering<'_> {
             return Err(refusal.suggest("write time_bucket, or keep the query as a job"));
         }
         if let Some(filler) = filler {
-            let remedy =
-                "fill with coalesce(x, 0) or leave NULL, and apply it when you query the results";
+            let remedy = "carry the last reading forward with locf(last_value(x)), or leave NULL and \
+                          fill it when you query the results";
             return refuse(filler, filler.text(), remedy);
         }
         if gapfill.start.is_some() || gapfill.finish.is_some() {
@@ -163,6 +162,15 @@ impl Lowering<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// The `x` of `locf(last_value(x))`, which a job computes as the aggregate `locf(x)`.
+fn held_value(filler: &Expr) -> Option<Expr> {
+    let only_argument = |call: &Expr, name: &str| {
+        let arguments = call.arguments().filter(|_| call.calls(&[name]))?;
+        <[Expr; 1]>::try_from(arguments).ok().map(|[it]| it)
+    };
+    only_argument(&only_argument(filler, "locf")?, "last_value")
 }
 
 impl Gapfill {
@@ -221,8 +229,10 @@ impl Gapfill {
                     true => self.bucket_of(&self.time, &word),
                     false => word.call(of_window, &[self.time.clone(), self.width.as_interval()]),
                 }));
-            } else if !node.calls(&FILLERS) {
+            } else if !node.fills_gaps() {
                 return Ok(None);
+            } else if let Some(value) = held_value(node).filter(|_| !lowering.is_bounded) {
+                return Ok(Some(word.call("locf", &[value])));
             }
             let Some(Ok([value])) = node.arguments().map(<[Expr; 1]>::try_from) else {
                 return Err(word.refuse(format!(

@@ -81,6 +81,11 @@ const AGGREGATES: &[(&str, Arguments)] = &[
     ("increase", Arguments::Counter(AggregateFunction::Increase)),
     ("rate", Arguments::Counter(AggregateFunction::Rate)),
     (
+        "time_weighted_avg",
+        Arguments::One(AggregateFunction::TimeWeightedAvg),
+    ),
+    ("locf", Arguments::One(AggregateFunction::Locf)),
+    (
         "histogram_increase",
         Arguments::Histogram(AggregateFunction::Combined(Combination::HistogramIncrease)),
     ),
@@ -535,6 +540,10 @@ pub(super) fn compile_call(
     };
     let by = by.or(orders_times.then(|| Expression::of_node(Node::Literal(order))));
     let by = match function.is_counter() {
+        // The readings of a group are one series.
+        true if function.holds_readings() => {
+            Some(Expression::of_node(Node::Literal(Value::Int(1))))
+        }
         true => compiler.series(parsed, &tuple, named)?,
         false => by,
     };

@@ -15,11 +15,12 @@
 use std::collections::BTreeMap;
 
 use super::bounds::{LastBound, before_reset, finite_buckets, is_infinite, scraped};
+use super::held::Held;
 use super::series::{NO_START, Reading, Series, Steps};
 use super::{Counter, Times};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::windowing::accumulator::Accumulator;
-use crate::windowing::window::WindowAssigner;
+use crate::windowing::window::{Window, WindowAssigner};
 
 const HOUR_MS: i64 = 3_600_000;
 /// Long enough for daily readings.
@@ -83,21 +84,25 @@ impl LastReadings {
     #[inline]
     pub fn link<P: AsRef<[Accumulator]>>(
         &self,
-        window: &mut [Accumulator],
+        (window, total): (Window, &mut [Accumulator]),
         earlier: impl Iterator<Item = P>,
         windows: &WindowAssigner,
         complete_from: Option<i64>,
     ) {
-        let Some(horizon_ms) = horizon_for(window, windows) else {
+        // A reading also holds in a window without records.
+        let holds = || counters(total).any(|it| it.function.holds_readings());
+        let horizon =
+            horizon_for(total, windows).or_else(|| holds().then(|| horizon_ms(windows))?);
+        let Some(horizon_ms) = horizon else {
             return;
         };
-        let searches = window.iter_mut().filter_map(|it| match it {
+        let searches = total.iter_mut().filter_map(|it| match it {
             Accumulator::Counter(counter) => Some(counter),
             _ => None,
         });
         let searches = searches
             .enumerate()
-            .map(|(at, counter)| Search::new(counter, self.0.get(at), horizon_ms));
+            .map(|(at, counter)| Search::new(counter, self.0.get(at), window, horizon_ms));
         let mut searches = Vec::from_iter(searches);
         for piece in earlier {
             for (search, counter) in searches.iter_mut().zip(counters(piece.as_ref())) {
@@ -206,6 +211,7 @@ pub(crate) fn successors_of<T, P: AsRef<[Accumulator]>>(
                 let next = later.series.get(*name).and_then(|it| it.readings.last());
                 next <= series.readings.last()
             });
+            follows |= count > 0 && own.function.holds_readings();
             // The row may also show that the group was known when a series started.
             follows |= series.len() < count || later.latest_start >= times.first;
             let has_starts = own.latest_start.max(later.latest_start) != NO_START;
@@ -350,6 +356,7 @@ struct Search<'c> {
     /// The series that have none yet.
     open: Vec<(&'c [u8], &'c mut Series)>,
     last_bounds: &'c mut BTreeMap<Box<[u8]>, LastBound>,
+    held: Option<&'c mut Held>,
     /// The first time of the window's records, and that of the pieces seen so far.
     first: i64,
     since: &'c mut i64,
@@ -358,8 +365,15 @@ struct Search<'c> {
 }
 
 impl<'c> Search<'c> {
-    fn new(counter: &'c mut Counter, last: Option<&Last>, horizon_ms: i64) -> Search<'c> {
+    fn new(
+        counter: &'c mut Counter,
+        last: Option<&Last>,
+        window: Window,
+        horizon_ms: i64,
+    ) -> Search<'c> {
         let first = counter.times.map_or(i64::MAX, |times| times.first);
+        let holds = counter.function.holds_readings();
+        counter.held = holds.then(|| Box::new(Held::new(window, horizon_ms)));
         if counter.deltas.is_some() {
             let infinite = counter.series.iter().filter(|(name, _)| is_infinite(name));
             let bounds = infinite.filter_map(|(name, series)| {
@@ -375,7 +389,8 @@ impl<'c> Search<'c> {
             (&**name, &mut **series)
         });
         Search {
-            open: open.collect(),
+            open: open.filter(|_| !holds).collect(),
+            held: counter.held.as_deref_mut(),
             last_bounds: &mut counter.last_bounds,
             first,
             since: counter.linked_since.insert(first),
@@ -390,6 +405,11 @@ impl<'c> Search<'c> {
         piece: &BTreeMap<Box<[u8]>, S>,
         last_of: fn(&S) -> Option<&Reading>,
     ) {
+        if let Some(held) = &mut self.held {
+            held.look(times, piece.values().next().and_then(last_of));
+            self.is_over = held.is_final;
+            return;
+        }
         let horizon_ms = self.horizon_ms;
         let is_near = |times: &Times| self.since.saturating_sub(times.last) <= horizon_ms;
         let Some(times) = times.filter(|times| !self.is_over && is_near(times)) else {

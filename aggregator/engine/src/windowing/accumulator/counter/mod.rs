@@ -18,6 +18,7 @@
 //! With `histogram_increase` (see histograms.rs), the deltas follow unless there are too many.
 
 mod bounds;
+mod held;
 mod histograms;
 mod identity;
 mod last;
@@ -36,6 +37,7 @@ use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigne
 use crate::types::decimal::Decimal;
 use crate::types::value::Value;
 use bounds::LastBound;
+use held::Held;
 use identity::{Appearances, join_successive};
 pub(crate) use last::{LastReadings, horizon_ms, look_back_ms, successors, successors_of};
 use series::{NO_START, Reading, Series};
@@ -66,6 +68,8 @@ pub struct Counter {
     linked_since: Option<i64>,
     /// By the name of each `+Inf` series. They are set for each report.
     last_bounds: BTreeMap<Box<[u8]>, LastBound>,
+    /// It is set for each report of a function whose readings hold.
+    held: Option<Box<Held>>,
 }
 
 /// The event times of a first and a last record.
@@ -122,6 +126,7 @@ impl Counter {
             sample_bytes: 0,
             linked_since: None,
             last_bounds: BTreeMap::new(),
+            held: None,
         }
     }
 
@@ -142,7 +147,7 @@ impl Counter {
         }));
         if self.deltas.is_some() {
             self.add_point(value, series, position);
-        } else if let Some((name, reading)) = reading_of(value, series, position) {
+        } else if let Some((name, reading)) = reading_of(self.function, value, series, position) {
             self.insert(name, reading);
         }
     }
@@ -174,6 +179,17 @@ impl Counter {
     fn insert(&mut self, name: &[u8], reading: Reading) {
         if self.has_overflowed {
             return;
+        }
+        if self.function == AggregateFunction::Locf {
+            if self
+                .series
+                .values()
+                .any(|it| it.readings.last() > Some(&reading))
+            {
+                return;
+            }
+            self.series.clear();
+            (self.readings, self.series_bytes, self.sample_bytes) = (0, 0, 0);
         }
         self.latest_start = self.latest_start.max(reading.start);
         let series = match self.series.get_mut(name) {
@@ -209,6 +225,7 @@ impl Counter {
     /// True if a series falls too often or too little for restarts, as several mixed ones do.
     pub(super) fn mixes_series(&self) -> bool {
         self.times.is_some()
+            && !self.function.holds_readings()
             && self
                 .series
                 .values()
@@ -217,7 +234,9 @@ impl Counter {
 
     pub(super) fn misses_first_reading(&self) -> bool {
         // A rate needs no first reading. Without a window, each result would search all readings.
-        if self.function == AggregateFunction::Rate || self.linked_since.is_none() {
+        let needs_first =
+            self.function != AggregateFunction::Rate && !self.function.holds_readings();
+        if !needs_first || self.linked_since.is_none() {
             return false;
         }
         let appearances = Appearances::of(self);
@@ -227,6 +246,9 @@ impl Counter {
     }
 
     pub fn result(&self) -> Value<'static> {
+        if self.function.holds_readings() {
+            return self.held_result();
+        }
         if self.deltas.is_some() {
             return self.histogram().map_or(Value::Null, Total::into_value);
         }
@@ -323,13 +345,17 @@ fn start_and_name<'s>(series: &'s Value<'_>) -> (i64, &'s [u8]) {
 
 /// The name of a record's series, and its reading. `None` if it has none.
 fn reading_of<'s>(
+    function: AggregateFunction,
     value: &Value<'_>,
     series: &'s Value<'_>,
     position: Position,
 ) -> Option<(&'s [u8], Reading)> {
     let (start, name) = start_and_name(series);
     let (provenance, name) = Provenance::split(name);
-    let value = value.to_number()?;
+    let value = match function {
+        AggregateFunction::Locf => (!value.is_null()).then(|| value.clone().into_owned())?,
+        _ => value.to_number()?,
+    };
     let is_finite = !matches!(value, Value::Double(number) if !number.is_finite());
     // In OpenTelemetry, a point that starts at its own time has an unknown start.
     let is_known = start < position.event_time;

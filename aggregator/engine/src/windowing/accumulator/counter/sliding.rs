@@ -33,7 +33,8 @@ impl SlidingCounter {
             let ends = self.times.first().zip(self.times.last());
             self.counter.times = ends.map(|(&first, &last)| Times { first, last });
         }
-        let Some((name, reading)) = reading_of(of.value, of.by, of.position) else {
+        let Some((name, reading)) = reading_of(self.counter.function, of.value, of.by, of.position)
+        else {
             return;
         };
         let series = self.counter.series.entry(name.into()).or_default();

@@ -177,19 +177,44 @@ impl GroupRows {
         let mut later =
             later.map_while(|(id, row)| Some((id.position.event_time, rules.counters_of(row)?)));
         match later.next().filter(|_| self.contains(id)) {
-            Some((_, row)) => successors(&row, later),
+            Some((_, row)) => {
+                let mut times = successors(&row, later);
+                if rules.forget_after_ms.is_some()
+                    && rules.functions.iter().any(|it| it.holds_readings())
+                {
+                    // A reading also holds in windows without rows.
+                    let is_empty = |it: &&Window| {
+                        let mut rows = self
+                            .rows
+                            .range(RowId::first_at(it.start())..RowId::first_at(it.end()));
+                        it.start() > id.position.event_time && rows.next().is_none()
+                    };
+                    times.extend(self.reported.keys().filter(is_empty).map(|it| it.start()));
+                }
+                times
+            }
             None => Vec::new(),
         }
     }
 
     /// The aggregates of the rows in a window; `None` if it has none.
     pub fn aggregates(&mut self, rules: &Rules, window: Window) -> Option<Vec<Accumulator>> {
-        let mut total = self.total(rules, window)?;
+        let total = self.total(rules, window)?;
+        Some(self.linked(rules, window, total))
+    }
+
+    /// Gives the aggregates of a window the last readings before it.
+    pub fn linked(
+        &self,
+        rules: &Rules,
+        window: Window,
+        mut total: Vec<Accumulator>,
+    ) -> Vec<Accumulator> {
         let earlier = self.rows.range(..RowId::first_at(window.start())).rev();
         let earlier = earlier.map_while(|(_, row)| rules.counters_of(row));
         self.last_readings
-            .link(&mut total, earlier, &rules.windows, None);
-        Some(total)
+            .link((window, &mut total), earlier, &rules.windows, None);
+        total
     }
 
     fn total(&mut self, rules: &Rules, window: Window) -> Option<Vec<Accumulator>> {

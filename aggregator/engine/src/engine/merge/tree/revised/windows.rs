@@ -282,7 +282,9 @@ impl Rules {
             if changed == next || before.is_none() {
                 let is_zero = self.forget_after_ms.is_some() && (is_over || before.is_some());
                 let aggregates = rows.aggregates(self, window);
-                let aggregates = aggregates.or_else(|| is_zero.then(|| empty_row(&self.functions)));
+                let aggregates = aggregates.or_else(|| {
+                    is_zero.then(|| rows.linked(self, window, empty_row(&self.functions)))
+                });
                 let reported = rows.report(
                     window,
                     aggregates.as_deref(),
