@@ -180,3 +180,40 @@ fn slack_pagerduty_and_an_alertmanager_get_events_with_their_columns() {
     });
     assert_ne!(incidents[0], incidents[1]);
 }
+
+#[test]
+fn an_edit_notifies_of_the_matches_that_the_job_had_not_written_and_of_no_others() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = open("alerts-edited", &hook, "group_wait: 1ms");
+    let jobs = |idle: &str, condition: &str| {
+        format!(
+            "topic: hits\nfrom: {{ topic: logins }}\nwhere: {condition}\n\
+             time: {{ field: t, idle_timeout: {idle}, max_out_of_orderness: 0s }}\n\
+             pattern: {{ by: [user], sequence: [{{ f: not ok }}, {{ s: ok }}], within: 15s }}\n\
+             select: {{ user: user, n: count(f) }}\n---\n\
+             topic: hit-alerts\nfrom: {{ topic: hits }}\nrules: [{{ alert: BrokenInto, expr: n > 0 }}]"
+        )
+    };
+    (shop.run(&["topic", "create", "logins", "-p", "1"], "")).expect_success("create");
+    apply(&shop, &jobs("1h", "t > 0"));
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let login = |seconds_ago: i64, user: &str, ok: bool| json!({ "t": now_ms - seconds_ago * 1_000, "user": user, "ok": ok });
+    let logins = [
+        (90, "ann", false),
+        (89, "ann", true),
+        (31, "bob", false),
+        (30, "bob", true),
+    ];
+    produce(
+        &shop,
+        "logins",
+        logins.map(|(ago, user, ok)| login(ago, user, ok)),
+    );
+    assert_eq!(labels(&hook.next(), "user"), ["ann"]);
+    // No watermark has passed the last record.
+    apply(&shop, &jobs("1s", "t > 1"));
+    assert_eq!(labels(&hook.next(), "user"), ["bob"]);
+}

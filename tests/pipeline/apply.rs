@@ -441,7 +441,7 @@ fn a_diff_has_the_fields_and_their_effects() {
         "- configs.retention.ms: 604800000\n+ configs.retention.ms: 60000\n",
         "deletes the records that are older than 1m",
         "+ aggregate.top: max(v)\n",
-        "a new version takes over",
+        "recomputing from earliest",
         "segment.ms=60000 is not in the file",
         "+ rules[Large].expr: top > 9\n",
         "rule Few is deleted",

@@ -292,12 +292,12 @@ fn a_new_version_takes_over_with_the_next_window_and_a_reset_replaces_history() 
     runs_alone(&broker, 1);
     let said = on(&broker, "apply -f -", &counts.replace("1h", "2h")).stderr;
     assert!(said.contains("the job continues"), "{said}");
-    let said = on(&broker, "apply --dry-run -f -", &times(7)).stderr;
+    let said = on(&broker, "apply --from latest --dry-run -f -", &times(7)).stderr;
     assert!(
         said.contains("first window that begins after the change (differs in aggregate)"),
         "{said}"
     );
-    let said = on(&broker, "apply -f -", &times(10)).stderr;
+    let said = on(&broker, "apply --from latest -f -", &times(10)).stderr;
     assert!(
         said.contains("version 2 takes over with the results that begin at 2026-01-01T12:02"),
         "{said}"
@@ -307,7 +307,7 @@ fn a_new_version_takes_over_with_the_next_window_and_a_reset_replaces_history() 
     assert_eq!(totals(&broker, 3), ["0=1", "1=5", "2=90"]);
     runs_alone(&broker, 2);
 
-    on(&broker, "apply --from earliest -f -", &times(100)).expect_success("apply --from");
+    on(&broker, "apply -f -", &times(100)).expect_success("apply");
     assert_eq!(totals(&broker, 6)[3..], ["0=100", "1=500", "2=900"]);
     runs_alone(&broker, 3);
     on(
@@ -329,7 +329,7 @@ fn a_new_version_takes_over_with_the_next_window_and_a_reset_replaces_history() 
 
     on(
         &broker,
-        "apply -f -",
+        "apply --from latest -f -",
         &counts.replace("partitions: 1", "partitions: 3"),
     )
     .expect_success("growth");
@@ -373,7 +373,12 @@ fn a_reset_that_would_do_harm_is_refused() {
     // The pause keeps the reset from catching up.
     on(&broker, "job pause counts", "").expect_success("pause");
     on(&broker, "job reset counts --from earliest --force", "").expect_success("forced");
-    let said = on(&broker, "apply -f -", &COUNTS.replace("sum", "max")).stderr;
+    let said = on(
+        &broker,
+        "apply --from latest -f -",
+        &COUNTS.replace("sum", "max"),
+    )
+    .stderr;
     assert!(
         said.contains("a reset from earliest is under way"),
         "{said}"
@@ -394,7 +399,7 @@ fn a_job_changes_to_another_topic_in_another_format() {
         "topic: orders",
         "topic: sales, format: { csv: [t, n: number] }",
     );
-    let said = on(&broker, "apply -f -", &changed).stderr;
+    let said = on(&broker, "apply --from latest -f -", &changed).stderr;
     assert!(said.contains("begin at 2026-01-01T12:02"), "{said}");
     // For a while, senders write to both topics.
     produce(&broker, &[(1, "3"), (2, "4"), (3, "5")]);

@@ -6,6 +6,7 @@ mod apply;
 mod cli;
 mod clocks;
 mod declarations_dir;
+mod edits;
 mod example_commands;
 mod examples;
 mod export;

@@ -60,16 +60,21 @@ impl Jobs {
     }
 
     fn expire_first_record(&self, topic: &str) {
-        let partition = DeleteRecordsPartition::default().with_offset(1);
-        let topic = DeleteRecordsTopic::default()
-            .with_name(text(topic))
-            .with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default()
-            .with_topics(vec![topic])
-            .with_timeout_ms(60_000);
-        let answer = Wire::connect(self.0.0.address()).ask(1, &request).unwrap();
-        assert_eq!(answer.topics[0].partitions[0].low_watermark, 1);
+        delete_records(&self.0, topic, 1);
     }
+}
+
+/// Deletes the records before an offset of the first partition.
+pub fn delete_records(store: &Store, topic: &str, before: i64) {
+    let partition = DeleteRecordsPartition::default().with_offset(before);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(text(topic))
+        .with_partitions(vec![partition]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(60_000);
+    let answer = Wire::connect(store.0.address()).ask(1, &request).unwrap();
+    assert_eq!(answer.topics[0].partitions[0].low_watermark, before);
 }
 
 #[test]
@@ -92,12 +97,11 @@ fn an_unchanged_table_keeps_the_rows_of_expired_records_unless_forced() {
         "b.yaml",
         &table("b", "whole").replace("sum(n)", "sum(n * 2)"),
     );
-    let advice = format!(
-        "streamgauge apply -f {} --from earliest",
-        jobs.path("b.yaml")
-    );
+    jobs.write("a.yaml", &table("a", "moves").replace("sum", "max"));
+    let advice = format!("streamgauge apply -f {} --from latest", jobs.path("a.yaml"));
     let refusal = jobs.apply("", "").stderr;
     assert!(refusal.contains(&advice), "{refusal}");
+    jobs.write("a.yaml", &table("a", "moves"));
 
     let outcome = "a: unchanged, b: changed, c: changed, d: unchanged";
     let dry = outcome.replace("changed", "changed (dry run)");
@@ -115,7 +119,9 @@ fn an_unchanged_table_keeps_the_rows_of_expired_records_unless_forced() {
         &format!("{}description: Stock\n", table("a", "moves")),
     );
     let outcome = "a: changed, b: changed, c: changed, d: unchanged";
-    assert_eq!(jobs.spared("", "--from 1h", outcome), ["a", "d"]);
+    let refusal = jobs.apply("", "--from 1h").stderr;
+    assert!(refusal.contains("it skips the records before"), "{refusal}");
+    assert_eq!(jobs.spared("", "--from earliest", outcome), ["a", "d"]);
     jobs.0.record(&[("nut", 1)]);
     jobs.0.expect_rows("a", "nut 6");
 
@@ -201,5 +207,5 @@ fn windows_are_recomputed_from_a_time_that_the_source_retains() {
         jobs.spared("", "--from 2025-10-09T09:00:00Z", recomputed),
         ["b"]
     );
-    assert_eq!(jobs.spared("", "--from latest", recomputed), ["b"]);
+    assert_eq!(jobs.spared("", "--from latest", kept), ["a", "b"]);
 }

@@ -110,6 +110,7 @@ fn dead_letters_of_old_records_stay_and_a_changed_job_keeps_its_retention() {
     assert_eq!(count(&broker, "letters"), 2);
 
     run(&broker, "topic alter counts --delete-config retention.ms");
+    run(&broker, "job delete paths");
     apply(&broker, &windows("n: count(*), bytes: sum(bytes)"));
     let described = run(&broker, "topic describe counts");
     assert!(!described.contains(UNLIMITED), "{described}");

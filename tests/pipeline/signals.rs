@@ -76,14 +76,12 @@ fn a_corrected_job_without_results_counts_the_stored_records() {
     user.until(&["job", "describe", "paid"], "", |said| {
         said.starts_with("healthy") && !said.contains("payed")
     });
-    let said = user.run(&APPLY, &with("open")).stderr;
-    assert!(said.contains("a new version takes over"), "{said}");
 
     user.run(&["job", "delete", "paid"], "");
     user.run(&["apply", "-f", "-", "--from", "latest"], &with("payed"));
     user.until_said(&["job", "describe", "paid"], "before the job's start: 3");
-    let said = user.run(&APPLY, &with("paid")).stderr;
-    assert!(said.contains("a new version takes over"), "{said}");
+    user.run(&APPLY, &with("paid"));
+    user.until_said(&["sql", "SELECT n FROM paid"], "{\"n\":3}");
 }
 
 #[test]

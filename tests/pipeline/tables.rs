@@ -66,11 +66,11 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
     assert_eq!(again.matches("unchanged").count(), 3, "{again}");
 
     let changed = format!("{STOCK}where: item <> 'nut'\n");
-    let refusal = store.refusal("apply -f -", &changed);
-    assert!(refusal.contains("apply --from earliest"), "{refusal}");
-    let applied = store.run("apply -f - --from earliest", &changed);
+    let applied = store.run("apply -f -", &changed);
     assert!(
-        applied.stderr.contains("deletes all rows"),
+        applied
+            .stderr
+            .contains("the new rows replace all earlier ones"),
         "{}",
         applied.stderr
     );
@@ -80,7 +80,7 @@ fn jobs_over_a_table_take_its_rows_back_also_after_a_kill_and_a_reset() {
     store.expect_rows("all-low", "2 5");
 
     let stream = "topic: all-low\nfrom: { topic: moves }\nwhere: n > 0\n";
-    store.succeed("apply -f - --from earliest", stream);
+    store.succeed("apply -f - --force", stream);
     let described = store.succeed("topic describe all-low", "");
     assert!(!described.contains("compact"), "{described}");
 }
@@ -117,13 +117,18 @@ fn a_total_gets_a_column_and_a_ttl_and_keeps_its_rows() {
     let changed = STOCK.replace("sum(n)", "sum(n), largest: max(n)") + "forget_after: 1d\n";
     for command in ["apply -f - --dry-run", "apply -f -"] {
         let note = store.run(command, &changed).stderr;
-        let words = ["largest starts empty", "keys now expire after 1d"];
-        assert!(words.iter().all(|it| note.contains(it)), "{note}");
+        assert!(note.contains("recomputing from earliest"), "{note}");
     }
     store.0.kill_and_restart();
     store.record(&[("nut", 2), ("bolt", 3), ("pin", 4)]);
-    store.expect_rows("stock", "bolt 43 3, nut 7 2, pin 5 4");
-    store.succeed("apply -f -", STOCK);
+    store.expect_rows("stock", "bolt 43 40, nut 7 5, pin 5 4");
+    // Without the oldest records, a TTL changes in place, and no aggregate can be added.
+    crate::recompute::delete_records(&store, "moves", 3);
+    let added = changed.replace("max(n)", "max(n), least: min(n)");
+    let refusal = store.refusal("apply -f -", &added);
+    assert!(refusal.contains("lose or falsify"), "{refusal}");
+    let note = store.run("apply -f -", STOCK).stderr;
+    assert!(note.contains("keys no longer expire"), "{note}");
     store.0.kill_and_restart();
     store.record(&[("pin", -5)]);
     store.expect_rows("stock", "bolt 43, nut 7");

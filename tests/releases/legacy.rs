@@ -228,7 +228,7 @@ fn jobs_of_the_first_release_go_on_as_if_there_were_no_upgrade() {
         );
         say(
             broker,
-            "apply -f -",
+            "apply -f - --from latest",
             &format!("{WEEKS_STATED}description: still from Thursday\n"),
         );
         scenario.expect_outputs(broker);

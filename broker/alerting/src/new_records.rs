@@ -1,7 +1,8 @@
 //! Follows the records that arrive while rules evaluate their history; see `backfill.rs`.
 //!
-//! An incident is history only if it is known to precede these records. While they cannot be read,
-//! the decision waits. After [`WAIT_MS_MAX`], all incidents are notified.
+//! An incident is history only if it is known to precede these records, and the results that a job
+//! had yet to write before its reset. While the records cannot be read, the decision waits. After
+//! [`WAIT_MS_MAX`], all incidents are notified.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use streamgauge_process::{clock, logging};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::topics::history_ends;
+use super::topics::{history_ends, unwritten_from_ms};
 
 /// How long the sources of one alert topic are read before the other topics get their turn.
 const TURN: Duration = Duration::from_secs(2);
@@ -78,6 +79,7 @@ impl NewRecordReaders {
         let Some(ends) = ends.filter(|_| ended.get(&topic_id) < Some(&to_ms)) else {
             return Poll::Ready(None);
         };
+        let unwritten_ms = controller.read(|image| unwritten_from_ms(image, topic));
         let reader = self.readers.entry(topic_id).or_insert_with(|| Reader {
             history_to_ms: to_ms,
             records: None,
@@ -102,7 +104,7 @@ impl NewRecordReaders {
                 "new source records cannot be read, so incidents in history are notified too"
             ),
         }
-        least_ms
+        least_ms.map(|it| it.into_iter().chain(unwritten_ms).min())
     }
 }
 

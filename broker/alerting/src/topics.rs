@@ -54,6 +54,14 @@ pub(crate) fn history_to_ms(image: &Image, topic: &str) -> Option<i64> {
     all.filter_map(|version| version.history_to_ms()).max()
 }
 
+/// The event time from which results had not been written at [`history_to_ms`], if that is earlier.
+pub(crate) fn unwritten_from_ms(image: &Image, topic: &str) -> Option<i64> {
+    let versions = versions(image, topic);
+    let all = versions.iter().flat_map(|it| it.all());
+    let past_to_ms = all.filter_map(|version| version.past_to_ms()).max()?;
+    (Some(past_to_ms) < history_to_ms(image, topic)).then_some(past_to_ms.saturating_add(1))
+}
+
 /// The ends of the sources at [`history_to_ms`].
 pub(crate) fn history_ends(image: &Image, topic: &str) -> Option<Offsets> {
     let versions = versions(image, topic);

@@ -87,7 +87,8 @@ pub static TOPIC_DEFINITIONS: &[TopicDefinition] = &[
          it."), &[]),
     topic(Definition::new(AGGREGATION_RESET, String, Some(""), Any,
         "Setting this makes the job recompute its results from earliest, latest, a time, an \
-         offset, or per-partition offsets such as 0:1200,1:900. The value is not stored."), &[]),
+         offset, or per-partition offsets such as 0:1200,1:900. With `replace` before that, a job \
+         that writes single rows deletes its earlier ones. The value is not stored."), &[]),
     topic(Definition::new(AGGREGATION_RESUME_BLOCKED, String, Some(""), Any,
         "Why resuming a restored job would change or repeat its results. The job stays paused \
          until it is reset, or this setting is deleted."), &[]),

@@ -1,26 +1,26 @@
 //! Creates, changes, pauses and deletes jobs. Each of these is a change of a topic or its configs.
 
-use streamgauge_client::{Client, ClientError};
-use streamgauge_cluster::cluster::job_versions::FORCE;
+use streamgauge_client::{Client, ClientError, without_code};
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED,
 };
 use streamgauge_engine::binding::{with_bindings_of, with_defaults};
-use streamgauge_engine::check::{SourceTopic, compile, parse, parts_for_new_version, reset_clears};
+use streamgauge_engine::check::{
+    SourceTopic, check_handover, compile, parse, parts_for_new_version,
+};
 use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::declaration::{Clock, Declaration};
-use streamgauge_engine::health::reset_repeats_rows;
+use streamgauge_engine::declaration::{Clock, Declaration, Start};
 use streamgauge_engine::in_place;
-use streamgauge_engine::version::{Position, is_cut_by_time};
+use streamgauge_engine::version::{Position, Reset, is_cut_by_time};
 use streamgauge_jobs::declared::{ADOPTION_REFUSED, configs_of};
 
 pub use crate::changes::Applied;
-use crate::changes::{Planned, refusal, submit};
+use crate::changes::{Planned, TopicChange, refusal, submit};
 use crate::error::OperationError;
-use crate::restart::may_restart;
-use crate::sources::Sources;
+use crate::reset::Recomputation;
+use crate::shortfall::Retained;
 use crate::topics::{StoredTopic, retained_offsets};
 
 /// What it takes to make a derived topic match its declaration.
@@ -62,8 +62,9 @@ impl Change {
     }
 }
 
-/// With `from`, the results are also recomputed. `force` allows that despite downstream jobs, and
-/// allows a topic that has other producers' records.
+/// A change that affects values recomputes the results, from `from` or else as a new job would.
+/// `force` allows that although it [does harm](Recomputation::harm), and allows a topic that has
+/// other producers' records.
 pub async fn plan(
     client: &mut Client,
     job: &Declaration,
@@ -77,7 +78,7 @@ pub async fn plan(
     let change = &mut planned.change;
     change
         .configs
-        .extend(from.map(|from| (AGGREGATION_RESET.to_owned(), reset_value(from, force))));
+        .extend(from.map(|from| unchecked_reset(from, force)));
     let Some(before) = &planned.before else {
         change.partitions = job.partitions;
         return Ok(planned);
@@ -112,44 +113,126 @@ pub async fn plan(
     let kept = with_bindings_of(topic, &stored, &job.text, before.partitions);
     let new = with_defaults(kept.unwrap_or_else(|| job.stored()));
     let parts = parts_for_new_version(topic, &stored, &new, before.partitions);
-    let may_hand_over = !parts.is_empty() && from.is_none();
-    if may_hand_over && may_restart(client, before, old, job).await == Some(true) {
-        // Nothing downstream can count a result twice, and a new job takes partial windows too.
-        let reset = reset_value(&Position::Earliest, true);
+    let in_place = in_place::effect(topic, &stored, &job.text, before.partitions);
+    let in_place = in_place.filter(|_| !parts.is_empty());
+    let may_go_on = in_place.is_some() || check_handover(topic, &stored, &new).is_ok();
+    // A new job with such a text would not read the earlier records either.
+    let skips_history = !job.rules.is_empty()
+        || job.time.clock == Some(Clock::Processing)
+        || job.from.start == Start::Latest;
+    let is_exact = parts.is_empty() || in_place.as_ref().is_some_and(|it| it.equals_new_job);
+    // The earlier results stay true of such a change, so it need not be refused.
+    let keeps_meaning = in_place.is_some() || may_go_on && parts == ["allowed_lateness"];
+    let position = match from {
+        Some(Position::Latest) if !parts.is_empty() && may_go_on => None,
+        None if is_exact || skips_history => None,
+        from => Some(from.unwrap_or(&Position::Earliest)),
+    };
+    if let Some(position) = position {
+        // A reset is also the remedy for a declaration that this release does not understand.
+        let old = parse(old).unwrap_or_else(|_| job.clone());
+        let recomputation = Recomputation::of(client, &old, job, before.is_adopted()).await?;
+        let is_needed = force || from.is_some() && recomputation.has_failed();
+        let is_forced = force || from.is_none() && recomputation.is_like_new_job();
+        let reset = recomputation.reset(position, is_forced).to_string();
         change.configs.insert(AGGREGATION_RESET.to_owned(), reset);
-        // A reset needs more permissions than a handover.
-        if submit(client, change, true).await.is_ok() {
-            planned.hands_over = true;
-            planned.consequence = Some(
-                "it has no results yet, so it starts again from the earliest record".to_owned(),
-            );
-            return Ok(planned);
+        let doubt = recomputation.doubt().filter(|_| from.is_none());
+        let mut harm = recomputation
+            .harm(position)
+            .or(doubt)
+            .filter(|_| !is_needed);
+        if harm.is_none() && from.is_none() {
+            harm = refusal_of_reset(client, change).await;
         }
-        change.configs.remove(AGGREGATION_RESET);
+        match harm {
+            None => {
+                planned.hands_over = true;
+                planned.consequence = Some(recomputation.describe(position));
+                return Ok(planned);
+            }
+            Some(_) if from.is_none() && keeps_meaning => {}
+            Some(harm) => {
+                let latest = match may_go_on {
+                    true => "to keep the results and go on from now",
+                    false => "to begin without state",
+                };
+                let help = format!(
+                    "help: {latest}, use apply --from latest; to recompute anyway, add --force"
+                );
+                return Err(refusal(topic, &format!("{harm}; {help}")));
+            }
+        }
     }
-    let in_place = in_place::describe(topic, &stored, &job.text, before.partitions);
-    let in_place = in_place.filter(|_| may_hand_over);
-    if let Some(from) = from {
-        planned
-            .effects
-            .extend(reset_warning(client, job, from).await);
-    }
-    planned.hands_over = may_hand_over && in_place.is_none();
-    planned.consequence = in_place.or_else(|| Some(consequence(&stored, job, &parts, from)));
+    change.configs.remove(AGGREGATION_RESET);
+    planned.hands_over = !parts.is_empty() && in_place.is_none();
+    let in_place = in_place.map(|it| it.text);
+    planned.consequence = in_place.or_else(|| Some(consequence(&stored, job, &parts)));
     Ok(planned)
 }
 
-/// Says what will happen to a running job.
-fn consequence(
-    old: &StoredJob,
-    new: &Declaration,
-    parts: &[String],
-    from: Option<&Position>,
-) -> String {
-    if let Some(from) = from {
-        let clears_topic = reset_clears(&new.topic, [old].into_iter(), &new.stored());
-        return reset_text(from, clears_topic);
+fn unchecked_reset(from: &Position, is_forced: bool) -> (String, String) {
+    let reset = Reset {
+        from: from.clone(),
+        is_forced,
+        replaces_rows: false,
+        written_to_ms: None,
+    };
+    (AGGREGATION_RESET.to_owned(), reset.to_string())
+}
+
+/// The cause for which the broker refuses the reset in a change. Mistakes in the declaration are
+/// left to the validation of all changes, since they may depend on each other.
+async fn refusal_of_reset(client: &mut Client, change: &TopicChange) -> Option<String> {
+    let error = without_code(&submit(client, change, true).await.err()?);
+    let (cause, _) = error.split_once("; if that does no harm")?;
+    let about = format!("topic {}: ", change.topic);
+    Some(cause.trim_start_matches(&about).to_owned())
+}
+
+/// Recomputes the results of a job, and says what that does.
+pub async fn reset(
+    client: &mut Client,
+    topic: &str,
+    from: &Position,
+    force: bool,
+    validate_only: bool,
+) -> Result<String, ClientError> {
+    let ((name, mut value), mut text) = (
+        unchecked_reset(from, force),
+        format!("recomputing from {from}"),
+    );
+    // The user need not be allowed to read the declaration.
+    let stored = StoredTopic::find(client, topic)
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let job = stored.job().and_then(|text| parse(text).ok());
+    // The broker names the cause for which these cannot be recomputed.
+    if let Some(job) =
+        job.filter(|it| it.rules.is_empty() && it.time.clock != Some(Clock::Processing))
+    {
+        let recomputation = Recomputation::of(client, &job, &job, stored.is_adopted()).await?;
+        if let Some(harm) = recomputation
+            .harm(from)
+            .filter(|_| !force && !recomputation.has_failed())
+        {
+            return Err(refusal(
+                topic,
+                &format!("{harm}; help: to recompute anyway, add --force"),
+            ));
+        }
+        value = recomputation.reset(from, force).to_string();
+        text = recomputation.describe(from);
     }
+    client
+        .alter_topic_configs(topic, &[(name, Some(value))], validate_only)
+        .await?;
+    Ok(text)
+}
+
+/// Says what will happen to a running job that is not recomputed.
+fn consequence(old: &StoredJob, new: &Declaration, parts: &[String]) -> String {
     if parts.is_empty() {
         let hint = match parse(old) {
             Ok(old) if old.from.start != new.from.start => {
@@ -164,13 +247,9 @@ fn consequence(
         return format!("the job continues with its state{hint}");
     }
     let is_by_clock = |job: &Declaration| job.time.clock == Some(Clock::Processing);
-    let hint = match (is_by_clock(new), new.reports_empty) {
-        (true, _) => "",
-        (false, false) => "; to cover earlier records too, add --from earliest",
-        (false, true) => {
-            "; to cover earlier records too, add --from earliest; without it, groups get \
-             zeros only after their next record"
-        }
+    let hint = match new.reports_empty {
+        true => "; groups get zeros only after their next record",
+        false => "",
     };
     let reads_clock = is_by_clock(new) || parse(old).is_ok_and(|old| is_by_clock(&old));
     let when = match [old, &new.stored()].map(|job| compile(&new.topic, job)) {
@@ -189,46 +268,6 @@ fn consequence(
         "a new version takes over {when} (differs in {}){hint}",
         parts.join(", ")
     )
-}
-
-/// The value of the config that causes a reset.
-pub fn reset_value(from: &Position, is_forced: bool) -> String {
-    format!("{}{from}", if is_forced { FORCE } else { "" })
-}
-
-/// The warning for a reset that writes rows again beside the ones that the topic has.
-pub async fn reset_warning(
-    client: &mut Client,
-    job: &Declaration,
-    from: &Position,
-) -> Option<String> {
-    let sources = Sources::look_up(client, std::slice::from_ref(job)).await;
-    let plan = sources.plan(job).ok()?;
-    if *from == Position::Latest || !reset_repeats_rows(&plan) {
-        return None;
-    }
-    let stored = StoredTopic::find(client, &job.topic).await.ok()??;
-    let clears_topic = reset_clears(
-        &job.topic,
-        stored.job().map(|it| StoredJob::new(it)).iter(),
-        &job.stored(),
-    );
-    (!clears_topic && retained_offsets(client, &job.topic).await.ok()? > 0).then(|| {
-        "warning: the job appends its rows, so the topic gets them a second time, and their period \
-         stays marked; help: to get each row once, apply the job under a new name"
-            .to_owned()
-    })
-}
-
-/// Says what a reset does.
-pub fn reset_text(from: &Position, clears_topic: bool) -> String {
-    if clears_topic {
-        return format!(
-            "the job stops, and a new version deletes all rows and recomputes them from {from}. \
-             The new rows do not include earlier or deleted records"
-        );
-    }
-    format!("recomputing from {from}; consumers receive results again, and may receive tombstones")
 }
 
 pub async fn set_paused(
@@ -252,7 +291,31 @@ pub async fn unblock(client: &mut Client, topic: &str) -> Result<(), ClientError
     client.alter_topic_configs(topic, &[change], false).await
 }
 
-/// Deletes a job with its derived topic, unless the job has adopted that.
+/// Says which results would be gone for good with the topic of a job, if any.
+pub async fn irreplaceable(
+    client: &mut Client,
+    topic: &str,
+) -> Result<Option<String>, OperationError> {
+    let job = parse(&declaration_of(client, topic).await?).ok();
+    let Some(job) = job.filter(|it| it.rules.is_empty()) else {
+        return Ok(None);
+    };
+    let retained = Retained::of(client, &job, &job).await?;
+    let shortfall = retained.shortfall.filter(|_| retained.has_results);
+    Ok(shortfall.map(|cause| {
+        format!("topic '{topic}' has results that no job can compute again, because {cause}")
+    }))
+}
+
+/// The refusal to delete what is [`irreplaceable`].
+pub fn deletion_refused(topic: &str, results: &str) -> OperationError {
+    OperationError::Refused(format!(
+        "{results}; help: `streamgauge job detach {topic}` keeps them, and --force deletes them"
+    ))
+}
+
+/// Deletes a job with its derived topic, unless the job has adopted that. The caller asks about
+/// [`irreplaceable`] results first.
 pub async fn delete(client: &mut Client, topic: &str) -> Result<(), OperationError> {
     declaration_of(client, topic).await?;
     if StoredTopic::find(client, topic)

@@ -13,7 +13,9 @@ pub mod receivers;
 pub mod starters;
 
 pub mod changes;
-mod restart;
+pub mod reset;
+
+pub mod shortfall;
 
 pub mod ask;
 pub mod diff;

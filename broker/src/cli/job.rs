@@ -38,7 +38,7 @@ pub(super) enum JobCommand {
     /// Resume a paused job.
     Resume(life::ResumeArgs),
     /// Recompute a job's results from an offset or a time. This replaces its state and its
-    /// results, and first deletes the rows of a table.
+    /// results.
     #[command(visible_alias = "backfill")]
     Reset(life::ResetArgs),
     /// Accept that a job has missed source records, which ends the warning and its alert. The
@@ -47,7 +47,7 @@ pub(super) enum JobCommand {
     /// Delete a job and its state, and keep its topic with all records.
     Detach(life::JobArgs),
     /// Delete a job, including its state and its results.
-    Delete(life::JobArgs),
+    Delete(life::DeleteArgs),
 }
 
 #[derive(Debug, Args)]

@@ -6,18 +6,17 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 use streamgauge_client::Client;
-use streamgauge_config::{AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, CleanupPolicy};
-use streamgauge_engine::check::reset_clears;
-use streamgauge_engine::declaration::StoredJob;
+use streamgauge_config::{AGGREGATION_PAUSED_REASON, CleanupPolicy};
 use streamgauge_engine::version::Position;
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_operations::dependents::Dependents;
-use streamgauge_operations::jobs::{self, declaration_of, reset_text, reset_value};
+use streamgauge_operations::jobs;
+use streamgauge_operations::reset::position;
 use streamgauge_operations::topics::StoredTopic;
 
 use super::error::CommandError;
 use super::report::warn_about;
-use super::terminal::{print, printable};
+use super::terminal::{busy, confirm, print, printable};
 use super::topic::records_text;
 use super::{ConnectArgs, ask};
 
@@ -42,6 +41,15 @@ pub(super) struct ResumeArgs {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct DeleteArgs {
+    #[command(flatten)]
+    job: JobArgs,
+    /// Do not ask before deleting results that the sources cannot give again.
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Debug, Args)]
 pub(super) struct ResetArgs {
     #[command(flatten)]
     job: JobArgs,
@@ -49,27 +57,13 @@ pub(super) struct ResetArgs {
     /// or per-partition offsets such as 0:120,1:90.
     #[arg(long, visible_alias = "to", value_name = "POSITION", value_parser = position)]
     from: Position,
-    /// Recompute even if a downstream job that does not support revisions, such as a join, would
-    /// receive the results twice; if a table's adopted topic loses the keys of other producers; or
-    /// if restored results would change. Windows that have lost records then get partial results.
+    /// Recompute even if results are lost, falsified or written twice, here or downstream. Windows
+    /// that have lost records then get partial results.
     #[arg(long, requires = "from")]
     force: bool,
     /// Validate the reset on the broker without performing it.
     #[arg(long)]
     dry_run: bool,
-}
-
-/// Also takes a duration, which means so long ago.
-pub(super) fn position(text: &str) -> Result<Position, String> {
-    text.parse().or_else(|reason| {
-        let ago = humantime::parse_duration(text).map_err(|_| reason)?;
-        let ago_ms = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
-        Ok(Position::Time(
-            streamgauge_process::clock::now_ms()
-                .saturating_sub(ago_ms)
-                .max(0),
-        ))
-    })
 }
 
 /// The status of a job's newest version.
@@ -118,28 +112,46 @@ pub(super) async fn tell_of_handover(client: &mut Client, topic: &str, before: &
 
 pub(super) async fn reset(args: &ResetArgs) -> Result<(), CommandError> {
     let mut client = args.job.connect.connect_briefly().await?;
-    let change = (
-        AGGREGATION_RESET.to_owned(),
-        Some(reset_value(&args.from, args.force)),
-    );
-    // The user need not be allowed to read the declaration.
-    let text = declaration_of(&mut client, &args.job.topic).await;
-    let text = text.unwrap_or_default();
-    let warning = match streamgauge_engine::check::parse(&text) {
-        Ok(job) => jobs::reset_warning(&mut client, &job, &args.from).await,
-        Err(_) => None,
-    };
-    client
-        .alter_topic_configs(&args.job.topic, &[change], args.dry_run)
-        .await?;
-    print_notes(&args.job.topic, warning.as_slice());
+    let topic = &args.job.topic;
+    let before = newest_version(&mut client, topic).await;
+    let effect = jobs::reset(&mut client, topic, &args.from, args.force, args.dry_run).await?;
     let dry = if args.dry_run { " (dry run)" } else { "" };
-    let clears_topic = reset_clears(&args.job.topic, std::iter::empty(), &StoredJob::new(&text));
-    print(&format!(
-        "{}: {}{dry}\n",
-        args.job.topic,
-        reset_text(&args.from, clears_topic)
-    ))
+    print(&format!("{topic}: {effect}{dry}\n"))?;
+    if let Some(before) = before.filter(|_| !args.dry_run) {
+        show_progress(&mut client, topic, before.version).await;
+    }
+    Ok(())
+}
+
+/// On a terminal, waits until the version after `before` has read its sources and taken over.
+pub(super) async fn show_progress(client: &mut Client, topic: &str, before: u32) {
+    const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+    /// A version that does not start may be waiting for its source.
+    const STARTING_LOOKS_MAX: usize = 20;
+    let spinner = busy(format!("{topic}: starting"));
+    let mut starting_looks = 0;
+    while !spinner.is_hidden() && starting_looks < STARTING_LOOKS_MAX {
+        let status = newest_version(client, topic).await;
+        match status.filter(|it| it.version > before && it.state == JobState::Running) {
+            Some(JobStatus {
+                account: Some(account),
+                handover,
+                ..
+            }) if account.end_offset > 0 => {
+                let total = account.end_offset.saturating_sub(account.before_start);
+                let read = total.saturating_sub(account.waiting);
+                if handover.is_none() && account.waiting <= total / 1000 {
+                    break;
+                }
+                spinner.set_message(format!(
+                    "{topic}: recomputed {read} of {total} records; Ctrl-C lets it go on in the background"
+                ));
+            }
+            _ => starting_looks += 1,
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+    spinner.finish_and_clear();
 }
 
 pub(super) async fn pause(JobArgs { topic, connect }: &JobArgs) -> Result<(), CommandError> {
@@ -177,8 +189,16 @@ pub(super) async fn accept_gap(args: &JobArgs) -> Result<(), CommandError> {
     print(&format!("{}: {done}\n", args.topic))
 }
 
-pub(super) async fn delete(args: &JobArgs) -> Result<(), CommandError> {
+pub(super) async fn delete(
+    DeleteArgs { job: args, force }: &DeleteArgs,
+) -> Result<(), CommandError> {
     let mut client = args.connect.connect_briefly().await?;
+    if !force
+        && let Some(results) = jobs::irreplaceable(&mut client, &args.topic).await?
+        && !confirm(&format!("{results}. Delete them?"))?
+    {
+        return Err(jobs::deletion_refused(&args.topic, &results).into());
+    }
     let mut notes = vec![deletion_note(&mut client, &args.topic).await];
     notes.extend(dependent_notes(&mut client, &args.topic, Dependents::on_stop).await);
     jobs::delete(&mut client, &args.topic).await?;

@@ -70,6 +70,9 @@ impl Check<'_> {
         if !keeps_state(client, job).await? {
             return Ok(None);
         }
+        if *self.from == Position::Latest {
+            return Ok(Some("it can go on with its state".to_owned()));
+        }
         let job = self.sources.bound(job)?;
         let plan = self.sources.plan_as_declared(&job).ok();
         for topic in job.sources().map(|source| &source.topic) {
@@ -79,10 +82,8 @@ impl Check<'_> {
             let needed_from_ms = plan
                 .as_ref()
                 .and_then(|plan| needed_from_ms(plan, topic, self.from));
-            let needs_no_record = *self.from == Position::Latest && needed_from_ms.is_some();
             match lacks_records(client, topic, needed_from_ms).await {
                 Ok(false) => {}
-                Ok(true) if needs_no_record => {}
                 Ok(true) => {
                     return Ok(Some(format!(
                         "the oldest records of source '{topic}' were deleted"
@@ -107,6 +108,7 @@ async fn keeps_state(client: &mut Client, job: &Declaration) -> Result<bool, Cli
     }
     match Change::plan(client, job, None, false).await {
         Ok(change) => Ok(!change.hands_over),
+        Err(ClientError::Invalid { .. }) => Ok(false),
         Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => Ok(false),
         Err(error) => Err(error),
     }
@@ -121,8 +123,7 @@ fn is_unknown_topic(error: &ClientError) -> bool {
 fn needed_from_ms(plan: &Plan, topic: &str, from: &Position) -> Option<i64> {
     let time_ms = match from {
         Position::Time(time_ms) => *time_ms,
-        Position::Latest => i64::MAX,
-        Position::Earliest | Position::Offset(_) | Position::Offsets(_) => return None,
+        _ => return None,
     };
     if plan.has_unbounded_state() {
         return None;
@@ -194,6 +195,7 @@ impl Advice {
             _ if file == "-" => return message.to_owned(),
             Some(from) if advises("add --force") => format!("--from {from} --force"),
 
+            _ if advises("use apply --from latest;") => "--from latest".to_owned(),
             _ if advises("apply --from") || advises("add --from") || advises("use --from") => {
                 "--from earliest".to_owned()
             }

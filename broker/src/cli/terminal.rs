@@ -137,6 +137,18 @@ pub(super) async fn stop_signal() -> io::Result<()> {
     }
 }
 
+/// Asks on the terminal. Without one, the answer is no.
+pub(super) fn confirm(question: &str) -> Result<bool, CommandError> {
+    let mut answer = String::new();
+    if io::stdin().is_terminal() && io::stderr().is_terminal() {
+        eprint!("{} [y/N] ", printable(question));
+        io::stdin()
+            .read_line(&mut answer)
+            .map_err(CommandError::io("stdin"))?;
+    }
+    Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
+}
+
 /// Shows a spinner with this text until it is dropped, if stderr is a terminal.
 pub(super) fn busy(text: String) -> indicatif::ProgressBar {
     let spinner = indicatif::ProgressBar::new_spinner().with_message(text);

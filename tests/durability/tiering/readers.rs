@@ -82,7 +82,7 @@ fn a_job_is_backfilled_from_a_time_in_the_store() {
     client.await_sum(0..3_000);
     restart(&mut broker, "events");
     // The time of offset 600.
-    client.run("job reset total --from 2023-11-14T22:24:00Z", "");
+    client.run("job reset total --from 2023-11-14T22:24:00Z --force", "");
     client.await_sum(600..3_000);
 }
 

@@ -12,7 +12,7 @@ use crate::scenario::records;
 use crate::{TIME_MAX, level, say};
 
 const CHANGED: &str = "topic: table\npartitions: 2\nfrom: { topic: orders }\ngroup_by: [who]\n\
-                       aggregate: { n: count(*), mean: avg(amount), total: sum(amount) }\n\
+                       aggregate: { n: count(*), total: sum(amount), twice: total * 2 }\n\
                        forget_after: 36500d\n";
 
 /// The last value of each key in each partition.
@@ -43,7 +43,7 @@ fn a_total_of_a_release_is_changed_and_kept() {
         for (column, added) in [("n", 1), ("total", 7)] {
             row[column] = json!(row[column].as_i64().expect("a number") + added);
         }
-        row["mean"] = json!(7);
+        row["twice"] = json!(row["total"].as_i64().expect("a number") * 2);
     }
     let check = |broker: &Broker| {
         let done = poll(TIME_MAX, || (rows(broker) == expected).then_some(()));

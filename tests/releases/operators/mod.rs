@@ -139,7 +139,11 @@ fn scenario(level: i16) -> Scenario {
     Scenario {
         rest: |broker| {
             Operators::rest(broker);
-            say(broker, "apply -f -", &format!("{ALERTS}{NEW_RULE}"));
+            say(
+                broker,
+                "apply -f - --from latest",
+                &format!("{ALERTS}{NEW_RULE}"),
+            );
         },
         ..Operators::scenario(level)
     }

@@ -24,6 +24,11 @@ pub(crate) fn partition_key(key: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
+/// True for the key of a single row.
+pub fn has_row_id(key: &[u8]) -> bool {
+    memmem::find(key, b",\"row_time\":").is_some()
+}
+
 /// See [`REPLACES_HEADER`].
 pub(crate) fn replaced_row<'r>(record: &RecordRef<'r>) -> Option<&'r [u8]> {
     let mut headers = record.headers.map_while(Result::ok);

@@ -11,7 +11,7 @@ use super::flows::Rig;
 use crate::query::declaration::{StateFormat, StoredJob};
 use crate::validation::binding::with_retention;
 use crate::validation::check::compile;
-use crate::validation::in_place::{changed_job, describe};
+use crate::validation::in_place::{changed_job, effect};
 
 const NOW_MS: i64 = 1_000_000;
 const FROM: &str = "from: { topic: s }\ntime: { max_out_of_orderness: 0s }\n";
@@ -310,7 +310,7 @@ fn only_changes_that_the_state_suffices_for_are_made_in_place() {
     let note = |old: &str, from: &str, to: &str| {
         let [old, new] = [old, &old.replace(from, to)].map(|it| format!("topic: t\n{it}"));
         assert!(old != new && compile("t", &new).is_ok(), "{new}");
-        describe("t", &old.as_str().into(), &new, 1)
+        effect("t", &old.as_str().into(), &new, 1).map(|it| it.text)
     };
     let plain = total(0, &[0], None);
     let of_changes = plain.replace("topic: s", "topic: s, changelog: upsert");
@@ -320,7 +320,12 @@ fn only_changes_that_the_state_suffices_for_are_made_in_place() {
     let looked_up = looked_up.replace(", within: unbounded", "");
     let of_offsets = joined.replace("COUNT(*)", "MAX(s._offset)");
     let windowed = format!("{plain}window: {{ tumbling: 1m }}");
+    let distinct = with_ttl(QUERIES[1], None);
     for (old, from, to) in [
+        (&plain, "(*)", "(*), s: SUM(w)"),
+        (&distinct, "(*)", "(*), s: SUM(w)"),
+        (&joined, "(*)", "(*), s: SUM(o.v)"),
+        (&looked_up, "(*)", "(*), x: SUM(s.v)"),
         (&plain, "[k]", "[k, v]"),
         (&plain, "v > 0", "v > 1"),
         (&plain, "COUNT(*)", "SUM(v)"),
@@ -335,17 +340,12 @@ fn only_changes_that_the_state_suffices_for_are_made_in_place() {
     ] {
         assert_eq!(note(old, from, to), None, "{to}");
     }
-    let distinct = with_ttl(QUERIES[1], None);
     let wider = total(2, &[0], None).replace("(k INT,", "(k INT, w INT,");
     for (old, from, to, words) in [
-        (&plain, "(*)", "(*), s: SUM(w)", "; s starts empty, from"),
-        (&distinct, "(*)", "(*), s: SUM(w)", "; s starts empty, from"),
         (&plain, "n: ", "orders: ", "state; every row is written"),
         (&plain, "group_by", "having: n > 1\ngroup_by", "every row"),
         (&of_changes, "(*)", "(*), m: n * 2", "state; every row"),
         (&joined, "group_by", "forget_after: 1d\ngroup_by", "at once"),
-        (&joined, "(*)", "(*), s: SUM(o.v)", "so far lack o.v, and"),
-        (&looked_up, "(*)", "(*), x: SUM(s.v)", "; x starts empty"),
         (&wider, " w INT,", "", "continues with its state"),
     ] {
         let note = note(old, from, to).unwrap_or_default();

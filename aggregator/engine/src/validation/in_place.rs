@@ -13,15 +13,40 @@ use crate::query::declaration::bindings::Bindings;
 use crate::query::declaration::window::duration_text;
 use crate::query::declaration::{StateFormat, StoredJob};
 
-/// The job to store if the version `old` can go on under the text `new`. The topic has so many
+/// The job to store if the version `old` may go on under the text `new`. The topic has so many
 /// partitions.
+pub fn accepted_job(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<StoredJob> {
+    accepted_change(topic, old, new, partitions)?.ok()
+}
+
+/// Like [`accepted_job`], with added aggregates. The logs of earlier releases have such changes.
 pub fn changed_job(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<StoredJob> {
     change(topic, old, new, partitions)?.ok()
 }
 
 /// Why the state cannot be kept, if only TTLs or the columns of a running total differ.
 pub fn obstacle(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<&'static str> {
-    change(topic, old, new, partitions)?.err()
+    accepted_change(topic, old, new, partitions)?.err()
+}
+
+fn accepted_change(
+    topic: &str,
+    old: &StoredJob,
+    new: &str,
+    partitions: i32,
+) -> Option<Result<StoredJob, &'static str>> {
+    let job = match change(topic, old, new, partitions)? {
+        Ok(job) => job,
+        refused => return Some(refused),
+    };
+    let (before, after) = (catalogue::plan(old)?, catalogue::plan(&job)?);
+    let (old, new) = (before.tree.as_deref()?, after.tree.as_deref()?);
+    Some(
+        match new.running_total().is_some() && new.predecessors(old).contains(&None) {
+            true => Err("an added aggregate would lack the earlier records"),
+            false => Ok(job),
+        },
+    )
 }
 
 /// `None` for any other kind of change.
@@ -120,37 +145,24 @@ fn ttl_changes<'t>(
     })
 }
 
-/// Says what a change in place does to the state and the results; `None` for any other change.
-pub fn describe(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<String> {
-    let job = changed_job(topic, old, new, partitions)?;
+/// What a change in place does to the state and the results.
+#[derive(Debug)]
+pub struct Effect {
+    pub text: String,
+    /// False if a new job would have expired other keys.
+    pub equals_new_job: bool,
+}
+
+/// `None` unless the change is [accepted](accepted_job).
+pub fn effect(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Option<Effect> {
+    let job = accepted_job(topic, old, new, partitions)?;
     let (before, after) = (catalogue::plan(old)?, catalogue::plan(&job)?);
     let (old, new) = (before.tree.as_deref()?, after.tree.as_deref()?);
     let mut notes = vec!["the job continues with its state".to_owned()];
-    if let Some((before, after)) = old.running_total().zip(new.running_total()) {
-        let aggregates = after
-            .aggregation
-            .aggregates
-            .iter()
-            .zip(new.predecessors(old));
-        let added = aggregates.filter(|(_, predecessor)| predecessor.is_none());
-        let added = Vec::from_iter(added.map(|(aggregate, _)| aggregate.name.as_str()));
-        if !added.is_empty() {
-            let verb = if added.len() == 1 { "starts" } else { "start" };
-            notes.push(format!(
-                "{} {verb} empty, from the first record that the job has not read yet (to cover \
-                 earlier records, recompute all columns with --from)",
-                added.join(", ")
-            ));
-        }
-        let missing = new.missing_fields(old).join(", ");
-        if !missing.is_empty() {
-            notes.push(format!(
-                "the rows that the join has stored so far lack {missing}, and count with NULL there"
-            ));
-        }
-        if before.aggregation.result_lines() != after.aggregation.result_lines() {
-            notes.push("every row is written again with the new columns".to_owned());
-        }
+    if let Some((before, after)) = old.running_total().zip(new.running_total())
+        && before.aggregation.result_lines() != after.aggregation.result_lines()
+    {
+        notes.push("every row is written again with the new columns".to_owned());
     }
     for (kind, ttls) in ttl_changes(old, new) {
         let note = match (ttls, kind) {
@@ -175,5 +187,8 @@ pub fn describe(topic: &str, old: &StoredJob, new: &str, partitions: i32) -> Opt
     if after.result_retention_ms().is_some() {
         notes.push("retention deletes expired rows, unless the topic's configs differ".to_owned());
     }
-    Some(notes.join("; "))
+    Some(Effect {
+        text: notes.join("; "),
+        equals_new_job: ttl_changes(old, new).next().is_none(),
+    })
 }

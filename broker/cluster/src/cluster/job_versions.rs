@@ -14,7 +14,7 @@ use streamgauge_engine::in_place;
 use streamgauge_engine::migrate::as_written;
 use streamgauge_engine::parallelism::with_layout_of;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, Position, Revisions, Version, Versions};
+use streamgauge_engine::version::{Begin, Position, Reset, Revisions, Version, Versions};
 use streamgauge_process::clock;
 
 use super::create_topics::{check_job_cycles, declaration_of};
@@ -26,9 +26,6 @@ use crate::controller::image::{Image, Topic};
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
 use crate::controller::record::MetadataRecord;
-
-/// Precedes the position of a reset that is wanted although other jobs read the results.
-pub const FORCE: &str = "force ";
 
 /// The number of partitions that a declaration adds to its topic, if any.
 pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
@@ -70,10 +67,11 @@ pub fn with_versions(
     let reset = configs
         .remove(AGGREGATION_RESET)
         .filter(|text| !text.trim().is_empty());
-    let is_forced = reset.as_ref().is_some_and(|text| text.starts_with(FORCE));
-    let reset = reset
-        .map(|text| text.trim_start_matches(FORCE).parse::<Position>())
-        .transpose()?;
+    let reset = reset.map(|text| text.parse::<Reset>()).transpose()?;
+    let is_forced = reset.as_ref().is_some_and(|it| it.is_forced);
+    let replaces_rows = reset.as_ref().is_some_and(|it| it.replaces_rows);
+    let written_to_ms = reset.as_ref().and_then(|it| it.written_to_ms);
+    let reset = reset.map(|it| it.from);
     if let Some(topic) = image
         .topic_by_id(topic_id)
         .filter(|it| job_in(&it.configs).is_some())
@@ -148,7 +146,17 @@ pub fn with_versions(
         })?;
     }
     let earlier = versions.all().iter().map(|old| &old.declaration);
-    let clears_topic = reset.is_some() && has_run && reset_clears(name, earlier, new);
+    let may_replace = image.supports(Feature::ReplacedRows);
+    if replaces_rows && has_run && !may_replace && !is_forced {
+        return Err(format!(
+            "below metadata.version {}, a reset writes the job's rows beside its earlier ones; if \
+             that does no harm, add --force",
+            Feature::ReplacedRows.level()
+        ));
+    }
+    let replaces_rows = replaces_rows && has_run && may_replace;
+    let clears_topic =
+        replaces_rows || reset.is_some() && has_run && reset_clears(name, earlier, new);
     if clears_topic && !is_forced && is_true(configs, AGGREGATION_ADOPTED) {
         return Err(format!(
             "a reset deletes every key of '{name}', also those of other producers; if that does \
@@ -208,8 +216,32 @@ pub fn with_versions(
         reset.map_or(Begin::Pending, Begin::Reset),
     );
     (version.revisions, version.clears_topic) = (revisions, clears_topic);
-    if let Some(plan) = replacing {
-        version.replace_results(plan, is_forced);
+    let appends = |job: &StoredJob| {
+        catalogue::plan(job).is_some_and(|it| it.writes_records() && !it.writes_upserts())
+            && revisions_of(image, name, job).is_none()
+    };
+    let is_table = |job: &StoredJob| catalogue::plan(job).is_some_and(|it| it.maintains_table());
+    // Only the readers of a table take its tombstones.
+    let ends_table = clears_topic
+        && may_replace
+        && is_table(old)
+        && !is_table(new)
+        && (image.jobs()).all(|(_, job)| job.sources().all(|it| it.topic != *name));
+    version.deletes_records = ends_table || replaces_rows && (appends(old) || appends(new));
+    // An earlier reset may not have got through its history.
+    let past_to_ms = versions.all().iter().filter_map(Version::past_to_ms).max();
+    version.written_to_ms = written_to_ms
+        .and(written_to_ms.max(past_to_ms))
+        .filter(|_| may_replace);
+    let keeps_rows = clears_topic
+        && may_replace
+        && version.begin != Begin::Reset(Position::Latest)
+        && is_table(new)
+        && (versions.all().iter()).all(|it| it.partitions == wanted && is_table(&it.declaration));
+    match replacing {
+        _ if keeps_rows => version.clear_last(),
+        Some(plan) => version.replace_results(plan, is_forced),
+        None => {}
     }
     versions.add(version, plan.map(Arc::as_ref))?;
     versions.note_reset();
@@ -268,7 +300,7 @@ pub fn job_for(
     let continued = kept.and_then(|old| with_bindings_of(name, old, &job.text, partitions));
     let continued = continued.or_else(|| {
         let old = kept.filter(|_| may_change_in_place(image, name))?;
-        in_place::changed_job(name, old, &job.text, partitions)
+        in_place::accepted_job(name, old, &job.text, partitions)
     });
     if let Some(continued) = continued.filter(has_defaults) {
         return Ok(continued);
@@ -396,7 +428,7 @@ pub(super) fn check_readers(
             let takes_revisions = revisions_of(image, &job.topic, &job.stored()).is_some()
                 && (job.select.is_some() || job.time.clock.is_none())
                 || catalogue::plan(job.stored())
-                    .is_some_and(|plan| plan.maintains_table() && plan.reads_as_table(&source));
+                    .is_some_and(|plan| plan.maintains_table() && plan.reads_as_changelog(&source));
             if has_other_keys || !takes_revisions {
                 let why = match has_other_keys {
                     true => ", since those of earlier groups or windows stay",

@@ -17,15 +17,19 @@ pub enum Feature {
     RevisedRows,
     /// Jobs with the state format 5.
     ValueDefaults,
+    /// Resets that delete single rows, or clear a table only once they have caught up.
+    ReplacedRows,
 }
 
 impl Feature {
     /// The first level with this feature.
     pub const fn level(self) -> i16 {
         match self {
-            Self::JobRecords | Self::AnomalyExtremes | Self::RevisedRows | Self::ValueDefaults => {
-                35
-            }
+            Self::JobRecords
+            | Self::AnomalyExtremes
+            | Self::RevisedRows
+            | Self::ValueDefaults
+            | Self::ReplacedRows => 35,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Deletes the rows that earlier versions have left in a table, before a reset computes it anew.
+//! Deletes the rows that earlier versions have left in a topic that a reset computes anew.
 //!
 //! Each key whose last record is a row of an earlier version gets a tombstone. Those versions have
 //! ended, so these keys and their order are fixed, and the tombstones are the records of one
@@ -10,11 +10,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Pieces, RecordRef};
+use streamgauge_engine::row_id::{REPLACES_HEADER, has_row_id};
+use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header, Pieces, RecordRef};
 
 use crate::error::JobError;
 use crate::merge::output::{producer_id, without_generation};
 use crate::partitions::log::JobLog;
+use crate::spec::{JobContext, JobSpec};
 
 /// The memory for the keys of one pass over a partition. More keys take more passes.
 const KEYS_BYTES_MAX: usize = if cfg!(test) { 200 } else { 32 << 20 };
@@ -24,6 +26,15 @@ const READ_BYTES_MAX: usize = 256 << 10;
 
 /// The kind of output whose producer id writes the tombstones. Late records go to another topic.
 pub(super) const LATE: usize = 1;
+
+pub(super) fn result_log(
+    job: &JobContext,
+    spec: &JobSpec,
+    partition: i32,
+) -> Result<Arc<dyn JobLog>, JobError> {
+    let offline = || format!("partition {partition} of '{}' is offline", spec.name);
+    (job.cluster.log(spec.derived.topic_id, partition)).ok_or_else(|| JobError::Retry(offline()))
+}
 
 /// Clears one partition of a derived topic for the version with this first producer id.
 pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), JobError> {
@@ -39,13 +50,17 @@ pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), 
             return Err(JobError::Retry(reason.to_owned()));
         }
         let mut sequence = last.map_or(0, next_sequence);
-        let mut keys = rows.timestamps.iter().peekable();
+        let mut keys = rows.by_key.iter().peekable();
         while keys.peek().is_some() {
             let mut batch = BatchBuilder::new().producer(producer_id, 0, sequence);
             while batch.size_in_bytes() < BATCH_BYTES_MAX
-                && let Some((key, timestamp)) = keys.next()
+                && let Some((key, Row { timestamp, json })) = keys.next()
             {
-                batch.push(*timestamp, Some(key), None, &[]);
+                let replaced = json.as_deref().map(|json| Header {
+                    key: REPLACES_HEADER,
+                    value: Some(json),
+                });
+                batch.push(*timestamp, Some(key), None, replaced.as_slice());
                 sequence = next_sequence(sequence);
             }
             let batch = batch.build();
@@ -59,6 +74,23 @@ pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), 
     }
 }
 
+/// Clears one partition of rows that were appended. `internal` is the new version's first log.
+pub async fn delete_records(
+    log: &Arc<dyn JobLog>,
+    internal: &Arc<dyn JobLog>,
+) -> Result<(), JobError> {
+    log.catch_up().await?;
+    let end = log.high_watermark();
+    // The version writes its start mark before any row, also on another broker.
+    internal.catch_up().await?;
+    if internal.high_watermark() > 0 {
+        return Err(JobError::Retry(
+            "another broker has begun the version".to_owned(),
+        ));
+    }
+    Ok(log.delete_records(end).await?)
+}
+
 pub(super) fn next_sequence(sequence: i32) -> i32 {
     sequence.wrapping_add(1) & i32::MAX
 }
@@ -66,11 +98,33 @@ pub(super) fn next_sequence(sequence: i32) -> i32 {
 /// The rows of earlier versions in a range of keys.
 #[derive(Default)]
 struct Rows {
-    /// By key. A tombstone gets the timestamp of its row, which names the window for a rollup.
-    timestamps: BTreeMap<Bytes, i64>,
+    by_key: BTreeMap<Bytes, Row>,
     bytes: usize,
     /// The first key that did not fit.
     until: Option<Bytes>,
+}
+
+/// What a tombstone repeats of its row.
+struct Row {
+    /// It names the window for a rollup.
+    timestamp: i64,
+    /// For a single row, which charts and rules take back by its columns.
+    json: Option<Bytes>,
+}
+
+impl Row {
+    fn of(record: &RecordRef<'_>) -> Option<Row> {
+        let value = record.value?;
+        let has_json = record.key.is_some_and(has_row_id) && value.starts_with(b"{");
+        Some(Row {
+            timestamp: record.timestamp,
+            json: has_json.then(|| Bytes::copy_from_slice(value)),
+        })
+    }
+
+    fn bytes(&self, key: &[u8]) -> usize {
+        key.len() + self.json.as_ref().map_or(0, Bytes::len) + KEY_OVERHEAD_BYTES
+    }
 }
 
 impl Rows {
@@ -86,8 +140,8 @@ impl Rows {
             |producer_id, record| {
                 if let Some(key) = record.key.filter(|key| **key >= *from) {
                     // The cluster gives out producer ids in ascending order.
-                    let is_row = producer_id < first_producer_id && record.value.is_some();
-                    rows.set(key, is_row.then_some(record.timestamp));
+                    let earlier = (producer_id < first_producer_id).then_some(record);
+                    rows.set(key, earlier.and_then(Row::of));
                 }
             },
         )
@@ -95,21 +149,20 @@ impl Rows {
         Ok(rows)
     }
 
-    fn set(&mut self, key: &[u8], timestamp: Option<i64>) {
-        if self.timestamps.remove(key).is_some() {
-            self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
+    fn set(&mut self, key: &[u8], row: Option<Row>) {
+        if let Some(replaced) = self.by_key.remove(key) {
+            self.bytes -= replaced.bytes(key);
         }
         let is_in_range = self.until.as_deref().is_none_or(|until| key < until);
-        if let Some(timestamp) = timestamp.filter(|_| is_in_range) {
-            self.timestamps
-                .insert(Bytes::copy_from_slice(key), timestamp);
-            self.bytes += key.len() + KEY_OVERHEAD_BYTES;
+        if let Some(row) = row.filter(|_| is_in_range) {
+            self.bytes += row.bytes(key);
+            self.by_key.insert(Bytes::copy_from_slice(key), row);
         }
         while self.bytes > KEYS_BYTES_MAX
-            && self.timestamps.len() > 1
-            && let Some((last, _)) = self.timestamps.pop_last()
+            && self.by_key.len() > 1
+            && let Some((last, row)) = self.by_key.pop_last()
         {
-            self.bytes -= last.len() + KEY_OVERHEAD_BYTES;
+            self.bytes -= row.bytes(&last);
             self.until = Some(last);
         }
     }

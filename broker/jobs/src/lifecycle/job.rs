@@ -14,7 +14,7 @@ use streamgauge_process::logging;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::clear::clear;
+use super::clear::{clear, delete_records};
 use super::start_mark::start_mark;
 use super::steward::Steward;
 use crate::clock::{next_tick, progress_ms};
@@ -181,9 +181,12 @@ async fn start(
     check_partitions(&spec, plan, &found)?;
     let logs = opening.job_logs(&spec, plan, internals.clone()).await?;
     // The start mark says that this is done.
-    if spec.version.clears_topic && found.end_offset == 0 {
+    if spec.version.clears_topic && !spec.version.is_replacing_results() && found.end_offset == 0 {
         for log in opening.logs(&spec.name, spec.derived).await? {
-            clear(&log, spec.first_producer_id).await?;
+            match spec.version.deletes_records {
+                true => delete_records(&log, first_internal).await?,
+                false => clear(&log, spec.first_producer_id).await?,
+            }
         }
     }
     let mut mark = start_mark(&spec, job, first_internal, &found, &sources).await?;

@@ -99,7 +99,7 @@ pub async fn start_mark(
         },
         levels: Levels::KNOWN,
     };
-    if spec.version.is_replacing_results() {
+    if spec.version.is_replacing_results() && !spec.version.clears_topic {
         mark.replaced = Some(replaced(spec, job, &mark, sources).await?);
     }
     super::gaps::mark_repeated_rows(spec, job, &mark, sources).await?;

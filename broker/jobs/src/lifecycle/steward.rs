@@ -17,6 +17,7 @@ use streamgauge_replica::topics::aggregation_topic;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::clear::{clear, result_log};
 use super::gaps;
 use super::sweep::Sweep;
 use crate::error::JobError;
@@ -106,7 +107,10 @@ impl Steward {
             }
             Duty::Wait if self.spec.version.is_sweeping() => {
                 self.states(|_| true).await?;
-                self.sweep().await?.delete(&self.job, &self.spec).await?;
+                match self.spec.version.clears_topic {
+                    true => self.clear().await?,
+                    false => self.sweep().await?.delete(&self.job, &self.spec).await?,
+                }
             }
             Duty::Run | Duty::Wait => std::future::pending().await,
             Duty::NameCut(next) => {
@@ -146,6 +150,14 @@ impl Steward {
         Ok(Step::Done)
     }
 
+    async fn clear(&self) -> Result<(), JobError> {
+        for partition in 0..self.spec.derived.partitions {
+            let log = result_log(&self.job, &self.spec, partition)?;
+            clear(&log, self.spec.first_producer_id).await?;
+        }
+        Ok(())
+    }
+
     async fn sweep(&self) -> Result<Sweep, JobError> {
         Sweep::open(&self.job, &self.spec, self.start.replaced).await
     }
@@ -174,6 +186,9 @@ impl Steward {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
         self.states(|_| true).await?;
+        if self.spec.version.clears_topic {
+            return Ok(true);
+        }
         let Some(newest_ms) = self.sweep().await?.newest_stale_ms().await? else {
             return Ok(false);
         };

@@ -20,7 +20,7 @@ use streamgauge_engine::plan::{RECOMPUTED_HEADER, StoredKey};
 use streamgauge_engine::version::{Begin, Position};
 use streamgauge_protocol::batch::{BatchBuilder, Header, RecordRef};
 
-use super::clear::{BATCH_BYTES_MAX, LATE, next_sequence, visit_records};
+use super::clear::{BATCH_BYTES_MAX, LATE, next_sequence, result_log, visit_records};
 use crate::error::JobError;
 use crate::merge::output::producer_id;
 use crate::partitions::log::JobLog;
@@ -88,7 +88,7 @@ impl Sweep {
         spec: &JobSpec,
         replaced: Option<Replaced>,
     ) -> Result<Sweep, JobError> {
-        let (cluster, reach_ms) = (&job.cluster, job.plan.window.reach_ms());
+        let reach_ms = job.plan.window.reach_ms();
         let mut first_ms = replaced.map_or(i64::MAX, |it| it.first_ms);
         let (first_producer_id, mut partitions) = (spec.first_producer_id, Vec::new());
         // Sessions have no first window. One that begins after the missing records has none of them.
@@ -100,13 +100,7 @@ impl Sweep {
             (from_ms, _) => after_missing_ms.max(from_ms),
         };
         for partition in 0..spec.derived.partitions {
-            let log = cluster.log(spec.derived.topic_id, partition);
-            let log = log.ok_or_else(|| {
-                JobError::Retry(format!(
-                    "partition {partition} of '{}' is offline",
-                    spec.name
-                ))
-            })?;
+            let log = result_log(job, spec, partition)?;
             // The sequence comes first. If another broker appends after it, the log refuses ours.
             let last = log
                 .last_sequence(producer_id(first_producer_id, 0, LATE))

@@ -97,6 +97,9 @@ pub struct JobStatus {
     pub version: u32,
     /// The version's part in a change or a reset that is under way.
     pub handover: Option<String>,
+    /// True if the topic may have results of earlier versions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_earlier_results: bool,
     /// True unless the version writes the newest results.
     pub is_aside: bool,
     /// The versions that run beside this one.

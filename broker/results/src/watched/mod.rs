@@ -360,23 +360,27 @@ impl Watched {
         Ok((chunk.next_offset > place.next_offset).then_some(chunk))
     }
 
-    /// Removes the results from a packed table that retention or a client has deleted.
+    /// Removes the results from a packed table that retention or a client has deleted. Any other
+    /// table is read anew if a reset has deleted its rows.
     async fn follow_deletions(self: &Arc<Self>, turn: &Turn) -> Result<(), ResultsError> {
         let checked_at = self.lock().deletions_checked_at;
-        if self.packing.is_none()
+        let versions = self.topic.derived.versions.all();
+        if self.packing.is_none() && !versions.iter().any(|it| it.deletes_records)
             || checked_at.is_some_and(|it| it.elapsed() < DELETION_CHECK_INTERVAL)
         {
             return Ok(());
         }
         let starts = join_all(self.logs.iter().map(|log| log.offset_at(i64::MIN))).await;
         let starts = self.of_all(starts)?;
-        let forgetting = self.change(turn, move |_, state| {
+        let forgetting = self.change(turn, move |watched, state| {
             let mut has_moved = false;
             for (place, start) in state.places.iter_mut().zip(&starts) {
                 has_moved |= *start > place.start_offset;
                 place.start_offset = place.start_offset.max(*start);
             }
-            if has_moved {
+            if has_moved && watched.packing.is_none() {
+                state.places.clear();
+            } else if has_moved {
                 state.contents.table.forget_deleted(&starts);
                 (state.trimmed_at, state.is_saved_stale) = (Instant::now(), true);
             }

@@ -10,9 +10,7 @@ use streamgauge_cluster::cluster::create_topics::declaration_of;
 use streamgauge_cluster::cluster::job_start::{
     latest_sources, upstream, upstream_of_rules, with_latest,
 };
-use streamgauge_cluster::cluster::job_versions::{
-    FORCE, added_partitions, job_as_bound, with_versions,
-};
+use streamgauge_cluster::cluster::job_versions::{added_partitions, job_as_bound, with_versions};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::topic_changes::check_config_change;
 use streamgauge_cluster::controller::decide::Refusal;
@@ -21,6 +19,7 @@ use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigMap, advice};
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::StoredJob;
+use streamgauge_engine::version::Reset;
 use streamgauge_process::clock;
 use streamgauge_process::logging;
 use streamgauge_protocol::codec::StrBytes;
@@ -247,7 +246,7 @@ pub(super) fn sources_from_latest(
     declaration: Option<&str>,
     reset: Option<&str>,
 ) -> Vec<String> {
-    let reset = reset.and_then(|text| text.trim_start_matches(FORCE).parse().ok());
+    let reset = reset.and_then(|text| Some(text.parse::<Reset>().ok()?.from));
     let controller = &context.broker.node.controller;
     let bound = |text| controller.read(|image| job_as_bound(image, topic, text, reset.is_some()));
     declaration.map_or_else(Vec::new, |text| {

@@ -247,8 +247,8 @@ async fn apply(broker: &Arc<Broker>, file: &str, wanted: &NewTopic) -> Result<()
     }
     let mut changes = differing(wanted.configs.clone(), &in_force);
     if let Some(text) = job_in(&changes) {
-        let restart = restart_of(broker, text).await;
-        changes.extend(restart);
+        let reset = reset_of(broker, text).await?;
+        changes.extend(reset);
     }
     if !changes.is_empty() {
         alter(broker, topic, changes).await?;
@@ -257,16 +257,25 @@ async fn apply(broker: &Arc<Broker>, file: &str, wanted: &NewTopic) -> Result<()
     Ok(())
 }
 
-/// The config that starts a changed job again, if it has no results yet.
-async fn restart_of(broker: &Arc<Broker>, text: &str) -> Option<(String, String)> {
-    let transport = (broker.transport)(broker, Caller::broker());
-    let mut client = Client::connect_through(transport, ClientOptions::new(""))
-        .await
-        .ok()?;
-    let mut planned = jobs::plan(&mut client, &*catalogue::declaration(text)?, None, false)
-        .await
-        .ok()?;
-    planned.change.configs.remove_entry(AGGREGATION_RESET)
+/// The config that recomputes a changed job, as `apply` would set it.
+async fn reset_of(broker: &Arc<Broker>, text: &str) -> Result<Option<(String, String)>, Refusal> {
+    // The controller refuses a declaration with mistakes.
+    let Some(job) = catalogue::declaration(text) else {
+        return Ok(None);
+    };
+    let planning = async {
+        let transport = (broker.transport)(broker, Caller::broker());
+        let mut client = Client::connect_through(transport, ClientOptions::new("")).await?;
+        jobs::plan(&mut client, &job, None, false).await
+    };
+    let mut planned = planning.await.map_err(|error| {
+        let code = match error.is_retriable() {
+            true => ErrorCode::LeaderNotAvailable,
+            false => ErrorCode::InvalidConfig,
+        };
+        Refusal::new(code, error.to_string())
+    })?;
+    Ok(planned.change.configs.remove_entry(AGGREGATION_RESET))
 }
 
 /// The value of each of a topic's settings; `None` if there is no such topic.

@@ -17,13 +17,24 @@ pub(super) async fn run(client: &mut Client, steps: &[Step<'_>]) -> Result<(), C
     // From here on, what was described for the plan is out of date.
     client.prefetch(&[]).await;
     let changes = Vec::from_iter(steps.iter().map_while(Step::change));
-    let (mut created, mut batched_to) = (BTreeSet::new(), 0);
+    let (mut created, mut batched_to, mut recomputed) = (BTreeSet::new(), 0, Vec::new());
     for (at, step) in steps.iter().enumerate() {
         let taken = async {
             if let Some(next) = changes.get(at..).filter(|_| at >= batched_to) {
                 batched_to = at + create_batch(client, next, false, &mut created).await?;
             }
-            take(client, step, created.contains(&step.subject)).await
+            let before = take(client, step, created.contains(&step.subject)).await?;
+            if let (
+                Some(before),
+                Action::Job {
+                    is_recomputed: true,
+                    ..
+                },
+            ) = (before, &step.action)
+            {
+                recomputed.push((&step.subject, before));
+            }
+            Ok::<(), CommandError>(())
         };
         if let Err(error) = taken.await {
             let changed = steps.iter().enumerate().filter(|it| it.1.is_change());
@@ -39,6 +50,9 @@ pub(super) async fn run(client: &mut Client, steps: &[Step<'_>]) -> Result<(), C
         }
         print_if_open(&format!("{}: {}\n", step.subject, step.outcome))?;
     }
+    for (topic, before) in recomputed {
+        life::show_progress(client, topic, before).await;
+    }
     Ok(())
 }
 
@@ -49,7 +63,12 @@ fn subjects(steps: &[(usize, &Step<'_>)]) -> String {
     }
 }
 
-async fn take(client: &mut Client, step: &Step<'_>, is_created: bool) -> Result<(), CommandError> {
+/// Returns the version that ran before, if a new one takes over.
+async fn take(
+    client: &mut Client,
+    step: &Step<'_>,
+    is_created: bool,
+) -> Result<Option<u32>, CommandError> {
     let (subject, mut effects) = (&step.subject, step.effects.clone());
     let before = match step.action {
         Action::Job {
@@ -77,8 +96,8 @@ async fn take(client: &mut Client, step: &Step<'_>, is_created: bool) -> Result<
     if step.is_change() {
         life::print_notes(subject, &step.drift);
     }
-    if let Some(before) = before {
-        life::tell_of_handover(client, subject, &before).await;
+    if let Some(before) = &before {
+        life::tell_of_handover(client, subject, before).await;
     }
-    Ok(())
+    Ok(before.map(|it| it.version))
 }

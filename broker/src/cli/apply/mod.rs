@@ -23,6 +23,7 @@ use streamgauge_engine::version::Position;
 use streamgauge_jobs::declaration_files::Depth;
 use streamgauge_jobs::declared::Resources;
 use streamgauge_operations::receivers;
+use streamgauge_operations::reset::position;
 
 use super::error::CommandError;
 use super::recompute::Advice;
@@ -60,15 +61,15 @@ pub(super) struct DiffArgs {
     statement: StatementArgs,
     #[command(flatten)]
     folders: FolderArgs,
-    /// Also recompute the results from this position: earliest, latest, a time, a duration such as
-    /// 2h, an offset, or per-partition offsets such as 0:120,1:90. Alerts are not recomputed.
-    /// With several declarations, a job that can keep its state is not recomputed if its source has
-    /// lost its oldest records.
-    #[arg(long, value_name = "POSITION", value_parser = life::position)]
+    /// Recompute the results from this position instead of the earliest record, and even if the job
+    /// is unchanged: a time, a duration such as 2h, an offset, or per-partition offsets such as
+    /// 0:120,1:90. With latest, a changed job keeps its results and goes on from now. With several
+    /// declarations, a job that can keep its state is not recomputed if its source has lost its
+    /// oldest records.
+    #[arg(long, value_name = "POSITION", value_parser = position)]
     from: Option<Position>,
-    /// Let a job write to a topic that has other producers' records. With --from, also recompute a
-    /// job whose source has lost its oldest records, or whose results a downstream join would
-    /// receive twice.
+    /// Recompute or prune even if results are lost, falsified or written twice. Let a job write to
+    /// a topic that has other producers' records.
     #[arg(long)]
     force: bool,
     /// Also delete the jobs and dashboards that the files do not declare. The state and the results

@@ -185,7 +185,11 @@ async fn job_step<'w>(
 ) -> Result<Step<'w>, CommandError> {
     let all = &wanted.documents.declarations;
     diagnosis::before_apply(&args.connect, client, all, job).await?;
-    let mut planned = jobs::plan(client, job, from, args.force).await?;
+    let planned = jobs::plan(client, job, from, args.force).await;
+    let mut planned = planned.map_err(|error| {
+        let error = CommandError::from(error).to_string();
+        CommandError::Refused(wanted.advice.complete(&job.topic, &error, from))
+    })?;
     let is_recomputed = from.is_some() || planned.change.configs.contains_key(AGGREGATION_RESET);
     let hands_over = planned.hands_over;
     if let Some(consequence) = &mut planned.consequence {

@@ -135,6 +135,11 @@ async fn job_step<'w>(
             .map_err(|error| refusal(format!("its job cannot be detached: {error}")))?;
         ("detached", Action::DetachJob, life::DETACHED.to_owned())
     } else {
+        if !args.force
+            && let Some(results) = jobs::irreplaceable(client, &topic).await?
+        {
+            return Err(jobs::deletion_refused(&topic, &results).into());
+        }
         (
             "deleted",
             Action::DeleteJob,

@@ -127,30 +127,6 @@ impl Tree {
         self.column_map(way.consumer, old, old.broadcast(way.scan)?.consumer)
     }
 
-    /// The fields that are NULL in the rows which the joins of `old` have stored.
-    pub(crate) fn missing_fields(&self, old: &Tree) -> Vec<&str> {
-        let mut fields = Vec::new();
-        for (before, node) in old.successors(self) {
-            if !matches!(&self.nodes[node].kind, Kind::Join(it) if !it.bound.is_temporal()) {
-                continue;
-            }
-            for side in [0, 1] {
-                let edge = Edge { node, side };
-                let map = self.column_map(edge, old, Edge { node: before, side });
-                let names = self.column_names(edge).into_iter();
-                let all = names.zip(map.unwrap_or_default());
-                let missing = all.filter(|(_, place)| place.is_none());
-                fields.extend(missing.map(|(name, _)| match name {
-                    "" => "the metadata of their records",
-                    name => name,
-                }));
-            }
-        }
-        fields.sort_unstable();
-        fields.dedup();
-        fields
-    }
-
     /// For each aggregate of the running total: its position in `old`, unless it is new. The time
     /// of a lone aggregate's results does not count.
     pub(crate) fn predecessors(&self, old: &Tree) -> Vec<Option<usize>> {

@@ -26,7 +26,7 @@ const UNMEASURED: &str = "The job has not measured how late they were. If it has
 const BELOW_FLOOR: &str = "Their windows were final: closed over a week ago, dropped for lack of \
                            space, or from before a change. Only a recomputation brings them back";
 
-/// True if a reset writes the job's rows again beside the earlier ones, which nothing replaces.
+/// True if a reset that does not delete the job's rows writes them again beside the earlier ones.
 pub fn reset_repeats_rows(plan: &Plan) -> bool {
     plan.writes_records() && !plan.writes_upserts() && plan.latest.is_none() && plan.rules.is_none()
 }

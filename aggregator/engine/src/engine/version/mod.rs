@@ -14,8 +14,9 @@
 //! stays behind the old one, so its result is the last for each key. Once it has caught up, the old
 //! one ends, and its stale results are deleted (`recomputation.rs`).
 //!
-//! **A reset of a table.** Both versions would write the same keys, and neither could have the last
-//! word. So the old one ends first. The new one deletes its rows, and only then begins to read.
+//! **A reset of rows.** Both versions would write the same keys, and neither could have the last
+//! word. So the old one ends first. The rows of a table stay until the new version has replaced them
+//! or has caught up. Other rows are deleted before it begins to read.
 //!
 //! **Epochs.** A version's epoch rises whenever its duty or scope changes. Its internal log says
 //! from where each epoch counts, and merge skips partials of earlier ones. So a broker that has not
@@ -41,7 +42,7 @@ use crate::validation::parallelism::{shares_partitions, with_layout_of};
 
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
 pub use migration::Migration;
-pub use position::Position;
+pub use position::{Position, Reset};
 pub use scope::{Bounds, Scope};
 
 /// The most versions of a job that run side by side.
@@ -92,6 +93,10 @@ pub struct Version {
     /// The ends of the topics that lead to the job when it was declared, if it has history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_ends: Option<Offsets>,
+    /// For a reset: the event time up to which the earlier versions have written their results.
+    /// Later incidents are no history, since nobody has been notified of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub written_to_ms: Option<i64>,
     /// The cut at which the next version takes over.
     pub end: Option<Cut>,
     /// Set if the version takes the revisions of its source.
@@ -100,6 +105,9 @@ pub struct Version {
     /// True for a reset that waits for the end of the earlier versions, and deletes their rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub clears_topic: bool,
+    /// True if it does so by moving the start of the log, since no tombstone can delete them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_records: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recomputation: Option<recomputation::Recomputation>,
     /// The version has no windows that begin before this time.
@@ -246,9 +254,11 @@ impl Version {
             latest: None,
             declared: None,
             history_ends: None,
+            written_to_ms: None,
             end: None,
             revisions: None,
             clears_topic: false,
+            deletes_records: false,
             recomputation: None,
             from_ms: None,
             stage: Stage::Running,
@@ -259,6 +269,17 @@ impl Version {
     /// The time at which it was declared, if there were records before that.
     pub fn history_to_ms(&self) -> Option<i64> {
         self.declared.filter(|it| it.has_history).map(|it| it.at_ms)
+    }
+
+    /// The event time up to which incidents are history for this version, if any are.
+    pub fn past_to_ms(&self) -> Option<i64> {
+        let to_ms = self.history_to_ms()?;
+        Some(self.written_to_ms.map_or(to_ms, |it| it.min(to_ms)))
+    }
+
+    /// True if the topic may have results of declarations or sources that are no longer known.
+    pub fn keeps_earlier_results(&self) -> bool {
+        self.number > 1 && !self.clears_topic
     }
 
     pub fn upserts(&self) -> Option<Upserts> {
@@ -454,6 +475,7 @@ impl Versions {
             (Duty::Pass, ..) => format!("writes the results that begin before {until}"),
             (Duty::Close, ..) => format!("reads the last records for the results that begin before {until}"),
             (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
+            (_, Begin::Reset(from), _) if version.clears_topic && version.is_replacing_results() => format!("recomputes all rows from {from}, and the earlier rows stay until then"),
             (_, _, Gate::Open) if version.is_replacing_results() => "deletes the results of earlier versions that it has not replaced".to_owned(),
             (_, _, Gate::Open) => return None,
             (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the previous version has ended, and recomputes them from {from}"),

@@ -24,6 +24,50 @@ pub enum Position {
     Offsets(Vec<(i32, i64)>),
 }
 
+/// The value of the config `aggregation.reset`: `[force] [replace] POSITION [after MILLISECONDS]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reset {
+    pub from: Position,
+    /// True if it is wanted although results may be lost, or counted twice downstream.
+    pub is_forced: bool,
+    /// True if a job that writes single rows is to delete its earlier ones.
+    pub replaces_rows: bool,
+    /// See [`super::Version::written_to_ms`].
+    pub written_to_ms: Option<i64>,
+}
+
+const FORCE: &str = "force ";
+const REPLACE: &str = "replace ";
+const AFTER: &str = " after ";
+
+impl FromStr for Reset {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Reset, String> {
+        let rest = text.trim_start_matches(FORCE);
+        let timed = rest
+            .split_once(AFTER)
+            .and_then(|(rest, ms)| Some((rest, Some(ms.parse().ok()?))));
+        let (rest, written_to_ms) = timed.unwrap_or((rest, None));
+        Ok(Reset {
+            from: rest.trim_start_matches(REPLACE).parse()?,
+            is_forced: text.starts_with(FORCE),
+            replaces_rows: rest.starts_with(REPLACE),
+            written_to_ms,
+        })
+    }
+}
+
+impl fmt::Display for Reset {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let force = if self.is_forced { FORCE } else { "" };
+        let replace = if self.replaces_rows { REPLACE } else { "" };
+        write!(out, "{force}{replace}{}", self.from)?;
+        self.written_to_ms
+            .map_or(Ok(()), |ms| write!(out, "{AFTER}{ms}"))
+    }
+}
+
 impl FromStr for Position {
     type Err = String;
 

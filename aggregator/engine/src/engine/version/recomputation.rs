@@ -39,7 +39,17 @@ impl Version {
             });
     }
 
-    /// True from [`Version::replace_results`] until the stale results are deleted.
+    /// Has a reset that [clears its topic](Version::clears_topic) do so only once it has caught up.
+    /// Each key must keep its partition.
+    pub fn clear_last(&mut self) {
+        self.recomputation = Some(Recomputation {
+            is_forced: false,
+            is_sweeping: false,
+        });
+    }
+
+    /// True from [`Version::replace_results`] or [`Version::clear_last`] until the stale results
+    /// are deleted.
     pub fn is_replacing_results(&self) -> bool {
         self.recomputation.is_some()
     }

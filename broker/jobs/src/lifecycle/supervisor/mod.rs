@@ -194,6 +194,7 @@ impl Supervisor {
             self.compile(&key, topic, version);
             self.statuses.cell(&key).update(|status| {
                 status.is_aside = topic.versions.front().number != version.number;
+                status.keeps_earlier_results = version.keeps_earlier_results();
                 status.handover = topic.versions.describe(version.number);
             });
             let gaps = self.cluster.job_gaps(topic.topic_id);

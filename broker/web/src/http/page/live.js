@@ -88,10 +88,12 @@ export class Refusal extends Error {
   /**
    * @param {string} reason
    * @param {import('./editor.js').SourceError[]} errors Those in a statement or a declaration.
+   * @param {number} [status]
    */
-  constructor(reason, errors) {
+  constructor(reason, errors, status) {
     super(reason);
     this.errors = errors;
+    this.status = status;
   }
 }
 
@@ -109,7 +111,7 @@ async function call(method, question, body, { signal, parse = JSON.parse } = {})
   const response = await fetch(question.slice(1), { method, signal, ...(body instanceof Blob ? { body } : json) });
   if (response.ok) return parse((await response.text()) || '{}');
   const { error, errors = [] } = await response.json().catch(() => ({}));
-  throw new Refusal(error ?? `the broker answers with status ${response.status}`, errors);
+  throw new Refusal(error ?? `the broker answers with status ${response.status}`, errors, response.status);
 }
 
 export const get = (question) => call('GET', question);

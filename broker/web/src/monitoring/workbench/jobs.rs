@@ -9,6 +9,8 @@ use streamgauge_engine::declaration::{Declaration, Documents};
 use streamgauge_operations::changes::{in_apply_order, submit};
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::receivers;
+use streamgauge_operations::reset::position;
+use streamgauge_operations::topics::StoredTopic;
 use streamgauge_operations::{OperationError, backtest, jobs};
 use streamgauge_results::topic::drawn_columns;
 
@@ -77,6 +79,9 @@ struct ToApply {
     declaration: String,
     #[serde(default)]
     dry_run: bool,
+    from: Option<String>,
+    #[serde(default)]
+    force: bool,
 }
 
 /// `POST /api/jobs`
@@ -84,20 +89,28 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
     let ToApply {
         declaration,
         dry_run,
+        from,
+        force,
     } = call.body()?;
+    let from = from
+        .as_deref()
+        .map(position)
+        .transpose()
+        .map_err(Problem::bad_request)?;
     let (mut client, mut jobs, mut changes) = (call.client().await?, Vec::new(), Vec::new());
     let declarations = parse(declaration).await?;
     let unheard = receivers::warnings(call.client().await?, &declarations).await;
     for declaration in in_apply_order(&declarations) {
         let topic = &declaration.topic;
-        // This route refuses every plain topic, and has its own error for that.
-        let mut planned = jobs::plan(&mut client, declaration, None, true).await?;
-        if planned.before.as_ref().is_some_and(|it| it.job().is_none()) {
+        // This route refuses every plain topic, whatever `force` says.
+        let stored = StoredTopic::find(&mut client, topic).await?;
+        if stored.is_some_and(|it| it.job().is_none()) {
             let reason =
                 format!("topic '{topic}' exists, and no job writes it; help: choose another name");
             let status = StatusCode::CONFLICT;
             return Err(Problem { status, reason }.into());
         }
+        let mut planned = jobs::plan(&mut client, declaration, from.as_ref(), force).await?;
         if let Some(consequence) = &mut planned.consequence {
             if let Ok(dependents) = Dependents::of(&mut client, topic).await {
                 let notes = dependents.on_change(declaration, &declarations, planned.hands_over);
@@ -157,10 +170,27 @@ pub(super) async fn set_paused(call: &Call, is_paused: bool) -> Result<Answer, F
     Ok(json(&json!({ "is_paused": is_paused }))?)
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ToDelete {
+    force: bool,
+}
+
 /// `DELETE /api/jobs/TOPIC`
 pub(super) async fn delete(call: &Call) -> Result<Answer, Failure> {
-    call.check_no_body()?;
-    jobs::delete(&mut call.client().await?, call.name()).await?;
+    let ToDelete { force } = match call.check_no_body() {
+        Ok(()) => ToDelete { force: false },
+        Err(problem) => call.body().map_err(|_| problem)?,
+    };
+    let (mut client, topic) = (call.client().await?, call.name());
+    if !force && let Some(results) = jobs::irreplaceable(&mut client, topic).await? {
+        let (status, reason) = (
+            StatusCode::CONFLICT,
+            jobs::deletion_refused(topic, &results).to_string(),
+        );
+        return Err(Problem { status, reason }.into());
+    }
+    jobs::delete(&mut client, topic).await?;
     call.audit();
     Ok(json(&json!({ "done": "deleted" }))?)
 }

@@ -1,7 +1,7 @@
 // The dialog that applies a declaration. A dry run comes first, and a change to an existing job
 // or a warning needs a second confirmation.
 
-import { openForm } from '../dialog.js';
+import { labelled, openForm, select } from '../dialog.js';
 import { h, text } from '../dom.js';
 import { codeEditor, diagnosticOf } from '../editor.js';
 import { api, post, Refusal, send } from '../live.js';
@@ -21,6 +21,14 @@ import { withCode } from '../health.js';
  * @property {() => string} declaration
  * @property {(declaration: string) => void} declare Replaces the text.
  */
+
+/** What an edit does to the job's earlier results, as fields of the request. */
+const HISTORIES = [
+  { label: 'Recompute if the change affects them', fields: {} },
+  { label: 'Recompute in any case (--from earliest)', fields: { from: 'earliest' } },
+  { label: 'Do not recompute (--from latest)', fields: { from: 'latest' } },
+  { label: 'Recompute even if some are lost (--force)', fields: { from: 'earliest', force: true } },
+];
 
 /**
  * @param {object} options
@@ -47,7 +55,16 @@ export function openApplication({ title, action, isNew, onApplied, onEdit, above
   const copyText = () =>
     navigator.clipboard?.writeText(editor.area.value).then(() => text(copy, 'Copied'));
   const copy = h('button', { type: 'button', class: 'plain', onclick: copyText }, 'Copy');
-  const content = [above, editor.node, below, hint, effects];
+  const history = select(
+    HISTORIES.map(({ label }, at) => [String(at), label]),
+    { onchange: reset },
+  );
+  const request = (/** @type {string} */ declaration) => ({
+    declaration,
+    ...HISTORIES[history.selectedIndex].fields,
+  });
+  const choice = !isNew && h('div', { class: 'fields' }, labelled('Earlier results', history));
+  const content = [above, editor.node, below, choice, hint, effects];
   const form = openForm({ title, content, action, submit, extra: copy, isWide: true });
 
   function reset() {
@@ -63,7 +80,7 @@ export function openApplication({ title, action, isNew, onApplied, onEdit, above
     editor.report([]);
     try {
       if (declaration !== reviewed && !(await mayApply(declaration))) return false;
-      onApplied((await send('POST', api(['jobs']), { declaration })).jobs);
+      onApplied((await send('POST', api(['jobs']), request(declaration))).jobs);
       return true;
     } catch (error) {
       if (!(error instanceof Refusal) || !error.errors.length) throw error;
@@ -78,13 +95,14 @@ export function openApplication({ title, action, isNew, onApplied, onEdit, above
    * @returns {Promise<boolean>}
    */
   async function mayApply(declaration) {
+    const chosen = history.value;
     /** @type {{ jobs: Applied[] }} */
     const { jobs } = await post(
       api(['jobs']),
-      { declaration, dry_run: true },
+      { ...request(declaration), dry_run: true },
       { signal: form.closed },
     );
-    if (declaration !== editor.area.value) return false;
+    if (declaration !== editor.area.value || chosen !== history.value) return false;
     const onlyCreates = isNew && jobs.every(({ done }) => done !== 'changed');
     if (onlyCreates && jobs.every(({ warnings }) => !warnings.length)) return true;
     effects.replaceChildren(...jobs.map((job) => effect(job, isNew)));

@@ -2,7 +2,7 @@
 
 import { openForm, reasonOf } from '../dialog.js';
 import { h, text } from '../dom.js';
-import { api, get, send } from '../live.js';
+import { api, get, Refusal, send } from '../live.js';
 import { command, quoted } from '../part.js';
 import { fetched } from '../request.js';
 import { link } from '../state.js';
@@ -113,7 +113,9 @@ const sentences = (/** @type {string[]} */ notes) =>
  * @param {Declared} declared
  */
 function confirmDeletion(job, { on_stop: notes }) {
-  openForm({
+  let force = false;
+  const loss = h('p', { 'data-warn': true, hidden: true, role: 'alert' });
+  const form = openForm({
     title: `Delete ${job}?`,
     content: [
       h(
@@ -122,12 +124,21 @@ function confirmDeletion(job, { on_stop: notes }) {
         `This deletes the job, its state, and the topic ${job} with all of its records. It cannot be undone.`,
       ),
       notes.length > 0 && h('p', { 'data-warn': true }, sentences(notes)),
+      loss,
       command(`streamgauge job delete ${quoted(job)}`),
     ],
     action: 'Delete the job',
     destroys: true,
     async submit() {
-      await send('DELETE', api(['jobs', job]));
+      try {
+        await send('DELETE', api(['jobs', job]), { force });
+      } catch (error) {
+        if (!(error instanceof Refusal) || error.status !== 409 || force) throw error;
+        text(loss, sentences([error.message.split('; help: ')[0]]));
+        [force, loss.hidden] = [true, false];
+        form.label('Delete them for good');
+        return false;
+      }
       history.replaceState(null, '', link('jobs'));
       dispatchEvent(new Event('viewreset'));
       return true;
