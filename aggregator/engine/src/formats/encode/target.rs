@@ -54,14 +54,16 @@ impl Target {
         zone: Option<&str>,
     ) -> Target {
         let mut of_value = columns.clone();
-        // The planner has cast the exact numbers.
+        // A sum has the type of its argument, but not its range.
         of_value.retain(|(name, declared)| {
-            declared.scale().is_none() && (has_time(declared) || *declared != found(name))
+            declared.scale().is_some() || has_time(declared) || *declared != found(name)
         });
         let mut of_key = of_value.clone();
-        // Clocks repeat an hour, whose windows must not replace each other.
-        of_key.retain(|(name, _)| {
-            !BOUNDS.contains(&name.as_str()) || key.contains(name) && zone.is_none()
+        // Rows must not replace each other: neither those whose keys are out of range, nor the
+        // windows of the hour that clocks repeat.
+        of_key.retain(|(name, declared)| {
+            declared.scale().is_none()
+                && (!BOUNDS.contains(&name.as_str()) || key.contains(name) && zone.is_none())
         });
         let converted = |columns: Vec<_>, is_iso| Converted {
             declared: DeclaredType::Row(columns.into()),
