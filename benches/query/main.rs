@@ -1,5 +1,6 @@
 //! Measures the CPU time of `streamgauge sql` and `streamgauge import`. `README.md` has the parts.
 
+mod functions;
 mod import;
 mod joins;
 mod scans;
@@ -27,11 +28,14 @@ fn main() {
     if let Some(suite) = std::env::var_os("BENCH_CLICKBENCH") {
         return clickbench(&python(), suite.as_ref());
     }
+    let directory = empty_directory("benches", "scans");
     if selects("BENCH_PART", "scans") {
-        let directory = empty_directory("benches", "scans");
         scans::measure(&python(), &directory, records, repeats);
-        fs::remove_dir_all(directory).expect("the files can be removed");
     }
+    if selects("BENCH_PART", "functions") {
+        functions::measure(&python(), &directory, records, repeats);
+    }
+    fs::remove_dir_all(directory).expect("the files can be removed");
     if selects("BENCH_PART", "joins") {
         joins::measure(repeats);
     }

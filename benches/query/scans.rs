@@ -89,7 +89,7 @@ pub fn measure(python: &Path, directory: &Path, records: usize, repeats: usize) 
                 assert_eq!(found.lines().count(), 10);
                 continue;
             }
-            let (seconds, wanted) = in_duckdb(python, &path, sql);
+            let (seconds, wanted) = in_duckdb(python, &path, COLUMNS, sql);
             table.add(name, Column::Kafka, seconds);
             let compared = rows::compare(found.lines().map(row), wanted.lines().map(row));
             compared.unwrap_or_else(|error| panic!("{name} against DuckDB: {error}"));
@@ -107,14 +107,14 @@ fn row(line: &str) -> Value {
 }
 
 /// The CPU seconds of the query, and its rows as JSON lines.
-fn in_duckdb(python: &Path, path: &Path, sql: &str) -> (f64, String) {
+pub fn in_duckdb(python: &Path, path: &Path, columns: &str, sql: &str) -> (f64, String) {
     let (mut duckdb, output) = (Command::new(python), path.with_file_name("rows.json"));
     duckdb.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/jobs/engines.py"));
     duckdb
         .args(["DuckDB", sql])
         .arg(&output)
         .arg(path)
-        .arg(COLUMNS);
+        .arg(columns);
     let seconds = run(duckdb, TIME_MAX).expect_success("DuckDB");
     let lines = fs::read_to_string(output).expect("a file with results");
     (seconds.trim().parse().expect("seconds"), lines)

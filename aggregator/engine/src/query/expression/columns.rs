@@ -228,9 +228,17 @@ fn truths(node: &Node, block: &mut Block<'_>) -> Option<Vec<Truth>> {
         Node::InList {
             needle,
             list,
+            set,
             negated,
         } => {
             let needles = values(needle, block)?;
+            let found = |cell: &Cell| match block.heaps.value(cell) {
+                Some(value) => Some(set.as_ref()?.contains(&value)?.map_or(UNKNOWN, of_bool)),
+                None => Some(UNDECIDED),
+            };
+            if let Some(truths) = needles.iter().map(found).collect() {
+                return Some(negated_if(*negated, truths));
+            }
             let parts = list
                 .iter()
                 .map(|item| compared(EQUAL, &needles, [needle, item], block));

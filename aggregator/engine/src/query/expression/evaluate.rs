@@ -272,8 +272,8 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
         Node::Cast(inner, target, false) => cast(evaluate(inner, row)?, *target)?,
         Node::Call(call) => match call.function.body {
             Body::FirstNotNull => first_not_null(&call.arguments, row)?,
-            _ if call.arguments.len() <= 3 => apply::<3>(call, row)?,
-            _ if call.arguments.len() <= 8 => apply::<8>(call, row)?,
+            _ if call.evaluated().len() <= 3 => apply::<3>(call, row)?,
+            _ if call.evaluated().len() <= 8 => apply::<8>(call, row)?,
             _ => apply::<ARGUMENTS_MAX>(call, row)?,
         },
     })
@@ -323,14 +323,14 @@ fn apply<'r, const N: usize>(
 ) -> Result<Value<'r>, EvaluationError> {
     let held = row.held_bytes.get();
     let mut values = [const { Value::Null }; N];
-    for (value, argument) in values.iter_mut().zip(&call.arguments) {
+    for (value, argument) in values.iter_mut().zip(call.evaluated()) {
         *value = evaluate(argument, row)?;
         if matches!(call.function.body, Body::ConcatAny) && value.is_null() {
             return Ok(Value::Null);
         }
     }
     row.held_bytes.set(held);
-    let values = values.get(..call.arguments.len()).unwrap_or_default();
+    let values = values.get(..call.evaluated().len()).unwrap_or_default();
     if let (true, [left, right]) = (row.errors_are_null && *call.function == MOD, values) {
         check_divisor(Arithmetic::Modulo, left, right)?;
     }
@@ -451,9 +451,13 @@ fn try_truth(node: &Node, row: &Row<'_>) -> Result<Option<bool>, EvaluationError
         Node::InList {
             needle,
             list,
+            set,
             negated,
         } => {
             let needle = operand(needle, row)?;
+            if let Some(found) = set.as_ref().and_then(|set| set.contains(&needle)) {
+                return Ok(found.map(|found| found != *negated));
+            }
             let mut found = Some(false);
             for item in list {
                 match compare_with(EQUAL, &needle, [item; 2], row)? {
@@ -666,12 +670,18 @@ impl LikePattern {
                         return false;
                     }
                     // A search for the next character is many times as fast as a try at each.
-                    if let Some(LikeStep::Char(wanted)) = steps.get(*step) {
-                        let text = from.as_str();
-                        match text.find(*wanted).and_then(|found| text.get(found..)) {
-                            Some(text) => *from = text.chars(),
-                            None => return false,
-                        }
+                    let text = from.as_str();
+                    let found = match steps.get(*step) {
+                        Some(LikeStep::Char(wanted)) => text.find(*wanted),
+                        // The lower case of a letter outside ASCII can be within it.
+                        Some(LikeStep::Caseless(wanted)) => text.bytes().position(|byte| {
+                            !byte.is_ascii() || char::from(byte.to_ascii_lowercase()) == *wanted
+                        }),
+                        _ => Some(0),
+                    };
+                    match found.and_then(|found| text.get(found..)) {
+                        Some(text) => *from = text.chars(),
+                        None => return false,
                     }
                     at = *step;
                     rest = from.clone();

@@ -20,11 +20,13 @@
 mod columns;
 mod compile;
 mod compute;
+mod containment;
 mod declared;
 pub(crate) mod dialect;
 mod evaluate;
 mod function;
 mod legacy;
+mod literal_set;
 mod naming;
 pub(crate) mod ranges;
 mod scalar;
@@ -42,6 +44,7 @@ pub use compile::{
     compile_aggregate, compile_over_results, is_aggregate, is_aggregate_call, result_type,
 };
 pub(crate) use compile::{TIME_AS_NUMBER, compile_rule, names_clock, over_any_results};
+pub(crate) use containment::{Containment, Domain, Interval, Point};
 pub(crate) use declared::is_integer_average;
 pub use dialect::function_synonyms;
 pub(crate) use evaluate::GAVE_NULL;
@@ -338,6 +341,8 @@ pub(crate) enum Node {
     InList {
         needle: Box<Node>,
         list: Vec<Node>,
+        /// Stands for `list`.
+        set: Option<literal_set::LiteralSet>,
         negated: bool,
     },
     Between {

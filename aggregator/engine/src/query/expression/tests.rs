@@ -95,3 +95,64 @@ fn bad_values_become_null_at_the_smallest_part_and_are_counted() {
         assert_eq!((&*found, row.bad_values.get()), (wanted, count), "{text}");
     }
 }
+
+/// Evaluates the condition, and the alternatives joined by OR.
+fn assert_same_as_any(condition: &str, alternatives: &[String], json: &str) {
+    let expected = evaluate(&alternatives.join(" OR "), json).ok();
+    assert_eq!(evaluate(condition, json).ok(), expected, "{condition}");
+}
+
+proptest::proptest! {
+    #![proptest_config(test_scale::cases(300))]
+
+    #[test]
+    fn a_list_is_its_equalities(
+        items in proptest::prop_oneof![
+            proptest::collection::vec("-?[0-9]", 1..12),
+            proptest::collection::vec("'([0-9a]|0[0-9]|2026-03-02[ T]10:00:00Z)'", 1..12),
+        ],
+        value in r#"null|true|-?[0-9](\.[05])?|"([0-9a]|0[0-9]|1.0|2026-03-02T10:00:00.0Z)""#,
+    ) {
+        let equalities = Vec::from_iter(items.iter().map(|item| format!("x IN ({item})")));
+        let condition = format!("x IN ({})", items.join(", "));
+        assert_same_as_any(&condition, &equalities, &format!(r#"{{"x":{value}}}"#));
+    }
+
+    #[test]
+    fn literal_subnets_match_as_computed_ones(
+        subnets in proptest::collection::vec(
+            r"10\.[01]\.[0-3]\.[0-3](/(15|16|2[234]|3[012]))?|(::|fd00::[0-3])/(0|8|95|96|12[678])",
+            1..8,
+        ),
+        address in r"10\.[0-2]\.[0-3]\.[0-3]|(fd0[01])?::[0-4]",
+    ) {
+        let computed = subnets.iter().map(|it| format!("ip_in_subnet(ip, '{it}' || none)"));
+        let condition = format!("ip_in_subnet(ip, '{}')", subnets.join("', '"));
+        let json = format!(r#"{{"ip":"{address}","none":""}}"#);
+        assert_same_as_any(&condition, &Vec::from_iter(computed), &json);
+    }
+
+    #[test]
+    fn ilike_is_like_in_lower_case(text in "[aAkK\u{212a}äÄ]{0,6}", pattern in "[aAkäÄ%_]{0,5}") {
+        let like = format!("lower(s) LIKE '{}'", pattern.to_lowercase());
+        let condition = format!("s ILIKE '{pattern}'");
+        assert_same_as_any(&condition, &[like], &format!(r#"{{"s":"{text}"}}"#));
+    }
+}
+
+#[test]
+fn lists_have_thousands_of_literals() {
+    let subnets = Vec::from_iter((0..3_000).map(|it| format!("'10.{}.{}.0/24'", it / 99, it % 99)));
+    let subnets = subnets.join(", ");
+    for (text, expected) in [
+        (format!("ip_in_subnet('10.30.29.1', {subnets})"), "true"),
+        (format!("ip_in_subnet('10.30.30.1', {subnets})"), "false"),
+        (format!("'10.30.29.0/24' IN ({subnets})"), "true"),
+    ] {
+        assert_eq!(evaluate(&text, JSON).as_deref(), Ok(expected));
+    }
+    let error = |text: String| evaluate(&text, JSON).unwrap_err();
+    assert!(error(format!("ip_in_subnet(user, user, {subnets})")).contains("only literal"));
+    assert!(error(format!("n IN (1, '{}')", "x".repeat(5_000))).contains("4096 bytes"));
+    assert!(error(format!("n IN ({subnets}, {subnets})")).contains("65536 bytes"));
+}

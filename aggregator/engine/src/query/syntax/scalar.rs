@@ -12,6 +12,11 @@ use crate::types::expr::source::{
 };
 use crate::types::expr::{Expr, Position};
 
+/// The longest text of an expression with its lists, which is that of a statement.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+/// Room for a domain name in quotes. The planner copies expressions, and bounds only their nodes.
+const LISTED_BYTES_MAX: usize = 256;
+
 #[cfg(test)]
 thread_local! {
     /// The texts that this thread has tokenized as expressions.
@@ -57,12 +62,15 @@ fn tokens(
     #[cfg(test)]
     TOKENIZED.with_borrow_mut(|texts| texts.push(text.to_owned()));
     let (line, column) = place(1, 1);
-    check_bytes(text).map_err(|error| CompileError {
+    let placed = |error| CompileError {
         line,
         column,
         ..error
-    })?;
-    lex(text, place)
+    };
+    check_bytes(text.len(), TEXT_BYTES_MAX).map_err(placed)?;
+    let tokens = lex(text, place)?;
+    check_bytes(byte_count(&tokens), EXPRESSION_BYTES_MAX).map_err(placed)?;
+    Ok(tokens)
 }
 
 /// `place` gives the place in the file of a line and a column of the text.
@@ -89,7 +97,7 @@ fn lex(
 pub(super) fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, CompileError> {
     #[cfg(test)]
     PARSED.set(PARSED.get() + 1);
-    check_bytes(text)?;
+    check_bytes(byte_count(tokens), EXPRESSION_BYTES_MAX)?;
     check_words(word_count(tokens))?;
     let first = (tokens.first()).ok_or_else(|| no_expression("it is empty", (1, 1)))?;
     // The rewrites of later formats are for statements, and those have had them by now.
@@ -153,22 +161,25 @@ fn advice_on_rest(word: &str, text: &str) -> Option<&'static str> {
     }
 }
 
-/// The literals after the first in an IN list add no depth, and do not count.
+/// The tokens that count towards the bounds. A list of short literals adds no depth, and counts as
+/// its first token.
+fn counted(tokens: &[Token]) -> impl Iterator<Item = &Token> {
+    let is_listed = |token: &Token| {
+        matches!(
+            token.kind,
+            TokenKind::Comma | TokenKind::Number(..) | TokenKind::SingleQuotedString(_)
+        ) && token.text().len() <= LISTED_BYTES_MAX
+    };
+    let runs = tokens.chunk_by(move |one, next| is_listed(one) && is_listed(next));
+    runs.filter_map(<[Token]>::first)
+}
+
 pub(super) fn word_count(tokens: &[Token]) -> usize {
-    let (mut count, mut since_in) = (0, None);
-    for token in tokens {
-        since_in = match (&token.kind, since_in) {
-            _ if token.is("IN") => Some(0),
-            (TokenKind::LParen, Some(0)) => Some(1),
-            (
-                TokenKind::Comma | TokenKind::Number(..) | TokenKind::SingleQuotedString(_),
-                Some(since @ 1..),
-            ) => Some(since + 1),
-            _ => None,
-        };
-        count += usize::from(since_in <= Some(2));
-    }
-    count
+    counted(tokens).count()
+}
+
+fn byte_count(tokens: &[Token]) -> usize {
+    counted(tokens).map(|token| token.text().len()).sum()
 }
 
 pub(crate) fn check_words(words: usize) -> Result<(), CompileError> {
@@ -178,9 +189,9 @@ pub(crate) fn check_words(words: usize) -> Result<(), CompileError> {
         .ok_or_else(|| CompileError::new(reason()))
 }
 
-fn check_bytes(text: &str) -> Result<(), CompileError> {
-    let reason = || format!("is longer than {EXPRESSION_BYTES_MAX} bytes");
-    (text.len() <= EXPRESSION_BYTES_MAX)
+fn check_bytes(bytes: usize, bytes_max: usize) -> Result<(), CompileError> {
+    let reason = || format!("is longer than {bytes_max} bytes");
+    (bytes <= bytes_max)
         .then_some(())
         .ok_or_else(|| CompileError::new(reason()))
 }

@@ -1,6 +1,6 @@
 //! The bounds on the text of an expression, its reserved words, and the error in one.
 
-/// The longest text of an expression, in bytes.
+/// The most bytes in the words and signs of an expression, apart from its lists of literals.
 pub const EXPRESSION_BYTES_MAX: usize = 4096;
 /// The most words and signs in an expression. This bounds the parser's tree, which is walked by
 /// recursion.

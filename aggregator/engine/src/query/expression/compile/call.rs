@@ -5,7 +5,8 @@ use super::arrays::refuse_braces;
 use super::zone::{is_over_time_zone, wall_clock_mode};
 use super::{CompileError, Compiler, Typed, cast_target, refuse};
 use crate::query::expression::function::{
-    Body, Call, Constant, Function, Invocation, LENGTH, NULLIF, Parameter, Returns,
+    ARGUMENTS_MAX, Body, Call, Constant, Function, Invocation, LENGTH, NULLIF, Parameter, Returns,
+    Subnets,
 };
 use crate::query::expression::{CastTarget, Node, StaticType};
 use crate::types::expr::{Argument, Expr, FunctionCall, OnNull};
@@ -117,6 +118,13 @@ impl Compiler<'_, '_> {
                 self.infer_unit_of_argument(&mut node, invocation.function.name());
             }
             arguments.push(node);
+        }
+        if function.parameters().nth(1) == Some(Parameter::Subnet) {
+            constants.extend(Subnets::of(&arguments[1..]).map(Constant::Subnets));
+            if constants.is_empty() && arguments.len() > ARGUMENTS_MAX {
+                let reason = format!("only literal subnets can be {ARGUMENTS_MAX} or more");
+                return Err(refuse(expr, reason));
+            }
         }
         if matches!(&constants[..], [Constant::InputFormat(format)] if format.lacks_year()) {
             arguments.push(self.timestamp_for_year(expr, depth)?);

@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 
 use super::dialect;
 use super::function::Invocation;
+use super::literal_set::LiteralSet;
 use super::{Arithmetic, Comparison, EXPRESSION_DEPTH_MAX, Expression, Node, Scalar, StaticType};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
@@ -368,6 +369,7 @@ impl<'p, 'i> Compiler<'p, 'i> {
                 let (node, items) = self.compared(needle, &Vec::from_iter(list), depth)?;
                 boolean(Node::InList {
                     needle: Box::new(node),
+                    set: LiteralSet::of(&items),
                     list: items,
                     negated: *negated,
                 })

@@ -6,7 +6,7 @@ use regex::Regex;
 use super::calendar::{TimePart, TimeUnit, find_zone};
 use super::json_path::JsonPath;
 use super::printf::PrintfFormat;
-use super::table::read_subnet;
+use super::table::{Subnets, read_subnet};
 use super::time_format::TimeFormat;
 use super::{Parameter, TimeForm};
 use crate::query::expression::CastTarget;
@@ -39,6 +39,8 @@ pub(crate) enum Constant {
     /// whether a failure gives NULL.
     Elements(CastTarget, usize, bool),
     Width(Interval),
+    /// Stands for all arguments but the first.
+    Subnets(Subnets),
     /// The zone in which the call computes.
     Zone(TimeZone),
     /// The result is a wall-clock time if the argument is one.

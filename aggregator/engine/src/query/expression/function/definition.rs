@@ -8,6 +8,8 @@ use crate::query::expression::StaticType;
 
 /// The most arguments of a call.
 pub(crate) const ARGUMENTS_MAX: usize = 64;
+/// Literal subnets are not evaluated for a row, so a call can have more of them.
+const SUBNETS_MAX: usize = 10_000;
 
 type Compute = for<'r> fn(&Arguments<'_, 'r>) -> Outcome<'r>;
 
@@ -259,10 +261,10 @@ impl Function {
 
     pub(super) fn arity(&self) -> RangeInclusive<usize> {
         let count = self.parameters.len();
-        let most = if self.repeated > 0 {
-            ARGUMENTS_MAX
-        } else {
-            count
+        let most = match self.parameters.last() {
+            _ if self.repeated == 0 => count,
+            Some(Parameter::Subnet) => SUBNETS_MAX,
+            _ => ARGUMENTS_MAX,
         };
         count - self.optional..=most
     }

@@ -48,12 +48,13 @@ pub(crate) use table::{
     AT_TIME_ZONE, GREATEST, HASH, LEAST, LENGTH, MOD, NULLIF, TO_TIMESTAMP, WITH_TIME_ZONE,
     binary_digits_in_flink, number_in_flink,
 };
+pub(super) use table::{Subnets, read_address, read_subnet};
 
 /// A compiled call.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Call {
     pub function: &'static Function,
-    /// The arguments that are evaluated for each row.
+    /// The arguments that need not be literals.
     pub arguments: Vec<Node>,
     /// The arguments that were read when the call was compiled, such as patterns.
     pub(super) constants: Vec<Constant>,
@@ -73,6 +74,15 @@ impl Call {
             constants,
             declared: None,
         }))
+    }
+
+    /// The arguments that are evaluated for each row.
+    #[inline]
+    pub(super) fn evaluated(&self) -> &[Node] {
+        match (self.constants.first(), self.arguments.first()) {
+            (Some(Constant::Subnets(_)), Some(address)) => std::slice::from_ref(address),
+            _ => &self.arguments,
+        }
     }
 
     /// A call that the compiler adds, and whose arguments need no conversion.

@@ -4,8 +4,8 @@ use crate::query::expression::CompileError;
 
 /// Why a job cannot read the current time, and what it can do in its place.
 pub(crate) const NEEDS_END: &str = "it needs a query in SQL that ends, not a job or --follow";
-pub(crate) const RECENT: &str = "for a moving period, group by a window such as HOP(t, INTERVAL \
-    '1' MINUTE, INTERVAL '1' HOUR); for a fixed start, compare with a literal such as TIMESTAMP \
+pub(crate) const RECENT: &str = "for a moving period, write WHERE t > now() - INTERVAL '1' HOUR, \
+    with a fixed interval and outside OR; for a fixed start, compare with a literal such as TIMESTAMP \
     '2026-01-31 12:00:00'; the time at which a record was sent is to_timestamp_ltz(_timestamp, 3)";
 
 const POINTERS: [(&[&str], &str); 9] = [

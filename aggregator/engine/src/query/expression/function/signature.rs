@@ -5,9 +5,11 @@ use crate::types::canonical::{Canonical, record};
 
 impl Canonical for Call {
     fn canonical(&self) -> String {
+        let mut constants = self.constants.clone();
+        constants.retain(|it| !matches!(it, Constant::Subnets(_)));
         let fields = record(&[
             ("of", &self.arguments),
-            ("constants", &self.constants),
+            ("constants", &constants),
             ("declared", &self.declared),
         ]);
         format!("{}{fields}", self.function.name())

@@ -54,6 +54,7 @@ impl Necessary {
                 needle,
                 list,
                 negated,
+                ..
             } if truth != *negated && list.len() <= LIST_ITEMS_MAX => {
                 let equal = |it| compared(Comparison::Equal, needle, it, true);
                 Necessary::junction(list.iter().map(equal).collect(), false)

@@ -3,8 +3,10 @@
 //! An IPv4 address is computed in its mapped form, `::ffff:192.0.2.7`, so both spellings are equal.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
 use super::prelude::*;
+use crate::query::expression::Node;
 
 /// The length of the prefix that all mapped IPv4 addresses share.
 const MAPPED_BITS: u32 = 96;
@@ -78,6 +80,9 @@ fn in_subnet<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let Some(address) = address(call.text(0)?) else {
         return Ok(Value::Null);
     };
+    if let [Constant::Subnets(subnets)] = &call.call.constants[..] {
+        return Ok(Value::Bool(subnets.contain(address)));
+    }
     for at in 1..call.values.len() {
         let (network, bits) = read_subnet(call.text(at)?)
             .ok_or_else(|| call.error("needs a subnet such as 10.0.0.0/8"))?;
@@ -88,6 +93,41 @@ fn in_subnet<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
         }
     }
     Ok(Value::Bool(false))
+}
+
+/// Literal subnets, as their first and last addresses: sorted, and without those within others.
+/// One list is for IPv4 addresses, and one for the others.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Subnets(Arc<[Vec<(u128, u128)>; 2]>);
+
+impl Subnets {
+    /// `None` unless all are literals.
+    pub fn of(arguments: &[Node]) -> Option<Subnets> {
+        let subnets = arguments.iter().map(|argument| match argument {
+            Node::Literal(Value::String(text)) => read_subnet(text),
+            _ => None,
+        });
+        let subnets = subnets.map(|it| it.map(|(network, bits)| (prefix(network, bits), bits)));
+        let mut subnets: Vec<_> = subnets.collect::<Option<_>>()?;
+        subnets.sort_unstable();
+        Some(Subnets(Arc::new([MAPPED_BITS, 0].map(|bits_min| {
+            let mut ranges: Vec<(u128, u128)> = Vec::new();
+            for (network, bits) in subnets.iter().filter(|it| it.1 >= bits_min) {
+                let first = network.to_bits();
+                if ranges.last().is_none_or(|(_, last)| *last < first) {
+                    ranges.push((first, first | u128::MAX.checked_shr(*bits).unwrap_or(0)));
+                }
+            }
+            ranges
+        }))))
+    }
+
+    fn contain(&self, address: IpAddr) -> bool {
+        let ranges = &self.0[usize::from(address.is_ipv6())];
+        let address = prefix(address, Ipv6Addr::BITS).to_bits();
+        let at = ranges.partition_point(|(_, last)| *last < address);
+        ranges.get(at).is_some_and(|(first, _)| *first <= address)
+    }
 }
 
 fn subnet_of<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
@@ -109,7 +149,7 @@ fn subnet_of<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
 }
 
 /// Reads an address as logs have it: also with a port, in brackets, or with a zone.
-fn address(text: &str) -> Option<IpAddr> {
+pub(in crate::query::expression) fn address(text: &str) -> Option<IpAddr> {
     let text = text.trim();
     let address = text.parse().ok().or_else(|| {
         let with_port = text.parse::<SocketAddr>().map(|it| it.ip());
@@ -121,7 +161,7 @@ fn address(text: &str) -> Option<IpAddr> {
 }
 
 /// The address and the length of its prefix in the mapped form. An address alone is a subnet too.
-pub(in crate::query::expression::function) fn read_subnet(text: &str) -> Option<(IpAddr, u32)> {
+pub(in crate::query::expression) fn read_subnet(text: &str) -> Option<(IpAddr, u32)> {
     let text = text.trim();
     let Some((network, bits)) = text.split_once('/') else {
         return Some((text.parse().ok()?, Ipv6Addr::BITS));

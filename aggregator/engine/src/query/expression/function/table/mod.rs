@@ -22,7 +22,7 @@ pub(crate) use bits::{binary_digits_in_flink, number_in_flink};
 pub(crate) use bucket::{AT_TIME_ZONE, WITH_TIME_ZONE};
 pub(crate) use encoding::HASH;
 pub(crate) use general::{GREATEST, LEAST, NULLIF};
-pub(super) use ip::read_subnet;
+pub(in crate::query::expression) use ip::{Subnets, address as read_address, read_subnet};
 pub(super) use json::JSON_LIST;
 pub(crate) use number::MOD;
 pub(super) use regexp::{NOT_SIMILAR_TO, SIMILAR_TO};

@@ -1,0 +1,157 @@
+//! Compares each family of scalar functions with DuckDB on one thread, and long lists with a list
+//! of one. The worst ratio is printed first.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use streamgauge_benches::nexmark::rows;
+use streamgauge_benches::server::{Peer, Server, settle};
+use streamgauge_benches::table::{cell, spread};
+use streamgauge_benches::variables::number;
+use streamgauge_engine::plan::timestamp_text;
+use streamgauge_tests::random::Random;
+
+use crate::scans::in_duckdb;
+use crate::{children_cpu_seconds, command};
+
+const COLUMNS: &str = "t Timestamp, ms Int64, name String, ip String, line String, body String";
+const WORDS: [&str; 8] = [
+    "Timeout", "cart", "SELECT", "passwd", "items", "Zürich", "login", "retry",
+];
+/// As many subnets fit into a statement.
+const LISTED: u32 = 3_000;
+
+/// Conditions that both systems read alike.
+const CONDITIONS: [(&str, &str); 18] = [
+    ("arithmetic", "(ms * 3 + 7) % 11 < abs(ms - 500) % 9"),
+    ("rounding", "round(sqrt(ms) + ln(ms + 1), 1) > 200"),
+    (
+        "CASE",
+        "CASE WHEN ms < 9 THEN 1 WHEN ms < 50000 THEN 2 END = 2",
+    ),
+    ("CAST", "CAST(substring(name, 6) AS BIGINT) > 500"),
+    (
+        "letter case",
+        "upper(line) > lower(line) OR length(line) > 60",
+    ),
+    ("replace", "length(replace(line, 'cart', 'basket')) > 60"),
+    ("split", "split_part(line, ' ', 3) = 'cart'"),
+    ("concatenation", "length(name || '@' || ip) > 21"),
+    ("LIKE", "line LIKE '%passwd%login%'"),
+    ("ILIKE", "line ILIKE '%timeout%select%'"),
+    (
+        "regexp, words",
+        "regexp_matches(line, 'passwd|shadow|union|script|eval|exec')",
+    ),
+    (
+        "regexp, classes",
+        "regexp_matches(line, '[a-z]{4,5}/[0-9]{2}7 [A-Z]')",
+    ),
+    (
+        "regexp, a group",
+        "regexp_extract(line, 'cart/([0-9]+)', 1) LIKE '1%'",
+    ),
+    (
+        "regexp, replace",
+        "length(regexp_replace(line, '[0-9]+', '#', 'g')) > 50",
+    ),
+    ("md5", "md5(name) LIKE 'a%'"),
+    (
+        "parts of times",
+        "extract(hour FROM t) + extract(minute FROM t) < 40",
+    ),
+    (
+        "formats of times",
+        "strftime(t, '%Y-%m-%d %H:%M') LIKE '%7'",
+    ),
+    (
+        "JSON in a text",
+        "json_extract_string(body, '$.a.b') = 'cart'",
+    ),
+];
+
+pub fn measure(python: &Path, directory: &Path, records: usize, repeats: usize) {
+    let path = directory.join("requests.json");
+    let mut random = Random::new(number("BENCH_SEED", 1) as u64);
+    write_requests(&path, records, &mut random).expect("the file can be written");
+    let server = Server::start(Peer::Streamgauge).expect("a broker");
+    command(&server, &["topic", "create", "requests"]);
+    command(&server, &["produce", "requests", &path.to_string_lossy()]);
+    settle();
+    let sql = |condition: &str| format!("SELECT count(*) AS n FROM requests WHERE {condition}");
+    let own = |condition: &str| {
+        let before = children_cpu_seconds() + server.cpu_seconds();
+        let found = command(&server, &["sql", &sql(condition)]);
+        (
+            children_cpu_seconds() + server.cpu_seconds() - before,
+            found,
+        )
+    };
+    let row = |line: &str| line.parse::<Value>().expect("JSON");
+    let beside_duckdb = |(name, condition)| {
+        let rounds = (0..repeats).map(|_| {
+            let (seconds, found) = own(condition);
+            let (of_peer, wanted) = in_duckdb(python, &path, COLUMNS, &sql(condition));
+            let compared = rows::compare(found.lines().map(row), wanted.lines().map(row));
+            compared.unwrap_or_else(|error| panic!("{name} against DuckDB: {error}"));
+            (seconds, of_peer)
+        });
+        (name, rounds.unzip())
+    };
+    print("DuckDB", &mut CONDITIONS.map(beside_duckdb));
+
+    let list = |count, item: fn(u32) -> String| Vec::from_iter((0..count).map(item)).join(",");
+    let lists: [(_, _, fn(u32) -> String); 3] = [
+        ("IN, numbers", "ms IN (", |at| (at * 31).to_string()),
+        ("IN, texts", "name IN (", |at| format!("'user-{}'", at * 31)),
+        ("subnets", "ip_in_subnet(ip, ", |at| {
+            format!("'{}/14'", Ipv4Addr::from_bits(at << 20))
+        }),
+    ];
+    let beside_one = |(name, head, item)| {
+        let seconds = |count| own(&format!("{head}{})", list(count, item))).0;
+        (
+            name,
+            (0..repeats).map(|_| (seconds(LISTED), seconds(1))).unzip(),
+        )
+    };
+    print("a list of one", &mut lists.map(beside_one));
+}
+
+/// A name, and the CPU seconds of each round: Streamgauge's, and those to compare them with.
+type Row<'r> = (&'r str, (Vec<f64>, Vec<f64>));
+
+fn print(reference: &str, rows: &mut [Row<'_>]) {
+    let median = |figures: &[f64]| spread(figures).map_or(f64::NAN, |it| it.0);
+    let ratio = |(_, (own, other)): &Row<'_>| median(own) / median(other);
+    rows.sort_by(|one, other| ratio(other).total_cmp(&ratio(one)));
+    println!("\n| condition | CPU s | {reference} | ratio |\n|---|---|---|---|");
+    for row @ (name, (own, other)) in &*rows {
+        let [own, other] = [own, other].map(|it| cell(spread(it)));
+        println!("| {name} | {own} | {other} | {:.2} |", ratio(row));
+    }
+}
+
+fn write_requests(path: &Path, records: usize, random: &mut Random) -> io::Result<()> {
+    let mut file = BufWriter::new(File::create(path)?);
+    for at in 0..records as i64 {
+        let words = (0..4 + random.below(8)).map(|_| match random.one_in(3) {
+            true => format!("{}/{}", random.one_of(&WORDS), random.below(1_000)),
+            false => (*random.one_of(&WORDS)).to_owned(),
+        });
+        let line = Vec::from_iter(words).join(" ");
+        let request = json!({
+            "t": timestamp_text(1_767_225_600_000 + at * 997),
+            "ms": random.below(100_000),
+            "name": format!("user-{}", random.below(100_000)),
+            "ip": Ipv4Addr::from_bits(random.number() as u32),
+            "line": line,
+            "body": json!({ "n": at, "a": { "b": random.one_of(&WORDS) } }).to_string(),
+        });
+        writeln!(file, "{request}")?;
+    }
+    file.flush()
+}
