@@ -164,6 +164,24 @@ create("pairs", aggregation=json.dumps({
               "within": "1s"}],
     "where": "o.weight = 0.1", "select": {"items": "o.items", "size": "c.size"}}))
 
+keys = {
+    "avro": AvroSerializer(registry, record("Id", id="long"), lambda id, _: {"id": id}),
+    "avro-long": AvroSerializer(registry, '"long"'),
+    "json": lambda id, _: json.dumps({"id": id}),
+    "integer": serialization.IntegerSerializer(),
+}
+send("visits", (lambda visit, _: json.dumps(visit), {"user": 7}))
+for name, serializer in keys.items():
+    users = f"users-by-{name}"
+    create(users, **{"cleanup.policy": "compact"})
+    key = serializer(7, serialization.SerializationContext(users, "key"))
+    producer.produce(users, '{"land": "NL"}', key, timestamp=NOON_MS - 1)
+    assert producer.flush(60) == 0
+    create(f"of-{users}", aggregation=json.dumps({
+        "topic": f"of-{users}", "from": {"topic": "visits", "as": "v"},
+        "join": [{"table": users, "as": "u", "on": "v.user = u.key"}],
+        "select": {"land": "u.land"}}))
+
 plain = {
     "json_schema": (JSONSerializer('{"title": "V"}', registry), {"value": 2}, 2),
     "text": (serialization.StringSerializer(), "é", "é"),
@@ -192,6 +210,8 @@ expect(first("of-calls").value(), size=5, via="x", host="", audience="b",
 expect(first("of-tasks").value(), code=-5, n=0)
 expect(AvroDeserializer(registry)(first("pairs").value(), context("pairs")),
        items='["hat","cap"]', size=5)
+for name in keys:
+    expect(first(f"of-users-by-{name}").value(), land="NL")
 for name, (_, _, most) in plain.items():
     expect(first(f"of-{name}").value(), most=most)
 

@@ -161,6 +161,7 @@ fn of_operator(kind: &Kind, takes_table: bool) -> Vec<Growth<'static>> {
         | Kind::Unnest(_)
         | Kind::Windows(_)
         | Kind::Sort(_)
+        | Kind::TemporalFilter { .. }
         | Kind::Fill(_)
         | Kind::Interleave
         | Kind::Sink { .. } => Vec::new(),
@@ -176,6 +177,7 @@ fn takes_table(tree: &Tree, node: usize, side: usize) -> bool {
         Kind::Latest { ends_with_window } => !ends_with_window,
         Kind::Rank(rank) => rank.firing == Firing::Continuous,
         Kind::Over(over) => over.firing == Some(Firing::Continuous),
+        Kind::TemporalFilter { .. } => true,
         Kind::Calc(_) | Kind::Unnest(_) => takes_table(tree, at, 0),
         Kind::Join(join) => {
             join.bound == JoinBound::None && (0..2).all(|side| takes_table(tree, at, side))

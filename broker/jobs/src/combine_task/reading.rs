@@ -136,6 +136,8 @@ impl Running<'_> {
                 self.combiner
                     .caught_up(partition, now_ms)
                     .map_err(combine_error)?;
+            } else if to >= end_offset {
+                self.combiner.note_end(partition);
             }
             records += to - from;
             if to == from

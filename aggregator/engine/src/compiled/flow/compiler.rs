@@ -1,11 +1,13 @@
 //! Compiles the named expressions of selections and patterns, and keeps their canonical texts.
 
+use std::collections::BTreeSet;
+
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::{FlowColumn, InputName, Metadata, Naming, Origin, Schema};
 use crate::formats::source::Source;
 use crate::query::declaration::{Column, Declaration, Text, Within};
 use crate::query::expression::NamedScalar;
-use crate::query::expression::{CompileError, Conjunct, Expression, Scalar};
+use crate::query::expression::{CompileError, Conjunct, Containment, Expression, Node, Scalar};
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 
@@ -139,6 +141,26 @@ pub(crate) fn naming(declaration: &Declaration, compilation: &Compilation) -> Na
         ..Naming::default()
     }
     .with_time_fields(declaration)
+}
+
+/// The range that a lookup's condition tests. The table is the input with this number.
+pub(crate) fn containment(
+    parts: &[&Expression],
+    table: usize,
+    projection: &Projection,
+) -> Option<Containment> {
+    let columns = projection.naming.columns.as_deref().unwrap_or_default();
+    Containment::find(parts, |node| {
+        let mut sides = BTreeSet::new();
+        node.visit(&mut |part| {
+            if let Node::Field { slot, .. } = part {
+                let is_right =
+                    matches!(columns.get(*slot), Some(FlowColumn::Of(it, _)) if *it >= table);
+                sides.insert(usize::from(is_right));
+            }
+        });
+        sides.first().copied().filter(|_| sides.len() == 1)
+    })
 }
 
 pub(crate) fn is_record_key(expression: &Expression, projection: &Projection) -> bool {

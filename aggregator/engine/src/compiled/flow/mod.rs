@@ -21,7 +21,7 @@ use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::window::WindowAssigner;
 
 pub(crate) use columns::Events;
-pub(crate) use compiler::{FlowCompiler, is_record_key, naming};
+pub(crate) use compiler::{FlowCompiler, containment, is_record_key, naming};
 pub use input::Input;
 pub(crate) use input::{Scratch, is_in_key, may_have_time, put_result};
 pub(crate) use keys::{KeyColumns, ShuffleKey, field_at};

@@ -28,14 +28,15 @@ impl Plan {
             && times.any(|time| !time.follows_clock())
     }
 
-    /// True if the job appends the results of its history in the order in which it reads that, so
-    /// that [`Plan::result_disorder_ms`] does not hold for them.
+    /// True if the job writes the results of its history, or of its lookups, in the order in which
+    /// it reads the records, so that [`Plan::result_disorder_ms`] does not hold for them.
     pub fn passes_history_unsorted(&self) -> bool {
         let mut scans = self.tree.iter().flat_map(|tree| &tree.scans);
-        self.holds_history()
-            && self.writes_records()
-            && !self.writes_upserts()
-            && !scans.any(|scan| scan.waits || scan.partials.is_some())
+        self.looks_up_at_once() && self.writes_records()
+            || self.holds_history()
+                && self.writes_records()
+                && !self.writes_upserts()
+                && !scans.any(|scan| scan.waits || scan.partials.is_some())
     }
 
     /// True if a record can be late, or wait for earlier ones, by its event time.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::compiled::flow::{FlowCompiler, naming};
+use crate::compiled::flow::{FlowCompiler, containment, naming};
 use crate::formats::decode::Projection;
 use crate::formats::decode::naming::Naming;
 use crate::query::declaration::{Declaration, Join, WindowKind, Within};
@@ -43,7 +43,12 @@ pub(super) fn check_joins(
         compiler
             .lines
             .extend(texts.map(|text| format!("join on {text}")));
-        if let Some(reason) = why_not_on(&parts, &compiler.projection.naming, input, join) {
+        let wholes = Vec::from_iter(parts.iter().map(|part| &part.whole.expression));
+        let has_range = join.within == Within::Table
+            && declaration.state_format.has_level_35_defaults()
+            && containment(&wholes, input, compiler.projection).is_some();
+        let naming = &compiler.projection.naming;
+        if let Some(reason) = why_not_on(&parts, naming, (input, join), has_range) {
             compiler.refuse(&join.on, "join.on", reason);
         }
     }
@@ -60,7 +65,12 @@ pub(super) fn check_joins(
 }
 
 /// The reason why these parts of `on` cannot join the input with this number.
-fn why_not_on(parts: &[Conjunct], naming: &Naming, input: usize, join: &Join) -> Option<String> {
+fn why_not_on(
+    parts: &[Conjunct],
+    naming: &Naming,
+    (input, join): (usize, &Join),
+    has_range: bool,
+) -> Option<String> {
     if let Some(part) = parts
         .iter()
         .find(|part| part.whole.inputs.last() > Some(&input))
@@ -73,13 +83,21 @@ fn why_not_on(parts: &[Conjunct], naming: &Naming, input: usize, join: &Join) ->
     };
     let mut equalities = parts.iter().filter_map(|part| part.sides.as_ref());
     // A window is a key, too.
-    let has_key = join.within == Within::SameWindow
+    let has_key = has_range
+        || join.within == Within::SameWindow
         || equalities.any(|(one, other)| {
             is_key(&one.inputs, &other.inputs) || is_key(&other.inputs, &one.inputs)
         });
     let (left, right) = (&naming.inputs[0].name, &naming.inputs[input].name);
-    (!has_key)
-        .then(|| format!("needs an equality between the two sides, such as {left}.id = {right}.id"))
+    let or_range = match join.within {
+        Within::Table => {
+            format!(", or a range such as {left}.n BETWEEN {right}.low AND {right}.high")
+        }
+        _ => String::new(),
+    };
+    (!has_key).then(|| {
+        format!("needs an equality between the two sides, such as {left}.id = {right}.id{or_range}")
+    })
 }
 
 /// The field that makes a join impossible, and the reason.

@@ -2,10 +2,11 @@
 //! `engine/merge/floor.rs` has the mechanism.
 
 use super::Plan;
-use crate::compiled::tree::{Elements, Kind, Node, OVERLAP_MAX, Tree};
+use crate::compiled::tree::{Elements, Kind, Lookup, Node, OVERLAP_MAX, TableOrigin, Tree};
 use crate::compiled::upserts::{UpsertKey, Upserts};
 use crate::query::declaration::{Declaration, DeclaredLateness};
 use crate::query::logical::{Firing, JoinBound};
+use crate::windowing::emission::Emission;
 use crate::windowing::window::WindowAssigner;
 
 /// How long a job that sorts by time waits for records, unless it declares a bound.
@@ -74,6 +75,14 @@ impl Plan {
         self.tree.as_deref().is_some_and(Tree::expires_by_time)
             && !self.event_time.follows_clock()
             && !self.has_legacy_planner
+    }
+
+    /// True if only lookups wait for the watermark, and a late row would revise them. They then run
+    /// as soon as all topics have been read to their ends.
+    pub fn looks_up_at_once(&self) -> bool {
+        !self.declares_bound()
+            && !matches!(self.emission, Emission::Every(_))
+            && (self.tree.as_deref()).is_some_and(Tree::waits_only_for_lookups)
     }
 
     /// See [`Node::is_revised`].
@@ -145,6 +154,26 @@ impl Tree {
         is_timed && !self.is_stateless() || self.nodes.iter().any(|it| self.forgets_duplicates(it))
     }
 
+    fn waits_only_for_lookups(&self) -> bool {
+        let is_lookup = |node: &Node| {
+            let is_of_records = |it: &Lookup| matches!(it.origin, TableOrigin::Records);
+            node.is_revised
+                && matches!(&node.kind, Kind::Join(it) if it.lookup.as_ref().is_some_and(is_of_records))
+        };
+        let needs_no_watermark = |node: &Node| match &node.kind {
+            Kind::Sort(_) => node
+                .parent
+                .is_some_and(|it| is_lookup(&self.nodes[it.node])),
+            Kind::Aggregate(it) => it.firing == Firing::Continuous,
+            Kind::Rank(it) => it.firing == Firing::Continuous,
+            Kind::Calc(_) | Kind::Unnest(_) | Kind::TemporalFilter { .. } | Kind::Sink { .. } => {
+                true
+            }
+            _ => is_lookup(node),
+        };
+        self.nodes.iter().any(is_lookup) && self.nodes.iter().all(needs_no_watermark)
+    }
+
     /// True if the node puts rows in the order of time for an operator that needs that.
     fn sorts(&self, node: &Node) -> bool {
         let parent = node.parent.and_then(|edge| self.nodes.get(edge.node));
@@ -191,6 +220,7 @@ impl Tree {
                     .then_some("an operator that sorts its rows by time")
             }
             Kind::Calc(_) | Kind::Latest { .. } | Kind::Sink { .. } => None,
+            Kind::TemporalFilter { .. } => None,
             Kind::Join(_) | Kind::Interleave | Kind::Rank(_) | Kind::FirstSeen(_) => None,
         }
     }

@@ -167,7 +167,8 @@ impl Tree {
         let is_of_table = |(_, it): &(usize, &Scan)| it.parent.node == node && it.parent.side == 1;
         let mut scans = self.scans.iter().enumerate().filter(is_of_table);
         let (number, scan) = scans.next().filter(|_| scans.next().is_none())?;
-        let has_versions = matches!(join.lookup.as_ref()?.origin, TableOrigin::Records)
+        let lookup = join.lookup.as_ref().filter(|it| it.range.is_none())?;
+        let has_versions = matches!(lookup.origin, TableOrigin::Records)
             && matches!(scan.changes, Changes::Upserts);
         has_versions.then_some(number)
     }

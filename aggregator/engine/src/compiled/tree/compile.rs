@@ -48,6 +48,8 @@ pub(super) struct Need {
     pub waits: bool,
     /// True below the right side of a temporal join.
     pub is_table: bool,
+    /// True for a table whose record key is compared with a value, and so must not stay encoded.
+    pub decodes_key: bool,
     /// For a table: the time of its versions, unless it has its own.
     pub stream_time: Option<StreamTime>,
     /// True for a table that is looked up as of an event time.
@@ -179,6 +181,7 @@ impl<'c> Compiler<'c> {
                 }
                 _ => self.filter(input(), condition, wanted, need),
             },
+            Operator::TemporalFilter(it) => self.temporal_filter(relation, it, wanted, need),
             Operator::Project(project) => self.project(input(), project, wanted, need),
             Operator::Unnest(unnest) => self.unnest(relation, unnest, wanted, need),
             Operator::Windows(window) => self.windows(relation, window, wanted, need),

@@ -7,7 +7,7 @@ use super::{Edge, Kind, Lateness, Output, Scan};
 use crate::compiled::flow::{Input, is_in_key};
 use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
-use crate::formats::decode::rows::Rows;
+use crate::formats::decode::rows::{KeyReader, Rows};
 use crate::formats::decode::{Decoder, PathStep, Projection};
 use crate::formats::format::{Format, LineFormat};
 use crate::formats::source::Source;
@@ -168,6 +168,9 @@ impl Compiler<'_> {
                 self.schemas,
             );
             input.source.format = source.format.clone();
+            if need.decodes_key && scan.key_format.is_none() && input.rows.key.is_none() {
+                input.rows.key = KeyReader::detecting(source, self.schemas);
+            }
             (input.has_own_time, input.lacks_time) = (stream_time.is_none(), lacks_time);
             if let Err(reason) = input.decoder.check_fields() {
                 let field = if is_joined {

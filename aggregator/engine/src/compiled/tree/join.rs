@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
-use super::lookup::Shape;
+use super::lookup::{Access, Shape};
 use super::{Calc, Join, Kind, Lateness, Output};
-use crate::compiled::flow::{Conditions, JoinKey, is_record_key};
+use crate::compiled::flow::{Conditions, JoinKey, containment, is_record_key};
 use crate::formats::decode::naming::{JOIN_WINDOW_COLUMNS, Origin};
-use crate::query::expression::Conjunct;
+use crate::query::expression::{Conjunct, Expression};
 use crate::query::logical::{self, JoinBound, Relation};
 use crate::types::declared::DeclaredType;
 use crate::types::expr::BinaryOperator;
@@ -88,16 +88,16 @@ impl Compiler<'_> {
             of_sides[side].push(slot);
             columns[side].push((input - side * width, origin));
         }
+        let first_input = self.tree.inputs.len();
         let left_rows = self.relation(left, &columns[0], of_left);
         let (lookup, right_rows) = match shape {
             Some(shape) => {
                 if join.bound == JoinBound::AsOfEventTime {
                     self.release_undelayed(&left_rows);
                 }
-                let key = keys[1].0.as_slice();
-                let is_on_key = matches!(key, [(key, _)] if is_record_key(key, &slots.0));
+                let access = self.access((&keys, &residual), (first_input, width), &slots);
                 let (lookup, rows) =
-                    self.table(relation, join.bound, shape, &columns[1], is_on_key, &need);
+                    self.table(relation, join.bound, shape, &columns[1], access, &need);
                 (Some(lookup), rows)
             }
             None => (None, self.relation(right, &columns[1], of_right)),
@@ -135,6 +135,28 @@ impl Compiler<'_> {
             ..Calc::default()
         });
         self.add_node(Kind::Calc(calc), slots.names(), joined, vec![rows])
+    }
+
+    /// `first_input` is the first input of the join's left side, which has `width` tables.
+    fn access(
+        &self,
+        ([left, right], residual): (&[JoinKey; 2], &Conditions),
+        (first_input, width): (usize, usize),
+        slots: &Slots,
+    ) -> Access {
+        let is_key = |part: &(Expression, bool)| is_record_key(&part.0, &slots.0);
+        let has_decoded_keys =
+            (self.tree.inputs.iter().skip(first_input)).any(|it| it.rows.key.is_some());
+        // Two record keys are equal in their encoded form too.
+        let needs_value = |(left, right)| is_key(right) && (has_decoded_keys || !is_key(left));
+        let is_current = self.state_format.has_level_35_defaults();
+        let parts = Vec::from_iter(&residual.0);
+        Access {
+            is_on_key: matches!(&right.0[..], [key] if is_key(key)),
+            decodes_key: is_current && left.0.iter().zip(&right.0).any(needs_value),
+            range: containment(&parts, width, &slots.0)
+                .filter(|_| is_current && right.0.is_empty()),
+        }
     }
 
     /// Lets the queue in front of a join pass each row on as soon as the watermark has reached it.

@@ -14,6 +14,7 @@ use crate::formats::decode::naming::{FlowColumn, Origin as Place};
 use crate::formats::source::Source;
 use crate::query::event_time::EventTime;
 use crate::query::event_time::TimeSource;
+use crate::query::expression::Containment;
 use crate::query::logical::Scalar;
 use crate::query::logical::{
     self, ChangelogMode, JoinBound, Operator, RankFunction, Relation, ScanTime, TimeUse,
@@ -31,6 +32,8 @@ pub(crate) struct Lookup {
     pub kept_ms: i64,
     /// Set if the first sort key of [`Origin::Latest`] is a time only where this can read it.
     pub optional_time: Option<TimeReading>,
+    /// Set if the join has no key, and finds the rows by their ranges instead.
+    pub range: Option<Containment>,
 }
 
 /// Where the versions of a table come from.
@@ -54,6 +57,15 @@ pub(super) enum Shape {
     Records,
     Latest,
     Changes,
+}
+
+/// How the condition of a lookup finds the rows of its table.
+pub(super) struct Access {
+    /// True if the join's key is the key of the table's records.
+    pub is_on_key: bool,
+    /// See [`Need::decodes_key`].
+    pub decodes_key: bool,
+    pub range: Option<Containment>,
 }
 
 /// The time of a lookup's stream, and the name by which its field may be qualified.
@@ -139,26 +151,30 @@ impl StreamTime {
 
 impl Compiler<'_> {
     /// Compiles the right side of a temporal join, and also returns its nodes and scans that lead
-    /// to the join. `is_on_key` says that the join's key is the key of the right side's records.
+    /// to the join.
     pub(super) fn table(
         &mut self,
         join: &Relation,
         bound: JoinBound,
         shape: Shape,
         wanted: &[Wanted],
-        is_on_key: bool,
+        access: Access,
         above: &Need,
     ) -> (Lookup, Stream) {
         let (table, first) = (
             &join.inputs[1],
             (self.tree.scans.len(), self.tree.nodes.len()),
         );
-        let rows = self.relation(table, wanted, self.table_need(join, bound, shape));
+        let need = Need {
+            decodes_key: access.decodes_key,
+            ..self.table_need(join, bound, shape)
+        };
+        let rows = self.relation(table, wanted, need);
         let (origin, rows) = self.take_table(shape, first, rows);
         let mut is_by_key = false;
         if let [only] = &mut self.tree.scans[first.0..] {
             let has_one_topic = table.scans().all(|scan| !scan.has_several_topics());
-            is_by_key = is_on_key && has_one_topic && only.may_have_join_key();
+            is_by_key = access.is_on_key && has_one_topic && only.may_have_join_key();
             only.has_join_key = is_by_key;
         }
         // Left rows may be behind the watermark by the grace period of the joins around the lookup.
@@ -181,6 +197,7 @@ impl Compiler<'_> {
             _ => None,
         });
         let lookup = Lookup {
+            range: access.range,
             optional_time,
             origin,
             is_by_key,

@@ -180,6 +180,10 @@ pub(crate) enum Kind {
     Rank(Arc<Rank>),
     FirstSeen(Arc<FirstSeen>),
     Sort(Arc<Vec<SortKey>>),
+    /// Retracts each row so long after its time.
+    TemporalFilter {
+        length_ms: i64,
+    },
     /// Passes the rows of a join's two sides on to it, in the order of their times.
     Interleave,
     Over(Arc<Over>),

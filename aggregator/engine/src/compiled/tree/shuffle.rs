@@ -143,7 +143,7 @@ fn routes_of(node: &Node, mut slots: Vec<Route>) -> Vec<Route> {
     };
     match &node.kind {
         Kind::Calc(calc) => Vec::from_iter(calc.outputs.iter().map(|it| route_of(it, &slots))),
-        Kind::Windows(_) | Kind::Sort(_) | Kind::Interleave => slots,
+        Kind::Windows(_) | Kind::Sort(_) | Kind::Interleave | Kind::TemporalFilter { .. } => slots,
         Kind::Unnest(unnest) => {
             slots.truncate(unnest.kept);
             slots

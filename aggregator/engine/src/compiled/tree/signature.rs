@@ -121,7 +121,7 @@ canonical! { enum Lateness { Windows(windows), After(delay_ms), Any(ways) } }
 canonical! { enum Kind {
     Calc(it), Unnest(it), Windows(it), Latest { ends_with_window }, Aggregate(it), Rank(it),
     FirstSeen(it), Sort(keys), Interleave, Over(it), Fill(it), Join(it), Match(it),
-    Sink { updates },
+    Sink { updates }, TemporalFilter { length_ms },
 } }
 canonical! { enum Output {
     Column(slot), Added(position), Expression(_name, value), Constant(value), Part(whole, path),
@@ -153,7 +153,7 @@ canonical! { struct Join {
     kind, bound, keys, residual, nearest, time_of, updates, is_interleaved, lookup, right_key_slot,
     has_substitute_times, kept_ms, is_open,
 } }
-canonical! { struct Lookup { origin, is_by_key, kept_ms, optional_time } }
+canonical! { struct Lookup { origin, is_by_key, kept_ms, optional_time, range } }
 canonical! { enum TableOrigin { Records, Latest(rank, slots, view), Changes } }
 canonical! { struct View { 0 } }
 canonical! { struct Match { pattern, paths, has_last_event_time } }

@@ -14,7 +14,7 @@ impl Tree {
             Kind::Rank(rank) => rank.firing == Firing::Continuous,
             Kind::Join(join) => join.bound == JoinBound::None,
             Kind::Over(over) => over.firing.is_none_or(|it| it == Firing::Continuous),
-            Kind::FirstSeen(_) => true,
+            Kind::FirstSeen(_) | Kind::TemporalFilter { .. } => true,
             _ => false,
         })
     }

@@ -311,6 +311,25 @@ impl Compiler<'_> {
         self.calc(rows, &slots, 0, outputs)
     }
 
+    pub fn temporal_filter(
+        &mut self,
+        relation: &Relation,
+        filter: &logical::TemporalFilter,
+        wanted: &[Wanted],
+        need: Need,
+    ) -> Stream {
+        if !self.state_format.has_level_35_defaults() {
+            let reason = "now() in a job needs metadata.version 35";
+            self.refuse(&relation.place, "where", reason);
+        }
+        let (input, length_ms) = (&relation.inputs[0], filter.length_ms);
+        let mut slots = self.slots_over(input);
+        let outputs = Vec::from_iter(wanted.iter().map(|column| slots.column(column.clone())));
+        let rows = self.at_record_time(input, &slots.wanted(), need);
+        let rows = self.add(Kind::TemporalFilter { length_ms }, slots.names(), rows);
+        self.calc(rows, &slots, 0, outputs)
+    }
+
     pub fn sort(
         &mut self,
         input: &Relation,

@@ -86,6 +86,7 @@ impl Combiner {
         let over_by_clock = self.over_by_clock(now_ms);
         let wanted = self.wanted_report;
         let reports_early = self.reports_early && !self.defers_reports();
+        let looks_up = (self.job.looks_up_at_once()).then(|| self.is_caught_up());
         let unheld = self.unheld_watermark(self.internals.get(index)?);
         let internal = self.internals.get_mut(index)?;
         internal.needs_report |= internal.has_data && revises_later_windows(&self.job);
@@ -107,8 +108,8 @@ impl Combiner {
         let is_early_due = reports_early
             && internal.open_panes.have_changed
             && match self.job.emission {
-                Emission::OnClose => false,
-                Emission::OnChange => true,
+                Emission::OnClose => looks_up.unwrap_or(false),
+                Emission::OnChange => looks_up.unwrap_or(true),
                 Emission::Every(interval_ms) => internal
                     .early_at_ms
                     .is_none_or(|early| now_ms.saturating_sub(early) >= interval_ms),

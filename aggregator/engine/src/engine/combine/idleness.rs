@@ -197,7 +197,7 @@ impl Combiner {
     pub fn has_unread(&mut self, source_partition: i32) -> Result<(), CombineError> {
         let source = assigned(&mut self.sources, source_partition)?;
         source.state.idle = false;
-        source.is_quiet = false;
+        (source.is_quiet, source.is_caught_up) = (false, false);
         Ok(())
     }
 
@@ -236,6 +236,22 @@ impl Combiner {
         Ok(())
     }
 
+    /// Call this when a read has reached the end of a stream's partition. Unlike
+    /// [`Combiner::caught_up`], it never makes the partition idle.
+    pub fn note_end(&mut self, source_partition: i32) {
+        if let Some(source) = self.sources.get_mut(&source_partition) {
+            source.is_caught_up = source.hold.is_none();
+        }
+    }
+
+    /// True if all records have been read, and no table is known to lack versions.
+    pub(super) fn is_caught_up(&self) -> bool {
+        let is_current = |(partition, source): (&i32, &Source)| {
+            source.is_caught_up && (!self.job.is_table(*partition) || source.idle_to == i64::MAX)
+        };
+        self.is_sole() && self.sources.iter().all(is_current)
+    }
+
     /// Returns true if the partition is idle.
     fn update_idleness(
         &mut self,
@@ -247,6 +263,7 @@ impl Combiner {
         if source.hold.is_some() {
             return Ok(false);
         }
+        source.is_caught_up = true;
         let quiet_ms = now_ms
             .min(source.complete_at_ms)
             .saturating_sub(source.active_at_ms);

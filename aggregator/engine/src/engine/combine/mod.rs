@@ -289,6 +289,8 @@ struct Source {
     readable_to: i64,
     /// See "Quiet streams".
     is_quiet: bool,
+    /// True while all its records have been read.
+    is_caught_up: bool,
     /// See [`Combiner::note_reported`].
     reported_to: i64,
     /// See [`Combiner::set_disorder`].
@@ -509,6 +511,7 @@ impl Combiner {
             admitted_to: i64::MIN,
             readable_to: i64::MAX,
             is_quiet: false,
+            is_caught_up: false,
             reported_to: WATERMARK_MIN,
             disorder_ms: self
                 .job

@@ -285,6 +285,7 @@ impl Reader<'_> {
         let revises_rows = job.revises_rows();
         let needs_plan = !query.additions.is_empty()
             || revises_rows
+            || job.has_temporal_filter()
             || is_bound(0, &job.from)
             || joins.any(|(at, join)| join.within != Within::Table && is_bound(at, &join.source))
             || job.is_table() && (!job.join.is_empty() || job.forget_after_ms.is_some());

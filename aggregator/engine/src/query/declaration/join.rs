@@ -81,7 +81,7 @@ pub(super) fn schema(generator: &mut SchemaGenerator) -> Schema {
     let own = json!({
         "table": text("A topic to join as a versioned table, instead of `topic`."),
         "on": text("The SQL join condition. Except in a window join, it needs an equality \
-                    between the two sides."),
+                    between the two sides, or for a table a subnet or a range."),
         "type": {
             "enum": ["inner", "left", "right", "full"],
             "description": "The join type. Default: `inner`. Tables allow only `inner` and `left`.",

@@ -21,6 +21,7 @@ impl Relation {
                 over.firing.is_some_and(|it| it != Firing::Final)
             }
             Operator::FirstSeen(_) if self.is_opening_row() => false,
+            Operator::TemporalFilter(_) => true,
             Operator::Fill(_) => false,
             Operator::Join(join) if join.bound.is_temporal() => self.inputs[0].updates(),
             Operator::Join(join) if join.bound == JoinBound::Nearest => false,
@@ -117,6 +118,7 @@ impl Relation {
             },
             Operator::Aggregate(_) => "GROUP BY without a window",
             Operator::Scan(_) => "a source that changes",
+            Operator::TemporalFilter(_) => "the condition on now()",
             Operator::Join(join) if join.bound.is_temporal() => {
                 return self.inputs[0].require_append(place, user);
             }
@@ -158,6 +160,7 @@ impl Relation {
     /// Makes the choices that depend on the outer queries. Call this when they are complete.
     pub fn settle(&mut self) -> Result<(), PlanError> {
         self.inputs.iter_mut().try_for_each(Relation::settle)?;
+        self.settle_temporal_filter()?;
         let place = self.place.clone();
         match &self.operator {
             Operator::Rank(rank) => match (rank.limit, rank.first_by()) {

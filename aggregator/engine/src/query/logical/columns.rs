@@ -119,9 +119,11 @@ impl Relation {
                 scope
             }
             Operator::FirstSeen(distinct) => adding(Vec::from_iter(distinct.column.clone())),
-            Operator::Filter(_) | Operator::Sort(_) | Operator::Fill(_) | Operator::Timed(_) => {
-                below()
-            }
+            Operator::Filter(_)
+            | Operator::TemporalFilter(_)
+            | Operator::Sort(_)
+            | Operator::Fill(_)
+            | Operator::Timed(_) => below(),
         }
     }
 
@@ -266,7 +268,11 @@ impl Relation {
         match (&self.operator, column) {
             (Operator::Scan(_) | Operator::Match(_), _) => Source::Here,
             (
-                Operator::Filter(_) | Operator::Sort(_) | Operator::Fill(_) | Operator::Timed(_),
+                Operator::Filter(_)
+                | Operator::TemporalFilter(_)
+                | Operator::Sort(_)
+                | Operator::Fill(_)
+                | Operator::Timed(_),
                 _,
             ) => below(),
             (Operator::FirstSeen(distinct), _) => {

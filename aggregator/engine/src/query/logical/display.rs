@@ -54,6 +54,9 @@ impl Relation {
                 part(":", list(unnest.columns.iter().chain(&unnest.ordinality))),
             ),
             Operator::Windows(window) => format!("windows {}", window.text()),
+            Operator::TemporalFilter(it) => {
+                format!("keep for {} after {}", duration(it.length_ms), it.time.text)
+            }
             Operator::Timed(time) => format!("go by the time {}", time.text),
             Operator::Union => "union all".to_owned(),
             Operator::Join(join) => {

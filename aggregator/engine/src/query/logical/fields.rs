@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{
     Aggregate, ChangelogMode, Firing, Join, JoinBound, LogicalPlan, Match, NamedScalar, Operator,
     PlanError, Project, Rank, RankFunction, Relation, Scalar, Scan, ScanTime, SortKey,
-    WINDOW_COLUMNS,
+    TemporalFilter, WINDOW_COLUMNS,
 };
 use crate::formats::decode::change::Dialect;
 use crate::formats::decode::naming::Schema;
@@ -222,6 +222,12 @@ impl Declaration {
         };
         root.bind_names();
         Arc::new(LogicalPlan::new(root))
+    }
+
+    /// True if `where` has a [`TemporalFilter`], which makes the query nested.
+    pub(crate) fn has_temporal_filter(&self) -> bool {
+        let mut parts = self.condition().into_iter().flat_map(|it| it.conjuncts());
+        parts.any(|part| TemporalFilter::of(&part).is_some())
     }
 
     fn condition(&self) -> Option<Scalar> {

@@ -21,6 +21,7 @@ mod optimize;
 mod over;
 mod revision;
 pub(crate) mod series;
+mod temporal_filter;
 mod time;
 mod types;
 
@@ -34,6 +35,7 @@ pub(crate) use fill::{Fill, FillBound, FillSide};
 pub(crate) use over::{
     Distribution, Exclusion, Frame, FrameUnit, Nth, Offset, Over, OverCall, Trailing,
 };
+pub(crate) use temporal_filter::TemporalFilter;
 pub(crate) use time::TimeUse;
 
 pub(crate) use super::expression::{NamedScalar, Scalar, quoted};
@@ -92,6 +94,7 @@ pub(crate) struct Relation {
 pub(crate) enum Operator {
     Scan(Box<Scan>),
     Filter(Scalar),
+    TemporalFilter(TemporalFilter),
     Project(Project),
     Unnest(Unnest),
     /// Makes a value the time of its row. Only in a query that ends, whose watermark is held back.
@@ -416,13 +419,6 @@ impl Relation {
             place: place.clone(),
             types: None,
             is_revised: false,
-        }
-    }
-
-    pub fn filtered(self, condition: Option<Scalar>) -> Relation {
-        match condition {
-            Some(condition) => self.then(Operator::Filter(condition.clone()), &condition),
-            None => self,
         }
     }
 

@@ -208,3 +208,31 @@ fn between_partitions_the_timestamps_decide_whether_a_row_is_deleted() {
         assert_eq!(rig.advance(9_000), [expected]);
     }
 }
+
+#[test]
+fn a_lookup_runs_once_all_topics_are_read_unless_the_job_declares_a_bound() {
+    let job = |fields: &str| {
+        let mut rig = Rig::with_defaults(&format!(
+            "from: {{ topic: e }}\njoin: [{{ table: u, on: e.k = u.key }}]\nselect: [u.v]\n{fields}"
+        ));
+        rig.put(1, 1, Some("a"), Some("{'v':1}"));
+        rig.send(0, 10, "{'k':'a'}");
+        rig.combiner.note_end(source_id(0, 0));
+        assert_eq!(rig.results(), NOTHING, "the table may have more rows");
+        rig.combiner.caught_up(source_id(1, 0), 0).unwrap();
+        rig
+    };
+    let mut rig = job("");
+    assert_eq!(rig.results(), ["10 {v:1}"]);
+    // A version that was on its way revises the row.
+    rig.put(1, 5, Some("a"), Some("{'v':2}"));
+    assert_eq!(rig.results(), ["10 {v:2}"]);
+    for fields in [
+        "allowed_lateness: 0s",
+        "time: { max_out_of_orderness: 5ms }",
+    ] {
+        let mut rig = job(fields);
+        assert_eq!(rig.results(), NOTHING, "{fields}");
+        assert_eq!(rig.advance(10), ["10 {v:1}"], "{fields}");
+    }
+}

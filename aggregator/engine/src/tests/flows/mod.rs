@@ -5,11 +5,13 @@ mod lookups;
 mod mistakes;
 mod patterns;
 mod random;
+mod ranges;
 mod rollups;
 mod rows;
 mod shuffle;
 mod sql;
 mod stateless;
+mod temporal_filters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +26,8 @@ use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::tests::on_disk::OnDisk;
 use crate::tests::stored;
-use crate::validation::check::compile;
+use crate::validation::binding::with_defaults;
+use crate::validation::check::{SourceTopic, compile};
 
 /// Results come in small portions.
 const CONFIG: MergerConfig = MergerConfig {
@@ -51,6 +54,16 @@ pub(super) struct Rig {
 impl Rig {
     fn new(declaration: &str) -> Rig {
         let plan = compile("t", stored::job(&format!("topic: t\n{declaration}")));
+        Rig::of(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")))
+    }
+
+    /// With the defaults that a broker gives a new job.
+    fn with_defaults(declaration: &str) -> Rig {
+        let text = format!("topic: t\n{declaration}");
+        let plan = compile(
+            "t",
+            with_defaults(text.as_str().into(), &|_| SourceTopic::Plain),
+        );
         Rig::of(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")))
     }
 
@@ -198,6 +211,15 @@ impl Rig {
         results
             .map(|result| format!("{} {}", result.timestamp, plain(&result.value)))
             .collect()
+    }
+
+    /// The last value of each key among all results so far, sorted and without quotes.
+    fn rows(&mut self) -> Vec<String> {
+        self.flush();
+        let last = BTreeMap::from_iter(self.outputs.results.iter().map(|it| (&it.key, &it.value)));
+        let mut rows = Vec::from_iter(last.into_values().filter(|it| it.is_some()).map(plain));
+        rows.sort();
+        rows
     }
 
     pub fn flush(&mut self) {

@@ -103,7 +103,50 @@ fn the_key_of_a_table_is_found_however_it_is_encoded() {
 #[test]
 fn lookups_that_miss_are_counted() {
     let missed = ("10 {name:null}".to_owned(), 1);
-    assert_eq!(look_up("", "s.uid = u.key", &7i64.to_be_bytes()), missed);
+    assert_eq!(look_up("", "s.uid = u.key", &8i64.to_be_bytes()), missed);
+    let as_text = look_up(", key_format: text", "s.uid = u.key", br#"{"id":7}"#);
+    assert_eq!(as_text, missed);
+}
+
+#[test]
+fn the_usual_encodings_of_a_key_need_no_key_format() {
+    let envelope = br#"{"schema":{"type":"struct","fields":[{"type":"int32","field":"id"}]},
+        "payload":{"id":7}}"#;
+    for key in [
+        &7i64.to_be_bytes()[..],
+        &7i32.to_be_bytes(),
+        b"7",
+        br#""7""#,
+        br#"{"id":7}"#,
+        b"{\n  \"id\": 7\n}",
+        envelope,
+    ] {
+        for on in ["s.uid = u.key", "u.key = s.uid + 0 and u.name = u.name"] {
+            let found = ("10 {name:Ada}".to_owned(), 0);
+            assert_eq!(look_up("", on, key), found, "{}", key.escape_ascii());
+        }
+    }
+    let negative = look_up("", "s.uid - 9 = u.key", &(-2i64).to_be_bytes());
+    assert_eq!(negative.0, "10 {name:Ada}");
+}
+
+#[test]
+fn two_record_keys_match_in_any_encoding_and_plain_keys_stay_as_they_are() {
+    for (on, key) in [
+        ("s._key = u.key", r#"{"id":7}"#),
+        ("s._key = u.key", "\0\0\0\u{7}"),
+        ("s.uid = u.key", "{7}"),
+        ("s.uid = u.key", "1234"),
+        ("s.uid = u.key", "0007"),
+    ] {
+        let mut rig = Rig::new(&format!(
+            "from: {{ topic: s }}\nselect: [u.name]\njoin: [{{ table: users, as: u, on: {on} }}]"
+        ));
+        rig.put(1, 1, Some(key), Some("{'name':'Ada'}"));
+        let uid = serde_json::json!({ "uid": key }).to_string();
+        rig.put(0, 10, Some(key), Some(&uid));
+        assert_eq!(rig.advance(100), ["10 {name:Ada}"], "{key}");
+    }
 }
 
 #[test]

@@ -120,6 +120,9 @@ impl<'p> Selection<'p> {
             Operator::Unnest(_) => {
                 return refuse("makes several rows of a record, by UNNEST or by grouping sets");
             }
+            Operator::TemporalFilter(_) => {
+                return refuse("keeps only the records of a moving period");
+            }
             Operator::Match(_) => return refuse("detects a pattern, so its rows are matches"),
             Operator::Union => return refuse("unites the results of several queries"),
             _ => return refuse("aggregates rows that a rank, OVER or another window has changed"),

@@ -109,7 +109,9 @@ impl Tree {
     pub(super) fn term_below(&self, at: usize, term: &Term) -> Option<Term> {
         let node = &self.nodes[at];
         match (&node.kind, term) {
-            (Kind::Sort(_) | Kind::Latest { .. }, _) => Some(term.clone()),
+            (Kind::Sort(_) | Kind::TemporalFilter { .. } | Kind::Latest { .. }, _) => {
+                Some(term.clone())
+            }
             (Kind::Calc(_), Term::Column(part)) => self.term_of(Leaf {
                 node: at,
                 side: 0,

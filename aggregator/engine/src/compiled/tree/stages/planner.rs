@@ -234,13 +234,13 @@ impl<'t> Planner<'t> {
     fn share(&mut self, at: usize, key: &Key, order: Order) -> Option<()> {
         let (tree, edge) = (self.tree, Edge { node: at, side: 0 });
         let (node, terms) = (&tree.nodes[at], key.terms.iter().map(Option::as_ref));
-        let is_sort = matches!(node.kind, Kind::Sort(_));
-        if is_sort || self.is_stateless(at) {
+        let is_queue = matches!(node.kind, Kind::Sort(_) | Kind::TemporalFilter { .. });
+        if is_queue || self.is_stateless(at) {
             let below = Key {
                 sharding: key.sharding,
                 terms: terms.map(|term| tree.term_below(at, term?)).collect(),
             };
-            if !is_sort {
+            if !is_queue {
                 return self.share_all(edge, &below, order);
             }
             self.draft.members.push((at, key.sharding, Vec::new()));

@@ -34,8 +34,12 @@ impl Keys {
         all.map(|(key, count)| (&**key, *count))
     }
 
+    pub fn add_one(&mut self, key: &[u8]) {
+        self.add(key, 1);
+    }
+
     /// Adds so many versions of a key.
-    pub fn add(&mut self, key: &[u8], versions: usize) {
+    fn add(&mut self, key: &[u8], versions: usize) {
         match self {
             Keys::None => *self = Keys::One(key.into(), versions),
             Keys::One(only, count) if **only == *key => *count += versions,

@@ -9,6 +9,7 @@
 //! - the table has no event times of its own, and was written only after the lookup's time.
 
 mod index;
+mod ranges;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use super::forward::forward;
 use super::operator::{Extent, StateSize};
 use super::store::{AnyStore, Backing, Cache, Cached, Cell, Store, Timers};
+use crate::query::expression::{Domain, Point};
 use crate::types::codec::{
     CodecError, Reader, put_bool, put_optional_bytes, put_signed, put_unsigned,
 };
@@ -40,6 +42,8 @@ pub(super) struct Table<X> {
     /// The keys that have versions with each indexed value. Runs have it, but snapshots do not.
     /// The size of a version includes its share of the index.
     index: Store<Keys>,
+    /// True if those values are [`ranges`].
+    has_ranges: bool,
     has_gaps: bool,
     /// The earliest of the times that stand in for missing event times.
     written_from: Option<i64>,
@@ -126,9 +130,18 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             is_by_key,
             kept_ms,
             index: Store::default(),
+            has_ranges: false,
             has_gaps: false,
             written_from: None,
             dropped_to: i64::MIN,
+        }
+    }
+
+    /// A table whose rows are found by encoded [`Interval`](crate::query::expression::Interval)s.
+    pub fn of_ranges(kept_ms: i64) -> Table<X> {
+        Table {
+            has_ranges: true,
+            ..Table::new(false, kept_ms)
         }
     }
 
@@ -155,7 +168,12 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             deleted_in: change.partition.filter(|_| change.columns.is_none()),
         };
         if let Some(value) = version.indexed.as_ref().filter(|_| !self.is_by_key) {
-            self.index.update(value, |keys| keys.add(key, 1));
+            update_index(
+                (&mut self.index, self.has_ranges),
+                value,
+                key,
+                Keys::add_one,
+            );
         }
         self.rows.update(key, |row| {
             row.lacks_earlier |=
@@ -261,7 +279,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             self.rows.update(key, |row| {
                 for version in row.versions.drain(first..first + count) {
                     row.bytes -= version.bytes();
-                    version.leave(&mut self.index, key);
+                    version.leave((&mut self.index, self.has_ranges), key);
                 }
             });
         }
@@ -273,6 +291,17 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
         let indexed = indexed.into_iter().flat_map(Keys::iter).map(|(key, _)| key);
         let keys = self.is_by_key.then_some(value).into_iter().chain(indexed);
         keys.filter_map(move |key| self.columns(self.rows.get(key)?, value, time))
+    }
+
+    /// The rows whose ranges have a point as of a time, in the order of their keys.
+    pub fn rows_around(&self, point: Point, time: At) -> impl Iterator<Item = &Arc<[u8]>> {
+        let found = ranges::around(&self.index, point).into_iter();
+        found.filter_map(move |(key, range)| self.columns(self.rows.get(key)?, range, time))
+    }
+
+    /// The domain of some range, if none has this one.
+    pub fn other_domain(&self, domain: Domain) -> Option<Domain> {
+        ranges::other_domain(&self.index, domain)
     }
 
     /// Looks up each value as of its time. Each step is a short loop over all values, so the
@@ -344,7 +373,7 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
             };
             self.dropped_to = self.dropped_to.max(ended_at);
             row.bytes -= version.bytes();
-            version.leave(&mut self.index, key);
+            version.leave((&mut self.index, self.has_ranges), key);
         })
     }
 
@@ -361,12 +390,26 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
     }
 
     /// Changes the index for each version of a key.
-    fn change_index(&mut self, key: &[u8], change: impl Fn(&mut Keys)) {
+    fn change_index(&mut self, key: &[u8], change: fn(&mut Keys, &[u8])) {
         let row = (!self.is_by_key).then(|| self.rows.get(key)).flatten();
         let versions = row.into_iter().flat_map(|row| &row.versions);
         for value in versions.filter_map(|version| version.indexed.as_deref()) {
-            self.index.update(value, &change);
+            update_index((&mut self.index, self.has_ranges), value, key, change);
         }
+    }
+}
+
+/// Changes the entries of an index for the value of one version of a key.
+fn update_index(
+    (index, has_ranges): (&mut Store<Keys>, bool),
+    value: &[u8],
+    key: &[u8],
+    change: fn(&mut Keys, &[u8]),
+) {
+    let mut update = |value: &[u8], entry: &[u8]| index.update(value, |keys| change(keys, entry));
+    match has_ranges {
+        true => ranges::entries(value, key, update),
+        false => update(value, key),
     }
 }
 
@@ -388,9 +431,9 @@ impl<X: Clone + Debug + Send + 'static> AnyStore<X> for Table<X> {
 
     fn restore(&mut self, context: &X, item: &[u8]) -> Result<(), CodecError> {
         let key = Reader::new("snapshot of a key", item).bytes()?;
-        self.change_index(key, |keys| keys.remove(key));
+        self.change_index(key, Keys::remove);
         self.rows.restore(context, item)?;
-        self.change_index(key, |keys| keys.add(key, 1));
+        self.change_index(key, Keys::add_one);
         Ok(())
     }
 
@@ -426,9 +469,9 @@ impl Version {
     }
 
     /// Takes this version of a key out of the index.
-    fn leave(self, index: &mut Store<Keys>, key: &[u8]) {
+    fn leave(self, index: (&mut Store<Keys>, bool), key: &[u8]) {
         if let Some(value) = self.indexed {
-            index.update(&value, |keys| keys.remove(key));
+            update_index(index, &value, key, Keys::remove);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The temporal joins of the legacy planner, which `merge/tree/lookup.rs` has replaced: each left
+//! The temporal joins of the legacy planner, which `merge/tree/lookup` has replaced: each left
 //! row meets the versions of the right rows that were valid at its time.
 //!
 //! A version is kept until the watermark has passed the next one. A left row that is older than all

@@ -42,6 +42,7 @@ mod sort;
 mod spool;
 mod stale;
 mod stateless;
+mod temporal_filter;
 mod totals;
 mod upsert_order;
 mod windows;
@@ -352,7 +353,10 @@ impl TreeOperator {
                 Kind::FirstSeen(it) => {
                     Box::new(first_seen::FirstSeenStage::new(it, job.has_floor()))
                 }
-                Kind::Sort(keys) => Box::new(sort::SortStage::new(keys)),
+                Kind::Sort(keys) => Box::new(sort::SortStage::new(keys, job.looks_up_at_once())),
+                Kind::TemporalFilter { length_ms } => {
+                    Box::new(temporal_filter::TemporalFilterStage::new(*length_ms))
+                }
                 Kind::Over(over) => over::stage(over, node.is_revised),
                 Kind::Fill(fill) => Box::new(fill::FillStage::new(fill)),
                 Kind::Interleave => Box::new(sort::SortStage::of_two_sides()),

@@ -9,6 +9,7 @@ use super::{Context, Functions, Stage, state_in};
 use crate::compiled::tree::{Loaded, SortKey};
 use crate::engine::merge::queue::{Moment, Queue};
 use crate::engine::merge::store::{AnyStore, Cell, Timers, put_time, read_time};
+use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader, put_unsigned};
 use crate::windowing::accumulator::Position;
 
@@ -16,6 +17,9 @@ use crate::windowing::accumulator::Position;
 pub(super) struct SortStage {
     keys: Arc<Vec<SortKey>>,
     moments: Queue<Waiting>,
+    /// True if a report of open windows releases all rows. See
+    /// [`Plan::looks_up_at_once`](crate::compiled::plan::Plan::looks_up_at_once).
+    releases_early: bool,
     /// Set if the rows keep their sides of a join: memory for a row behind the number of its side.
     sided: Option<Vec<u8>>,
 }
@@ -28,8 +32,9 @@ struct Waiting {
 }
 
 impl SortStage {
-    pub fn new(keys: &Arc<Vec<SortKey>>) -> SortStage {
+    pub fn new(keys: &Arc<Vec<SortKey>>, releases_early: bool) -> SortStage {
         SortStage {
+            releases_early,
             keys: Arc::clone(keys),
             moments: Queue::default(),
             sided: None,
@@ -40,7 +45,7 @@ impl SortStage {
     pub fn of_two_sides() -> SortStage {
         SortStage {
             sided: Some(Vec::new()),
-            ..SortStage::new(&Arc::default())
+            ..SortStage::new(&Arc::default(), false)
         }
     }
 }
@@ -71,11 +76,11 @@ impl Stage for SortStage {
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
-        if self
-            .moments
-            .deadline()
-            .is_none_or(|time| time > context.clock.over_at)
-        {
+        let due_at = match self.releases_early {
+            true => context.clock.due_at(Firing::PerWindow),
+            false => context.clock.over_at,
+        };
+        if self.moments.deadline().is_none_or(|time| time > due_at) {
             return false;
         }
         let (node, has_sides) = (context.node, self.sided.is_some());

@@ -1,8 +1,9 @@
 //! Marks the results of lookups that were made before their version of the table arrived.
 
+use std::ops::Range;
+
 use crate::engine::merge::operator::Reporter;
 use crate::engine::merge::recent_times::{Latest, RecentTimes, mark};
-use crate::engine::merge::table::Superseded;
 
 /// The event times up to which values have been looked up.
 #[derive(Debug, Default)]
@@ -29,18 +30,18 @@ impl Lookups {
         self.latest >= Some(time)
     }
 
-    /// `value` finds the new version.
-    pub fn mark(&self, value: Option<&[u8]>, superseded: &Superseded, reporter: &mut dyn Reporter) {
-        let times = &superseded.times;
-        let before = superseded
-            .found_by
-            .as_deref()
-            .filter(|it| Some(*it) != value);
-        for value in value.into_iter().chain(before) {
-            let Latest { known, possible } = self.by_value.latest(value);
-            let up_to = |time: i64| times.start..times.end.min(time.saturating_add(1));
-            mark(up_to(known), times.contains(&known), reporter);
-            mark(up_to(possible), false, reporter);
-        }
+    /// Marks the lookups of a key in the times of a new version. With `is_exact`, each of them would
+    /// have found that version.
+    pub fn mark(
+        &self,
+        key: &[u8],
+        is_exact: bool,
+        times: &Range<i64>,
+        reporter: &mut dyn Reporter,
+    ) {
+        let Latest { known, possible } = self.by_value.latest(key);
+        let up_to = |time: i64| times.start..times.end.min(time.saturating_add(1));
+        mark(up_to(known), is_exact && times.contains(&known), reporter);
+        mark(up_to(possible), false, reporter);
     }
 }

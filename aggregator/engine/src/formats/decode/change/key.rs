@@ -11,7 +11,7 @@ use crate::formats::format::Format;
 use crate::formats::source::Source;
 
 /// Decodes keys in JSON, with or without Connect's envelope, and keys with a schema id.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct KeyDecoder {
     connect: connect::Reader,
     /// Set if the keys, or else the values, have schema ids.

@@ -2,33 +2,54 @@
 //!
 //! A key with a single field is that field's value, so that `{"id":7}`, `"7"` and the eight bytes of
 //! a long all find the row 7. A key with several fields is its JSON text, without white space.
+//!
+//! A lookup needs no `key_format`: the encodings of Kafka's usual serializers tell themselves apart.
 
 use std::borrow::Cow;
 
+use serde::de::IgnoredAny;
+
 use super::{Unread, json_of};
+use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::{
     DecodeError, Decoder, Field, PathStep, Projection, RecordInput, Row, Schemas, check_listable,
-    children, text_at,
+    children, text_at, text_or_bytes,
 };
 use crate::formats::format::Format;
+use crate::formats::source::Source;
 use crate::types::value::Value;
 
 /// See the top of this file.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyReader {
-    decoder: Decoder,
+    encoding: Encoding,
     /// Reads the member `v`.
     scalar: Projection,
 }
 
+#[derive(Clone, Debug)]
+enum Encoding {
+    Declared(Box<Decoder>),
+    /// JSON, a value with a schema id, a big-endian integer, or else a text.
+    Detected(Box<KeyDecoder>),
+}
+
 impl KeyReader {
     pub fn new(format: &Format, of_values: &Projection, schemas: &Schemas) -> KeyReader {
+        let decoder = Decoder::new(format, of_values.of_same_planner(), schemas);
+        KeyReader::of(Encoding::Declared(Box::new(decoder)))
+    }
+
+    /// For a source without `key_format`.
+    pub fn detecting(source: &Source, schemas: &Schemas) -> Option<KeyReader> {
+        let decoder = KeyDecoder::new(source, schemas)?;
+        Some(KeyReader::of(Encoding::Detected(Box::new(decoder))))
+    }
+
+    fn of(encoding: Encoding) -> KeyReader {
         let mut scalar = Projection::default();
         scalar.slot(&[PathStep::Field("v".to_owned())]);
-        KeyReader {
-            decoder: Decoder::new(format, of_values.of_same_planner(), schemas),
-            scalar,
-        }
+        KeyReader { encoding, scalar }
     }
 
     /// The key as expressions see it.
@@ -36,7 +57,9 @@ impl KeyReader {
         let Some(key) = key else {
             return Ok(Value::Null);
         };
-        let json = self.json(key)?;
+        let Some(json) = self.json(key)? else {
+            return Ok(text_or_bytes(Some(key)).into_owned());
+        };
         let mut json = json.trim();
         check_listable(json.as_bytes()).map_err(|error| error.kind())?;
         while json.starts_with('{')
@@ -49,20 +72,27 @@ impl KeyReader {
 
     /// A field of the key; NULL if it has none at this path.
     pub fn field(&self, key: Option<&[u8]>, path: &[PathStep]) -> Result<Value<'static>, Unread> {
-        let json = key.map(|key| self.json(key)).transpose()?;
+        let json = key.map(|key| self.json(key)).transpose()?.flatten();
         let field = json.as_deref().and_then(|json| text_at(json, path));
         Ok(field.map_or(Value::Null, |json| self.of_json(json)))
     }
 
-    fn json<'a>(&self, key: &'a [u8]) -> Result<Cow<'a, str>, Unread> {
-        json_of(&self.decoder, key).map_err(|error| match error {
-            DecodeError::NeedsSchema { .. } => error.into(),
-            error => format!(
-                "key_format: {}",
-                error.kind().replace("the value", "the key")
-            )
-            .into(),
-        })
+    /// `None` for a key that is not encoded.
+    fn json<'a>(&self, key: &'a [u8]) -> Result<Option<Cow<'a, str>>, Unread> {
+        let decoder = match &self.encoding {
+            Encoding::Declared(decoder) => decoder,
+            Encoding::Detected(decoder) => return Ok(detected(decoder, key)?.map(Cow::Owned)),
+        };
+        json_of(decoder, key)
+            .map(Some)
+            .map_err(|error| match error {
+                DecodeError::NeedsSchema { .. } => error.into(),
+                error => format!(
+                    "key_format: {}",
+                    error.kind().replace("the value", "the key")
+                )
+                .into(),
+            })
     }
 
     fn of_json(&self, json: &str) -> Value<'static> {
@@ -85,4 +115,21 @@ impl KeyReader {
                 .into(),
         )
     }
+}
+
+/// The JSON of a key whose encoding is not declared, unless it is plain text or bytes.
+fn detected(decoder: &KeyDecoder, key: &[u8]) -> Result<Option<String>, DecodeError> {
+    let is_json = |text: &&str| {
+        text.starts_with(['{', '"']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
+    };
+    if let Cow::Owned(json) = decoder.identity(key)? {
+        return Ok(String::from_utf8(json).ok());
+    }
+    let text = str::from_utf8(key).ok();
+    if let Some(text) = text.filter(|it| !it.contains(char::is_control) || is_json(it)) {
+        return Ok(Some(text).filter(is_json).map(str::to_owned));
+    }
+    let integer = key.try_into().map(i32::from_be_bytes).map(i64::from);
+    let integer = integer.or_else(|_| key.try_into().map(i64::from_be_bytes));
+    Ok(integer.ok().map(|it| it.to_string()))
 }

@@ -55,6 +55,17 @@ impl Scalar {
         Some(if is_same { new.spelled_as(self) } else { new })
     }
 
+    /// The expression with this time in place of `now()`. `None` if it has no such call.
+    pub fn at_time(&self, now_ms: i64) -> Option<Scalar> {
+        let mut has_clock = false;
+        let new = self.with_parts(is_clock, &mut |clock| {
+            has_clock = true;
+            let arguments = [now_ms.unsigned_abs(), 3].map(|it| Scalar::number(clock, it));
+            Some(Scalar::call(clock, "to_timestamp_ltz", &arguments))
+        });
+        new.filter(|_| has_clock)
+    }
+
     /// The calls of aggregates, and the columns outside them, from left to right.
     pub fn aggregates_and_columns(&self) -> Vec<Scalar> {
         let mut parts = Vec::new();
@@ -165,6 +176,16 @@ pub(super) fn is_column(tree: &Expr) -> bool {
         Expr::Call(call) => call.name.eq_ignore_ascii_case("header"),
         other => matches!(other, Expr::Column(_)),
     }
+}
+
+fn is_clock(tree: &Expr) -> bool {
+    let name = match tree {
+        Expr::Call(call) => &call.name,
+        Expr::Column(column) if column.is_keyword => &column.spelling,
+        _ => return false,
+    };
+    let names = ["now", "current_timestamp", "localtimestamp"];
+    names.iter().any(|it| it.eq_ignore_ascii_case(name))
 }
 
 pub(super) fn is_call_of_aggregate(tree: &Expr) -> bool {

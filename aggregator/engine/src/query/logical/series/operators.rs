@@ -25,6 +25,7 @@ impl Relation {
             Operator::Scan(scan) => self.scanned(scan, (context.upstream)(scan))?,
             Operator::Project(project) => self.projected(&project.columns, below()?, context),
             Operator::Fill(_) => below()?,
+            Operator::TemporalFilter(_) => return Err(NO_WINDOW),
             Operator::Filter(_) | Operator::FirstSeen(_) => Rows {
                 is_complete: false,
                 are_samples: false,

@@ -221,6 +221,7 @@ impl<'d> Translator<'d> {
             Operator::FirstSeen(_) => "distinct",
             Operator::Over(_) => "over",
             Operator::Fill(_) => "fill",
+            Operator::TemporalFilter(_) => "recent",
             Operator::Sort(_) => "sort",
             Operator::Timed(_) => "time",
         };

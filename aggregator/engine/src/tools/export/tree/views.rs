@@ -61,6 +61,9 @@ impl Translator<'_> {
                 format!("{input}\nWHERE {condition}")
             }
             Operator::Unnest(unnest) => self.unnest_join(at, unnest, input)?,
+            Operator::TemporalFilter(_) => {
+                return Err("Flink does not retract the rows that now() has passed".to_owned());
+            }
             Operator::Timed(_) | Operator::Fill(_) => return Err(NO_STREAM.to_owned()),
             Operator::Windows(window) => {
                 let time = self.of_input(at, 0, &Want::Time)?;

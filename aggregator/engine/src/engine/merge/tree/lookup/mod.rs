@@ -4,6 +4,8 @@
 //! A version that comes after its lookups has them [replayed](super::replay). If the job does not
 //! revise its rows, `stale.rs` marks their results instead.
 
+mod finder;
+
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use super::changes::{Changes, Head};
 use super::join::{Progress, pad};
 use super::order::Ordered;
-use super::replay::{Replay, Row, Sequence, Stateless};
+use super::replay::{Replay, Stateless};
 use super::spool::Spooled;
 use super::stale::Lookups;
 use super::{Context, Functions, STEP_ROWS, Stage, StateMut, state_in};
@@ -20,12 +22,13 @@ use crate::compiled::tree::{
     Join, Loaded, Lookup, Node, Output, Rank, Route, Stages, TableOrigin, Upsert, View,
 };
 use crate::engine::merge::store::AnyStore;
-use crate::engine::merge::table::{At, Change, Found, Table};
+use crate::engine::merge::table::{At, Change, Found, Superseded, Table};
 use crate::query::logical::{Firing, JoinBound};
 use crate::types::bounds::{ROW_BYTES_MAX, check_row};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_written};
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, SourceRecord};
+use finder::{Finder, columns_of, keys_for, pair, range_of};
 
 #[derive(Debug)]
 pub(super) struct LookupStage {
@@ -95,8 +98,12 @@ impl LookupStage {
         let kept_ms = lookup.kept_ms.max(node.has_exact_times().into());
         LookupStage {
             join: Arc::clone(join),
-            state: Spooled::new(Table::new(lookup.is_by_key, kept_ms)),
-            left_key: KeyColumns::of(&join.keys[0], &node.slots[0]),
+            state: Spooled::new(match lookup.range {
+                Some(_) => Table::of_ranges(kept_ms),
+                None => Table::new(lookup.is_by_key, kept_ms),
+            }),
+            left_key: KeyColumns::of(&join.keys[0], &node.slots[0])
+                .filter(|_| lookup.range.is_none()),
             takes_rows: !matches!(lookup.origin, TableOrigin::Records),
             has_ties: matches!(lookup.origin, TableOrigin::Latest(..)),
             time_slot: match &lookup.origin {
@@ -128,8 +135,13 @@ impl LookupStage {
             let mut right = context.loaded();
             let applied = apply(view, row, position, context, &mut stored);
             right.load(&context.node.slots[1], &stored[version.tie.len()..]);
-            let outcome = applied.and_then(|passes| {
-                Ok(passes && (is_by_key || join.keys[1].encode(&right.row, &mut self.keys)?))
+            let outcome = applied.and_then(|passes| match range_of(join) {
+                _ if !passes || is_by_key => Ok(passes),
+                None => join.keys[1].encode(&right.row, &mut self.keys),
+                Some(range) => {
+                    let interval = range.interval(&right.row)?;
+                    Ok(interval.inspect(|it| it.encode(&mut self.keys)).is_some())
+                }
             });
             is_found = outcome.unwrap_or_else(|reason| {
                 let json = right.to_json(&context.node.names, &context.node.slots[1]);
@@ -167,23 +179,22 @@ impl LookupStage {
             has_substitute_time: version.has_substitute_time,
             partition: (!self.takes_rows).then_some(position.partition),
         };
+        let value = is_by_key.then_some(change.key).or(change.found_by);
         if let Some(lookups) = self.lookups.as_ref().filter(|it| it.have_reached(time))
-            && let Some(superseded) = self.state.table.superseded_by(at, &change)
+            && let Some(Superseded { times, found_by }) =
+                self.state.table.superseded_by(at, &change)
         {
-            let value = if is_by_key {
-                Some(change.key)
-            } else {
-                change.found_by
-            };
-            lookups.mark(value, &superseded, context.reporter);
+            let before = found_by.as_deref().filter(|it| Some(*it) != value);
+            // The key of a range's lookup is also that of its neighbours.
+            let is_exact = range_of(join).is_none();
+            for value in value.into_iter().chain(before) {
+                keys_for(join, value, |key| {
+                    lookups.mark(key, is_exact, &times, context.reporter)
+                });
+            }
         }
         if let Some(replay) = &mut self.replay {
-            let value = if is_by_key {
-                Some(change.key)
-            } else {
-                change.found_by
-            };
-            invalidate(replay, &self.state.table, (change.key, time), value);
+            invalidate(replay, (join, &self.state.table), (change.key, time), value);
         }
         self.state.table.put_at(at, change);
     }
@@ -208,7 +219,7 @@ impl LookupStage {
                 return Ok(());
             }
             self.keys.clear();
-            if !lacks_time && join.keys[0].encode(&row.row, &mut self.keys)? {
+            if !lacks_time && finder.key(row, &mut self.keys)? {
                 replay.push(&self.keys, head, row.bytes);
             } else if join.kind.keeps_left() {
                 pad(context.node, 0, head, row.bytes, context.out);
@@ -243,7 +254,8 @@ impl LookupStage {
         let at = exact(context.node, position.event_time, || ordered.first_nanos());
         if self.state.table.version_of(&key, at).is_none_or(beats) {
             if let Some(replay) = &mut self.replay {
-                invalidate(replay, &self.state.table, (&key, position.event_time), None);
+                let table = (&*self.join, &self.state.table);
+                invalidate(replay, table, (&key, position.event_time), None);
             }
             self.state.table.drop_after(&key, at, beats);
             put_written(&mut tie, |out| ordered.encode(out));
@@ -321,14 +333,21 @@ impl LookupStage {
             }
             let (mut row, mut key) = (context.loaded(), Vec::new());
             row.load(&context.node.slots[0], left);
-            let has_key = join.keys[0].encode(&row.row, &mut key)?;
+            let finder = Finder {
+                join,
+                table: &self.state.table,
+                has_ties,
+            };
+            let has_key = finder.key(&row, &mut key)?;
             context.count_bad_values(&row);
             if has_key {
                 note(&key, context);
+                return finder.look_up(&key, (head, left), &mut progress, context);
             }
-            let rights = self.state.table.rows_at(&key, time_of(head, left));
-            let rights = has_key.then(|| rights.map(|stored| columns_of(stored, has_ties)));
-            pair(join, head, left, rights, &mut progress, context)
+            if join.kind.keeps_left() {
+                pad(node, 0, head, left, context.out);
+            }
+            Ok(())
         });
         self.progress = progress;
     }
@@ -337,45 +356,16 @@ impl LookupStage {
 /// Has the lookups evaluated again that a new version of a key may change. `value` finds it.
 fn invalidate(
     replay: &mut Replay<Stateless>,
-    table: &Table<Functions>,
+    (join, table): (&Join, &Table<Functions>),
     (key, time): (&[u8], i64),
     value: Option<&[u8]>,
 ) {
+    if replay.logs.size().groups == 0 {
+        return;
+    }
     let (from, others) = table.affected_by(key, time);
     for value in others.iter().map(|it| &**it).chain(value) {
-        replay.invalidate(value, from);
-    }
-}
-
-/// The operator for [`super::replay`].
-struct Finder<'f> {
-    join: &'f Join,
-    table: &'f Table<Functions>,
-    has_ties: bool,
-}
-
-impl Sequence for Finder<'_> {
-    type State = Stateless;
-
-    fn decoding<'s>(&'s self, _: &'s Node) -> &'s () {
-        &()
-    }
-
-    fn kept_ms(&self) -> Option<i64> {
-        Some(0)
-    }
-
-    fn add(&self, _: &mut Stateless, key: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
-        for (position, left) in rows {
-            let (node, head) = (context.node, Head::insert(*position));
-            let time = exact(node, head.time(), || node.nanos(0, head.time(), left));
-            let rights = self.table.rows_at(key, time);
-            let rights = rights.map(|stored| columns_of(stored, self.has_ties));
-            let progress = &mut Progress::default();
-            if let Err(reason) = pair(self.join, head, left, Some(rights), progress, context) {
-                context.each_row(&[(*position, left)], |_, _, _| Err(reason.clone()));
-            }
-        }
+        keys_for(join, value, |key| replay.invalidate(key, from));
     }
 }
 
@@ -456,58 +446,6 @@ pub(super) fn has_substitute_time(
         }
         _ => join.has_substitute_times,
     }
-}
-
-/// Emits the pairs of a left row until the step is full. `rights` is `None` if its key is NULL.
-#[inline]
-fn pair<'r>(
-    join: &Join,
-    head: Head,
-    left: &[u8],
-    rights: Option<impl Iterator<Item = &'r [u8]>>,
-    unfinished: &mut Progress,
-    context: &mut Context<'_>,
-) -> Result<(), String> {
-    let (node, mut progress) = (context.node, std::mem::take(unfinished));
-    let (has_key, begun_at) = (rights.is_some(), progress.tried);
-    for right in rights.into_iter().flatten().skip(begun_at) {
-        if progress.tried > begun_at && context.is_full() {
-            (*unfinished, context.is_row_unfinished) = (progress, true);
-            return Ok(());
-        }
-        progress.tried += 1;
-        context.pairs_tried += 1;
-        if !join.residual.is_empty() {
-            let mut pair = context.loaded();
-            pair.load(&node.slots[0], left);
-            pair.load(&node.slots[1], right);
-            let holds = join.residual.hold(&pair.row, "on")?;
-            context.count(holds);
-            context.count_bad_values(&pair);
-            if !holds {
-                continue;
-            }
-        }
-        progress.pairs += 1;
-        context.out.push(head, &[left, right]);
-    }
-    if progress.pairs == 0 && join.kind.keeps_left() {
-        pad(node, 0, head, left, context.out);
-    }
-    if let Some(observed) = context.reporter.observed().filter(|_| has_key) {
-        observed.lookups += 1;
-        observed.lookup_misses += u64::from(progress.tried == 0);
-    }
-    Ok(())
-}
-
-#[inline]
-fn columns_of(stored: &[u8], has_ties: bool) -> &[u8] {
-    let mut reader = Reader::new("version", stored);
-    if has_ties {
-        drop(reader.bytes());
-    }
-    &stored[stored.len() - reader.remaining()..]
 }
 
 /// Appends the columns that a view makes of a row. Returns false if it leaves the row out.
