@@ -1,5 +1,6 @@
 //! Ad hoc queries: `streamgauge sql`, and the routes of the web UI's workbench.
 
+mod by_key;
 mod command;
 mod detection;
 mod figures;

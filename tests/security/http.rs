@@ -53,6 +53,7 @@ fn each_question_needs_its_rights() {
         ("/api/groups?topic=counts", ""),
         ("/api/brokers", ""),
         ("/api/topics/counts/results", "read --topic counts"),
+        ("/api/topics/counts/lookup?column.who=1", ""),
         ("/api/v1/query?query=counts_n", ""),
         ("/api/alerts", ""),
         ("/api/topics/orders/tail", "read --topic orders"),

@@ -117,7 +117,7 @@ impl Cache {
             .flatten()
             .flatten();
         let mut files = Vec::from_iter(entries.filter_map(|entry| {
-            let metadata = entry.metadata().ok()?;
+            let metadata = entry.metadata().ok().filter(|it| it.is_file())?;
             Some((metadata.modified().ok(), metadata.len(), entry.path()))
         }));
         files.sort_unstable();

@@ -13,7 +13,8 @@
 //! on disk keeps them through a restart.
 //!
 //! A table has no windows, and its timestamps are not ordered. Its whole log is replayed into
-//! memory, where its current [`rows`] are listed as well.
+//! memory, where its current [`rows`] are listed as well. A request that names whole [`keys`] reads
+//! only their records, through an index on disk.
 
 pub mod panel;
 mod preload;
@@ -32,6 +33,7 @@ pub mod rows;
 pub mod follow;
 pub mod list;
 
+pub mod keys;
 pub mod watched;
 
 mod cache;
@@ -133,6 +135,7 @@ pub struct Results {
     cluster: Arc<dyn JobCluster>,
     tables: Arc<Mutex<Tables>>,
     histories: history::Histories,
+    indexes: Arc<keys::Indexes>,
     revisions: Arc<revisions::RevisionIndex>,
     listings: Semaphore,
     queries: Arc<Semaphore>,
@@ -200,6 +203,7 @@ impl Results {
             cluster,
             tables: Arc::default(),
             histories: history::Histories::default(),
+            indexes: Arc::default(),
             listings: Semaphore::new(LISTINGS_MAX),
             queries: Arc::new(Semaphore::new(QUERIES_MAX)),
             bytes_max: BYTES_MAX.min(BUDGET.limit().saturating_mul(2)),
@@ -213,14 +217,18 @@ impl Results {
         }
     }
 
-    /// Keeps packed tables in this directory from now on. The future deletes those with
-    /// deleted results, until it is dropped.
+    /// Keeps packed tables and the indexes of keys in this directory from now on. The future
+    /// deletes those with deleted results, until it is dropped.
     pub fn cache_in(&self, directory: PathBuf) -> impl Future<Output = ()> + use<> {
+        let indexes = (self.indexes).keep_in(directory.join("keys"), Arc::clone(&self.cluster));
         let cache = self
             .packing
             .cache
             .get_or_init(|| Arc::new(cache::Cache::new(directory, PACKED_BYTES_MAX)));
-        watched::sweep(Arc::clone(cache), Arc::clone(&self.cluster))
+        let tables = watched::sweep(Arc::clone(cache), Arc::clone(&self.cluster));
+        async move {
+            tokio::join!(tables, indexes);
+        }
     }
 
     /// The topic for listing and following its results.

@@ -2,7 +2,10 @@
 //!
 //! The log is read from the end that comes first on the page, and no further than the page needs.
 //! If hardly any group is wanted, a page may end before it is full: the next one goes on from
-//! there.
+//! there. With `key: group`, a filter that names whole groups reads only their results; see
+//! [`super::keys`].
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -10,6 +13,7 @@ use streamgauge_engine::plan::ResultReader;
 
 use super::batches::read_results;
 use super::filter::GroupFilter;
+use super::keys::{Candidates, Next};
 use super::page::Page;
 pub use super::page::{Order, Place};
 use super::revisions::RevisionIndex;
@@ -70,10 +74,15 @@ impl Results {
     /// Lists the results of windows. For a table, there is [`Results::list_rows`].
     pub async fn list(
         &self,
-        topic: &ResultTopic,
+        topic: &Arc<ResultTopic>,
         question: ListQuestion,
     ) -> Result<List, ResultsError> {
-        let (results, next) = self.page(topic, question).await?.finish();
+        let candidates = match self.candidates(topic, &question.filter).await {
+            // The cost of a page is bounded without the index too.
+            Err(ResultsError::Loading(_)) => None,
+            found => found?,
+        };
+        let (results, next) = self.page(topic, question, candidates).await?.finish();
         Ok(List { results, next })
     }
 
@@ -92,11 +101,11 @@ impl Results {
             place: None,
             filter: filter.clone(),
         };
-        let newest = self.page(topic, question(Order::NewestFirst)).await?;
+        let newest = self.page(topic, question(Order::NewestFirst), None).await?;
         let Some(newest_ms) = newest.first_time() else {
             return Ok(None);
         };
-        let oldest = self.page(topic, question(Order::OldestFirst)).await?;
+        let oldest = self.page(topic, question(Order::OldestFirst), None).await?;
         Ok(Some((oldest.first_time().unwrap_or(newest_ms), newest_ms)))
     }
 
@@ -104,6 +113,7 @@ impl Results {
         &self,
         topic: &ResultTopic,
         mut question: ListQuestion,
+        candidates: Option<Candidates>,
     ) -> Result<Page, ResultsError> {
         // Whoever holds a turn may keep a core busy for a moment.
         let _turn = self.listings.acquire().await;
@@ -117,7 +127,7 @@ impl Results {
             }
         }
         let place = question.place.take();
-        let listing = Listing {
+        let mut listing = Listing {
             page: Page::new(question.order, place, question.results_max, PAGE_BYTES_MAX),
             logs: topic.logs(&*self.cluster),
             revisions: &self.revisions,
@@ -125,6 +135,11 @@ impl Results {
             topic,
             question,
         };
+        if let Some(candidates) = candidates
+            && listing.by_key(candidates).await?
+        {
+            return Ok(listing.page);
+        }
         match listing.question.order {
             Order::NewestFirst => listing.newest_first().await,
             Order::OldestFirst => listing.oldest_first().await,
@@ -142,6 +157,22 @@ struct Listing<'t> {
 }
 
 impl Listing<'_> {
+    /// Reads the candidates in the order of the page, until it is full. Returns false if they are
+    /// too many.
+    async fn by_key(&mut self, mut candidates: Candidates) -> Result<bool, ResultsError> {
+        let order = self.question.order;
+        candidates.select_windows(self.question.after_ms, self.question.until_ms, order);
+        loop {
+            match candidates.next().await? {
+                Next::Record(partition, batch) => self.offer(partition as usize, 0, &[batch])?,
+                end => return Ok(matches!(end, Next::End)),
+            };
+            if let Some(end_ms) = self.page.end_time() {
+                candidates.end_with(end_ms, order);
+            }
+        }
+    }
+
     /// Reads piece after piece backwards in time. A piece begins in each partition with the first
     /// result of a time or later, so that no result of these times lies before.
     async fn newest_first(mut self) -> Result<Page, ResultsError> {
@@ -323,6 +354,19 @@ impl Listing<'_> {
             .read(self.topic, (partition, log), offset, until_ms)
             .await;
         let chunk = chunk.map_err(|error| self.unreadable(partition, error))?;
+        let greatest_ms = self.offer(partition, offset, &chunk.slices)?;
+        // Pieces that are in memory are read without a pause.
+        tokio::task::yield_now().await;
+        Ok((chunk.next_offset, greatest_ms))
+    }
+
+    /// Offers the results from an offset on to the page. Returns the greatest time in the batches.
+    fn offer(
+        &mut self,
+        partition: usize,
+        offset: i64,
+        slices: &[Bytes],
+    ) -> Result<i64, ResultsError> {
         let Listing {
             question,
             page,
@@ -332,11 +376,11 @@ impl Listing<'_> {
         } = self;
         let mut greatest_ms = i64::MIN;
         let mut group = String::new();
-        let read = read_results(reader, &chunk.slices, |result| {
+        let read = read_results(reader, slices, |result| {
             let end_ms = result.window_end;
             greatest_ms = greatest_ms.max(end_ms);
             let is_in_time = end_ms > question.after_ms && end_ms <= question.until_ms;
-            if is_in_time && question.filter.takes_result(result) {
+            if is_in_time && result.offset >= offset && question.filter.takes_result(result) {
                 group.clear();
                 result.write_group(&mut group);
                 if topic.plan.has_simultaneous_rows() && topic.plan.has_row_ids() {
@@ -350,9 +394,7 @@ impl Listing<'_> {
             }
         });
         read.map_err(|error| self.unreadable(partition, error))?;
-        // Pieces that are in memory are read without a pause.
-        tokio::task::yield_now().await;
-        Ok((chunk.next_offset, greatest_ms))
+        Ok(greatest_ms)
     }
 
     fn of_all<T>(&self, partitions: Vec<Result<T, LogError>>) -> Result<Vec<T>, ResultsError> {

@@ -87,7 +87,21 @@ impl Page {
     /// Takes a result, at whatever moment it is found. Of several with the same place, the one with
     /// the greatest offset counts: all results of a group are in one partition.
     pub fn offer(&mut self, window_end: i64, group: &str, offset: i64, value: Option<&[u8]>) {
-        let place = Place::new(self.order, window_end, group);
+        self.insert(Place::new(self.order, window_end, group), offset, value);
+    }
+
+    /// Takes the results of another page with the same beginning. Its tombstones hide none of this
+    /// page's results.
+    pub fn merge(&mut self, other: Page) {
+        if let Some(end) = other.end {
+            self.cut(end);
+        }
+        for (place, found) in other.found.into_iter().filter(|it| it.1.value.is_some()) {
+            self.insert(place, found.offset, found.value.as_deref());
+        }
+    }
+
+    fn insert(&mut self, place: Place, offset: i64, value: Option<&[u8]>) {
         let is_before = self.from.as_ref().is_some_and(|from| place < *from);
         let is_after = self.end.as_ref().is_some_and(|end| place >= *end);
         // The revision of a single row follows the removal of the old one, with the same offset.
@@ -129,7 +143,8 @@ impl Page {
     /// Ends the page here, unless it ends before.
     pub fn cut(&mut self, at: Place) {
         if self.end.as_ref().is_none_or(|end| at < *end) {
-            self.found.split_off(&at);
+            let dropped = self.found.split_off(&at);
+            self.bytes -= dropped.values().map(Found::bytes).sum::<usize>();
             self.end = Some(at);
         }
     }

@@ -27,6 +27,8 @@ pub struct ResultTopic {
     pub columns: Vec<Column>,
     /// The position of a column that has the number of records, by which means are weighted.
     pub records_column: Option<usize>,
+    /// See [`Plan::key_columns`]. They are the group columns, if there are any.
+    pub key_columns: Vec<String>,
 }
 
 /// A column of the results that is no group column.
@@ -110,6 +112,7 @@ impl ResultTopic {
         ResultTopic {
             columns,
             records_column,
+            key_columns: plan.key_columns(),
             derived,
             plan,
         }

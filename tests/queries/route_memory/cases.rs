@@ -56,6 +56,7 @@ pub const CASES: &[(&str, Body, u16)] = &[
     ("GET /api/topics/large/tail?filter=x", Empty, 200),
     ("GET /api/topics/large/schema?partition=0&offset=0", Empty, 200),
     ("GET /api/topics/large/bounds?partition=0&start=0&end=1&bytes=9999999&field=[[%22t%22],%22json%22]", Empty, 200),
+    ("GET /api/topics/wide/lookup?column.g=0&column.ns=0", Empty, 200),
     ("GET /api/topics/large/fields", Empty, 200),
     ("GET /api/topics/wide/results?limit=10000&RANGE", Empty, 200),
     ("GET /api/topics/wide/results/stream?from=1", Empty, 200),

@@ -87,7 +87,7 @@ impl PartitionReader {
     }
 
     /// The current positions of the leader's log. A follower may lack acknowledged records.
-    pub(crate) async fn positions(&self) -> Result<Positions, LogError> {
+    pub async fn positions(&self) -> Result<Positions, LogError> {
         if let Some(here) = self.current_replica().filter(|it| it.is_serving()) {
             return Ok(Positions::of(&*here));
         }

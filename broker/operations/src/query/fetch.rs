@@ -64,6 +64,10 @@ pub(super) async fn fetch(
                 Ok((next, batches))
             })
             .await?;
+        } else if let Some(all) =
+            (prepared.lookup.as_ref()).and_then(|it| it.read(partition.partition))
+        {
+            (next, batches) = all;
         } else if next == offset {
             remote.push((source, partition, offset));
             continue;

@@ -16,6 +16,7 @@ mod binding;
 mod prepare;
 
 mod detect;
+mod lookup;
 
 mod session;
 mod summary;

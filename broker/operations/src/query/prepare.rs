@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_engine::adhoc::skipping::KeyFilter;
 use streamgauge_engine::adhoc::{
     AdHoc, Environment, FILE, ONE_ROW_TOPIC, PartitionScan, Settings, Watermarks,
 };
@@ -19,6 +20,7 @@ use streamgauge_protocol::error::ErrorCode;
 use super::QueryOptions;
 use super::binding::bound;
 use super::detect::Detected;
+use super::lookup::Lookup;
 use super::session::{Logs, Session, Traits};
 use crate::ask;
 use crate::error::{OperationError, blocking};
@@ -40,6 +42,8 @@ pub(super) struct Prepared {
     pub detected: Vec<Detected>,
     /// By source.
     pub partitions: BTreeMap<i32, TopicPartition>,
+    /// Set if the query reads these records in place of its only topic.
+    pub lookup: Option<Lookup>,
     pub warnings: Vec<Warning>,
 }
 
@@ -75,9 +79,24 @@ impl Prepared {
         let (mut logs, mut detected) = (BTreeMap::<String, Logs>::new(), Vec::new());
         let mut traits = BTreeMap::new();
         let bound = sources.bound(&declaration)?;
+        let (lookup, lookup_error) = match statement.is_script() {
+            true => (None, None),
+            false => match Lookup::find(session, &sources, &declaration, options).await {
+                Ok(lookup) => (lookup, None),
+                Err(error) => (None, Some(error)),
+            },
+        };
         for topic in Vec::from_iter(bound.sources().map(|it| it.topic.clone())) {
             if logs.contains_key(&topic) || bound.is_topic_pattern(&topic) || topic == ONE_ROW_TOPIC
             {
+                continue;
+            }
+            if let Some(lookup) = &lookup {
+                let found = lookup.logs();
+                if !lookup.is_json {
+                    detected.push(session.detect(&topic, &found).await?);
+                }
+                logs.insert(topic, found);
                 continue;
             }
             let found = match session.logs(&topic).await {
@@ -158,7 +177,14 @@ impl Prepared {
             traits,
             detected,
             partitions: BTreeMap::new(),
+            // The detected format may have changed the plan.
+            lookup: lookup.filter(|it| KeyFilter::of(&plan).as_ref() == Some(&it.filter)),
         };
+        prepared.warnings.extend(lookup_error.map(|error| {
+            Warning::of_declaration(format!(
+                "the query scans its topic, since the lookup of its keys failed: {error}"
+            ))
+        }));
         for topic in logs
             .keys()
             .filter(|it| matches!(sources.find(it), SourceTopic::Derived(_)))

@@ -4,7 +4,9 @@
 //! Keys that have a window, as in a top-N of each window, are ordered by that first.
 //!
 //! Rows come from memory ([`super::watched`]). If they do not fit there, each page scans the log.
+//! A filter that names whole keys needs neither; see [`super::keys`].
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use streamgauge_engine::plan::{ResultReader, StoredResult, read_timestamp};
 
 use super::batches::read_results;
 use super::filter::GroupFilter;
+use super::keys::{Candidates, Next};
 use super::list::{List, ListQuestion, PAGE_BYTES_MAX};
 use super::page::Page;
 use super::topic::ResultTopic;
@@ -38,48 +41,25 @@ impl Results {
         request: ListQuestion,
         now_ms: i64,
     ) -> Result<Rows, ResultsError> {
-        let _turn = self.listings.acquire().await;
-        let from = request.place.clone();
-        let mut page = Page::new(request.order, from, request.results_max, PAGE_BYTES_MAX);
-        let is_in_range = |time_ms: i64| time_ms > request.after_ms && time_ms <= request.until_ms;
-        let mut sort_key = String::new();
-        let mut offer = |name: &str, offset: i64, row: Option<&[u8]>| {
-            let window_end = window_end_in(name).filter(|_| !topic.plan.writes_table());
-            let sort_key = natural_order(name, &mut sort_key);
-            page.offer(window_end.unwrap_or(0), sort_key, offset, row);
+        // Other upserts have no group columns.
+        let candidates = match topic.plan.writes_table() {
+            true => self.candidates(topic, &request.filter).await?,
+            false => None,
         };
-        let total = self.read_rows(topic, now_ms, |contents| {
-            if !contents.table.has_texts() {
-                return None;
+        let _turn = self.listings.acquire().await;
+        let mut listing = Listing::new(topic, &request, now_ms);
+        let total = match candidates {
+            Some(candidates) => listing.take_candidates(candidates).await?,
+            None => {
+                let take = |contents: &Contents| listing.take_contents(contents);
+                self.read_rows(topic, now_ms, take).await?
             }
-            let mut total = 0;
-            for (name, group) in contents.table.groups() {
-                if group.current().is_some()
-                    && group.last_ms().is_some_and(is_in_range)
-                    && request.filter.takes(&group.labels)
-                {
-                    offer(name, 0, group.current());
-                    total += 1;
-                }
-            }
-            Some(total)
-        });
-        let total = total.await?;
+        };
         if total.is_none() {
-            let mut name = String::new();
-            let scan = self.scan(topic, request.after_ms, |result| {
-                if request.filter.takes_result(result) {
-                    name.clear();
-                    result.write_group(&mut name);
-                    let row = result.value;
-                    let row = row.filter(|_| is_in_range(result.timestamp().min(now_ms)));
-                    offer(&name, result.offset, row);
-                }
-            });
-            scan.await?;
+            let take = |partition, result: &StoredResult<'_>| _ = listing.take(partition, result);
+            self.scan(topic, request.after_ms, take).await?;
         }
-        let (results, next) = page.finish();
-        let list = List { results, next };
+        let list = listing.finish();
         Ok(Rows { list, total })
     }
 
@@ -115,7 +95,7 @@ impl Results {
         &self,
         topic: &ResultTopic,
         from_ms: i64,
-        mut take: impl FnMut(&StoredResult<'_>),
+        mut take: impl FnMut(i32, &StoredResult<'_>),
     ) -> Result<(), ResultsError> {
         let mut reader = ResultReader::new(&topic.plan);
         let mut records = 0;
@@ -130,7 +110,10 @@ impl Results {
                 let chunk = log.read(offset, READ_BYTES_MAX).await.map_err(unreadable)?;
                 let read = read_results(&mut reader, &chunk.slices, |result| {
                     records += 1;
-                    take(result);
+                    // The first batch may begin with deleted records.
+                    if result.offset >= offset {
+                        take(partition, result);
+                    }
                 });
                 read.map_err(unreadable)?;
                 if chunk.next_offset <= offset {
@@ -142,6 +125,122 @@ impl Results {
         }
         Ok(())
     }
+}
+
+/// Collects a page.
+///
+/// A tombstone deletes only a row of its own partition. When a table gets more partitions, a key
+/// that moves leaves one behind.
+struct Listing<'r> {
+    topic: &'r ResultTopic,
+    request: &'r ListQuestion,
+    now_ms: i64,
+    /// The rows of the partitions before the current one.
+    earlier: Page,
+    partition: i32,
+    page: Page,
+    name: String,
+    sort_key: String,
+}
+
+impl<'r> Listing<'r> {
+    fn new(topic: &'r ResultTopic, request: &'r ListQuestion, now_ms: i64) -> Listing<'r> {
+        Listing {
+            topic,
+            request,
+            now_ms,
+            earlier: new_page(request),
+            partition: 0,
+            page: new_page(request),
+            name: String::new(),
+            sort_key: String::new(),
+        }
+    }
+
+    /// Returns the number of rows on all pages, unless the contents lack their texts.
+    fn take_contents(&mut self, contents: &Contents) -> Option<usize> {
+        if !contents.table.has_texts() {
+            return None;
+        }
+        let mut total = 0;
+        for (name, group) in contents.table.groups() {
+            if group.current().is_some()
+                && group.last_ms().is_some_and(|it| self.is_in_range(it))
+                && self.request.filter.takes(&group.labels)
+            {
+                name.clone_into(&mut self.name);
+                self.offer(0, group.current());
+                total += 1;
+            }
+        }
+        Some(total)
+    }
+
+    /// Returns the number of rows on all pages, unless the candidates are too many.
+    async fn take_candidates(
+        &mut self,
+        mut candidates: Candidates,
+    ) -> Result<Option<usize>, ResultsError> {
+        // By name and partition: the last offset, and whether it has a row.
+        let (mut last, mut reader) = (HashMap::new(), self.topic.reader());
+        loop {
+            let (partition, batch) = match candidates.next().await? {
+                Next::Record(partition, batch) => (partition, batch),
+                Next::End => break,
+                Next::TooMany => return Ok(None),
+            };
+            let read = read_results(&mut reader, &[batch], |result| {
+                if let Some(has_row) = self.take(partition, result) {
+                    let known = last.entry((self.name.clone(), partition)).or_default();
+                    *known = (result.offset, has_row).max(*known);
+                }
+            });
+            read.map_err(|error| self.topic.unreadable(partition, error))?;
+        }
+        last.retain(|_, (_, has_row)| *has_row);
+        let names = HashSet::<_>::from_iter(last.into_keys().map(|(name, _)| name));
+        Ok(Some(names.len()))
+    }
+
+    /// Takes the records of one partition after another. Returns whether this one has a row in the
+    /// time range, or `None` if the filter rejects it.
+    fn take(&mut self, partition: i32, result: &StoredResult<'_>) -> Option<bool> {
+        if !self.request.filter.takes_result(result) {
+            return None;
+        }
+        if std::mem::replace(&mut self.partition, partition) != partition {
+            let page = std::mem::replace(&mut self.page, new_page(self.request));
+            self.earlier.merge(page);
+        }
+        self.name.clear();
+        result.write_group(&mut self.name);
+        let is_in_range = self.is_in_range(result.timestamp().min(self.now_ms));
+        let row = result.value.filter(|_| is_in_range);
+        self.offer(result.offset, row);
+        Some(row.is_some())
+    }
+
+    fn is_in_range(&self, time_ms: i64) -> bool {
+        time_ms > self.request.after_ms && time_ms <= self.request.until_ms
+    }
+
+    /// Offers the row of `self.name`.
+    fn offer(&mut self, offset: i64, row: Option<&[u8]>) {
+        let window_end = window_end_in(&self.name).filter(|_| !self.topic.plan.writes_table());
+        let sort_key = natural_order(&self.name, &mut self.sort_key);
+        (self.page).offer(window_end.unwrap_or(0), sort_key, offset, row);
+    }
+
+    fn finish(mut self) -> List {
+        self.earlier.merge(self.page);
+        let (results, next) = self.earlier.finish();
+        List { results, next }
+    }
+}
+
+fn new_page(request: &ListQuestion) -> Page {
+    let from = request.place.clone();
+    Page::new(request.order, from, request.results_max, PAGE_BYTES_MAX)
 }
 
 /// The member `window_end` of a key. Within a JSON string, its quotes would be escaped.

@@ -136,7 +136,8 @@ pub fn authorize(
             "api",
             "topics",
             topic,
-            "tail" | "bounds" | "schema" | "results" | "extent" | "incomplete" | "chart" | "panel",
+            "tail" | "bounds" | "lookup" | "schema" | "results" | "extent" | "incomplete" | "chart"
+            | "panel",
             ..,
         ] => need(Read, Resource::Topic(topic)),
         // These show records of the source.

@@ -21,6 +21,7 @@ mod groups;
 mod jobs;
 pub mod links;
 mod listing;
+mod lookup;
 mod marks;
 pub(crate) mod memory;
 mod panel;
@@ -204,6 +205,7 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "tail"]) => tail::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "bounds"]) => bounds::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "lookup"]) => lookup::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "schema"]) => {
             schemas::of_record(broker, question, topic).await
         }

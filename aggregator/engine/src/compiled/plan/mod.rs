@@ -30,6 +30,7 @@ mod lineage;
 mod measure;
 mod reader;
 mod result;
+mod row_key;
 mod series;
 mod signature;
 mod stages;
@@ -73,6 +74,7 @@ pub use latest::Latest;
 pub use measure::{Fold, Measures, Recipe, RecipePart};
 pub use reader::{ResultReader, StoredResult, group_text};
 pub use result::{ResultColumn, ResultColumns, ResultSource};
+pub use row_key::{KeyReader, put_normalized};
 pub use series::Finality;
 
 /// A compiled job.

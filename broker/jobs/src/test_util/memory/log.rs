@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use streamgauge_protocol::batch::retain::retain;
 use streamgauge_protocol::batch::validate::with_timestamps;
 use streamgauge_protocol::batch::{BatchHeader, BatchRecords, RecordView, TimestampType};
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
@@ -119,13 +120,27 @@ impl MemoryLog {
     }
 
     /// Loses all but the first `kept` batches, like a restore from an old copy.
-    #[cfg(test)]
-    pub(crate) fn rewind(&self, kept: usize) {
+    pub fn rewind(&self, kept: usize) {
         let mut inner = self.lock();
         inner.committed.truncate(kept);
         let last = inner.committed.last();
         inner.committed_end = last.map_or(0, |(header, _)| header.last_offset() + 1);
         inner.end = inner.committed_end;
+    }
+
+    /// Removes the records that later ones with their key replace, and all tombstones.
+    pub fn compact(&self) {
+        let last =
+            HashMap::<_, _>::from_iter(self.records().into_iter().map(|it| (it.key, it.offset)));
+        self.lock().committed.retain_mut(|(header, batch)| {
+            let records = BatchRecords::open(batch, 1 << 30).unwrap();
+            let is_kept =
+                |it: RecordView| it.value.is_some() && last.get(&it.key) == Some(&it.offset);
+            let is_kept = Vec::from_iter(records.views().map(Result::unwrap).map(is_kept));
+            *batch = retain(&records, None, &is_kept).unwrap();
+            *header = BatchHeader::parse(batch).unwrap();
+            header.records_count > 0
+        });
     }
 
     /// Removes the last batch and keeps its offsets, like compaction.
@@ -429,8 +444,8 @@ impl JobLog for MemoryLog {
     }
 
     fn offset_at(&self, time_ms: i64) -> BoxFuture<'static, Result<i64, LogError>> {
-        let mut records = self.records().into_iter();
-        let found = records.find(|record| record.timestamp >= time_ms);
+        let (mut records, start) = (self.records().into_iter(), self.start_offset());
+        let found = records.find(|record| record.timestamp >= time_ms && record.offset >= start);
         let offset = found.map_or_else(|| self.stable_offset(), |record| record.offset);
         Box::pin(std::future::ready(self.lock().reach(offset)))
     }

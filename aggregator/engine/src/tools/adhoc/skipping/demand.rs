@@ -183,7 +183,11 @@ fn surveyed(path: &[PathStep], format: &str) -> Option<SurveyedField> {
 }
 
 /// Puts the columns of a node's input into their slots.
-fn loaded(tree: &Tree, node: usize, columns: &[Option<Monotone>]) -> Vec<Option<Monotone>> {
+pub(super) fn loaded(
+    tree: &Tree,
+    node: usize,
+    columns: &[Option<Monotone>],
+) -> Vec<Option<Monotone>> {
     let slots = tree.nodes.get(node).map_or(&[][..], |it| &it.slots[0]);
     let column = |slot| {
         columns

@@ -10,9 +10,12 @@
 //! again with a larger one until no unread stretch can reach its last row. Each pass is an ordinary
 //! [`Run`] that reads forwards, so the rows are those of a scan. Only ties between
 //! partitions may fall differently.
+//!
+//! A query over upserts skips no stretch. If WHERE names its `keys`, it reads their records alone.
 
 mod demand;
 mod index;
+mod keys;
 mod survey;
 
 use std::cmp::Reverse;
@@ -27,6 +30,7 @@ use crate::query::expression::ranges::{Extent, Kind};
 use demand::{Demand, Score, format_text};
 use index::STRETCH_BYTES;
 pub use index::{BoundsIndex, Stretch};
+pub use keys::KeyFilter;
 pub use survey::{SurveyedField, Surveyor};
 
 /// A smaller input is read whole, so that its warnings are about all of its records.

@@ -1,0 +1,28 @@
+//! Measures what it costs an application to get current values. `README.md` has the parts.
+
+mod by_key;
+
+use std::time::Duration;
+
+use streamgauge_benches::server::Server;
+use streamgauge_benches::variables::{number, selects};
+use streamgauge_tests::broker::streamgauge;
+use streamgauge_tests::process::run;
+
+const TIME_MAX: Duration = Duration::from_secs(1_800);
+
+fn main() {
+    let repeats = number("BENCH_REPEATS", 3);
+    if selects("BENCH_PART", "by_key") {
+        by_key::measure(repeats);
+    }
+}
+
+/// Runs a command of the program, and returns its output.
+fn command(server: &Server, arguments: &[&str]) -> String {
+    let mut command = streamgauge();
+    command
+        .args(arguments)
+        .args(["-b", &server.address().to_string()]);
+    run(command, TIME_MAX).expect_success(arguments[0])
+}
