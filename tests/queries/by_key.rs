@@ -14,7 +14,7 @@ use streamgauge_protocol::messages::{
 };
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::cluster::{Cluster, NODES};
-use streamgauge_tests::http::{get_json, send};
+use streamgauge_tests::http::{get, get_json, send};
 use streamgauge_tests::process::poll;
 use streamgauge_tests::random::Random;
 use streamgauge_tests::requests::{produce, text};
@@ -162,6 +162,18 @@ fn queries_by_key_have_the_rows_of_a_scan_and_read_few_records() {
         }
     }
     assert!(rows > 150, "{rows}");
+    // Names in another letter case, and aliases, are bound as in a scan.
+    for sql in [
+        "SELECT N FROM totals WHERE CARD = 'last-0-0'",
+        "SELECT N FROM totals WHERE card = 'last-0-0'",
+        "SELECT n * 1 AS m FROM totals WHERE card = 'last-0-0' AND m > 0",
+    ] {
+        assert_eq!(
+            rows_of(&query(address, sql)),
+            (vec!["[1]".to_owned()], 1),
+            "{sql}"
+        );
+    }
     let none = query(address, "SELECT * FROM totals WHERE card = 'none'");
     assert_eq!((&none["rows"], &none["warnings"]), (&json!([]), &json!([])));
 }
@@ -261,11 +273,19 @@ fn a_write_counts_at_once_unless_its_transaction_is_open_or_aborted() {
         let batch = batch.record(1, Some(br#"{"card":"c1"}"#), Some(value.as_bytes()));
         produce("totals", 0, batch.build().unwrap())
     };
-    let mut wire = Wire::connect(broker.address());
+    let fetches = || {
+        let metrics = get(address, "/metrics", &[]).body;
+        let counts = metrics
+            .lines()
+            .filter(|it| it.contains("totalfetchrequests_total "));
+        counts.map(str::to_owned).next().unwrap()
+    };
+    let (mut wire, fetched) = (Wire::connect(broker.address()), fetches());
     for total in 6..10 {
         wire.ask(9, &row(BatchBuilder::new(), total)).unwrap();
         check(total);
     }
+    assert_eq!(fetches(), fetched, "a query has sampled its topic");
     let find = FindCoordinatorRequest::default()
         .with_key(text("t"))
         .with_key_type(1);

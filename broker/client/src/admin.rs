@@ -117,12 +117,13 @@ impl Client {
     pub(super) async fn request_configs(
         &mut self,
         topics: &[&str],
+        names: Option<&[&str]>,
     ) -> Result<ByTopic<Vec<ConfigEntry>>, ClientError> {
         let resources = topics.iter().map(|topic| {
             DescribeConfigsResource::default()
                 .with_resource_type(RESOURCE_TOPIC)
                 .with_resource_name(text(topic))
-                .with_configuration_keys(None)
+                .with_configuration_keys(names.map(|all| all.iter().map(|it| text(it)).collect()))
         });
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
         let results = self.call_any(&request, ANY_VERSION).await?.results;
@@ -197,10 +198,19 @@ impl Client {
         &mut self,
         topic: &str,
     ) -> Result<Vec<ConfigEntry>, ClientError> {
+        self.describe_named_configs(topic, None).await
+    }
+
+    /// At least the settings with these names, or all. A few cost the broker far less than all.
+    pub async fn describe_named_configs(
+        &mut self,
+        topic: &str,
+        names: Option<&[&str]>,
+    ) -> Result<Vec<ConfigEntry>, ClientError> {
         if let Some(known) = self.prefetched.get(topic) {
             return Ok(known.as_ref().ok_or_else(|| unknown(topic))?.1.clone());
         }
-        let mut all = self.request_configs(&[topic]).await?;
+        let mut all = self.request_configs(&[topic], names).await?;
         all.remove(topic).unwrap_or(Ok(Vec::new()))
     }
 

@@ -26,7 +26,7 @@ impl Client {
         for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
             let (Ok(metadata), Ok(mut configs)) = (
                 self.metadata(Some(chunk)).await,
-                self.request_configs(chunk).await,
+                self.request_configs(chunk, None).await,
             ) else {
                 return;
             };
@@ -54,7 +54,7 @@ impl Client {
     ) -> Result<ByTopic<Vec<ConfigEntry>>, ClientError> {
         let mut all = ByTopic::new();
         for chunk in topics.chunks(DESCRIBED_TOPICS_MAX) {
-            match self.request_configs(chunk).await {
+            match self.request_configs(chunk, None).await {
                 // Some services speak only a part of Kafka's protocol.
                 Err(error @ ClientError::Unsupported { .. }) => {
                     return Ok(complete(topics, all, &error.to_string()));

@@ -232,7 +232,8 @@ impl Sources {
 
 impl Source {
     async fn look_up(client: &mut Client, topic: &str, declared: Option<&Declaration>) -> Source {
-        let described = client.describe_topic_configs(topic).await;
+        let names = [AGGREGATION, AGGREGATION_ROW_IDS, CLEANUP_POLICY];
+        let described = client.describe_named_configs(topic, Some(&names)).await;
         let code = described.as_ref().err().and_then(|error| error.code());
         let exists = code != Some(ErrorCode::UnknownTopicOrPartition);
         let configs = described.unwrap_or_default();

@@ -65,7 +65,7 @@ pub(super) async fn fetch(
             })
             .await?;
         } else if let Some(all) =
-            (prepared.lookup.as_ref()).and_then(|it| it.read(partition.partition))
+            (prepared.looked_up.as_ref()).and_then(|it| it.read(partition.partition))
         {
             (next, batches) = all;
         } else if next == offset {

@@ -1,4 +1,4 @@
-//! Asks a broker for the records of the keys that WHERE names, in place of a scan of a job's upserts.
+//! Asks a broker for the records of the keys that WHERE names, in place of scanning a job's upserts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,26 +7,39 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::Deserialize;
 use streamgauge_client::{ClientError, TopicPartition};
-use streamgauge_engine::adhoc::Watermarks;
 use streamgauge_engine::adhoc::skipping::KeyFilter;
+use streamgauge_engine::adhoc::{AdHoc, Samples, Watermarks};
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::Declaration;
-use streamgauge_protocol::batch::{BatchHeader, BatchIter};
+use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_engine::plan::Plan;
+use streamgauge_protocol::batch::{BatchHeader, BatchIter, Pieces};
+use streamgauge_protocol::memory::Wait;
 
 use super::QueryOptions;
 use super::session::{Logs, Session};
 use crate::ask;
-use crate::error::OperationError;
+use crate::error::{OperationError, blocking};
 use crate::sources::Sources;
 
 /// A query with a longer list of values scans its topic.
 const TARGET_BYTES_MAX: usize = 30_000;
 
-/// All records that a query needs.
+/// The outcome of the last request.
+#[derive(Default)]
 pub(super) struct Lookup {
-    pub filter: KeyFilter,
+    filter: Option<KeyFilter>,
+    /// `None` if the query must scan its topics.
+    pub records: Option<Records>,
+    pub error: Option<OperationError>,
+}
+
+/// All records that a query needs.
+pub(super) struct Records {
+    topic: String,
     /// True if the format of the values needs no detection.
     pub is_json: bool,
+    pub incomplete: Incomplete,
     partitions: BTreeMap<i32, Partition>,
 }
 
@@ -38,6 +51,7 @@ struct Partition {
 #[derive(Deserialize)]
 struct Response {
     is_json: bool,
+    incomplete: Incomplete,
     partitions: Vec<EncodedPartition>,
 }
 
@@ -48,32 +62,79 @@ struct EncodedPartition {
 }
 
 impl Lookup {
-    /// `None` if the query must scan its topics. Only Streamgauge is asked, since no other broker
-    /// has derived topics.
-    pub async fn find(
-        session: &mut Session,
-        sources: &Sources,
-        declaration: &Declaration,
-        options: &QueryOptions,
-    ) -> Result<Option<Lookup>, OperationError> {
-        // In a part of a topic, other records are the last of their keys.
-        let reads_all = options
+    /// False if other records than the last of their keys may count, as in a part of a topic.
+    pub fn may_serve(statement: &AdHoc, options: &QueryOptions) -> bool {
+        options
             .from_ms
             .or(options.to_ms)
             .or(options.newest)
-            .is_none();
-        let is_derived = |topic: &str| matches!(sources.find(topic), SourceTopic::Derived(_));
-        let may_look_up = reads_all
+            .is_none()
             && options.watermarks == Watermarks::Held
             && options.format.is_none()
-            && declaration.sources().all(|it| is_derived(&it.topic));
-        let plan = may_look_up
-            .then(|| sources.plan(declaration).ok())
-            .flatten();
-        let Some(filter) = plan.as_ref().and_then(KeyFilter::of) else {
-            return Ok(None);
+            && !statement.is_script()
+    }
+
+    /// Asks for the records of a query, unless it has the same filter as the last one. Only
+    /// Streamgauge is asked, since no other broker has derived topics.
+    pub async fn update(
+        &mut self,
+        session: &mut Session,
+        sources: &Sources,
+        declaration: &Declaration,
+    ) {
+        let is_derived = |topic: &str| matches!(sources.find(topic), SourceTopic::Derived(_));
+        let reads_jobs = declaration.sources().all(|it| is_derived(&it.topic));
+        let plan = reads_jobs.then(|| sources.plan(declaration).ok()).flatten();
+        let filter = plan.as_ref().and_then(KeyFilter::of);
+        if filter == self.filter {
+            return;
+        }
+        let found = match &filter {
+            Some(filter) => Records::find(session, filter).await,
+            None => Ok(None),
         };
-        let target = target(&filter);
+        (self.records, self.error) = match found {
+            Ok(records) => (records, None),
+            Err(error) => (None, Some(error)),
+        };
+        self.filter = filter;
+    }
+
+    /// Binds the statement by the fields of the records, which spares a sample of the topic. `None`
+    /// if that takes more: a name that they lack may be a field of other records.
+    pub async fn bind(&self, statement: &AdHoc) -> Option<AdHoc> {
+        let records = self.records.as_ref().filter(|it| it.is_json)?;
+        let batches = records.partitions.values().flat_map(|it| &it.batches);
+        let batches = Vec::from_iter(batches.map(|(_, batch)| batch.clone()));
+        let (statement, topic) = (statement.clone(), records.topic.clone());
+        let binding = blocking(move || {
+            let mut samples = Samples::default();
+            let pieces = batches.iter().flat_map(|it| Pieces::open(it, Wait::Never));
+            for piece in pieces.flatten().flatten() {
+                for value in piece.iter().flatten().filter_map(|it| it.value) {
+                    samples.add_record(&topic, &String::from_utf8_lossy(value));
+                }
+            }
+            Ok(match samples.is_empty() {
+                true => Some(statement),
+                false => statement.with_samples(&samples).ok(),
+            })
+        });
+        (binding.await.ok()?).filter(|it| it.substituted_fields().is_empty())
+    }
+
+    /// `None` also if the final plan has another filter, as it may in another format.
+    pub fn into_records(self, plan: &Plan) -> Option<Records> {
+        self.records.filter(|_| KeyFilter::of(plan) == self.filter)
+    }
+}
+
+impl Records {
+    async fn find(
+        session: &mut Session,
+        filter: &KeyFilter,
+    ) -> Result<Option<Records>, OperationError> {
+        let target = target(filter);
         if target.len() > TARGET_BYTES_MAX {
             return Ok(None);
         }
@@ -84,30 +145,33 @@ impl Lookup {
             400..500 => None,
             status => return Err(ask::refusal(status, &answer.body)),
         };
-        response.map(|it| Lookup::of(filter, it)).transpose()
+        response
+            .map(|it| Records::of(&filter.topic, it))
+            .transpose()
     }
 
-    fn of(filter: KeyFilter, response: Response) -> Result<Lookup, OperationError> {
+    fn of(topic: &str, response: Response) -> Result<Records, OperationError> {
         let mut partitions = BTreeMap::new();
         for (index, EncodedPartition { offsets, batches }) in (0..).zip(response.partitions) {
             let bytes = BASE64_STANDARD.decode(batches).map_err(|error| {
                 OperationError::Refused(format!("invalid response from the broker: {error}"))
             })?;
             let batches = BatchIter::new(bytes.into()).collect::<Result<_, _>>();
-            let partition = TopicPartition::new(&filter.topic, index);
+            let partition = TopicPartition::new(topic, index);
             let batches = batches.map_err(|error| ClientError::of_batch(&partition, error))?;
             partitions.insert(index, Partition { offsets, batches });
         }
-        Ok(Lookup {
-            filter,
+        Ok(Records {
+            topic: topic.to_owned(),
             is_json: response.is_json,
+            incomplete: response.incomplete,
             partitions,
         })
     }
 
     pub fn logs(&self) -> Logs {
         let partitions = self.partitions.iter();
-        let partition = |index: &i32| TopicPartition::new(&self.filter.topic, *index);
+        let partition = |index: &i32| TopicPartition::new(&self.topic, *index);
         partitions
             .map(|(index, it)| (partition(index), it.offsets.clone()))
             .collect()

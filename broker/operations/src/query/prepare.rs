@@ -1,9 +1,9 @@
 //! Plans a statement over the topics as they are now, and finds the offsets to read.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use streamgauge_client::{StartOffset, TopicPartition};
-use streamgauge_engine::adhoc::skipping::KeyFilter;
 use streamgauge_engine::adhoc::{
     AdHoc, Environment, FILE, ONE_ROW_TOPIC, PartitionScan, Settings, Watermarks,
 };
@@ -20,7 +20,7 @@ use streamgauge_protocol::error::ErrorCode;
 use super::QueryOptions;
 use super::binding::bound;
 use super::detect::Detected;
-use super::lookup::Lookup;
+use super::lookup::{Lookup, Records};
 use super::session::{Logs, Session, Traits};
 use crate::ask;
 use crate::error::{OperationError, blocking};
@@ -43,7 +43,7 @@ pub(super) struct Prepared {
     /// By source.
     pub partitions: BTreeMap<i32, TopicPartition>,
     /// Set if the query reads these records in place of its only topic.
-    pub lookup: Option<Lookup>,
+    pub looked_up: Option<Records>,
     pub warnings: Vec<Warning>,
 }
 
@@ -66,34 +66,43 @@ impl Prepared {
         let parse = move || {
             AdHoc::parse_in(&text, &environment).map_err(|it| OperationError::Invalid(vec![it]))
         };
-        let mut statement = bound(session, blocking(parse).await?, options).await?;
+        let statement = blocking(parse).await?;
         let mut settings = Settings {
             job: options.job.clone(),
             ..Settings::default()
         };
-        let declaration = declare(&statement, &settings).await?;
         let local = session.tables.keys().map(String::as_str);
-        let sources = Sources::plain(local.chain([ONE_ROW_TOPIC]));
-        let sources = sources.look_up_others(session.client(), std::slice::from_ref(&declaration));
+        let mut sources = Sources::plain(local.chain([ONE_ROW_TOPIC]));
+        let (mut lookup, may_look_up) = (Lookup::default(), Lookup::may_serve(&statement, options));
+        // A sample would cost far more than the lookup.
+        if may_look_up
+            && statement.topics_to_sample().len() == 1
+            && let Ok(unbound) = declare(&statement, &settings).await
+        {
+            sources = (sources.look_up_others(session.client(), slice::from_ref(&unbound))).await;
+            Box::pin(lookup.update(session, &sources, &unbound)).await;
+        }
+        let mut statement = match lookup.bind(&statement).await {
+            Some(statement) => statement,
+            None => bound(session, statement, options).await?,
+        };
+        let declaration = declare(&statement, &settings).await?;
+        let sources = sources.look_up_others(session.client(), slice::from_ref(&declaration));
         let sources = sources.await;
+        if may_look_up {
+            Box::pin(lookup.update(session, &sources, &declaration)).await;
+        }
         let (mut logs, mut detected) = (BTreeMap::<String, Logs>::new(), Vec::new());
         let mut traits = BTreeMap::new();
         let bound = sources.bound(&declaration)?;
-        let (lookup, lookup_error) = match statement.is_script() {
-            true => (None, None),
-            false => match Lookup::find(session, &sources, &declaration, options).await {
-                Ok(lookup) => (lookup, None),
-                Err(error) => (None, Some(error)),
-            },
-        };
         for topic in Vec::from_iter(bound.sources().map(|it| it.topic.clone())) {
             if logs.contains_key(&topic) || bound.is_topic_pattern(&topic) || topic == ONE_ROW_TOPIC
             {
                 continue;
             }
-            if let Some(lookup) = &lookup {
-                let found = lookup.logs();
-                if !lookup.is_json {
+            if let Some(records) = &lookup.records {
+                let found = records.logs();
+                if !records.is_json {
                     detected.push(session.detect(&topic, &found).await?);
                 }
                 logs.insert(topic, found);
@@ -168,6 +177,10 @@ impl Prepared {
             declaration = declare(&statement, &settings).await?;
             plan = sources.plan(&declaration)?;
         }
+        let failure = lookup.error.as_ref().map(|error| {
+            let text = format!("the lookup by key failed, so the query scans its topic: {error}");
+            Warning::of_declaration(text)
+        });
         let mut prepared = Prepared {
             warnings: warnings(&sources, &plan, &declaration, options),
             statement,
@@ -177,21 +190,18 @@ impl Prepared {
             traits,
             detected,
             partitions: BTreeMap::new(),
-            // The detected format may have changed the plan.
-            lookup: lookup.filter(|it| KeyFilter::of(&plan).as_ref() == Some(&it.filter)),
+            looked_up: lookup.into_records(&plan),
         };
-        prepared.warnings.extend(lookup_error.map(|error| {
-            Warning::of_declaration(format!(
-                "the query scans its topic, since the lookup of its keys failed: {error}"
-            ))
-        }));
+        prepared.warnings.extend(failure);
         for topic in logs
             .keys()
             .filter(|it| matches!(sources.find(it), SourceTopic::Derived(_)))
         {
-            prepared
-                .warnings
-                .extend(incomplete(session, topic, options).await);
+            let warning = match &prepared.looked_up {
+                Some(records) => (records.incomplete.warning(topic)).map(Warning::of_declaration),
+                None => incomplete(session, topic, options).await,
+            };
+            prepared.warnings.extend(warning);
         }
         let scans = prepared.scans(session, &plan, &logs, options).await?;
         Ok((prepared, plan, scans))

@@ -3,6 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use streamgauge_node::services::Broker;
+use streamgauge_process::clock;
 use streamgauge_results::filter::GroupFilter;
 
 use super::{Answer, Problem, Question};
@@ -33,6 +34,10 @@ pub(super) async fn find(
         let partitions = partitions.into_iter().map(|it| {
             json!({ "offsets": it.offsets, "batches": BASE64_STANDARD.encode(it.batches.concat()) })
         });
-        json!({ "is_json": topic.plan.avro.is_none(), "partitions": Value::from_iter(partitions) })
+        json!({
+            "is_json": topic.plan.avro.is_none(),
+            "incomplete": broker.results.incomplete(name, clock::now_ms()),
+            "partitions": Value::from_iter(partitions),
+        })
     }))
 }
