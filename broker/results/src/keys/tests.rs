@@ -321,6 +321,28 @@ async fn an_index_is_kept_through_a_restart_and_compaction() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_damaged_index_is_built_again() {
+    for is_manifest in [false, true] {
+        let mut world = World::new(false, 1);
+        world.write_cards(100..128);
+        assert_eq!(world.total_of(100).await, Some(1));
+        let files = world.files().into_iter();
+        for file in files.filter(|it| it.ends_with("manifest") == is_manifest) {
+            let mut bytes = fs::read(&file).unwrap();
+            // In a run, that is the offset of an entry.
+            let at = bytes.len() - 8;
+            bytes[at] ^= 1;
+            fs::write(file, bytes).unwrap();
+        }
+        world.restart();
+        for card in 100..128 {
+            assert_eq!(world.total_of(card).await, Some(card as i64 - 99));
+        }
+        assert_eq!(lock(&world.results.tables).known.len(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_index_of_records_that_a_recovery_has_replaced_is_not_used() {
     for (restarts, cards, compacts) in [
         (false, 200..203, false),
