@@ -1,4 +1,4 @@
-//! Asks a broker for the records of the keys that WHERE names, in place of scanning a job's upserts.
+//! Asks a broker for the records of the keys that WHERE names, instead of scanning for them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

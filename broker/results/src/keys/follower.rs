@@ -11,7 +11,8 @@ use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
 use streamgauge_process::logging;
-use streamgauge_protocol::batch::BatchRecords;
+use streamgauge_protocol::batch::Pieces;
+use streamgauge_protocol::memory::Wait;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 
@@ -221,7 +222,8 @@ impl Follower {
             let (partition, offset) = (entry.0.partition, entry.1);
             let read = read_record(log, offset).await;
             let mut has_entry = |batch| {
-                let records = BatchRecords::open(&batch, 0).ok();
+                let pieces = Pieces::open(&batch, Wait::Never).ok();
+                let records = pieces.and_then(|mut it| it.next()?.ok());
                 let found = records.and_then(|it| state.index.entries_of(partition, &it).ok());
                 found.is_some_and(|(entries, _)| entries == [entry])
             };

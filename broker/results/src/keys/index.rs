@@ -78,7 +78,7 @@ struct Manifest {
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub next_offset: i64,
-    /// The last entry, and the leader epoch of its batch. They show whether a log is still the same.
+    /// The last entry, and the leader epoch of its batch. They show whether a log is the same.
     pub last: Option<(Entry, i32)>,
     /// The offset after the last record that is no result, or whose key has other columns than its
     /// value. Such a record may replace a row that the index has under another key.
