@@ -217,3 +217,59 @@ fn an_edit_notifies_of_the_matches_that_the_job_had_not_written_and_of_no_others
     apply(&shop, &jobs("1s", "t > 1"));
     assert_eq!(labels(&hook.next(), "user"), ["bob"]);
 }
+
+#[test]
+fn an_edit_of_a_paused_job_notifies_of_the_events_in_its_backlog_and_of_no_others() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = open("alerts-edited-paused", &hook, "group_wait: 1ms");
+    let jobs = |condition: &str| {
+        format!(
+            "topic: failures\nfrom: {{ topic: logins }}\nwhere: {condition}\n---\n\
+             topic: failure-alerts\nfrom: {{ topic: failures }}\n\
+             rules: [{{ alert: Failure, expr: n > 0 }}]"
+        )
+    };
+    (shop.run(&["topic", "create", "logins", "-p", "1"], "")).expect_success("create");
+    apply(&shop, &jobs("n > 0"));
+    let fail = |user: &str| produce(&shop, "logins", [json!({ "user": user, "n": 1 })]);
+    fail("ann");
+    assert_eq!(labels(&hook.next(), "user"), ["ann"]);
+    (shop.run(&["job", "pause", "failures"], "")).expect_success("pause");
+    shop.until(&["job", "describe", "failures"], &["it is paused"]);
+    fail("bob");
+    apply(&shop, &jobs("n >= 1"));
+    (shop.run(&["job", "resume", "failures"], "")).expect_success("resume");
+    assert_eq!(labels(&hook.next(), "user"), ["bob"]);
+}
+
+#[test]
+fn the_windows_over_an_edited_filter_notify_of_no_past_incident() {
+    if only_streamgauge("alerts") {
+        return;
+    }
+    let hook = Hook::start();
+    let shop = open("alerts-followers", &hook, "group_wait: 1ms");
+    let filter =
+        |least: i64| format!("topic: failures\nfrom: {{ topic: logins }}\nwhere: n > {least}");
+    let others = "topic: counts\nfrom: { topic: failures }\ngroup_by: [user]\n\
+                  time: { field: t, idle_timeout: 200ms }\nwindow: { tumbling: 1s }\n\
+                  aggregate: { n: sum(n) }\n---\n\
+                  topic: count-alerts\nfrom: { topic: counts }\nrules: [{ alert: Many, expr: n > 3 }]";
+    (shop.run(&["topic", "create", "logins", "-p", "1"], "")).expect_success("create");
+    let login = |seconds_ago: i64, user: &str, n: i64| {
+        let t = (jiff::Timestamp::now().as_second() - seconds_ago) * 1_000;
+        json!({ "t": t, "user": user, "n": n })
+    };
+    let past = login(90, "ann", 2);
+    produce(&shop, "logins", [past.clone(), past, login(60, "ann", 3)]);
+    apply(&shop, &format!("{}\n---\n{others}", filter(2)));
+    let sum = ["sql", "SELECT sum(n) AS n FROM counts"];
+    shop.until(&sum, &["{\"n\":3}"]);
+    apply(&shop, &filter(0));
+    shop.until(&sum, &["{\"n\":7}"]);
+    produce(&shop, "logins", [login(0, "bob", 9)]);
+    assert_eq!(labels(&hook.next(), "user"), ["bob"]);
+}

@@ -11,6 +11,7 @@ use crate::recompute::delete_records;
 use crate::table_readers::Store;
 
 const START_MS: i64 = 1_767_225_600_000;
+const MINUTES: &str = "time: { field: t, idle_timeout: 200ms }, window: { tumbling: 1m }";
 
 fn open(name: &str, partitions: usize) -> Store {
     let store = Store(Broker::start_with(name, &[NO_DISK_ALERT]));
@@ -42,6 +43,33 @@ impl Store {
         let address = self.0.http_address();
         let (status, answer) = send(address, method, path, &headers, body.as_bytes());
         (status, answer.body)
+    }
+
+    /// The values of the column `x`, sorted as texts.
+    fn xs(&self, topic: &str) -> String {
+        let rows = self.query(&format!("SELECT x FROM {topic}"));
+        let values = rows.iter().map(|it| &it[5..it.len() - 1]);
+        Vec::from_iter(values).join(" ")
+    }
+
+    fn state(&self, topic: &str) -> Value {
+        self.get(&format!("/api/jobs/{topic}")).1["state"].clone()
+    }
+
+    fn create_again(&self, topic: &str) {
+        self.succeed(&format!("topic delete {topic}"), "");
+        self.succeed(&format!("topic create {topic} --partitions 1"), "");
+    }
+
+    /// Each value that the column `x` has had.
+    fn history(&self, topic: &str) -> Vec<i64> {
+        let line = format!("consume {topic} --from-beginning --timeout 300ms");
+        let value = |line: &str| serde_json::from_str::<Value>(line).ok()?["x"].as_i64();
+        Vec::from_iter(
+            self.succeed(&line, "")
+                .lines()
+                .map(|it| value(it).unwrap_or(-1)),
+        )
     }
 
     fn has_settled(&self, topic: &str) -> bool {
@@ -201,6 +229,17 @@ fn a_total_of_windows_follows_their_edit() {
     store.wait_for(r#"{"n":30}"#, total);
 }
 
+/// The jobs over the filter of [`random_query`].
+const FOLLOWERS: [(u64, &str); 3] = [
+    (4, "group_by: [shop], aggregate: { x: sum(amount) }"),
+    (5, "select: [t, amount]"),
+    (
+        6,
+        "time: { field: t, idle_timeout: 200ms }, window: { tumbling: 1m }, \
+         aggregate: { x: sum(amount) }",
+    ),
+];
+
 /// A query of the same kind for each `kind`, with random details.
 fn random_query(kind: u64, random: &mut Random) -> String {
     let condition = format!("amount > {}", random.below(60));
@@ -258,6 +297,14 @@ fn random_edits_resets_late_records_and_kills_give_the_results_of_a_new_job() {
                 queries.insert(kind, query);
             }
         }
+        for (kind, query) in FOLLOWERS.iter().filter(|_| round == 0) {
+            let query = format!("from: {{ topic: edited_2 }}, {query}");
+            store.succeed(
+                "apply -f -",
+                &format!("{{ topic: edited_{kind}, {query} }}"),
+            );
+            queries.insert(*kind, query.replace("edited", "new"));
+        }
         if random.one_in(3) {
             store.0.kill_and_restart();
         }
@@ -291,32 +338,21 @@ fn rows_of_unknown_sources_are_not_deleted_unasked() {
         let refusal = store.refusal("apply -f -", &declaration);
         assert!(refusal.contains(cause), "{refusal}");
     };
-    let state = || store.get("/api/jobs/large").1["state"].clone();
-    store.succeed("job pause large", "");
-    store.wait_for("paused", state);
-    refused(filter("orders", 1), "the job is paused");
-    store.succeed("job resume large", "");
-    store.wait_for("running", state);
     refused(filter("sales", 0), "no longer read 'orders'");
     store.succeed("apply -f - --from latest", &filter("sales", 0));
     store.wait_for(true, || store.has_settled("large"));
-    refused(filter("sales", 1), "rows of earlier versions");
+    refused(filter("sales", 1), "an earlier source 'orders'");
     assert_eq!(store.query("SELECT amount FROM large").len(), 1);
 
+    // A change of `allowed_lateness` alone need not be refused.
     let windows = job(
         "minutes",
-        "time: { field: t }, window: { tumbling: 1m }, aggregate: { n: count(*) }",
+        &format!("{MINUTES}, aggregate: {{ n: count(*) }}"),
     );
-    store.succeed(
-        "apply -f -",
-        &windows.replace("window:", "allowed_lateness: 0s, window:"),
-    );
-    store.succeed("produce orders", &order(70, "a", 10));
+    let strict = windows.replace("window:", "allowed_lateness: 0s, window:");
+    store.succeed("apply -f -", &strict);
     store.wait_for(false, || store.query("SELECT n FROM minutes").is_empty());
-    store.succeed("job pause minutes", "");
-    store.wait_for("paused", || {
-        store.get("/api/jobs/minutes").1["state"].clone()
-    });
+    store.succeed("topic alter orders --config cleanup.policy=compact", "");
     let applied = store.run("apply -f -", &windows).stderr;
     assert!(applied.contains("a new version takes over"), "{applied}");
 }
@@ -337,4 +373,202 @@ fn a_table_that_gets_a_window_leaves_no_row() {
     let windows = "time: { field: t, idle_timeout: 200ms }, window: { tumbling: 1m }";
     store.succeed("apply -f -", &job("totals", &format!("{table}, {windows}")));
     store.wait_for(r#"{"total":5}{"total":5}"#, totals);
+}
+
+#[test]
+fn windows_of_a_source_that_was_created_again_are_kept_unless_forced() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-created-again", 1);
+    let windows = |factor: i64| {
+        let sum = format!("aggregate: {{ x: sum(amount * {factor}) }}");
+        job("minutes", &format!("{MINUTES}, {sum}"))
+    };
+    let orders = [order(0, "a", 1), order(70, "a", 2), order(130, "a", 3)];
+    store.succeed("produce orders", &orders.concat());
+    store.succeed("apply -f -", &windows(1));
+    store.wait_for("1 2 3", || store.xs("minutes"));
+    store.create_again("orders");
+    let orders = [order(71, "a", 4), order(190, "a", 5)];
+    store.succeed("produce orders", &orders.concat());
+    store.wait_for("failed", || store.state("minutes"));
+
+    for (factor, expected) in [(10, "1 2 3 50"), (11, "1 2 3 55")] {
+        let said = store.run("apply -f -", &windows(factor)).stderr;
+        store.wait_for(true, || store.has_settled("minutes"));
+        store.wait_for(expected, || store.xs("minutes"));
+        assert!(said.contains("an earlier source 'orders'"), "{said}");
+    }
+    let refusal = store.refusal("job delete minutes", "");
+    assert!(refusal.contains("an earlier source 'orders'"), "{refusal}");
+
+    // The first window is before all records, so it stays even then.
+    store.succeed("apply -f - --force", &windows(10));
+    store.wait_for("1 40 50", || store.xs("minutes"));
+    store.succeed("apply -f -", &windows(11));
+    store.wait_for("1 44 55", || store.xs("minutes"));
+    store.refusal("job delete minutes", "");
+
+    store.succeed("topic create sales --partitions 1", "");
+    let refusal = store.refusal("apply -f -", &windows(11).replace("orders", "sales"));
+    assert!(refusal.contains("no longer read 'orders'"), "{refusal}");
+}
+
+#[test]
+fn a_paused_job_is_recomputed_unless_its_source_was_created_again() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-paused", 1);
+    let filter = |factor: i64| job("large", &format!("select: {{ x: amount * {factor} }}"));
+    let pause = || {
+        store.succeed("job pause large", "");
+        store.wait_for("paused", || store.state("large"));
+    };
+    store.succeed("produce orders", &order(0, "a", 1));
+    store.succeed("apply -f -", &filter(1));
+    store.wait_for("1", || store.xs("large"));
+    pause();
+    store.succeed("apply -f -", &filter(2));
+    store.succeed("job resume large", "");
+    store.wait_for("2", || store.xs("large"));
+    store.wait_for(true, || store.has_settled("large"));
+
+    pause();
+    store.create_again("orders");
+    store.succeed("produce orders", &order(0, "a", 3));
+    let refusal = store.refusal("apply -f -", &filter(3));
+    assert!(refusal.contains("an earlier source 'orders'"), "{refusal}");
+    // The remedy of the failed job keeps its rows, and repeats none.
+    store.succeed("job resume large", "");
+    store.wait_for("failed", || store.state("large"));
+    store.succeed("job reset large --from earliest", "");
+    store.wait_for("2 6", || store.xs("large"));
+    let warnings = store.run("sql", "SELECT x FROM large").stderr;
+    assert!(!warnings.contains("incomplete"), "{warnings}");
+}
+
+#[test]
+fn a_table_shows_no_partial_total_and_is_served_while_it_is_recomputed() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-partial", 1);
+    // A table with a TTL holds back no backlog, and neither does one with a pace.
+    let totals = |factor: i64| {
+        let query = format!("partitions: 1, aggregate: {{ x: sum(amount * {factor}) }}");
+        let expiring = job(
+            "expiring",
+            &format!("{query}, group_by: [shop], forget_after: 1d"),
+        );
+        let paced = job("paced", &format!("{query}, emit: {{ every: 300ms }}"));
+        format!("{expiring}\n---\n{paced}")
+    };
+    let wide = format!(
+        "{}\n",
+        json!({ "shop": "a", "amount": 1, "note": "n".repeat(2_000) })
+    );
+    store.succeed("produce orders", &wide.repeat(4_000));
+    store.succeed("apply -f -", &totals(1));
+    let before = ["expiring", "paced"].map(|topic| {
+        store.wait_for("4000", || store.xs(topic));
+        (topic, store.history(topic).len())
+    });
+    store.succeed("apply -f -", &totals(2));
+    for (topic, before) in before {
+        store.wait_for("8000", || store.xs(topic));
+        assert_eq!(store.history(topic)[before..], [8_000], "{topic}");
+    }
+
+    // The new version cannot catch up until its second source exists.
+    let count = |rows: &str, partitions: usize| {
+        let sql = format!("SELECT shop, count(*) AS x FROM {rows} GROUP BY shop");
+        format!("{{ topic: counts, partitions: {partitions}, sql: '{sql}' }}")
+    };
+    store.succeed("apply -f -", &count("orders", 1));
+    store.wait_for("4000", || store.xs("counts"));
+    let both = "(SELECT shop FROM orders UNION ALL SELECT shop FROM sales)";
+    store.succeed("apply -f -", &count(both, 3));
+    for (shop, counts) in [("a", "4001"), ("b", "1 4001"), ("c", "1 1 4001")] {
+        store.succeed("produce orders", &order(0, shop, 1));
+        store.wait_for(counts, || store.xs("counts"));
+    }
+    store.succeed("produce sales", &order(0, "b", 1));
+    store.wait_for("1 2 4001", || store.xs("counts"));
+    store.wait_for(false, || {
+        let topics = store.succeed("topic list --internal", "");
+        topics.contains("s-counts")
+    });
+}
+
+#[test]
+fn the_jobs_over_a_filter_follow_its_edit() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-followers", 1);
+    let filter = |least: i64| job("large", &format!("where: amount > {least}"));
+    let over = |source: &str, topic: &str, query: &str| {
+        format!("{{ topic: {topic}, from: {{ topic: {source} }}, {query} }}")
+    };
+    let minutes = |sum: &str| {
+        let query = format!("{MINUTES}, aggregate: {{ x: sum({sum}) }}");
+        over("large", "minutes", &query)
+    };
+    let orders = [order(0, "a", 1), order(70, "a", 2), order(130, "a", 3)];
+    store.succeed("produce orders", &orders.concat());
+    let jobs = [
+        filter(0),
+        minutes("amount"),
+        over("large", "amounts", "select: { x: amount }"),
+        over(
+            "amounts",
+            "total",
+            "partitions: 1, aggregate: { x: sum(x) }",
+        ),
+        over("minutes", "of_minutes", "aggregate: { x: sum(x) }"),
+    ];
+    store.succeed("apply -f -", &jobs.join("\n---\n"));
+    let topics = ["minutes", "amounts", "total", "of_minutes"];
+    let results = || topics.map(|it| store.xs(it));
+    store.wait_for(["1 2 3", "1 2 3", "6", "6"], results);
+    let before = store.history("total").len();
+
+    store.succeed("apply -f -", &filter(1));
+    store.wait_for(["2 3", "2 3", "5", "5"], results);
+    assert_eq!(store.history("total")[before..], [5]);
+    // The rows that the filter has replaced are no loss for a later edit.
+    store.wait_for(true, || topics.iter().all(|it| store.has_settled(it)));
+    let doubled = over("large", "amounts", "select: { x: amount * 2 }");
+    let edits = format!("{doubled}\n---\n{}", minutes("amount * 2"));
+    store.succeed("apply -f -", &edits);
+    store.wait_for(["4 6", "4 6", "10", "10"], results);
+
+    // By force, the filter loses a row. The window of that row keeps its result.
+    store.wait_for(true, || topics.iter().all(|it| store.has_settled(it)));
+    delete_records(&store, "orders", 2);
+    store.succeed("apply -f - --force", &filter(0));
+    store.wait_for(["4 6", "6", "6", "10"], results);
+}
+
+#[test]
+fn a_user_who_may_not_describe_the_source_is_asked_before_a_deletion() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let settings = [
+        NO_DISK_ALERT,
+        "authorizer.class.name=StandardAuthorizer",
+        "allow.everyone.if.no.acl.found=true",
+    ];
+    let store = Store(Broker::start_with("edits-hidden", &settings));
+    store.succeed("produce orders", &order(0, "a", 1));
+    store.succeed("apply -f -", &job("large", "select: { x: amount }"));
+    store.wait_for("1", || store.xs("large"));
+    store.succeed("acl add --topic orders alice all", "");
+    let refusal = store.refusal("job delete large", "");
+    let names = ["may not describe source 'orders'", "--force"].map(|it| refusal.contains(it));
+    assert_eq!(names, [true; 2], "{refusal}");
+    store.succeed("job delete large --force", "");
 }

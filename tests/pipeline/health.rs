@@ -278,17 +278,8 @@ fn a_sum_over_a_compacted_topic_gets_a_warning() {
     user.until_said(&["job", "describe", "stock"], "compacted");
 }
 
-/// The arguments of the command that ends a line of advice.
-fn advised_command(said: &str) -> Vec<&str> {
-    let line = said.lines().find(|line| line.contains("job reset"));
-    let (_, command) = line
-        .and_then(|it| it.rsplit_once(": streamgauge "))
-        .expect(said);
-    command.split(' ').collect()
-}
-
 #[test]
-fn dropped_records_come_with_the_command_that_counts_them() {
+fn dropped_records_come_with_the_change_that_counts_them() {
     let Some(mut user) = User::of_new_broker("health-late") else {
         return;
     };
@@ -309,10 +300,9 @@ fn dropped_records_come_with_the_command_that_counts_them() {
     }
     user.broker.stop();
     user.broker.restart();
-    let said = user.until(&describe, "", has_parts);
+    user.until(&describe, "", has_parts);
 
     user.run(&APPLY, &bounded(""));
-    user.run(&advised_command(&said), "");
     // Until the recomputation takes over, this describes the old version, which has processed all.
     let is_recomputed = |said: &str| said.contains("late records: 0\n");
     let said = user.until(&describe, "", |said| {

@@ -178,34 +178,34 @@ fn any_source_of_a_union_join_or_pattern_counts_also_in_a_script() {
 }
 
 #[test]
-fn windows_are_recomputed_from_a_time_that_the_source_retains() {
+fn windows_keep_the_results_of_expired_records_and_need_not_be_left_alone() {
     if only_streamgauge("jobs") {
         return;
     }
     let jobs = Jobs::open("recompute-windows");
     // 2025-10-09T08:53:20Z
     let old = BatchBuilder::new().record(1_760_000_000_000, None, Some(b"{\"n\":1}"));
-    let request = produce("moves", 0, old.build().unwrap());
+    jobs.0.succeed("topic create sales --partitions 1", "");
+    let request = produce("sales", 0, old.build().unwrap());
     Wire::connect(jobs.0.0.address()).ask(9, &request).unwrap();
-    jobs.0.record(&[("nut", 1)]);
-    jobs.expire_first_record("moves");
+    jobs.0.succeed("produce sales", "{\"n\":2}\n");
     let windows = format!(
         "{}time: record\nwindow: {{ tumbling: 1m }}\n",
-        table("a", "moves")
+        table("a", "sales")
     );
     jobs.write("a.yaml", &windows);
-    jobs.write("b.yaml", &table("b", "gone"));
+    jobs.write("b.yaml", &table("b", "sales"));
     jobs.apply("", "").expect_success("apply");
+    let old_window = || jobs.0.succeed("sql", "SELECT n FROM a WHERE n = 1");
+    jobs.0.wait_for("{\"n\":1}\n", old_window);
+    let total = || jobs.0.succeed("sql", "SELECT n FROM b");
+    jobs.0.wait_for("{\"n\":3}\n", total);
+    jobs.expire_first_record("sales");
 
     let (kept, recomputed) = ("a: unchanged, b: unchanged", "a: changed, b: unchanged");
-    assert_eq!(jobs.spared("", "--from earliest", kept), ["a", "b"]);
-    assert_eq!(
-        jobs.spared("", "--from 2025-10-09T08:53:30Z", kept),
-        ["a", "b"]
-    );
-    assert_eq!(
-        jobs.spared("", "--from 2025-10-09T09:00:00Z", recomputed),
-        ["b"]
-    );
     assert_eq!(jobs.spared("", "--from latest", kept), ["a", "b"]);
+    for from in ["--from 2025-10-09T09:00:00Z", "--from earliest"] {
+        assert_eq!(jobs.spared("", from, recomputed), ["b"]);
+    }
+    assert_eq!([old_window(), total()], ["{\"n\":1}\n", "{\"n\":3}\n"]);
 }

@@ -120,7 +120,7 @@ fn a_verdict_has_one_remedy_that_runs_as_printed() {
     user.run(&["produce", "sums-in", "--partition", "0"], &records);
     follow(
         "degraded: ",
-        ": streamgauge job reset sums --from earliest\n",
+        "remove allowed_lateness and apply the change.\n",
     );
 }
 

@@ -10,7 +10,7 @@ use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::migrate::upstream_jobs;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Duty, Gate, Version};
-use streamgauge_replica::topics::aggregation_topic;
+use streamgauge_replica::topics::{aggregation_topic, staging_topic};
 
 use crate::config::JobsConfig;
 use crate::partitions::cluster::{JobCluster, TopicInfo};
@@ -31,6 +31,9 @@ pub struct JobSpec {
     pub name: String,
     pub derived: TopicInfo,
     pub internal: TopicInfo,
+    /// Takes the results while the version [is staging](Version::is_staging).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staging: Option<TopicInfo>,
     /// In the order of [`Plan::inputs`].
     pub inputs: Vec<InputSpec>,
     pub late: Option<TopicInfo>,
@@ -67,6 +70,14 @@ pub(crate) fn fitted(plan: Plan, history_to_ms: Option<i64>, keeps_extremes: boo
 impl JobSpec {
     pub fn internal_name(&self) -> String {
         aggregation_topic(&self.name, self.version.number)
+    }
+
+    /// The topic to which merge writes the results, with its name.
+    pub fn results(&self) -> (String, TopicInfo) {
+        match self.staging {
+            Some(topic) => (staging_topic(&self.name, self.version.number), topic),
+            None => (self.name.clone(), self.derived),
+        }
     }
 
     pub fn input_ids(&self) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! Creates, changes, pauses and deletes jobs. Each of these is a change of a topic or its configs.
 
-use streamgauge_client::{Client, ClientError, without_code};
+use streamgauge_client::{Client, ClientError};
+use streamgauge_cluster::cluster::job_resets::FORCE_HELP;
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
@@ -15,12 +16,14 @@ use streamgauge_engine::declaration::{Clock, Declaration, Start};
 use streamgauge_engine::in_place;
 use streamgauge_engine::version::{Position, Reset, is_cut_by_time};
 use streamgauge_jobs::declared::{ADOPTION_REFUSED, configs_of};
+use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_protocol::error::ErrorCode;
 
 pub use crate::changes::Applied;
 use crate::changes::{Planned, TopicChange, refusal, submit};
 use crate::error::OperationError;
 use crate::reset::Recomputation;
-use crate::shortfall::Retained;
+use crate::shortfall::{Retained, Shortfall, status_of};
 use crate::topics::{StoredTopic, retained_offsets};
 
 /// What it takes to make a derived topic match its declaration.
@@ -124,7 +127,13 @@ pub async fn plan(
     // The earlier results stay true of such a change, so it need not be refused.
     let keeps_meaning = in_place.is_some() || may_go_on && parts == ["allowed_lateness"];
     let position = match from {
-        Some(Position::Latest) if !parts.is_empty() && may_go_on => None,
+        // A job that has failed cannot name a cut.
+        Some(Position::Latest) if !parts.is_empty() && may_go_on => {
+            let status = status_of(client, topic).await;
+            let is_stuck =
+                |it: &JobStatus| it.state == JobState::Failed || it.has_read_former_source;
+            from.filter(|_| status.as_ref().is_some_and(is_stuck))
+        }
         None if is_exact || skips_history => None,
         from => Some(from.unwrap_or(&Position::Earliest)),
     };
@@ -132,22 +141,25 @@ pub async fn plan(
         // A reset is also the remedy for a declaration that this release does not understand.
         let old = parse(old).unwrap_or_else(|_| job.clone());
         let recomputation = Recomputation::of(client, &old, job, before.is_adopted()).await?;
-        let is_needed = force || from.is_some() && recomputation.has_failed();
-        let is_forced = force || from.is_none() && recomputation.is_like_new_job();
-        let reset = recomputation.reset(position, is_forced).to_string();
-        change.configs.insert(AGGREGATION_RESET.to_owned(), reset);
-        let doubt = recomputation.doubt().filter(|_| from.is_none());
-        let mut harm = recomputation
-            .harm(position)
-            .or(doubt)
-            .filter(|_| !is_needed);
-        if harm.is_none() && from.is_none() {
-            harm = refusal_of_reset(client, change).await;
+        let is_needed = force || from.is_some() && recomputation.is_remedy();
+        let is_forced = force || from.is_none() && recomputation.takes_partial_windows();
+        let mut reset = recomputation.reset(position, is_forced);
+        change
+            .configs
+            .insert(AGGREGATION_RESET.to_owned(), reset.to_string());
+        let mut harm = recomputation.harm(position).filter(|_| !is_needed);
+        if harm.is_none() && from.is_none() && !reset.is_forced {
+            harm = harm_by_broker(client, change).await;
+            // Nothing downstream can count a result twice.
+            reset.is_forced = harm.take_if(|_| recomputation.is_like_new_job()).is_some();
+            change
+                .configs
+                .insert(AGGREGATION_RESET.to_owned(), reset.to_string());
         }
         match harm {
             None => {
                 planned.hands_over = true;
-                planned.consequence = Some(recomputation.describe(position));
+                planned.consequence = Some(recomputation.describe(position, force));
                 return Ok(planned);
             }
             Some(_) if from.is_none() && keeps_meaning => {}
@@ -180,13 +192,17 @@ fn unchecked_reset(from: &Position, is_forced: bool) -> (String, String) {
     (AGGREGATION_RESET.to_owned(), reset.to_string())
 }
 
-/// The cause for which the broker refuses the reset in a change. Mistakes in the declaration are
+/// The harm for which the broker refuses the reset in a change. Mistakes in the declaration are
 /// left to the validation of all changes, since they may depend on each other.
-async fn refusal_of_reset(client: &mut Client, change: &TopicChange) -> Option<String> {
-    let error = without_code(&submit(client, change, true).await.err()?);
-    let (cause, _) = error.split_once("; if that does no harm")?;
-    let about = format!("topic {}: ", change.topic);
-    Some(cause.trim_start_matches(&about).to_owned())
+async fn harm_by_broker(client: &mut Client, change: &TopicChange) -> Option<String> {
+    match submit(client, change, true).await {
+        Err(ClientError::Refused {
+            code: ErrorCode::PolicyViolation,
+            message: Some(message),
+            ..
+        }) => Some(message.trim_end_matches(FORCE_HELP).to_owned()),
+        _ => None,
+    }
 }
 
 /// Recomputes the results of a job, and says what that does.
@@ -215,15 +231,12 @@ pub async fn reset(
         let recomputation = Recomputation::of(client, &job, &job, stored.is_adopted()).await?;
         if let Some(harm) = recomputation
             .harm(from)
-            .filter(|_| !force && !recomputation.has_failed())
+            .filter(|_| !force && !recomputation.is_remedy())
         {
-            return Err(refusal(
-                topic,
-                &format!("{harm}; help: to recompute anyway, add --force"),
-            ));
+            return Err(refusal(topic, &(harm + FORCE_HELP)));
         }
         value = recomputation.reset(from, force).to_string();
-        text = recomputation.describe(from);
+        text = recomputation.describe(from, force);
     }
     client
         .alter_topic_configs(topic, &[(name, Some(value))], validate_only)
@@ -303,7 +316,11 @@ pub async fn irreplaceable(
     let retained = Retained::of(client, &job, &job).await?;
     let shortfall = retained.shortfall.filter(|_| retained.has_results);
     Ok(shortfall.map(|cause| {
-        format!("topic '{topic}' has results that no job can compute again, because {cause}")
+        let has = match cause {
+            Shortfall::Hidden(_) | Shortfall::Former(_) | Shortfall::Failed => "may have",
+            _ => "has",
+        };
+        format!("topic '{topic}' {has} results that no job can compute again, because {cause}")
     }))
 }
 

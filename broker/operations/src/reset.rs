@@ -9,7 +9,7 @@ use streamgauge_jobs::status::JobState;
 use streamgauge_process::clock;
 
 use crate::shortfall::{Retained, Shortfall};
-use crate::sources::Sources;
+use crate::topics::newest_timestamp;
 
 /// Parses a position, or a duration that means so long ago.
 pub fn position(text: &str) -> Result<Position, String> {
@@ -22,7 +22,7 @@ pub fn position(text: &str) -> Result<Position, String> {
     })
 }
 
-/// What a job writes, in the order of how much a reset must delete.
+/// The kinds of results. A change between two kinds is treated like the later of them here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Results {
     /// Each whole window is replaced.
@@ -50,8 +50,10 @@ pub struct Recomputation {
     results: [Results; 2],
     retained: Retained,
     is_adopted: bool,
-    /// True if the running job writes a result only once the watermark has passed its time.
-    waits: bool,
+    /// See [`Reset::written_to_ms`].
+    written_to_ms: Option<i64>,
+    /// True if the job has failed since its only source was created again, with other records.
+    has_new_source: bool,
 }
 
 impl Recomputation {
@@ -61,25 +63,40 @@ impl Recomputation {
         new: &Declaration,
         is_adopted: bool,
     ) -> Result<Recomputation, ClientError> {
-        let sources = Sources::look_up(client, &[old.clone(), new.clone()]).await;
-        let plans = [old, new].map(|job| {
-            sources
-                .as_new(job)
-                .and_then(|it| sources.plan_as_declared(&it))
-        });
+        let retained = Retained::of(client, old, new).await?;
         // The broker refuses a declaration with mistakes.
-        let results =
-            (plans.each_ref()).map(|it| it.as_ref().map_or(Results::Windows, Results::of));
+        let plans = retained.plans.each_ref();
+        let results = plans.map(|it| it.as_ref().map_or(Results::Windows, Results::of));
+        let written_to_ms = match written_to_ms(&retained) {
+            _ if results.contains(&Results::Table) => None,
+            // Its progress is sampled only now and then, and is forgotten when its broker restarts.
+            known if retained.is_in(JobState::Paused) && (known.is_none() || !waits(&retained)) => {
+                let now_ms = clock::now_ms();
+                let newest_ms = newest_timestamp(client, &old.topic, now_ms).await?;
+                // A result with a time in the future says nothing about the others.
+                known.max(Some(if newest_ms < now_ms { newest_ms } else { 0 }))
+            }
+            known => known,
+        };
+        let has_new_source = retained.is_in(JobState::Failed)
+            && old.sources().count() == 1
+            && matches!(retained.shortfall, Some(Shortfall::Former(_)))
+            && (retained.status.as_ref()).is_some_and(|it| it.has_read_former_source);
         Ok(Recomputation {
             results,
-            retained: Retained::of(client, old, new).await?,
+            retained,
             is_adopted,
-            waits: plans[0].as_ref().is_ok_and(Plan::waits_for_event_time),
+            written_to_ms,
+            has_new_source,
         })
     }
 
     fn kind(&self) -> Results {
         self.results[0].max(self.results[1])
+    }
+
+    pub fn shortfall(&self) -> Option<&Shortfall> {
+        self.retained.shortfall.as_ref()
     }
 
     /// Why a reset from there would lose, falsify or repeat results.
@@ -88,11 +105,7 @@ impl Recomputation {
         let cause = match &retained.shortfall {
             _ if *from == Position::Latest => return None,
             // The earlier windows keep their results, but an open one has none yet.
-            Some(it)
-                if kind == Results::Windows
-                    && it.spares_later_windows()
-                    && retained.has_results =>
-            {
+            Some(it) if kind == Results::Windows && it.spares_windows() && retained.has_results => {
                 return None;
             }
             Some(shortfall) => shortfall.to_string(),
@@ -108,66 +121,54 @@ impl Recomputation {
         Some(format!("a recomputation would {effect}, because {cause}"))
     }
 
-    /// True if the job cannot go on without a reset.
-    pub fn has_failed(&self) -> bool {
-        self.is_in(JobState::Failed)
-    }
-
-    /// Why nobody may assume that a reset does no harm, unless they ask for one.
-    pub fn doubt(&self) -> Option<String> {
-        let cause = "the job is paused, so its sources may have changed, and alerts in its backlog \
-                     would not be notified; resume it first";
-        (self.retained.has_results && self.is_in(JobState::Paused)).then(|| cause.to_owned())
-    }
-
-    fn is_in(&self, state: JobState) -> bool {
-        self.retained
-            .status
-            .as_ref()
-            .is_some_and(|it| it.state == state)
-    }
-
-    /// The event time up to which the running job has written its results, if that is known.
-    fn written_to_ms(&self) -> Option<i64> {
-        let status = self
-            .retained
-            .status
-            .as_ref()
-            .filter(|_| self.is_in(JobState::Running))?;
-        let written_to_ms = match self.waits {
-            _ if self.kind() == Results::Table => return None,
-            true => status.merges.values().map(|it| it.reported_to_ms).min()?,
-            false => clock::now_ms().saturating_sub(status.progress.as_ref()?.delay_ms),
-        };
-        (written_to_ms > 0).then_some(written_to_ms)
+    /// True if a reset that the user asks for is the way out of a failure, whatever its harm. It
+    /// must not repeat or delete single rows.
+    pub fn is_remedy(&self) -> bool {
+        self.retained.is_in(JobState::Failed)
+            && (self.kind() != Results::Rows || self.has_new_source)
     }
 
     fn deletes_rows(&self, from: &Position) -> bool {
-        // The source of a failed job may have other records than those behind the rows.
-        let may_replace = !self.is_adopted && !self.has_failed();
+        let is_whole = *from == Position::Earliest || !self.retained.has_written;
         self.kind() == Results::Table
-            || self.kind() == Results::Rows && *from == Position::Earliest && may_replace
+            || self.kind() == Results::Rows
+                && is_whole
+                && *from != Position::Latest
+                && !self.is_adopted
     }
 
-    /// True if nothing downstream can count a result twice. A new job takes partial windows too.
+    /// True if the rows of a new source go behind those of the former one.
+    fn appends(&self, is_forced: bool) -> bool {
+        self.has_new_source && self.kind() == Results::Rows && !is_forced
+    }
+
+    /// True if no result can be lost, or counted twice downstream.
     pub fn is_like_new_job(&self) -> bool {
         !self.retained.has_written && self.retained.shortfall.is_none() && !self.is_adopted
     }
 
+    /// True if a reset should take partial windows too, as a new job does.
+    pub fn takes_partial_windows(&self) -> bool {
+        self.kind() == Results::Windows && self.is_like_new_job()
+    }
+
     pub fn reset(&self, from: &Position, is_forced: bool) -> Reset {
+        let appends = self.appends(is_forced);
         Reset {
             from: from.clone(),
-            is_forced,
-            written_to_ms: self.written_to_ms(),
-            replaces_rows: self.results.contains(&Results::Rows) && self.deletes_rows(from),
+            is_forced: is_forced || appends,
+            written_to_ms: self.written_to_ms,
+            replaces_rows: self.results.contains(&Results::Rows)
+                && self.deletes_rows(from)
+                && !appends,
         }
     }
 
     /// Says what the reset does.
-    pub fn describe(&self, from: &Position) -> String {
+    pub fn describe(&self, from: &Position, is_forced: bool) -> String {
         let kept = match &self.retained.shortfall {
-            Some(it @ Shortfall::Deleted(_)) => {
-                format!("; {it}, so their windows keep their results")
+            Some(it) if it.spares_windows() && !is_forced => {
+                format!("; {it}, so the windows of those records keep their results")
             }
             Some(it) => format!("; {it}, so only the results before its first record stay"),
             None => String::new(),
@@ -180,7 +181,7 @@ impl Recomputation {
             Results::Table => {
                 format!("recomputing from {from}; the new rows replace all earlier ones")
             }
-            Results::Rows if self.deletes_rows(from) => format!(
+            Results::Rows if self.deletes_rows(from) && !self.appends(is_forced) => format!(
                 "recomputing from {from}; the earlier rows are deleted, and consumers receive the new ones"
             ),
             Results::Rows => {
@@ -191,4 +192,26 @@ impl Recomputation {
             ),
         }
     }
+}
+
+/// The event time up to which a job that runs or is paused has written its results, if it says so.
+fn written_to_ms(retained: &Retained) -> Option<i64> {
+    let is_running = retained.is_in(JobState::Running);
+    let status = retained.status.as_ref();
+    let status = status.filter(|_| is_running || retained.is_in(JobState::Paused))?;
+    let written_to_ms = match waits(retained) {
+        true => status.merges.values().map(|it| it.reported_to_ms).min()?,
+        false => {
+            // The delay of a paused job grows with the clock.
+            let delay_ms = status.progress.as_ref()?.delay_ms;
+            clock::now_ms().saturating_sub((is_running || delay_ms > 0).then_some(delay_ms)?)
+        }
+    };
+    (written_to_ms > 0).then_some(written_to_ms)
+}
+
+/// True if the running job writes a result only once the watermark has passed its time.
+fn waits(retained: &Retained) -> bool {
+    let [old, _] = &retained.plans;
+    old.as_ref().is_some_and(Plan::waits_for_event_time)
 }

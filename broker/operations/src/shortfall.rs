@@ -2,9 +2,7 @@
 
 use std::fmt;
 
-use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::{Client, ClientError};
-use streamgauge_config::CleanupPolicy;
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::declaration::{Clock, Declaration};
 use streamgauge_engine::plan::Plan;
@@ -13,9 +11,10 @@ use streamgauge_protocol::error::ErrorCode;
 
 use crate::ask;
 use crate::sources::Sources;
+use crate::topics::offset_sums;
 
 /// What a running job has, and what its sources lack of that.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Retained {
     pub has_results: bool,
     /// True also if the results have expired.
@@ -23,6 +22,8 @@ pub struct Retained {
     /// `None` if the broker does not tell it.
     pub status: Option<JobStatus>,
     pub shortfall: Option<Shortfall>,
+    /// Of the running declaration and of the next, unless they have mistakes.
+    pub plans: [Option<Plan>; 2],
 }
 
 /// Why the sources cannot give all results again.
@@ -36,16 +37,20 @@ pub enum Shortfall {
     Missing(String),
     /// The new declaration does not read this topic.
     Dropped(String),
-    /// A job fails if its source is rewound, or is deleted and created again.
+    /// The job has read a topic of this name that was deleted since, or that it no longer reads.
+    Former(String),
+    /// The user may not see the offsets of this topic.
+    Hidden(String),
+    /// A job fails if its source is rewound.
     Failed,
     /// A version has taken over without recomputing the results before it.
     EarlierVersions,
 }
 
 impl Shortfall {
-    /// True if the windows since the first retained record are whole.
-    pub fn spares_later_windows(&self) -> bool {
-        !matches!(self, Shortfall::ProcessingTime | Shortfall::Compacted(_))
+    /// True if a reset skips the windows that lack records, which so keep their results.
+    pub fn spares_windows(&self) -> bool {
+        matches!(self, Shortfall::Deleted(_) | Shortfall::Former(_))
     }
 }
 
@@ -59,6 +64,8 @@ impl fmt::Display for Shortfall {
             }
             Self::Missing(topic) => write!(out, "source '{topic}' does not exist"),
             Self::Dropped(topic) => write!(out, "the job would no longer read '{topic}'"),
+            Self::Former(topic) => write!(out, "the job has read an earlier source '{topic}'"),
+            Self::Hidden(topic) => write!(out, "you may not describe source '{topic}'"),
             Self::EarlierVersions => write!(
                 out,
                 "the topic has rows of earlier versions, whose sources are not known"
@@ -75,14 +82,17 @@ impl Retained {
         old: &Declaration,
         new: &Declaration,
     ) -> Result<Retained, ClientError> {
-        let start = offset_sum(client, &old.topic, EARLIEST_TIMESTAMP).await?;
-        let end = offset_sum(client, &old.topic, LATEST_TIMESTAMP).await?;
-        let has_results = end > start;
-        let status = status_of(client, &old.topic).await;
-        let has_failed = status
-            .as_ref()
-            .is_some_and(|it| it.state == JobState::Failed);
-        let has_read = status.as_ref().is_none_or(|status| {
+        let offsets = offset_sums(client, &old.topic).await?;
+        let sources = Sources::look_up(client, &[old.clone(), new.clone()]).await;
+        let jobs = [old, new].map(|job| sources.as_new(job).unwrap_or_else(|_| job.clone()));
+        let mut retained = Retained {
+            has_results: !offsets.is_empty(),
+            has_written: offsets.end > 0,
+            status: status_of(client, &old.topic).await,
+            shortfall: None,
+            plans: (jobs.each_ref()).map(|job| sources.plan_as_declared(job).ok()),
+        };
+        let has_read = retained.status.as_ref().is_none_or(|status| {
             let mut accounts = status
                 .other_versions
                 .iter()
@@ -90,74 +100,76 @@ impl Retained {
                 .filter_map(|it| it.account);
             accounts.any(|it| it.processed + it.uncounted > 0)
         });
-        let shortfall = match has_results || has_read {
-            true => shortfall(client, old, new, status.as_ref()).await?,
-            false => None,
-        };
-        Ok(Retained {
-            has_results,
-            has_written: end > 0,
-            status,
-            shortfall: shortfall.or((has_failed && has_results).then_some(Shortfall::Failed)),
-        })
+        if retained.has_results || has_read {
+            retained.shortfall = retained.find_shortfall(client, &jobs, &sources).await?;
+        }
+        Ok(retained)
+    }
+
+    pub fn is_in(&self, state: JobState) -> bool {
+        self.status.as_ref().is_some_and(|it| it.state == state)
+    }
+
+    async fn find_shortfall(
+        &self,
+        client: &mut Client,
+        [old, new]: &[Declaration; 2],
+        sources: &Sources,
+    ) -> Result<Option<Shortfall>, ClientError> {
+        if old.time.clock == Some(Clock::Processing) {
+            return Ok(Some(Shortfall::ProcessingTime));
+        }
+        let (status, plan) = (self.status.as_ref(), self.plans[0].as_ref());
+        let (mut missing, mut truncated, mut deleted) = (None, None, 0);
+        for topic in old.sources().map(|source| &source.topic) {
+            if new.sources().all(|source| source.topic != *topic) {
+                return Ok(Some(Shortfall::Dropped(topic.clone())));
+            }
+            let Some(policy) = sources
+                .policy(topic)
+                .filter(|_| !old.is_topic_pattern(topic))
+            else {
+                missing = Some(Shortfall::Missing(topic.clone()));
+                continue;
+            };
+            if policy.compact && !plan.is_some_and(|it| needs_last_values(it, topic, sources)) {
+                return Ok(Some(Shortfall::Compacted(topic.clone())));
+            }
+            let start = match offset_sums(client, topic).await {
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    return Ok(Some(Shortfall::Hidden(topic.clone())));
+                }
+                offsets => offsets?.start,
+            };
+            deleted = start.unsigned_abs().saturating_add(deleted);
+            if start > 0 && policy.delete {
+                truncated = Some(Shortfall::Deleted(topic.clone()));
+            }
+        }
+        let has_failed = self.is_in(JobState::Failed)
+            && self.has_results
+            && !status.is_some_and(|it| it.has_read_former_source);
+        let former = status.and_then(|it| it.former_source.clone());
+        let former = former.filter(|_| self.has_written).map(Shortfall::Former);
+        let is_table = plan.is_some_and(Plan::maintains_table);
+        let alone = status.filter(|it| it.other_versions.is_empty());
+        let keeps_earlier = alone.is_some_and(|it| it.keeps_earlier_results) && !is_table;
+        // The records may have been deleted before the version that has written all results began.
+        let account = alone.filter(|_| !keeps_earlier).and_then(|it| it.account);
+        let has_lost_none = account.is_some_and(|it| it.before_start == deleted && it.missed == 0);
+        let has_earlier_rows = keeps_earlier && plan.is_some_and(Plan::writes_records);
+        Ok((has_failed.then_some(Shortfall::Failed))
+            .or(former)
+            .or(missing)
+            .or(truncated.filter(|_| !has_lost_none))
+            .or(has_earlier_rows.then_some(Shortfall::EarlierVersions)))
     }
 }
 
-async fn status_of(client: &mut Client, topic: &str) -> Option<JobStatus> {
+/// `None` if the broker does not tell it.
+pub(crate) async fn status_of(client: &mut Client, topic: &str) -> Option<JobStatus> {
     let target = format!("/api/jobs/{}", ask::encoded(topic));
     ask::parse(&ask::call_with(client, "GET", &target, None).await.ok()?).ok()
-}
-
-async fn shortfall(
-    client: &mut Client,
-    old: &Declaration,
-    new: &Declaration,
-    status: Option<&JobStatus>,
-) -> Result<Option<Shortfall>, ClientError> {
-    if old.time.clock == Some(Clock::Processing) {
-        return Ok(Some(Shortfall::ProcessingTime));
-    }
-    let sources = Sources::look_up(client, &[old.clone(), new.clone()]).await;
-    let [old, new] = [old, new].map(|job| sources.as_new(job).unwrap_or_else(|_| job.clone()));
-    let plan = sources.plan_as_declared(&old).ok();
-    let (mut found, mut truncated, mut deleted) = (None, None, 0);
-    for topic in old.sources().map(|source| &source.topic) {
-        if new.sources().all(|source| source.topic != *topic) {
-            found = Some(Shortfall::Dropped(topic.clone()));
-            continue;
-        }
-        let Some((start, policy)) = start_of(client, &old, topic).await? else {
-            found = Some(Shortfall::Missing(topic.clone()));
-            continue;
-        };
-        if policy.compact
-            && !plan
-                .as_ref()
-                .is_some_and(|it| needs_last_values(it, topic, &sources))
-        {
-            return Ok(Some(Shortfall::Compacted(topic.clone())));
-        }
-        deleted += start;
-        if start > 0 && policy.delete {
-            truncated = Some(Shortfall::Deleted(topic.clone()));
-        }
-    }
-    // The records may have been deleted before the version that has written all results began.
-    let has_all_results = |status: &&JobStatus| {
-        status.other_versions.is_empty()
-            && (status.version == 1 || plan.as_ref().is_some_and(Plan::maintains_table))
-    };
-    let account = status.filter(has_all_results).and_then(|it| it.account);
-    let has_lost_none = account.is_some_and(|it| it.before_start == deleted && it.missed == 0);
-    let has_earlier_rows = status
-        .is_some_and(|it| it.keeps_earlier_results && it.other_versions.is_empty())
-        && plan
-            .as_ref()
-            .is_some_and(|it| it.writes_records() && !it.maintains_table());
-    let of_earlier = has_earlier_rows.then_some(Shortfall::EarlierVersions);
-    Ok(found
-        .or(truncated.filter(|_| !has_lost_none))
-        .or(of_earlier))
 }
 
 /// True if the plan needs no more than the last record of each key in this topic.
@@ -168,40 +180,4 @@ fn needs_last_values(plan: &Plan, topic: &str, sources: &Sources) -> bool {
     is_lookup_table
         || plan.reads_as_table(topic)
         || changelog.map_or(plan.reads_as_changelog(topic), |it| !it.is_keyed_by_group)
-}
-
-/// The sum of a source's start offsets, and its cleanup policy. `None` if it does not exist.
-async fn start_of(
-    client: &mut Client,
-    job: &Declaration,
-    topic: &str,
-) -> Result<Option<(u64, CleanupPolicy)>, ClientError> {
-    if job.is_topic_pattern(topic) {
-        return Ok(None);
-    }
-    let configs = match client.describe_topic_configs(topic).await {
-        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
-        // A job's owner needs only to read its sources.
-        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Vec::new(),
-        described => described?,
-    };
-    let policy = configs.into_iter().find(|it| it.name == "cleanup.policy");
-    let policy = CleanupPolicy::parse(
-        policy
-            .and_then(|it| it.value)
-            .as_deref()
-            .unwrap_or("delete"),
-    );
-    Ok(Some((
-        offset_sum(client, topic, EARLIEST_TIMESTAMP).await?,
-        policy,
-    )))
-}
-
-/// The sum of the first or the end offsets of a topic's partitions.
-async fn offset_sum(client: &mut Client, topic: &str, end: i64) -> Result<u64, ClientError> {
-    let count = client.describe_topic(topic).await?.partitions.len();
-    let partitions = 0..i32::try_from(count).unwrap_or(i32::MAX);
-    let offsets = client.list_offsets(topic, partitions, end, false).await?;
-    Ok((offsets.into_iter().map(i64::unsigned_abs)).fold(0, u64::saturating_add))
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use streamgauge_client::Client;
-use streamgauge_config::{AGGREGATION, AGGREGATION_ROW_IDS};
+use streamgauge_config::{AGGREGATION, AGGREGATION_ROW_IDS, CleanupPolicy};
 use streamgauge_engine::binding::{
     bind, bound, declared_with_defaults, rebind, unmatched_pattern, with_defaults,
 };
@@ -34,7 +34,7 @@ struct Source {
     /// By the files, or else by the broker.
     made_by: SourceTopic,
     exists: bool,
-    is_compacted: bool,
+    policy: CleanupPolicy,
     /// True if its job is new, or revises single rows as a new one would.
     has_defaults: bool,
 }
@@ -52,7 +52,7 @@ impl Sources {
         let source = || Source {
             made_by: SourceTopic::Plain,
             exists: true,
-            is_compacted: false,
+            policy: CleanupPolicy::parse("delete"),
             has_defaults: false,
         };
         Sources {
@@ -114,7 +114,7 @@ impl Sources {
             let source = Source {
                 made_by: SourceTopic::Derived(job.stored()),
                 exists: false,
-                is_compacted: false,
+                policy: CleanupPolicy::parse("delete"),
                 has_defaults: true,
             };
             (job.topic.clone(), source)
@@ -173,12 +173,18 @@ impl Sources {
     pub fn find(&self, topic: &str) -> SourceTopic {
         let source = self.topics.get(topic);
         source.map_or(SourceTopic::Missing, |source| {
-            source.made_by.clone().compacted_if(source.is_compacted)
+            source.made_by.clone().compacted_if(source.policy.compact)
         })
     }
 
     pub fn is_compacted(&self, topic: &str) -> bool {
-        self.topics.get(topic).is_some_and(|it| it.is_compacted)
+        self.topics.get(topic).is_some_and(|it| it.policy.compact)
+    }
+
+    /// `None` if the topic does not exist.
+    pub(crate) fn policy(&self, topic: &str) -> Option<CleanupPolicy> {
+        let source = self.topics.get(topic).filter(|it| it.exists)?;
+        Some(source.policy)
     }
 
     pub fn exist_for(&self, job: &Declaration) -> bool {
@@ -249,7 +255,7 @@ impl Source {
                 None => SourceTopic::Missing,
             },
             exists,
-            is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
+            policy: CleanupPolicy::parse(policy.unwrap_or("delete")),
             has_defaults: declared.is_some() || config(AGGREGATION_ROW_IDS) == Some("true"),
         }
     }

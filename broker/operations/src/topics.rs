@@ -1,5 +1,6 @@
 //! Reads what a topic has now, and says which records a change of its configs deletes.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
@@ -85,19 +86,47 @@ impl StoredTopic {
 /// The offsets between the starts and the ends of the partitions. Compaction and transaction
 /// markers make that more than the records.
 pub async fn retained_offsets(client: &mut Client, topic: &str) -> Result<i64, ClientError> {
+    let sums = offset_sums(client, topic).await?;
+    Ok(sums.end.saturating_sub(sums.start))
+}
+
+/// The sums of the partitions' start and end offsets.
+pub(crate) async fn offset_sums(
+    client: &mut Client,
+    topic: &str,
+) -> Result<Range<i64>, ClientError> {
+    let sum = |offsets: Vec<i64>| offsets.into_iter().fold(0, i64::saturating_add);
+    let start = sum(offsets_at(client, topic, EARLIEST_TIMESTAMP).await?);
+    Ok(start..sum(offsets_at(client, topic, LATEST_TIMESTAMP).await?))
+}
+
+/// The greatest timestamp in a topic, up to `max_ms`; 0 if it is empty.
+pub(crate) async fn newest_timestamp(
+    client: &mut Client,
+    topic: &str,
+    max_ms: i64,
+) -> Result<i64, ClientError> {
+    let (mut reached_ms, mut past_ms) = (0, max_ms.saturating_add(1));
+    while reached_ms + 1 < past_ms {
+        let probe_ms = i64::midpoint(reached_ms, past_ms);
+        // An offset is -1 if no record is that late.
+        let offsets = offsets_at(client, topic, probe_ms).await?;
+        match offsets.iter().any(|it| *it >= 0) {
+            true => reached_ms = probe_ms,
+            false => past_ms = probe_ms,
+        }
+    }
+    Ok(reached_ms)
+}
+
+async fn offsets_at(
+    client: &mut Client,
+    topic: &str,
+    timestamp: i64,
+) -> Result<Vec<i64>, ClientError> {
     let count = client.describe_topic(topic).await?.partitions.len();
     let all = 0..i32::try_from(count).unwrap_or(i32::MAX);
-    let starts = client
-        .list_offsets(topic, all.clone(), EARLIEST_TIMESTAMP, false)
-        .await?;
-    let ends = client
-        .list_offsets(topic, all, LATEST_TIMESTAMP, false)
-        .await?;
-    let counts = ends
-        .iter()
-        .zip(starts)
-        .map(|(end, start)| end.saturating_sub(start));
-    Ok(counts.fold(0, i64::saturating_add))
+    client.list_offsets(topic, all, timestamp, false).await
 }
 
 /// The records that the `new` configs delete and the `old` ones kept. Both include defaults.

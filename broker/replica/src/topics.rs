@@ -58,6 +58,15 @@ pub fn aggregation_topic(derived_topic: &str, version: u32) -> String {
     }
 }
 
+/// The topic that takes the rows of a version of a table until they replace the earlier ones.
+pub fn staging_topic(derived_topic: &str, version: u32) -> String {
+    format!("{AGGREGATION_TOPIC_PREFIX}{version}s-{derived_topic}")
+}
+
+pub fn is_staging_topic(topic: &str) -> bool {
+    job_of(topic).is_some_and(|(name, version)| staging_topic(name, version) == topic)
+}
+
 /// The codec that a topic's batches are stored in, and its level. `None` keeps the producer's.
 pub fn compression_of(config: &TopicConfig) -> (Option<Compression>, Option<i32>) {
     match config.compression_type {
@@ -81,7 +90,10 @@ pub fn job_of(topic: &str) -> Option<(&str, u32)> {
         .split_once('-')?
     {
         ("", derived_topic) => Some((derived_topic, 1)),
-        (version, derived_topic) => Some((derived_topic, version.parse().ok()?)),
+        (version, derived_topic) => {
+            let version = version.strip_suffix('s').unwrap_or(version);
+            Some((derived_topic, version.parse().ok()?))
+        }
     }
 }
 

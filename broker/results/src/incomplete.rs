@@ -26,11 +26,10 @@ impl Results {
         let compiled = self.compiled(topic).ok()?;
         let (derived, plan) = (&compiled.derived, compiled.plan()?);
         let mut windows = self.cluster.job_gaps(derived.topic_id).incomplete();
-        for version in derived
-            .versions
-            .all()
-            .iter()
-            .filter(|it| it.is_replacing_results())
+        // Until a reset has deleted the results with earlier keys, readers add up both.
+        let versions = derived.versions.all().iter();
+        for version in
+            versions.filter(|it| it.is_replacing_results() && derived.versions.has_changed_keys)
         {
             windows.add(Loss::Reset, version.times().start.max(0), now_ms);
         }

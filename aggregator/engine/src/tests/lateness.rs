@@ -203,21 +203,16 @@ fn a_job_that_cannot_revise_must_ask_to_drop_late_records() {
 }
 
 #[test]
-fn no_reset_is_advised_that_would_repeat_rows() {
+fn no_reset_is_advised_where_the_edit_recomputes() {
     let disorder = Disorder {
         late_by_ms: 9_000,
         ..Disorder::default()
     };
-    for (query, advises_reset) in [
-        (SESSIONS, true),
-        (OVER, false),
-        (PATTERN, false),
-        (JOIN, false),
-    ] {
+    for query in [SESSIONS, OVER, PATTERN, JOIN] {
         let plan = new_job(&format!("{query}\nallowed_lateness: 0s"));
         let advice = on_late_records(&plan, 1, &disorder).unwrap();
         assert!(advice.contains("remove allowed_lateness"), "{advice}");
-        assert_eq!(advice.contains("job reset"), advises_reset, "{advice}");
+        assert!(!advice.contains("job reset"), "{advice}");
     }
 }
 

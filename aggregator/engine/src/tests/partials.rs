@@ -208,14 +208,6 @@ fn a_table_is_written_when_its_backlog_ends() {
 }
 
 #[test]
-fn a_table_with_earlier_rows_is_held_back_for_its_whole_backlog() {
-    let mut job = Totals::new(TOTALS);
-    job.combiner.hold_whole_backlogs();
-    assert_eq!([job.read(9, 20_000, 0), job.read(9, 5, 3_600_000)], [0, 0]);
-    assert_eq!(job.read(1, 0, 3_600_000), 9);
-}
-
-#[test]
 fn live_records_and_other_tables_are_not_held_back() {
     assert_eq!(Totals::new(TOTALS).read(9, 9_999, 0), 9);
     let forgetting = format!("{TOTALS}forget_after: 1h");

@@ -148,8 +148,9 @@ fn ttl_changes<'t>(
 /// What a change in place does to the state and the results.
 #[derive(Debug)]
 pub struct Effect {
+    /// The description for users.
     pub text: String,
-    /// False if a new job would have expired other keys.
+    /// True if the results equal those of a new job, which another TTL does not guarantee.
     pub equals_new_job: bool,
 }
 

@@ -24,7 +24,8 @@ pub enum Loss {
     Unreadable,
     /// Records were gone before the job read them.
     Missed,
-    /// A reset has not replaced all results of the earlier versions.
+    /// Results of earlier versions are left that no tombstone can delete, or that a reset has yet
+    /// to delete. Earlier releases also marked the rows that a reset had written twice.
     Reset,
     /// State, such as a counter's previous reading, links the window to one that lacks records.
     /// Or the window was open to missed records, whose event times are unknown.

@@ -121,7 +121,7 @@ pub(super) fn decide(
                 })?;
                 check_declaration(&after, config, &topic)?;
                 let all = with_versions(image, placement, record.clone(), &mut next_producer_id);
-                let all = all.map_err(|reason| Refusal::new(ErrorCode::InvalidConfig, reason))?;
+                let all = all?;
                 // Copying the image takes longer than all else, so only later topics cause it.
                 if outcomes.len() + 1 < count {
                     after.to_mut().apply(record);

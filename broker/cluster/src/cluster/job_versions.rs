@@ -8,24 +8,26 @@ use streamgauge_config::{AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RE
 use streamgauge_engine::binding::{self, bind, with_bindings_of, with_retention};
 use streamgauge_engine::catalogue::{self, Definition};
 use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::check::{check_handover, parts_for_new_version, reset_clears};
-use streamgauge_engine::declaration::{Clock, Declaration, StateFormat, StoredJob};
+use streamgauge_engine::check::{check_handover, parts_for_new_version};
+use streamgauge_engine::declaration::{StateFormat, StoredJob};
 use streamgauge_engine::in_place;
 use streamgauge_engine::migrate::as_written;
 use streamgauge_engine::parallelism::with_layout_of;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, Position, Reset, Revisions, Version, Versions};
-use streamgauge_process::clock;
+use streamgauge_engine::version::{Begin, Reset, Revisions, Version, Versions};
+use uuid::Uuid;
 
 use super::create_topics::{check_job_cycles, declaration_of};
 use super::job_detach::detach;
-use super::restored_jobs::{check_resume, unblock_for_reset};
+use super::job_resets::{Rejection, Request, follow};
+use super::restored_jobs::check_resume;
 use crate::controller::decide::{Placement, create_partitions};
 use crate::controller::features::Feature;
 use crate::controller::image::{Image, Topic};
+use crate::controller::job_gaps::{FormerSource, JobGaps};
 pub use crate::controller::job_steps::{OUTPUT_KINDS, producer_ids};
 use crate::controller::job_steps::{default_cleanup_policy, producer_ids_of, with_new_layout};
 use crate::controller::record::MetadataRecord;
+use crate::controller::topic_configs::TopicConfigs;
 
 /// The number of partitions that a declaration adds to its topic, if any.
 pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
@@ -40,9 +42,20 @@ pub fn added_partitions(topic: &Topic, declaration: &str) -> Option<usize> {
 pub fn with_versions(
     image: &Image,
     placement: &Placement,
-    mut record: MetadataRecord,
+    record: MetadataRecord,
     next_producer_id: &mut i64,
-) -> Result<Vec<MetadataRecord>, String> {
+) -> Result<Vec<MetadataRecord>, Rejection> {
+    decide(image, placement, record, None, next_producer_id)
+}
+
+/// `request` takes the place of the config `aggregation.reset`.
+pub(super) fn decide(
+    image: &Image,
+    placement: &Placement,
+    mut record: MetadataRecord,
+    request: Option<Request>,
+    next_producer_id: &mut i64,
+) -> Result<Vec<MetadataRecord>, Rejection> {
     let (name, topic_id, partitions, configs) = match &mut record {
         MetadataRecord::Topic {
             name,
@@ -50,17 +63,21 @@ pub fn with_versions(
             partitions,
             configs,
             ..
-        } => (&*name, *topic_id, partitions.len(), configs),
+        } => (name.clone(), *topic_id, partitions.len(), configs),
         MetadataRecord::TopicConfigs { topic_id, configs } => {
-            let topic = image
-                .topic_by_id(*topic_id)
-                .ok_or("the topic was deleted")?;
-            (&topic.name, *topic_id, topic.partitions.len(), configs)
+            let topic = image.topic_by_id(*topic_id);
+            let topic = topic.ok_or_else(|| "the topic was deleted".to_owned())?;
+            (
+                topic.name.clone(),
+                *topic_id,
+                topic.partitions.len(),
+                configs,
+            )
         }
         _ => return Ok(vec![record]),
     };
     if is_true(configs, AGGREGATION_DETACH) {
-        return detach(image, name, configs.clone());
+        return Ok(detach(image, &name, configs.clone())?);
     }
     configs.remove(AGGREGATION_DETACH);
     let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
@@ -68,14 +85,9 @@ pub fn with_versions(
         .remove(AGGREGATION_RESET)
         .filter(|text| !text.trim().is_empty());
     let reset = reset.map(|text| text.parse::<Reset>()).transpose()?;
-    let is_forced = reset.as_ref().is_some_and(|it| it.is_forced);
-    let replaces_rows = reset.as_ref().is_some_and(|it| it.replaces_rows);
-    let written_to_ms = reset.as_ref().and_then(|it| it.written_to_ms);
-    let reset = reset.map(|it| it.from);
-    if let Some(topic) = image
-        .topic_by_id(topic_id)
-        .filter(|it| job_in(&it.configs).is_some())
-    {
+    let request = request.or(reset.map(Request::of_client));
+    let topic = image.topic_by_id(topic_id);
+    if let Some(topic) = topic.filter(|it| job_in(&it.configs).is_some()) {
         check_resume(topic, configs)?;
         // Only `false` or a detachment ends an adoption, since the topic is then compacted.
         if let Some((name, value)) = topic.configs.get_key_value(AGGREGATION_ADOPTED) {
@@ -83,188 +95,202 @@ pub fn with_versions(
         }
     }
     let Some(new) = job_in(configs) else {
-        return match reset {
-            Some(_) => Err(format!("no job writes topic '{name}'")),
+        return match request {
+            Some(_) => Err(format!("no job writes topic '{name}'").into()),
             None => Ok(vec![record]),
         };
     };
-    let topic = image.topic_by_id(topic_id);
-    let old = topic.and_then(|topic| topic.configs.job());
-    let new = &job_for(image, name, new, partitions, reset.is_some())?;
+    let new = &job_for(image, &name, new, partitions, request.is_some())?;
     configs.set_job(new.clone());
     default_cleanup_policy(topic.map(|topic| &topic.configs), configs);
+    let old = topic.and_then(|topic| topic.configs.job());
     let old = old.as_ref().unwrap_or(new);
     let stored = image.versions_of(topic_id);
-    let mut versions = stored.map_or_else(
-        || Versions::first(old.clone(), partitions),
-        |stored| Versions::clone(stored),
-    );
-    if let (None, None, Some(revisions)) = (topic, &reset, revisions_of(image, name, new)) {
-        let begin = Begin::Declared;
-        let mut first = Version::new(new.clone(), partitions, Some(*next_producer_id), begin);
-        first.revisions = Some(revisions);
-        *next_producer_id = next_producer_id.saturating_add(producer_ids_of(new, partitions));
-        let (next_producer_id, versions) = (*next_producer_id, Versions::of(first));
-        return Ok(vec![
-            MetadataRecord::ProducerIds { next_producer_id },
-            MetadataRecord::JobVersions { topic_id, versions },
-            record,
-        ]);
-    }
-    if reset.is_none()
-        && (old == new || parts_for_new_version(name, old, new, partitions).is_empty())
-    {
-        versions.amend(new.clone());
-        let amended = (stored.is_some() && old != new)
-            .then_some(MetadataRecord::JobVersions { topic_id, versions });
-        return Ok(amended.into_iter().chain([record]).collect());
-    }
-    if reset.is_none() && in_place::is_changed(new) {
-        versions.change_in_place(new.clone());
-        return Ok(vec![
-            MetadataRecord::JobVersions { topic_id, versions },
-            record,
-        ]);
-    }
-    let definition = Definition::of(new);
-    let declared = definition.declaration().map_err(|it| it.to_string())?;
-    // The change would begin the reset again, which nobody has asked for.
-    if let (None, [_, .., newest]) = (&reset, versions.all())
-        && let Begin::Reset(from) = &newest.begin
-    {
-        return Err(format!(
-            "a reset from {from} is under way; wait until it has caught up, or add --from"
-        ));
-    }
-    let has_run = stored.is_some() || topic.is_some_and(|it| it.aggregation_producer_id.is_some());
-    if reset.is_none() && has_run {
-        check_handover(name, old, new).map_err(|refusal| {
-            match in_place::obstacle(name, old, &new.text, partitions) {
-                Some(why) => format!("the state cannot be kept, because {why}; {refusal}"),
-                None => refusal,
-            }
-        })?;
-    }
-    let earlier = versions.all().iter().map(|old| &old.declaration);
-    let may_replace = image.supports(Feature::ReplacedRows);
-    if replaces_rows && has_run && !may_replace && !is_forced {
-        return Err(format!(
-            "below metadata.version {}, a reset writes the job's rows beside its earlier ones; if \
-             that does no harm, add --force",
-            Feature::ReplacedRows.level()
-        ));
-    }
-    let replaces_rows = replaces_rows && has_run && may_replace;
-    let clears_topic =
-        replaces_rows || reset.is_some() && has_run && reset_clears(name, earlier, new);
-    if clears_topic && !is_forced && is_true(configs, AGGREGATION_ADOPTED) {
-        return Err(format!(
-            "a reset deletes every key of '{name}', also those of other producers; if that does \
-             no harm, use job reset --force, or else give the job another topic"
-        ));
-    }
-    // Another planner changes no keys.
-    let changed = parts_for_new_version(name, &new.state_format.apply_to(old), new, partitions);
-    let changes_keys = changed
-        .iter()
-        .any(|part| matches!(&**part, "group_by" | "window" | "key"));
-    let plan = definition.plan();
-    // In an adopted topic, other producers' records may look like stale results.
-    let may_delete = is_forced
-        || !is_true(configs, AGGREGATION_ADOPTED)
-            && !plan
-                .as_ref()
-                .is_some_and(|it| may_have_lost_any_record(image, it));
-    let replacing = plan
-        .as_ref()
-        .filter(|it| may_delete && !it.writes_records());
-    if let Some(position) = &reset {
-        check_position(image, declared, position)?;
-        let keeps_results = !clears_topic && *position != Position::Earliest;
-        unblock_for_reset(configs, is_forced || keeps_results)?;
-        if !is_forced && topic.is_some() && *position != Position::Latest {
-            // A narrower reset would end the one that has yet to delete the stale results.
-            let interrupts = *position != Position::Earliest
-                && versions.all().iter().any(Version::is_replacing_results);
-            // The tombstone of a key without a window deletes only its last window for a rollup.
-            let is_by_group = [old, new]
-                .iter()
-                .any(|it| catalogue::plan(*it).is_some_and(|it| it.keeps_latest_only()));
-            let has_other_keys = !clears_topic
-                && (replacing.is_none() || interrupts || is_by_group)
-                && (changes_keys || versions.has_changed_keys);
-            check_readers(image, name, has_other_keys)?;
-        }
-    }
-    let wanted = declared.partitions.unwrap_or(partitions);
-    let growth = topic
-        .filter(|_| wanted > partitions)
-        .map(|topic| create_partitions(image, topic, placement, wanted, None));
-    let growth = growth.transpose().map_err(|refusal| refusal.message)?;
-    let mut revisions = revisions_of(image, name, new);
-    if let (None, Some(revisions)) = (&reset, &mut revisions) {
-        // A cut computes nothing anew, so it does not make up for a reset of the source.
-        let before = versions.all().last().and_then(|old| old.revisions);
-        revisions.origin_version =
-            before.map_or(revisions.origin_version, |old| old.origin_version);
-    }
-    let ends_gaps = reset.is_some() && has_run;
-    let mut version = Version::new(
-        new.clone(),
-        wanted,
-        Some(*next_producer_id),
-        reset.map_or(Begin::Pending, Begin::Reset),
-    );
-    (version.revisions, version.clears_topic) = (revisions, clears_topic);
-    let appends = |job: &StoredJob| {
-        catalogue::plan(job).is_some_and(|it| it.writes_records() && !it.writes_upserts())
-            && revisions_of(image, name, job).is_none()
-    };
-    let is_table = |job: &StoredJob| catalogue::plan(job).is_some_and(|it| it.maintains_table());
-    // Only the readers of a table take its tombstones.
-    let ends_table = clears_topic
-        && may_replace
-        && is_table(old)
-        && !is_table(new)
-        && (image.jobs()).all(|(_, job)| job.sources().all(|it| it.topic != *name));
-    version.deletes_records = ends_table || replaces_rows && (appends(old) || appends(new));
-    // An earlier reset may not have got through its history.
-    let past_to_ms = versions.all().iter().filter_map(Version::past_to_ms).max();
-    version.written_to_ms = written_to_ms
-        .and(written_to_ms.max(past_to_ms))
-        .filter(|_| may_replace);
-    let keeps_rows = clears_topic
-        && may_replace
-        && version.begin != Begin::Reset(Position::Latest)
-        && is_table(new)
-        && (versions.all().iter()).all(|it| it.partitions == wanted && is_table(&it.declaration));
-    match replacing {
-        _ if keeps_rows => version.clear_last(),
-        Some(plan) => version.replace_results(plan, is_forced),
-        None => {}
-    }
-    versions.add(version, plan.map(Arc::as_ref))?;
-    versions.note_reset();
-    versions.has_changed_keys = !clears_topic && (versions.has_changed_keys || changes_keys);
-    if !has_run {
-        versions.forget_earlier();
-    }
-    *next_producer_id = next_producer_id.saturating_add(producer_ids_of(new, wanted));
-    let newest = versions.all().last().filter(|_| ends_gaps);
-    let gaps = newest.map(|newest| MetadataRecord::JobGaps {
+    let change = JobChange {
+        image,
+        name: &name,
         topic_id,
-        gaps: image.job_gaps(topic_id).reset(newest.number),
+        partitions,
+        old,
+        new,
+        versions: stored.map_or_else(
+            || Versions::first(old.clone(), partitions),
+            |stored| Versions::clone(stored),
+        ),
+        has_run: stored.is_some() || topic.is_some_and(|it| it.aggregation_producer_id.is_some()),
+    };
+    if request.is_none()
+        && let Some(mut records) = change.without_handover(next_producer_id)
+    {
+        records.push(record);
+        return Ok(records);
+    }
+    let mut records = change.hand_over(placement, request.as_ref(), configs, next_producer_id)?;
+    let deletes_records = records.iter().any(|record| {
+        matches!(record, MetadataRecord::JobVersions { versions, .. }
+            if versions.all().last().is_some_and(Version::deletes_records))
     });
-    // The versions come first: without them, the old state would be taken for the new
-    // declaration's.
-    let first = [
-        MetadataRecord::ProducerIds {
-            next_producer_id: *next_producer_id,
-        },
-        MetadataRecord::JobVersions { topic_id, versions },
-    ];
-    let first = first.into_iter().chain(gaps);
-    Ok(first.chain(growth).chain([record]).collect())
+    records.push(record);
+    match request.filter(|_| deletes_records) {
+        Some(request) => follow(image, placement, &name, records, &request, next_producer_id),
+        None => Ok(records),
+    }
+}
+
+/// The job that a topic has, and the one that it is to get.
+pub(super) struct JobChange<'a> {
+    pub image: &'a Image,
+    pub name: &'a str,
+    topic_id: Uuid,
+    partitions: i32,
+    pub old: &'a StoredJob,
+    pub new: &'a StoredJob,
+    /// As they are before the change.
+    pub versions: Versions,
+    pub has_run: bool,
+}
+
+impl JobChange<'_> {
+    /// The records for a job that is new, or that keeps its version.
+    fn without_handover(&self, next_producer_id: &mut i64) -> Option<Vec<MetadataRecord>> {
+        let (image, topic_id, old, new) = (self.image, self.topic_id, self.old, self.new);
+        if image.topic_by_id(topic_id).is_none()
+            && let Some(revisions) = revisions_of(image, self.name, new)
+        {
+            let producer_id = Some(*next_producer_id);
+            let mut first = Version::new(new, self.partitions, producer_id, Begin::Declared);
+            first.revisions = Some(revisions);
+            let versions = Versions::of(first);
+            return Some(vec![
+                reserve_producer_ids(new, self.partitions, next_producer_id),
+                MetadataRecord::JobVersions { topic_id, versions },
+            ]);
+        }
+        let mut versions = self.versions.clone();
+        if old == new || parts_for_new_version(self.name, old, new, self.partitions).is_empty() {
+            if old == new || image.versions_of(topic_id).is_none() {
+                return Some(Vec::new());
+            }
+            versions.amend(new.clone());
+        } else if in_place::is_changed(new) {
+            versions.change_in_place(new.clone());
+        } else {
+            return None;
+        }
+        Some(vec![MetadataRecord::JobVersions { topic_id, versions }])
+    }
+
+    /// The records that add a version: a reset, or else one that takes over at a cut.
+    fn hand_over(
+        &self,
+        placement: &Placement,
+        request: Option<&Request>,
+        configs: &mut TopicConfigs,
+        next_producer_id: &mut i64,
+    ) -> Result<Vec<MetadataRecord>, Rejection> {
+        let (image, topic_id) = (self.image, self.topic_id);
+        let definition = Definition::of(self.new);
+        let declared = definition.declaration().map_err(|it| it.to_string())?;
+        let wanted = declared.partitions.unwrap_or(self.partitions);
+        let mut version = Version::new(self.new, wanted, Some(*next_producer_id), Begin::Pending);
+        version.revisions = revisions_of(image, self.name, self.new);
+        let former_source = self.former_source(*next_producer_id);
+        let mut gaps = JobGaps::clone(&image.job_gaps(topic_id));
+        gaps.former_source = former_source.or(gaps.former_source);
+        match request {
+            Some(request) => {
+                self.make_reset(&mut version, request, declared, configs, &mut gaps)?
+            }
+            None => self.make_cut(&mut version)?,
+        }
+        let topic = image.topic_by_id(topic_id);
+        let growth = topic
+            .filter(|_| wanted > self.partitions)
+            .map(|topic| create_partitions(image, topic, placement, wanted, None));
+        let growth = growth.transpose().map_err(|refusal| refusal.message)?;
+        let (mut versions, clears_topic) = (self.versions.clone(), version.clears_topic());
+        versions.add(version, definition.plan().map(Arc::as_ref))?;
+        versions.note_reset();
+        versions.has_changed_keys = !clears_topic && self.has_changed_keys();
+        if let Some(request) = request.filter(|it| it.follows_source) {
+            // They would count the new rows of the source beside the earlier ones.
+            versions.end_earlier();
+            if request.reset.is_forced && !clears_topic {
+                versions.forget_sources();
+            }
+        }
+        if !self.has_run {
+            versions.forget_earlier();
+        }
+        if let Some(newest) = versions.all().last().filter(|_| request.is_some()) {
+            gaps = gaps.reset(newest.number);
+        }
+        let has_new_gaps = self.has_run && gaps != *image.job_gaps(topic_id);
+        let gaps = has_new_gaps.then_some(MetadataRecord::JobGaps { topic_id, gaps });
+        // The versions come before the configs: without them, the old state would be taken for the
+        // new declaration's.
+        let first = [
+            reserve_producer_ids(self.new, wanted, next_producer_id),
+            MetadataRecord::JobVersions { topic_id, versions },
+        ];
+        Ok(first.into_iter().chain(gaps).chain(growth).collect())
+    }
+
+    fn make_cut(&self, version: &mut Version) -> Result<(), String> {
+        let (name, old, new) = (self.name, self.old, self.new);
+        // The change would begin the reset again, which nobody has asked for.
+        if let [_, .., newest] = self.versions.all()
+            && let Begin::Reset(from) = &newest.begin
+        {
+            return Err(format!(
+                "a reset from {from} is under way; wait until it has caught up, or add --from"
+            ));
+        }
+        if self.has_run {
+            check_handover(name, old, new).map_err(|refusal| {
+                match in_place::obstacle(name, old, &new.text, self.partitions) {
+                    Some(why) => format!("the state cannot be kept, because {why}; {refusal}"),
+                    None => refusal,
+                }
+            })?;
+        }
+        // A cut computes nothing anew, so it does not make up for a reset of the source.
+        let before = self.versions.all().last().and_then(|old| old.revisions);
+        if let Some((revisions, before)) = version.revisions.as_mut().zip(before) {
+            revisions.origin_version = before.origin_version;
+        }
+        Ok(())
+    }
+
+    /// A source that the version with this first producer id no longer reads.
+    fn former_source(&self, producers_to: i64) -> Option<FormerSource> {
+        let [old, new] = [self.old, self.new].map(catalogue::declaration);
+        let (old, new) = (old?, new?);
+        let mut topics = old.sources().map(|source| &source.topic);
+        let topic = topics.find(|topic| {
+            self.image.topic(topic).is_some() && new.sources().all(|it| it.topic != **topic)
+        })?;
+        Some(FormerSource {
+            topic: topic.clone(),
+            producers_to,
+        })
+    }
+
+    /// True if the new job has other groups or windows than an earlier one.
+    pub fn has_changed_keys(&self) -> bool {
+        // Another planner changes no keys.
+        let old = self.new.state_format.apply_to(self.old);
+        let changed = parts_for_new_version(self.name, &old, self.new, self.partitions);
+        self.versions.has_changed_keys
+            || (changed.iter()).any(|part| matches!(&**part, "group_by" | "window" | "key"))
+    }
+}
+
+fn reserve_producer_ids(job: &StoredJob, partitions: i32, next: &mut i64) -> MetadataRecord {
+    *next = next.saturating_add(producer_ids_of(job, partitions));
+    MetadataRecord::ProducerIds {
+        next_producer_id: *next,
+    }
 }
 
 /// The job that a topic gets if the text `new` is applied now. A job keeps its bindings, its
@@ -346,52 +372,6 @@ pub fn job_as_bound(image: &Image, name: &str, new: &str, is_reset: bool) -> Sto
     job_for(image, name, new, partitions, is_reset).unwrap_or_else(|_| StoredJob::new(new))
 }
 
-/// True if compaction may have removed records of any window of the plan.
-fn may_have_lost_any_record(image: &Image, plan: &Plan) -> bool {
-    let mut streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
-    streams.any(|(source, _)| {
-        let policy = image
-            .topic(&source.topic)
-            .and_then(|it| it.configs.get("cleanup.policy"));
-        policy.is_some_and(|it| it.contains("compact"))
-            && Changelog::of(&source.topic, &|it| declaration_of(image, it))
-                .is_none_or(|it| it.is_keyed_by_group)
-    })
-}
-
-fn check_position(
-    image: &Image,
-    declared: &Declaration,
-    position: &Position,
-) -> Result<(), String> {
-    let source = &declared.from.topic;
-    let count = image
-        .topic(source)
-        .map_or(usize::MAX, |source| source.partitions.len());
-    Err(match position {
-        _ if !declared.rules.is_empty() => {
-            "receivers would be notified of past alerts; to try rules on the past, use alert test"
-                .to_owned()
-        }
-        Position::Latest => return Ok(()),
-        _ if declared.time.clock == Some(Clock::Processing) => {
-            "with time: processing, all earlier records would count as arriving now".to_owned()
-        }
-        Position::Time(time_ms) if *time_ms > clock::now_ms() => {
-            format!("{position} is in the future")
-        }
-        Position::Offsets(offsets) => match offsets
-            .iter()
-            .map(|(partition, _)| partition.unsigned_abs() as usize)
-            .max()
-        {
-            Some(last) if last >= count => format!("topic '{source}' has no partition {last}"),
-            _ => return Ok(()),
-        },
-        _ => return Ok(()),
-    })
-}
-
 /// How a new version of a job takes the revisions of its source; `None` if it appends.
 pub(super) fn revisions_of(
     image: &Image,
@@ -406,42 +386,4 @@ pub(super) fn revisions_of(
         upserts: changelog.upserts_for(&plan)?,
         origin_version: versions.map_or(1, |versions| versions.settled_number()),
     })
-}
-
-/// Fails if a job would count the results of a reset beside those that they replace. Alert rules
-/// do not. Nor do jobs that take revisions, unless the new results have other keys; but these jobs
-/// then write their own results again.
-pub(super) fn check_readers(
-    image: &Image,
-    topic: &str,
-    has_other_keys: bool,
-) -> Result<(), String> {
-    let mut rewritten = vec![topic.to_owned()];
-    let mut next = 0;
-    while let Some(source) = rewritten.get(next).cloned() {
-        next += 1;
-        for (_, job) in image.jobs().filter(|it| it.1.rules.is_empty()) {
-            if job.sources().all(|read| read.topic != source) || rewritten.contains(&job.topic) {
-                continue;
-            }
-            // By a clock, a recomputed result falls into another window than the one before it.
-            let takes_revisions = revisions_of(image, &job.topic, &job.stored()).is_some()
-                && (job.select.is_some() || job.time.clock.is_none())
-                || catalogue::plan(job.stored())
-                    .is_some_and(|plan| plan.maintains_table() && plan.reads_as_changelog(&source));
-            if has_other_keys || !takes_revisions {
-                let why = match has_other_keys {
-                    true => ", since those of earlier groups or windows stay",
-                    false => "",
-                };
-                return Err(format!(
-                    "the job of '{}' reads these results and would count them twice{why}; if that \
-                     does no harm, add --force",
-                    job.topic
-                ));
-            }
-            rewritten.push(job.topic.clone());
-        }
-    }
-    Ok(())
 }

@@ -13,6 +13,7 @@ pub mod earlier_peers;
 mod evacuation;
 pub mod generations;
 mod job_detach;
+pub mod job_resets;
 pub mod job_retention;
 pub mod job_start;
 pub mod job_versions;

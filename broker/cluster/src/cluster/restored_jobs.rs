@@ -19,7 +19,8 @@ use streamgauge_engine::in_place;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Position};
 
-use super::job_versions::{check_readers, revisions_of};
+use super::job_resets::{Rejection, check_readers};
+use super::job_versions::revisions_of;
 use crate::controller::image::{Image, Topic};
 
 /// The topics that come back with records, by name.
@@ -83,15 +84,17 @@ pub(super) fn check_resume(topic: &Topic, new: &ConfigMap) -> Result<(), String>
 }
 
 /// A reset ends the block. One that does the same harm as resuming must be forced.
-pub(super) fn unblock_for_reset(configs: &mut ConfigMap, is_allowed: bool) -> Result<(), String> {
+pub(super) fn unblock_for_reset(
+    configs: &mut ConfigMap,
+    is_allowed: bool,
+) -> Result<(), Rejection> {
     let Some(reason) = block_of(configs) else {
         return Ok(());
     };
     if !is_allowed {
-        return Err(format!(
-            "the job was restored without its state, and {reason}. So would this reset; if that \
-             does no harm, add --force"
-        ));
+        return Err(Rejection::Harmful(format!(
+            "the job was restored without its state, and {reason}. So would this reset"
+        )));
     }
     configs
         .retain(|name, _| name != AGGREGATION_RESUME_BLOCKED && name != AGGREGATION_PAUSED_REASON);

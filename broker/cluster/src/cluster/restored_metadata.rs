@@ -9,7 +9,7 @@ use streamgauge_config::{AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, is_dynam
 use streamgauge_engine::catalogue;
 use streamgauge_engine::check::reset_clears;
 use streamgauge_engine::declaration::Clock;
-use streamgauge_engine::version::{Begin, Position, Version, Versions};
+use streamgauge_engine::version::{Begin, Clearing, Position, Version, Versions};
 use streamgauge_replica::topics::job_of;
 use uuid::Uuid;
 
@@ -228,12 +228,15 @@ fn pause_job(
     // operator's own reset replaces it before it has written anything.
     let mut versions = Versions::of(version(Begin::Declared));
     let mut reset = version(Begin::Reset(from));
-    reset.clears_topic = true;
+    reset.set_clearing(Clearing::Tombstones);
     versions.add(reset, None).ok()?;
     let before = lost.versions_of(topic.topic_id);
     let earlier = before.into_iter().flat_map(|versions| versions.all());
     let clears_topic = reset_clears(name, earlier.map(|old| &old.declaration), &job);
-    versions.newest_mut()?.clears_topic = clears_topic;
+    if !clears_topic {
+        versions.newest_mut()?.set_clearing(Clearing::None);
+    }
+    versions.forget_sources();
     versions.has_changed_keys = !clears_topic && before.is_some_and(|it| it.has_changed_keys);
     Some(versions)
 }
@@ -340,7 +343,7 @@ mod tests {
                 let versions = image.versions_of(topic_id).unwrap();
                 let all = versions.all().iter();
                 let reading = all.filter(|it| versions.duty(it.number) != Duty::End);
-                Vec::from_iter(reading.map(|it| (it.number, it.begin.clone(), it.clears_topic)))
+                Vec::from_iter(reading.map(|it| (it.number, it.begin.clone(), it.clears_topic())))
             };
             let earliest = Begin::Reset(Position::Earliest);
             assert_eq!(reading(&image), [(RECOMPUTING_VERSION, earliest, is_table)]);

@@ -8,7 +8,7 @@ use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, AGGREGATION_RESUME_BLOC
 use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::version::Versions;
-use streamgauge_replica::topics::job_of;
+use streamgauge_replica::topics::{is_staging_topic, job_of};
 
 use crate::controller::image::{Image, Topic};
 use crate::controller::job_gaps::JobGaps;
@@ -34,7 +34,7 @@ pub struct JobTopics {
 impl SavedJob {
     pub fn all(image: &Image) -> Vec<SavedJob> {
         let mut internal: BTreeMap<&str, Vec<Topic>> = BTreeMap::new();
-        for topic in image.topics() {
+        for topic in image.topics().filter(|it| !is_staging_topic(&it.name)) {
             if let Some((derived, _)) = job_of(&topic.name) {
                 internal
                     .entry(derived)

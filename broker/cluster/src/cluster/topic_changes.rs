@@ -13,7 +13,7 @@ use super::create_topics::{self, check_job_cycles, declaration_of};
 use super::job_versions::with_versions;
 use super::node::Node;
 use super::tiered_topics::check_tiering;
-use crate::controller::decide::NewTopic;
+use crate::controller::decide::{NewTopic, Refusal};
 use crate::controller::image::Image;
 use crate::controller::record::MetadataRecord;
 
@@ -62,6 +62,7 @@ impl TopicChange {
         }
         let record = MetadataRecord::TopicConfigs { topic_id, configs };
         with_versions(image, &placement, record, &mut image.next_producer_id())
+            .map_err(|rejection| Refusal::from(rejection).message)
     }
 }
 

@@ -17,7 +17,7 @@ pub enum Feature {
     RevisedRows,
     /// Jobs with the state format 5.
     ValueDefaults,
-    /// Resets that delete single rows, or clear a table only once they have caught up.
+    /// Resets that delete single rows, or stage the rows of a table.
     ReplacedRows,
 }
 

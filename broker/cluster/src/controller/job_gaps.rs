@@ -5,6 +5,7 @@
 //! ends when somebody accepts the gap or resets the job.
 //!
 //! The windows that lack records, for any cause, are kept here too, until they are recomputed.
+//! So is a source whose records are gone as a whole, for as long as the topic has results of them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,6 +16,7 @@ use streamgauge_engine::incomplete::{Incomplete, Overlap};
 use streamgauge_engine::version::VERSIONS_MAX;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
+use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
 use super::decide::Refusal;
@@ -38,6 +40,18 @@ pub struct JobGaps {
     /// See [`JobGapChange::Moved`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     moved: Option<(u32, i64)>,
+    /// Only the last one is named. Earlier releases ignore this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_source: Option<FormerSource>,
+}
+
+/// A topic that was deleted, or that the job no longer reads. No reset can give its results again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerSource {
+    pub topic: String,
+    /// The producer ids below this one have written the results, whose windows a reset skips. It is
+    /// 0 once a forced reset has left only those before the first record of the present sources.
+    pub producers_to: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +125,7 @@ impl JobGaps {
         JobGaps {
             incomplete: self.incomplete.clone(),
             moved: self.moved,
+            former_source: self.former_source.clone(),
             ..JobGaps::after_reset(version)
         }
     }
@@ -218,6 +233,32 @@ impl SourceGap {
         self.open.missed = self.open.missed.plus(new);
         self.open.to_offset = self.open.to_offset.max(total.to_offset);
     }
+}
+
+/// The records by which the jobs that have read a topic remember it. They precede its deletion.
+pub fn remember_source(image: &Image, topic_id: Uuid) -> Vec<MetadataRecord> {
+    let Some(source) = image.topic_by_id(topic_id) else {
+        return Vec::new();
+    };
+    let readers = image.readers(&source.name);
+    let readers = BTreeMap::from_iter(readers.map(|(topic, _)| (topic.topic_id, &topic.name)));
+    let records = readers.into_iter().filter_map(|(topic_id, name)| {
+        // A version creates its internal topic before it reads anything.
+        let has_begun = |number| image.topic(&aggregation_topic(name, number)).is_some();
+        let versions = image.versions_of(topic_id);
+        let producers_to = match versions.and_then(|it| it.all().last()) {
+            Some(newest) if has_begun(newest.number) => image.next_producer_id(),
+            Some(newest) => newest.producer_id.filter(|_| newest.number > 1)?,
+            None => has_begun(1).then_some(image.next_producer_id())?,
+        };
+        let mut gaps = JobGaps::clone(&image.job_gaps(topic_id));
+        gaps.former_source = Some(FormerSource {
+            topic: source.name.clone(),
+            producers_to,
+        });
+        Some(MetadataRecord::JobGaps { topic_id, gaps })
+    });
+    records.collect()
 }
 
 pub(super) fn decide(

@@ -225,7 +225,8 @@ fn replan(
         || image
             .topic(&aggregation_topic(&topic.name, old.number))
             .is_some()
-        || matches!(old.begin, Begin::Cut(_));
+        || matches!(old.begin, Begin::Cut(_))
+        || old.is_replacing_results();
     let begin = match has_begun {
         true => from.map_or(Begin::Pending, Begin::Reset),
         false => old.begin,

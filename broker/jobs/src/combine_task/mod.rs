@@ -493,9 +493,6 @@ impl<'a> Running<'a> {
         });
         let lag = lags.fold(0, u64::saturating_add);
         self.combiner.note_lag(lag);
-        if self.task.spec.version.is_replacing_results() {
-            self.combiner.hold_whole_backlogs();
-        }
     }
 
     /// True if merge could stop at a limit before it gets the batch that releases held rows.

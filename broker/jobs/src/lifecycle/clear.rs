@@ -1,9 +1,11 @@
-//! Deletes the rows that earlier versions have left in a topic that a reset computes anew.
+//! Deletes or replaces the rows that earlier versions have left in a topic that a reset computes
+//! anew.
 //!
-//! Each key whose last record is a row of an earlier version gets a tombstone. Those versions have
-//! ended, so these keys and their order are fixed, and the tombstones are the records of one
-//! idempotent producer. A broker that is deposed while it clears can therefore only repeat what its
-//! successor has written, and never deletes a row of the new version.
+//! Each key gets its last row in the staging topic, if there is one, or else a tombstone if its
+//! last record is a row of an earlier version. Those versions have ended and the new one stands
+//! still, so these keys and their order are fixed, and their records are those of one idempotent
+//! producer. A broker that is deposed meanwhile can therefore only repeat what its successor has
+//! written, and never overwrites a later row of the new version.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,19 +14,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use streamgauge_engine::row_id::{REPLACES_HEADER, has_row_id};
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header, Pieces, RecordRef};
+use streamgauge_protocol::compression::Compression;
 
 use crate::error::JobError;
 use crate::merge::output::{producer_id, without_generation};
+use crate::partitions::cluster::TopicInfo;
 use crate::partitions::log::JobLog;
 use crate::spec::{JobContext, JobSpec};
 
-/// The memory for the keys of one pass over a partition. More keys take more passes.
-const KEYS_BYTES_MAX: usize = if cfg!(test) { 200 } else { 32 << 20 };
-const KEY_OVERHEAD_BYTES: usize = 80;
+/// The memory for the rows of one pass over a partition. More rows take more passes.
+const KEYS_BYTES_MAX: usize = if cfg!(test) { 600 } else { 64 << 20 };
+const KEY_OVERHEAD_BYTES: usize = 200;
 pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
 const READ_BYTES_MAX: usize = 256 << 10;
 
-/// The kind of output whose producer id writes the tombstones. Late records go to another topic.
+/// The kind of output whose producer id writes these records. Late records go to another topic.
 pub(super) const LATE: usize = 1;
 
 pub(super) fn result_log(
@@ -38,39 +42,121 @@ pub(super) fn result_log(
 
 /// Clears one partition of a derived topic for the version with this first producer id.
 pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), JobError> {
-    let producer_id = producer_id(first_producer_id, 0, LATE);
-    let mut from = Bytes::new();
-    loop {
-        // The sequence comes first. If another broker appends after it, the log refuses ours.
-        let last = log.last_sequence(producer_id).await?;
-        log.catch_up().await?;
-        let rows = Rows::read(log, first_producer_id, from).await?;
-        if log.last_sequence(producer_id).await? != last {
-            let reason = "another broker deletes the rows of the earlier version";
-            return Err(JobError::Retry(reason.to_owned()));
+    let replacement = Replacement {
+        log,
+        staged: None,
+        first_producer_id,
+        compression: (Compression::None, None),
+    };
+    replacement.write(|_| true).await
+}
+
+/// Gives the derived topic the rows of the staging topic, and no others.
+pub(super) async fn replace_rows(
+    job: &JobContext,
+    spec: &JobSpec,
+    staging: TopicInfo,
+) -> Result<(), JobError> {
+    // A key that moves is deleted in its old partition before it appears in the new one.
+    let rounds: [fn(&Key) -> bool; 2] = [|key| key.staged.is_none(), |_| true];
+    for is_due in rounds
+        .into_iter()
+        .skip(usize::from(!spec.version.moves_keys()))
+    {
+        for partition in 0..staging.partitions {
+            let offline = || JobError::Retry("the staging topic is offline".to_owned());
+            let staged = job.cluster.log(staging.topic_id, partition);
+            let replacement = Replacement {
+                log: &result_log(job, spec, partition)?,
+                staged: Some(staged.ok_or_else(offline)?),
+                first_producer_id: spec.first_producer_id,
+                compression: job.cluster.compression(&spec.name),
+            };
+            replacement.write(is_due).await?;
         }
-        let mut sequence = last.map_or(0, next_sequence);
-        let mut keys = rows.by_key.iter().peekable();
-        while keys.peek().is_some() {
-            let mut batch = BatchBuilder::new().producer(producer_id, 0, sequence);
-            while batch.size_in_bytes() < BATCH_BYTES_MAX
-                && let Some((key, Row { timestamp, json })) = keys.next()
-            {
-                let replaced = json.as_deref().map(|json| Header {
-                    key: REPLACES_HEADER,
-                    value: Some(json),
-                });
-                batch.push(*timestamp, Some(key), None, replaced.as_slice());
-                sequence = next_sequence(sequence);
+    }
+    Ok(())
+}
+
+/// The work on one partition.
+struct Replacement<'a> {
+    log: &'a Arc<dyn JobLog>,
+    staged: Option<Arc<dyn JobLog>>,
+    first_producer_id: i64,
+    compression: (Compression, Option<i32>),
+}
+
+impl Replacement<'_> {
+    async fn write(&self, is_due: fn(&Key) -> bool) -> Result<(), JobError> {
+        let (log, (codec, level)) = (self.log, self.compression);
+        let producer_id = producer_id(self.first_producer_id, 0, LATE);
+        let mut from = Bytes::new();
+        loop {
+            // The sequence comes first. If another broker appends after it, the log refuses ours.
+            let last = log.last_sequence(producer_id).await?;
+            let keys = self.read(from).await?;
+            if log.last_sequence(producer_id).await? != last {
+                let reason = "another broker deletes the rows of the earlier version";
+                return Err(JobError::Retry(reason.to_owned()));
             }
-            let batch = batch.build();
-            let batch = batch.map_err(|error| JobError::retry("rows cannot be deleted", error))?;
-            log.append(batch).await?;
+            let mut sequence = last.map_or(0, next_sequence);
+            let due = keys.by_key.iter().filter(|(_, key)| is_due(key));
+            let mut due = Vec::from_iter(due).into_iter().peekable();
+            while due.peek().is_some() {
+                let mut batch = BatchBuilder::new().producer(producer_id, 0, sequence);
+                while let Some((key, records)) = due.next_if(|(key, records)| {
+                    let bytes = batch.size_in_bytes() + records.bytes(key);
+                    batch.records_count() == 0 || bytes < BATCH_BYTES_MAX
+                }) {
+                    if let Some(record) = records.staged.as_ref().or(records.tombstone.as_ref()) {
+                        record.push(key, &mut batch);
+                        sequence = next_sequence(sequence);
+                    }
+                }
+                let batch = batch.compression(codec).compression_level(level).build();
+                let failed = |error| JobError::retry("rows cannot be replaced", error);
+                log.append(batch.map_err(failed)?).await?;
+            }
+            match keys.until {
+                Some(until) => from = until,
+                None => return Ok(()),
+            }
         }
-        match rows.until {
-            Some(until) => from = until,
-            None => return Ok(()),
+    }
+
+    /// The keys from `from` on that have yet to get their record.
+    async fn read(&self, from: Bytes) -> Result<Keys, JobError> {
+        let (mut keys, first_producer_id) = (Keys::default(), self.first_producer_id);
+        if let Some(staged) = &self.staged {
+            staged.catch_up().await?;
+            visit_records(
+                &**staged,
+                0..staged.stable_offset(),
+                |producer_id, record| {
+                    if producer_id >= first_producer_id {
+                        keys.update(record, &from, |key| key.staged = Record::copy_of(record));
+                    }
+                },
+            )
+            .await?;
         }
+        self.log.catch_up().await?;
+        visit_records(
+            &**self.log,
+            0..self.log.stable_offset(),
+            |producer_id, record| {
+                // The cluster gives out producer ids in ascending order.
+                let is_earlier = producer_id < first_producer_id;
+                keys.update(record, &from, |key| {
+                    key.staged
+                        .take_if(|_| !is_earlier && record.value.is_some());
+                    let is_left = is_earlier && key.staged.is_none();
+                    key.tombstone = is_left.then_some(record).and_then(Record::tombstone_of);
+                });
+            },
+        )
+        .await?;
+        Ok(keys)
     }
 }
 
@@ -95,74 +181,90 @@ pub(super) fn next_sequence(sequence: i32) -> i32 {
     sequence.wrapping_add(1) & i32::MAX
 }
 
-/// The rows of earlier versions in a range of keys.
+/// A range of keys, without those that need no record.
 #[derive(Default)]
-struct Rows {
-    by_key: BTreeMap<Bytes, Row>,
+struct Keys {
+    by_key: BTreeMap<Bytes, Box<Key>>,
     bytes: usize,
     /// The first key that did not fit.
     until: Option<Bytes>,
 }
 
-/// What a tombstone repeats of its row.
-struct Row {
-    /// It names the window for a rollup.
-    timestamp: i64,
-    /// For a single row, which charts and rules take back by its columns.
-    json: Option<Bytes>,
+/// The record that a key needs.
+#[derive(Default)]
+struct Key {
+    staged: Option<Record>,
+    tombstone: Option<Record>,
 }
 
-impl Row {
-    fn of(record: &RecordRef<'_>) -> Option<Row> {
-        let value = record.value?;
-        let has_json = record.key.is_some_and(has_row_id) && value.starts_with(b"{");
-        Some(Row {
-            timestamp: record.timestamp,
-            json: has_json.then(|| Bytes::copy_from_slice(value)),
+struct Record {
+    timestamp: i64,
+    value: Option<Box<[u8]>>,
+    headers: Vec<(String, Option<Box<[u8]>>)>,
+}
+
+impl Record {
+    /// `None` for a tombstone.
+    fn copy_of(row: &RecordRef<'_>) -> Option<Record> {
+        let headers = row.headers.flatten();
+        Some(Record {
+            timestamp: row.timestamp,
+            value: Some(row.value?.into()),
+            headers: Vec::from_iter(headers.map(|it| (it.key.to_owned(), it.value.map(Box::from)))),
         })
     }
 
-    fn bytes(&self, key: &[u8]) -> usize {
-        key.len() + self.json.as_ref().map_or(0, Bytes::len) + KEY_OVERHEAD_BYTES
+    /// It has the row's timestamp, by which a rollup finds the window. That of a single row also
+    /// has its value in a header, since charts and rules retract it by its columns.
+    fn tombstone_of(row: &RecordRef<'_>) -> Option<Record> {
+        let value = row.value?;
+        let has_json = row.key.is_some_and(has_row_id) && value.starts_with(b"{");
+        let replaced = has_json.then(|| (REPLACES_HEADER.to_owned(), Some(value.into())));
+        Some(Record {
+            timestamp: row.timestamp,
+            value: None,
+            headers: Vec::from_iter(replaced),
+        })
+    }
+
+    fn push(&self, key: &[u8], batch: &mut BatchBuilder) {
+        let headers = self.headers.iter().map(|(key, value)| Header {
+            key,
+            value: value.as_deref(),
+        });
+        let headers = Vec::from_iter(headers);
+        batch.push(self.timestamp, Some(key), self.value.as_deref(), &headers);
     }
 }
 
-impl Rows {
-    async fn read(
-        log: &Arc<dyn JobLog>,
-        first_producer_id: i64,
-        from: Bytes,
-    ) -> Result<Rows, JobError> {
-        let mut rows = Rows::default();
-        visit_records(
-            &**log,
-            log.start_offset()..log.stable_offset(),
-            |producer_id, record| {
-                if let Some(key) = record.key.filter(|key| **key >= *from) {
-                    // The cluster gives out producer ids in ascending order.
-                    let earlier = (producer_id < first_producer_id).then_some(record);
-                    rows.set(key, earlier.and_then(Row::of));
-                }
-            },
-        )
-        .await?;
-        Ok(rows)
+impl Key {
+    fn bytes(&self, key: &[u8]) -> usize {
+        let records = self.staged.iter().chain(&self.tombstone);
+        let parts = records.flat_map(|it| it.headers.iter().map(|it| &it.1).chain([&it.value]));
+        key.len() + parts.flatten().map(|it| it.len()).sum::<usize>() + KEY_OVERHEAD_BYTES
     }
+}
 
-    fn set(&mut self, key: &[u8], row: Option<Row>) {
-        if let Some(replaced) = self.by_key.remove(key) {
-            self.bytes -= replaced.bytes(key);
-        }
-        let is_in_range = self.until.as_deref().is_none_or(|until| key < until);
-        if let Some(row) = row.filter(|_| is_in_range) {
-            self.bytes += row.bytes(key);
-            self.by_key.insert(Bytes::copy_from_slice(key), row);
+impl Keys {
+    fn update(&mut self, record: &RecordRef<'_>, from: &[u8], change: impl FnOnce(&mut Key)) {
+        let until = self.until.as_deref();
+        let is_in_range = |key: &&[u8]| *key >= from && until.is_none_or(|until| *key < until);
+        let Some(key) = record.key.filter(is_in_range) else {
+            return;
+        };
+        let known = self.by_key.remove(key);
+        self.bytes -= known.as_ref().map_or(0, |it| it.bytes(key));
+        let mut records = known.unwrap_or_default();
+        change(&mut records);
+        if records.staged.is_some() || records.tombstone.is_some() {
+            self.bytes += records.bytes(key);
+            self.by_key.insert(Bytes::copy_from_slice(key), records);
         }
         while self.bytes > KEYS_BYTES_MAX
             && self.by_key.len() > 1
-            && let Some((last, row)) = self.by_key.pop_last()
+            && let Some((last, records)) = self.by_key.pop_last()
         {
-            self.bytes -= row.bytes(&last);
+            self.bytes -= records.bytes(&last);
             self.until = Some(last);
         }
     }

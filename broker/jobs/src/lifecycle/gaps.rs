@@ -1,20 +1,13 @@
 //! Stores what a version of a job has lost in the metadata, where it outlives the version.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
-use streamgauge_engine::health::reset_repeats_rows;
 use streamgauge_engine::incomplete::{Incomplete, Loss};
-use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Duty, Position};
 use streamgauge_process::logging;
 use tokio::time::{Instant, sleep};
 
-use super::whole_windows::replaced;
-use crate::error::JobError;
-use crate::partitions::log::JobLog;
 use crate::spec::{JobContext, JobSpec};
 use crate::state::internal::StartMark;
 use crate::status::StatusCell;
@@ -118,18 +111,12 @@ impl Gaps<'_> {
         let session_ms = self.status.books(|it| it.session_ms());
         windows.add_all(&plan.affected_windows(&windows.around(0, session_ms)));
         let mut of_reset = Incomplete::default();
-        // The earlier version goes on writing until this one has caught up.
-        if let Some((from_ms, newest_ms)) = self.repeated_to_ms().zip(newest_ms)
-            && self.spec.duty == Duty::CatchUp
-        {
-            of_reset.add(Loss::Reset, from_ms, newest_ms.saturating_add(1));
-        }
         if let Some(replaced) = self
             .start
             .replaced
             .filter(|_| version.is_replacing_results())
         {
-            if version.replaces_by_parts() && !self.reads_all() {
+            if version.replaces_by_parts() && !self.reads_all() && replaced.first_ms > i64::MIN {
                 of_reset.add_instant(Loss::Missed, replaced.first_ms);
             }
             // No tombstone can delete an earlier window of a key that has no window.
@@ -145,15 +132,9 @@ impl Gaps<'_> {
         }
     }
 
-    /// The end of the results that the topic has twice; see [`mark_repeated_rows`].
-    fn repeated_to_ms(&self) -> Option<i64> {
-        let stored = self
-            .job
-            .cluster
-            .job_gaps(self.spec.derived.topic_id)
-            .incomplete();
-        let last = stored.ranges().iter().rfind(|it| it.cause == Loss::Reset)?;
-        repeats_rows(self.spec, &self.job.plan).then_some(last.to)
+    /// True if single rows replace those of earlier versions by their keys.
+    fn has_keys(&self) -> bool {
+        self.job.plan.writes_upserts() || self.job.plan.latest.is_some()
     }
 
     fn reads_all(&self) -> bool {
@@ -164,10 +145,11 @@ impl Gaps<'_> {
     fn recomputed_from_ms(&self) -> Option<i64> {
         let version = &self.spec.version;
         let is_reset = matches!(&version.begin, Begin::Reset(from) if *from != Position::Latest);
-        if !is_reset || self.spec.duty != Duty::Run || self.repeated_to_ms().is_some() {
+        let replaces = version.clears_topic() || !self.job.plan.writes_records() || self.has_keys();
+        if !is_reset || self.spec.duty != Duty::Run || version.is_staging() || !replaces {
             return None;
         }
-        let from_ms = match version.clears_topic || self.reads_all() {
+        let from_ms = match version.clears_topic() || self.reads_all() {
             true => i64::MIN,
             false => self
                 .start
@@ -176,56 +158,4 @@ impl Gaps<'_> {
         };
         Some(from_ms.max(version.times().start))
     }
-}
-
-/// Marks the results that a reset is about to write again beside the earlier ones. Call this before
-/// the version writes any.
-pub(super) async fn mark_repeated_rows(
-    spec: &JobSpec,
-    job: &JobContext,
-    mark: &StartMark,
-    sources: &BTreeMap<i32, Arc<dyn JobLog>>,
-) -> Result<(), JobError> {
-    if !repeats_rows(spec, &job.plan) {
-        return Ok(());
-    }
-    let mut from_ms = 0;
-    if spec.version.begin != Begin::Reset(Position::Earliest) {
-        let first_ms = replaced(spec, job, mark, sources).await?.first_ms;
-        let first_ms = first_ms.saturating_sub(job.plan.result_disorder_ms(0));
-        from_ms = first_ms.max(spec.version.times().start).max(0);
-    }
-    let mut to_ms = from_ms;
-    for partition in 0..spec.derived.partitions {
-        let log = job.cluster.reader(spec.derived.topic_id, partition);
-        let (end, mut past_ms) = (log.offset_at(i64::MAX).await?, i64::MAX);
-        // Bisects for the first timestamp that no result has reached.
-        let mut probe_ms = to_ms;
-        while to_ms < past_ms {
-            match log.offset_at(probe_ms).await? < end {
-                true => to_ms = probe_ms + 1,
-                false => past_ms = probe_ms,
-            }
-            probe_ms = to_ms.midpoint(past_ms);
-        }
-    }
-    if to_ms == from_ms {
-        return Ok(());
-    }
-    let mut times = Incomplete::default();
-    times.add(Loss::Reset, from_ms, to_ms);
-    let change = JobGapChange::Incomplete {
-        version: spec.version.number,
-        windows: job.plan.affected_windows(&times),
-        recomputed_from_ms: None,
-    };
-    let stored = job.cluster.change_gaps(spec.derived.topic_id, change).await;
-    stored.map_err(JobError::Retry)
-}
-
-/// True if the version is a reset that writes rows which nothing replaces.
-fn repeats_rows(spec: &JobSpec, plan: &Plan) -> bool {
-    let version = &spec.version;
-    let is_reset = matches!(&version.begin, Begin::Reset(from) if *from != Position::Latest);
-    is_reset && !version.clears_topic && reset_repeats_rows(plan)
 }

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::in_place::is_changed;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Duty, Gate};
+use streamgauge_engine::version::{Clearing, Duty, Gate};
 use streamgauge_process::logging;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -181,11 +181,12 @@ async fn start(
     check_partitions(&spec, plan, &found)?;
     let logs = opening.job_logs(&spec, plan, internals.clone()).await?;
     // The start mark says that this is done.
-    if spec.version.clears_topic && !spec.version.is_replacing_results() && found.end_offset == 0 {
+    if spec.version.clears_topic() && found.end_offset == 0 {
         for log in opening.logs(&spec.name, spec.derived).await? {
-            match spec.version.deletes_records {
-                true => delete_records(&log, first_internal).await?,
-                false => clear(&log, spec.first_producer_id).await?,
+            match spec.version.clearing() {
+                Clearing::LogStart => delete_records(&log, first_internal).await?,
+                Clearing::Tombstones => clear(&log, spec.first_producer_id).await?,
+                Clearing::None | Clearing::Staged => {}
             }
         }
     }
@@ -225,6 +226,7 @@ async fn start(
         ),
         next_result_ms: spec.version.end.as_ref().map(|cut| cut.first_result_ms),
         is_last: spec.duty == Duty::End,
+        is_staging: spec.version.is_staging(),
         declaration: Some(spec.version.declaration.clone()).filter(is_changed),
     };
     if fence.epoch > 0 {

@@ -15,9 +15,9 @@ use streamgauge_engine::check::{
 use streamgauge_engine::declaration::Limits;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, Migration, Version};
+use streamgauge_engine::version::{Begin, Duty, Migration, Version};
 use streamgauge_replica::topics::METRICS_TOPIC;
-use streamgauge_replica::topics::aggregation_topic;
+use streamgauge_replica::topics::{aggregation_topic, staging_topic};
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use crate::spec::{InputSpec, JobSpec, TimeSpec};
@@ -218,10 +218,28 @@ pub async fn prepare(
             "the version before has not handed over yet".to_owned(),
         ));
     }
-    if version.clears_topic && topic.versions.all().first() != Some(version) {
+    if version.clears_topic()
+        && !version.is_staging()
+        && topic.versions.all().first() != Some(version)
+    {
         return Err(NotYet::Waiting(
             "the version before has not ended yet".to_owned(),
         ));
+    }
+    let duty = topic.versions.duty(version.number);
+    let has_begun = (cluster.topic(&aggregation_topic(&topic.name, version.number))).is_some();
+    // The version would read the earlier rows too, or take some of the new ones for all.
+    let is_rewritten = |source: &&str| {
+        let source = cluster.derived_topic(source);
+        source.is_some_and(|it| it.versions.all().iter().any(Version::is_rewriting_log))
+    };
+    if !has_begun
+        && duty != Duty::End
+        && plan.rules.is_none()
+        && let Some(source) = plan.source_topics().into_iter().find(is_rewritten)
+    {
+        let reason = format!("the job that writes topic '{source}' recomputes its rows");
+        return Err(NotYet::Waiting(reason));
     }
     let partitions = match plan.layout() {
         Some(layout) => layout.partitions(),
@@ -240,6 +258,7 @@ pub async fn prepare(
         },
     )
     .await?;
+    let staging = staging(cluster, topic, version).await?;
     // The internal topic may still be that of an earlier derived topic of this name.
     let ids = producer_ids(internal.partitions.max(partitions));
     let late = side_topic(cluster, topic, plan.late_topic.as_deref()).await?;
@@ -258,12 +277,13 @@ pub async fn prepare(
             partitions: topic.partitions,
         },
         internal,
+        staging,
         inputs,
         late,
         dead_letter,
         version: version.clone(),
         limits: limits(topic, version, plan),
-        duty: topic.versions.duty(version.number),
+        duty,
         gate: topic.versions.gate(version.number),
         source_declaration,
         allowed_lateness_ms: plan.rules.as_ref().map(|_| plan.allowed_lateness_ms),
@@ -294,6 +314,27 @@ fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
         state_bytes: limits.state_bytes.map(of_all),
         groups: limits.groups.map(of_all),
     }
+}
+
+/// Compaction bounds the topic by the rows of the table.
+async fn staging(
+    cluster: &Arc<dyn JobCluster>,
+    derived: &DerivedTopic,
+    version: &Version,
+) -> Result<Option<TopicInfo>, NotYet> {
+    if !version.is_staging() {
+        return Ok(None);
+    }
+    let mut configs = internal_configs();
+    configs.insert("cleanup.policy".to_owned(), "compact".to_owned());
+    let new = NewJobTopic {
+        name: staging_topic(&derived.name, version.number),
+        partitions: version.partitions,
+        replication_factor: derived.replication_factor,
+        configs,
+        internal: true,
+    };
+    ensure_topic(cluster, new).await.map(Some)
 }
 
 async fn side_topic(

@@ -99,10 +99,9 @@ pub async fn start_mark(
         },
         levels: Levels::KNOWN,
     };
-    if spec.version.is_replacing_results() && !spec.version.clears_topic {
+    if spec.version.is_replacing_results() && !spec.version.clears_topic() {
         mark.replaced = Some(replaced(spec, job, &mark, sources).await?);
     }
-    super::gaps::mark_repeated_rows(spec, job, &mark, sources).await?;
     log.append(mark.to_batch((clock)())?).await?;
     // Read the mark back, because another broker may have begun the job at the same time.
     log.catch_up().await?;

@@ -17,12 +17,13 @@ use streamgauge_replica::topics::aggregation_topic;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::clear::{clear, result_log};
+use super::clear::replace_rows;
 use super::gaps;
 use super::sweep::Sweep;
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeState, written_states};
 use crate::merge::opening::later_stages;
+use crate::partitions::cluster::TopicInfo;
 use crate::spec::{JobContext, JobSpec, TimeSpec};
 use crate::state::internal::StartMark;
 use crate::status::{JobState, JobStatus};
@@ -100,17 +101,32 @@ impl Steward {
         let end = self.spec.version.end.as_ref();
         let last_result_ms = self.scope.last_end_ms.saturating_sub(1);
         match &self.spec.duty {
+            Duty::CatchUp if self.spec.version.has_caught_up() => {
+                self.read_to_ends().await?;
+                return Ok(Step::Offsets(Offsets::default()));
+            }
+            Duty::CatchUp if self.spec.version.clears_topic() => {
+                let states = self.read_to_ends().await?;
+                let newest_ms = states.iter().filter_map(|it| it.newest_ms).max();
+                if let Some(newest_ms) = newest_ms.filter(|_| self.job.plan.waits_for_event_time())
+                {
+                    self.reach_soon(newest_ms).await?;
+                }
+            }
             Duty::CatchUp if self.spec.gate == Gate::Open => {
                 if self.has_stale_results().await? {
                     return Ok(Step::Offsets(Offsets::default()));
                 }
             }
+            // A copy that has begun is completed. Otherwise a deposed broker could go on with it
+            // after the next version's.
+            Duty::Wait | Duty::End if let Some(staging) = self.copied_topic() => {
+                self.states(|_| true).await?;
+                replace_rows(&self.job, &self.spec, staging).await?;
+            }
             Duty::Wait if self.spec.version.is_sweeping() => {
                 self.states(|_| true).await?;
-                match self.spec.version.clears_topic {
-                    true => self.clear().await?,
-                    false => self.sweep().await?.delete(&self.job, &self.spec).await?,
-                }
+                self.sweep().await?.delete(&self.job, &self.spec).await?;
             }
             Duty::Run | Duty::Wait => std::future::pending().await,
             Duty::NameCut(next) => {
@@ -150,20 +166,21 @@ impl Steward {
         Ok(Step::Done)
     }
 
-    async fn clear(&self) -> Result<(), JobError> {
-        for partition in 0..self.spec.derived.partitions {
-            let log = result_log(&self.job, &self.spec, partition)?;
-            clear(&log, self.spec.first_producer_id).await?;
-        }
-        Ok(())
+    /// The staging topic, once its rows are to replace the earlier ones.
+    fn copied_topic(&self) -> Option<TopicInfo> {
+        self.spec
+            .staging
+            .filter(|_| self.spec.version.is_sweeping())
     }
 
     async fn sweep(&self) -> Result<Sweep, JobError> {
         Sweep::open(&self.job, &self.spec, self.start.replaced).await
     }
 
-    /// Waits for the version to replace the results of the earlier ones, and looks for the rest.
-    async fn has_stale_results(&self) -> Result<bool, JobError> {
+    /// Waits until the version has processed the records that its sources have now.
+    async fn read_to_ends(&self) -> Result<Vec<MergeState>, JobError> {
+        // Those of the last epoch would not show that this one has flushed.
+        self.links.status.update(|status| status.sources.clear());
         let mut ends = Vec::new();
         for source in self.sources() {
             let (input, partition) = split_source(source);
@@ -176,23 +193,38 @@ impl Steward {
         }
         let has_read = |status: JobStatus| {
             ends.iter().all(|(source, end)| {
-                status
-                    .sources
-                    .get(source)
-                    .is_some_and(|it| it.next_offset >= *end || it.awaits_transaction)
+                let (Some(read), Some(account)) =
+                    (status.sources.get(source), status.accounts.get(source))
+                else {
+                    return false;
+                };
+                let end = if read.awaits_transaction {
+                    read.next_offset.min(*end)
+                } else {
+                    *end
+                };
+                // A task that waits at a limit has not applied all that was read.
+                account.end_offset.saturating_sub(account.waiting) >= end.unsigned_abs()
             })
         };
         while !has_read(self.links.status.read()) {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
-        self.states(|_| true).await?;
-        if self.spec.version.clears_topic {
-            return Ok(true);
-        }
+        self.states(|_| true).await
+    }
+
+    /// Waits for the version to replace the results of the earlier ones, and looks for the rest.
+    async fn has_stale_results(&self) -> Result<bool, JobError> {
+        self.read_to_ends().await?;
         let Some(newest_ms) = self.sweep().await?.newest_stale_ms().await? else {
             return Ok(false);
         };
-        // The earlier version may have emitted its last windows by the clock.
+        self.reach_soon(newest_ms).await?;
+        Ok(self.sweep().await?.newest_stale_ms().await?.is_some())
+    }
+
+    /// Waits a while for results that the earlier version may have emitted by the clock.
+    async fn reach_soon(&self, time_ms: i64) -> Result<(), JobError> {
         let idle = Duration::from_millis(self.job.plan.idle_timeout_ms.unsigned_abs());
         let patience = REPLACING_PATIENCE
             + if idle <= IDLE_TIMEOUT_MAX {
@@ -200,9 +232,8 @@ impl Steward {
             } else {
                 Duration::ZERO
             };
-        let reaching = tokio::time::timeout(patience, self.reach(newest_ms, |_| true));
-        reaching.await.unwrap_or(Ok(()))?;
-        Ok(self.sweep().await?.newest_stale_ms().await?.is_some())
+        let reaching = tokio::time::timeout(patience, self.reach(time_ms, |_| true));
+        reaching.await.unwrap_or(Ok(()))
     }
 
     /// Waits until every merge task is in this epoch, has written its outputs, and is as wanted.
@@ -218,13 +249,13 @@ impl Steward {
                 let positions = before.iter().map(|it| it.source_position);
                 positions.take(first_stage).min() <= Some(state.source_position)
             };
-            let is_finished = || match before.len() < first_stage {
-                true => self.has_read_all(state),
-                false => has_all(),
+            let is_finishing = self.spec.duty == Duty::Finish;
+            let is_copying = self.copied_topic().is_some();
+            let is_through = match before.len() < first_stage {
+                true => !is_finishing || self.has_read_all(state),
+                false => !is_finishing && !is_copying || has_all(),
             };
-            state.epoch == self.spec.version.epoch
-                && (self.spec.duty != Duty::Finish || is_finished())
-                && is_wanted(state)
+            state.epoch == self.spec.version.epoch && is_through && is_wanted(state)
         };
         let mut found = written_states(&self.merges, is_ready).await?;
         found.truncate(first_stage);

@@ -91,7 +91,7 @@ impl Sweep {
         let reach_ms = job.plan.window.reach_ms();
         let mut first_ms = replaced.map_or(i64::MAX, |it| it.first_ms);
         let (first_producer_id, mut partitions) = (spec.first_producer_id, Vec::new());
-        // Sessions have no first window. One that begins after the missing records has none of them.
+        // Sessions have no first window. One that begins after the missing records lacks none.
         let after_missing_ms = replaced
             .and_then(|it| it.missing_to_ms)
             .map_or(i64::MIN, |it| it.saturating_add(1));

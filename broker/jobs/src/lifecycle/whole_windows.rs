@@ -1,7 +1,8 @@
 //! Finds the first window that a reset can recompute whole.
 //!
 //! The deleted or skipped records of a partition are no later than its first remaining record, plus
-//! the disorder that the job has measured. The earlier windows keep their results.
+//! the disorder that the job has measured. The earlier windows keep their results. So do all
+//! windows up to the last result of a former source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use streamgauge_engine::flow::split_source;
 use streamgauge_engine::version::{Begin, Position, Version};
 use streamgauge_replica::topics::aggregation_topic;
 
+use super::clear::{result_log, visit_records};
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
 use crate::source::schemas;
@@ -47,18 +49,30 @@ pub async fn replaced(
     }
     let versions = job.cluster.derived_topic(&spec.name).map(|it| it.versions);
     let earlier = versions.as_ref().map_or(&spec.version, |it| it.front());
+    let found = match truncated.is_empty() {
+        true => None,
+        false => state_of(spec, job, earlier).await,
+    };
+    // The earlier version has computed all windows from the very same records.
+    let has_same_records = found
+        .as_ref()
+        .and_then(Found::start_mark)
+        .is_some_and(|it| {
+            it.replaced.is_some_and(|it| it.first_ms == i64::MIN)
+                && (&it.source_topic_id, &it.start_offsets)
+                    == (&mark.source_topic_id, &mark.start_offsets)
+                && it.joined == mark.joined
+        });
+    if spec.version.replaces_all_windows || has_same_records {
+        first_ms = i64::MIN;
+    }
     if truncated.is_empty()
+        || first_ms == i64::MIN
         || spec.version.replaces_by_parts()
         || !has_results_near(spec, job, first_ms).await?
     {
-        return Ok(Replaced {
-            first_ms,
-            whole_from_ms: None,
-            missing_to_ms: None,
-            moved_to_ms: None,
-        });
+        truncated.clear();
     }
-    let found = state_of(spec, job, earlier).await;
     let missing_to = truncated.into_iter().filter_map(|(source, offset, times)| {
         let input = split_source(source).0;
         let topic_id = spec.inputs.get(input)?.topic.topic_id;
@@ -98,7 +112,9 @@ pub async fn replaced(
             .max(reset.and_then(|it| it.missing_to_ms))
     });
     let old = catalogue::plan(&earlier.declaration);
-    let missing_to_ms = missing_to.max();
+    let missing_to_ms = missing_to
+        .max()
+        .max(newest_of_former_source(spec, job).await?);
     let whole_from_ms = missing_to_ms.and_then(|time_ms| {
         Version::first_whole_window(old.as_deref().unwrap_or(plan), plan, time_ms)
     });
@@ -108,6 +124,27 @@ pub async fn replaced(
         missing_to_ms,
         moved_to_ms: None,
     })
+}
+
+/// The greatest timestamp among the results of a topic that the job has read before.
+async fn newest_of_former_source(
+    spec: &JobSpec,
+    job: &JobContext,
+) -> Result<Option<i64>, JobError> {
+    let gaps = job.cluster.job_gaps(spec.derived.topic_id);
+    let producers = 0..gaps.former_source.as_ref().map_or(0, |it| it.producers_to);
+    let mut newest_ms = None;
+    for partition in (0..spec.derived.partitions).filter(|_| !producers.is_empty()) {
+        let log = result_log(job, spec, partition)?;
+        log.catch_up().await?;
+        visit_records(&*log, 0..log.stable_offset(), |producer_id, record| {
+            if producers.contains(&producer_id) && record.value.is_some() {
+                newest_ms = newest_ms.max(Some(record.timestamp));
+            }
+        })
+        .await?;
+    }
+    Ok(newest_ms)
 }
 
 /// See [`Stretch::least_time`], for the first records from an offset on.

@@ -119,7 +119,8 @@ impl Opening<'_> {
         let (spec, partition) = (&setup.spec, setup.partition);
         let name = spec.internal_name();
         let internal = self.log(&name, spec.internal, partition).await?;
-        let results = self.some_logs(&spec.name, spec.derived, targets(spec, plan, partition));
+        let (target_name, target) = spec.results();
+        let results = self.some_logs(&target_name, target, targets(spec, plan, partition));
         let results = results.await?;
         let exchanges = self.some_logs(&name, spec.internal, plan.receivers(partition));
         let exchanges = exchanges.await?;
@@ -136,9 +137,10 @@ impl Opening<'_> {
         internals: Vec<Arc<dyn JobLog>>,
     ) -> Result<JobLogs, JobError> {
         let written = targets(spec, plan, spec.internal.partitions - 1).end;
+        let (name, results) = spec.results();
         Ok(JobLogs {
             internals,
-            derived: self.some_logs(&spec.name, spec.derived, 0..written).await?,
+            derived: self.some_logs(&name, results, 0..written).await?,
             sides: self.sides(spec, plan).await?,
         })
     }

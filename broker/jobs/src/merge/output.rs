@@ -327,6 +327,15 @@ impl OutputWriter {
         Ok(())
     }
 
+    /// Counts results as written. The log takes any sequence for the first one after them.
+    pub(super) fn skip_results(&mut self, outputs: &mut Outputs) {
+        for result in outputs.results.drain(..) {
+            if let Some(Some(target)) = self.targets.get_mut(place_of_result(result.target)) {
+                target.sent = target.sent.max(result.sequence + 1);
+            }
+        }
+    }
+
     /// True while so much is unanswered that no more outputs should be made.
     pub fn is_full(&self) -> bool {
         self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX

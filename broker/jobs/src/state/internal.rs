@@ -130,6 +130,7 @@ pub struct StartMark {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
     /// The time of the sources' first records. Results from before it have no records left.
+    /// `i64::MIN` if the sources are known to have the records of all results.
     pub first_ms: i64,
     /// The start of the first whole window, if earlier records are deleted or skipped.
     pub whole_from_ms: Option<i64>,
@@ -229,6 +230,9 @@ pub struct Fence {
     pub next_result_ms: Option<i64>,
     /// True if the version ends here.
     pub is_last: bool,
+    /// True if the results of this epoch belong into the version's staging topic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_staging: bool,
     /// Set once the version has been [changed in place](streamgauge_engine::in_place): the
     /// declaration of the batches from here on. Until then, it is that of the start mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,7 +2,7 @@
 
 use streamgauge_config::AGGREGATION_MEMORY_BYTES_MAX;
 use streamgauge_engine::combine::broadcast::Fallback;
-use streamgauge_engine::health::{count_text, reset_repeats_rows};
+use streamgauge_engine::health::count_text;
 use streamgauge_engine::plan::{EventTime, Plan};
 
 use super::limits::on_limits;
@@ -127,14 +127,6 @@ pub(crate) fn reset_advice(name: &str, plan: &Plan) -> String {
     format!("to start over: `streamgauge job reset {name} --from {from}`")
 }
 
-/// The same for a job that could go on, and so need not write its rows twice.
-fn restart_advice(plan: &Plan) -> String {
-    match reset_repeats_rows(plan) {
-        true => "apply the job under a new name".to_owned(),
-        false => reset_advice(&plan.topic, plan),
-    }
-}
-
 /// The advice for a job whose tasks each keep all of a large table.
 pub(super) fn on_replicated_tables(job: &JobStatus, plan: &Plan) -> Option<String> {
     let sizes = job.merges.values();
@@ -148,7 +140,7 @@ pub(super) fn on_replicated_tables(job: &JobStatus, plan: &Plan) -> Option<Strin
          which divides them among the tasks, or read fewer rows or columns; then, {}",
         tables.join(", "),
         bytes >> 20,
-        restart_advice(plan)
+        reset_advice(&plan.topic, plan)
     ))
 }
 
@@ -156,7 +148,7 @@ pub(super) fn on_replicated_tables(job: &JobStatus, plan: &Plan) -> Option<Strin
 pub(super) fn on_fallback(plan: &Plan, input: usize, cause: Fallback) -> String {
     let topics = plan.source_topics();
     let table = topics.get(input).copied().unwrap_or_default();
-    let (job, reset) = (&plan.topic, restart_advice(plan));
+    let (job, reset) = (&plan.topic, reset_advice(&plan.topic, plan));
     let remedy = match cause {
         Fallback::TooLarge => format!(
             "That is usual for a large table. A smaller one would fit: compact its topic, or read \
@@ -182,13 +174,10 @@ pub(super) fn on_fallback(plan: &Plan, input: usize, cause: Fallback) -> String 
 /// The advice on changes that written results have missed, and that are no late records.
 pub(super) fn on_dropped(count: u64, plan: &Plan) -> Option<String> {
     let changes = count_text(count, "change");
-    let remedy = match reset_repeats_rows(plan) {
-        true => "To wait for such changes, raise time.max_out_of_orderness.".to_owned(),
-        false => format!(
-            "To count them: streamgauge job reset {} --from earliest",
-            plan.topic
-        ),
-    };
+    let remedy = format!(
+        "To count them: streamgauge job reset {} --from earliest",
+        plan.topic
+    );
     (count > 0).then(|| {
         format!("{changes} came after the results for that time, which are marked. {remedy}")
     })

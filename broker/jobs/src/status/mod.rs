@@ -31,7 +31,6 @@ use streamgauge_engine::combine::broadcast::Fallback;
 use streamgauge_engine::combine::partitioner::partition_for_key;
 use streamgauge_engine::combine::tally::Disorder;
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::health::reset_repeats_rows;
 use streamgauge_engine::health::{
     Conditions, Counts, SampledFields, Sight, Warning, WarningKind, failing_rules, of_records,
 };
@@ -100,6 +99,12 @@ pub struct JobStatus {
     /// True if the topic may have results of earlier versions.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_earlier_results: bool,
+    /// A topic that was deleted or is no longer read, and of which the job may have results.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_source: Option<String>,
+    /// True if this version has read that topic.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_read_former_source: bool,
     /// True unless the version writes the newest results.
     pub is_aside: bool,
     /// The versions that run beside this one.
@@ -460,8 +465,7 @@ impl StatusCell {
             status.account = Account::total(status.accounts.values());
             let total = status.account.map_or(u64::MAX, |it| it.unreadable);
             status.unreadable = kept.books.reasons(total);
-            let may_reset = (kept.askable.as_ref())
-                .is_none_or(|it| it.plan.rules.is_none() && !reset_repeats_rows(&it.plan));
+            let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
             status.show_gaps(&kept.books.gaps(status.version), may_reset);
             let plan = kept.askable.as_ref().map(|askable| &*askable.plan);
             status.disorder = kept.books.disorder();
@@ -517,7 +521,6 @@ impl StatusCell {
                 let is_watched = plan.rules.is_none() && plan.late_topic.is_none();
                 progress.recently_late = Some(kept.books.recently_late(status.reported_at_ms))
                     .filter(|it| is_watched && it.late > 0);
-                progress.reset_repeats_rows = reset_repeats_rows(plan);
                 progress.tolerates_late_records =
                     plan.declares_bound() && !plan.keeps_closed_windows();
                 status

@@ -70,9 +70,6 @@ pub struct Progress {
     /// True if the job declares a bound, and so expects a few late records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tolerates_late_records: bool,
-    /// True if a reset cannot replace the job's rows, so that nothing should advise one.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) reset_repeats_rows: bool,
     /// The counts of the hour up to the job's last record.
     pub(crate) latest: crate::account::RecentCounts,
     /// See [`JobStatus::account`]. A summary has it only here.

@@ -140,17 +140,8 @@ fn help_with_losses(job: &JobSummary, losses: &[(Share, &str)]) -> Option<String
         ));
     }
     let is_late = matches!(losses, [(share, LATE), ..] if !share.is_minor());
-    let repeats_rows = job
-        .progress
-        .as_ref()
-        .is_some_and(|it| it.reset_repeats_rows);
-    (is_late && job.state == JobState::Running).then(|| match repeats_rows {
-        true => format!("follow the advice on late records in `streamgauge job describe {topic}`"),
-        false => format!(
-            "follow the job's advice on late records, then recompute: \
-             `streamgauge job reset {topic} --from earliest`"
-        ),
-    })
+    (is_late && job.state == JobState::Running)
+        .then(|| format!("follow the advice on late records in `streamgauge job describe {topic}`"))
 }
 
 /// The largest first.

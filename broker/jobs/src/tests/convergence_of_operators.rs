@@ -430,7 +430,7 @@ fn a_late_version_of_a_table_marks_the_lookups_that_it_would_have_changed() {
 }
 
 #[test]
-fn a_reset_that_appends_its_rows_again_marks_them_and_keeps_the_earlier_marks() {
+fn a_reset_that_appends_its_rows_again_keeps_the_earlier_marks() {
     let jobs = vec![("out", declaration("out", RUNNING_SUM, "").into())];
     let world = world(1, 1, &jobs);
     let cluster = &world.cluster;
@@ -455,7 +455,8 @@ fn a_reset_that_appends_its_rows_again_marks_them_and_keeps_the_earlier_marks() 
         send(cluster, 0, &[event(20_000, 0)]);
         sleep(Duration::from_secs(5)).await;
     });
-    assert_eq!(causes_at(1_000), [Loss::Reset]);
-    assert_eq!(causes_at(3_000), [Loss::Late, Loss::Reset]);
-    assert!(causes_at(9_000).contains(&Loss::Reset) && !causes_at(20_000).contains(&Loss::Reset));
+    assert_eq!(
+        [causes_at(1_000), causes_at(3_000)],
+        [&[][..], &[Loss::Late]]
+    );
 }

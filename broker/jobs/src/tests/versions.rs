@@ -318,6 +318,66 @@ fn a_reset_has_the_last_word_on_each_key() {
     assert!(replaced.max() != Some(0));
 }
 
+fn totals(version: u64) -> String {
+    format!(
+        "topic: sums\nfrom: {{ topic: events }}\ntime: {{ field: t, unit: ms }}\n\
+         where: k <> 'skip'\ngroup_by: [k]\naggregate: {{ n: count(*), version: max({version}) }}\n"
+    )
+}
+
+#[test]
+fn through_resets_no_total_of_a_table_goes_back() {
+    // Keys that move to another partition get a tombstone.
+    let versions = seeds().filter(|seed| seed % 5 != 0).map(|seed| {
+        let world = history(seed, totals, |_| Begin::Reset(Position::Earliest));
+        let (records, mut newest) = (counted(&world), 0);
+        let partitions = world.cluster.partitions("sums");
+        let mut written = partitions.iter().flat_map(|log| log.records());
+        assert!(written.all(|it| it.value.is_some()), "seed {seed}");
+        for rows in results(&world) {
+            let counts = Vec::from_iter(rows.iter().map(|it| number(it, "n")));
+            assert!(counts.is_sorted(), "seed {seed}: {rows:?}");
+            let last = rows.last().unwrap();
+            let (key, version) = (last["k"].to_string(), number(last, "version"));
+            let own = records.iter().filter(|it| it.1 == key);
+            assert_eq!(number(last, "n"), own.count() as i64, "seed {seed}");
+            assert!(newest == 0 || newest == version, "seed {seed}");
+            newest = version;
+        }
+        newest
+    });
+    assert!(versions.max().is_none_or(|most| most > 1));
+}
+
+#[test]
+fn a_table_is_served_while_its_new_version_waits_at_a_limit() {
+    let mut world = World::new(1, 1, 1);
+    let cluster = Arc::clone(&world.cluster);
+    cluster.alter("sums", totals(1));
+    runtime().block_on(async {
+        let brokers = MemoryBrokers::new(Arc::clone(&cluster), 1, 1);
+        brokers.heal();
+        let lives = Lives::start_all(&brokers, &world);
+        let limited = totals(2).replace("[k]", "[t]") + "limits: { groups_per_partition: 1 }";
+        for round in 0..4 {
+            (0..400).for_each(|_| world.produce());
+            if round == 1 {
+                assert!(cluster.add_version("sums", &limited, 0, Begin::Reset(Position::Earliest)));
+            }
+            let total = || {
+                let rows = results(&world).into_iter();
+                let rows = rows.filter_map(|it| it.last().filter(|it| it["version"] == 1).cloned());
+                rows.map(|it| number(&it, "n")).sum::<i64>()
+            };
+            let records = counted(&world).len() as i64;
+            lives
+                .wait_until("live totals", |_| total() == records)
+                .await;
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
+    });
+}
+
 #[test]
 fn a_job_at_its_limit_hands_over_to_a_version_with_a_higher_one() {
     let mut world = World::new(1, 1, 1);

@@ -365,7 +365,7 @@ impl Watched {
     async fn follow_deletions(self: &Arc<Self>, turn: &Turn) -> Result<(), ResultsError> {
         let checked_at = self.lock().deletions_checked_at;
         let versions = self.topic.derived.versions.all();
-        if self.packing.is_none() && !versions.iter().any(|it| it.deletes_records)
+        if self.packing.is_none() && !versions.iter().any(|it| it.deletes_records())
             || checked_at.is_some_and(|it| it.elapsed() < DELETION_CHECK_INTERVAL)
         {
             return Ok(());

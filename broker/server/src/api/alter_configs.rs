@@ -5,7 +5,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use streamgauge_cluster::controller::decide::check_topic_name;
+use streamgauge_cluster::cluster::job_resets::Rejection;
+use streamgauge_cluster::controller::decide::{Refusal, check_topic_name};
 use streamgauge_config::broker::parse_connection_overrides;
 use streamgauge_config::client_metrics::{
     Subscription, SubscriptionError, client_metrics_definition,
@@ -59,7 +60,7 @@ pub enum ConfigResource {
 /// Checks whether a topic's overrides may change from the old ones to the new ones, and returns the
 /// reason if not: `(topic, old, new)`. It is for rules that the settings alone do not tell, such as
 /// which changes a running aggregation accepts.
-pub type TopicCheck<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), String>;
+pub type TopicCheck<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), Rejection>;
 
 /// Decides IncrementalAlterConfigs.
 pub fn incremental_alter(
@@ -241,7 +242,8 @@ impl Resource<'_> {
                 TopicConfig::resolve(&new, &layers)
                     .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
                 check_topic(topic, old, &new)
-                    .map_err(|message| (ErrorCode::InvalidConfig, message))?;
+                    .map_err(Refusal::from)
+                    .map_err(|refusal| (refusal.code, refusal.message))?;
                 Ok(ConfigChange {
                     resource: ConfigResource::Topic(topic.to_owned()),
                     overrides: new,
@@ -520,7 +522,7 @@ mod tests {
         let refuse_aggregation = |_: &str, _: &ConfigMap, new: &ConfigMap| {
             new.contains_key("aggregation")
                 .then_some(())
-                .map_or(Ok(()), |()| Err("no".to_owned()))
+                .map_or(Ok(()), |()| Err(Rejection::Invalid("no".to_owned())))
         };
         let decision = incremental_alter(&request, &image, &config(""), &refuse_aggregation);
         let response = decision.response.responses.iter().map(|response| {

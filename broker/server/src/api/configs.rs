@@ -16,7 +16,7 @@ use streamgauge_cluster::cluster::topic_changes::check_config_change;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
-use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, ConfigMap, advice};
+use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, advice};
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::version::Reset;
@@ -254,13 +254,13 @@ pub(super) fn sources_from_latest(
     })
 }
 
-type CheckTopic<'a> = &'a dyn Fn(&str, &ConfigMap, &ConfigMap) -> Result<(), String>;
-
 /// Has the controller decide, and write the changes. Jobs may start at the ends of `sources`.
 async fn write<R: Send + 'static>(
     context: &Context,
     sources: BTreeSet<String>,
-    decide: impl FnOnce(&Image, &BrokerConfig, CheckTopic<'_>) -> AlterDecision<R> + Send + 'static,
+    decide: impl FnOnce(&Image, &BrokerConfig, alter_configs::TopicCheck<'_>) -> AlterDecision<R>
+    + Send
+    + 'static,
 ) -> Result<R, Refusal> {
     let node = Arc::clone(&context.broker.node);
     let ends = context.source_ends(sources).await;

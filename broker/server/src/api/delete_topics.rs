@@ -3,6 +3,7 @@
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::implied_retention::keep_tables;
+use streamgauge_cluster::controller::job_gaps::remember_source;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::BrokerLayers;
 use streamgauge_protocol::codec::StrBytes;
@@ -62,6 +63,7 @@ fn decide(
             Ok((name, topic_id)) => {
                 if seen.insert(topic_id) {
                     records.splice(..0, keep_tables(image, &layers, topic_id));
+                    records.splice(..0, remember_source(image, topic_id));
                     records.push(MetadataRecord::TopicRemoved { topic_id });
                 }
                 responses.push(

@@ -64,8 +64,7 @@ pub(super) struct DiffArgs {
     /// Recompute the results from this position instead of the earliest record, and even if the job
     /// is unchanged: a time, a duration such as 2h, an offset, or per-partition offsets such as
     /// 0:120,1:90. With latest, a changed job keeps its results and goes on from now. With several
-    /// declarations, a job that can keep its state is not recomputed if its source has lost its
-    /// oldest records.
+    /// declarations, a job that can keep its state is not recomputed if that would lose results.
     #[arg(long, value_name = "POSITION", value_parser = position)]
     from: Option<Position>,
     /// Recompute or prune even if results are lost, falsified or written twice. Let a job write to

@@ -16,8 +16,6 @@ pub(super) struct Backlog {
     /// See [`Combiner::note_lag`].
     lag: u64,
     hold: Option<Hold>,
-    /// See [`Combiner::hold_whole_backlogs`].
-    is_unlimited: bool,
 }
 
 /// A hold ends with the records that were unread at its start, however many have followed them.
@@ -33,11 +31,6 @@ impl Combiner {
     /// flush may then hold back the results of a table. A flush without this call releases them.
     pub fn note_lag(&mut self, offsets: u64) {
         self.backlog.lag = offsets;
-    }
-
-    /// Holds results back for as long as a backlog takes, since the table has earlier rows to show.
-    pub fn hold_whole_backlogs(&mut self) {
-        self.backlog.is_unlimited = true;
     }
 
     /// True if merge holds back results after a marked batch.
@@ -57,8 +50,7 @@ impl Combiner {
         let position: i128 = offsets.sum();
         self.backlog.hold = match self.backlog.hold {
             Some(hold) => {
-                let is_recent =
-                    self.backlog.is_unlimited || now_ms.abs_diff(hold.since_ms) < HOLD_MS_MAX;
+                let is_recent = now_ms.abs_diff(hold.since_ms) < HOLD_MS_MAX;
                 (lag > 0 && position < hold.to_position && is_recent).then_some(hold)
             }
             None if lag >= OFFSETS_MIN && self.reports_early && self.marks_backlogs() => {

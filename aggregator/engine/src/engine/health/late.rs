@@ -26,28 +26,20 @@ const UNMEASURED: &str = "The job has not measured how late they were. If it has
 const BELOW_FLOOR: &str = "Their windows were final: closed over a week ago, dropped for lack of \
                            space, or from before a change. Only a recomputation brings them back";
 
-/// True if a reset that does not delete the job's rows writes them again beside the earlier ones.
-pub fn reset_repeats_rows(plan: &Plan) -> bool {
-    plan.writes_records() && !plan.writes_upserts() && plan.latest.is_none() && plan.rules.is_none()
-}
-
-/// Advice in sentences for a job that has lost `late` records. It ends with the command, if a reset
-/// can replace the results.
+/// Advice in sentences for a job that has lost `late` records.
 pub fn on_late_records(plan: &Plan, late: u64, disorder: &Disorder) -> Option<String> {
     // Rules can neither have a bound nor be reset.
     if plan.rules.is_some() || late == 0 {
         return None;
     }
-    let reset = format!("streamgauge job reset {} --from earliest", plan.topic);
-    let reset = (!reset_repeats_rows(plan)).then_some(reset);
-    let may_revise = plan.declares_lateness && plan.needs_floor();
-    let advice = match reset {
-        Some(reset) if may_revise => {
-            format!("To count such records, remove allowed_lateness, apply that and run: {reset}")
-        }
-        Some(reset) => format!("{}: {reset}", on_bound(plan, disorder)),
-        None if may_revise => "To count such records, remove allowed_lateness.".to_owned(),
-        None => on_bound_alone(plan, disorder),
+    let advice = match plan.declares_lateness && plan.needs_floor() {
+        true => "To count such records, remove allowed_lateness and apply the change.".to_owned(),
+        // Another bound recomputes nothing by itself.
+        false => format!(
+            "{}: streamgauge job reset {} --from earliest",
+            on_bound(plan, disorder),
+            plan.topic
+        ),
     };
     let records = count_text(late, "record");
     Some(format!("{records} came too late to be counted. {advice}"))
@@ -69,23 +61,6 @@ pub fn on_future_record(plan: &Plan, disorder: &Disorder, now_ms: i64) -> Option
         timestamp_text(record.event_time_ms),
         duration_text(record.by_ms / 1_000 * 1_000),
     ))
-}
-
-/// The sentence on the bound of a job whose results no reset replaces.
-fn on_bound_alone(plan: &Plan, disorder: &Disorder) -> String {
-    const FINAL: &str = "The results that were written stay as they are, and are marked.";
-    let bound_ms = plan.max_out_of_orderness_ms;
-    let needed_ms = match (disorder.behind_ms, disorder.late_by_ms) {
-        (behind_ms @ 1.., _) if !plan.holds_history() => behind_ms,
-        (_, late_by_ms) => bound_ms.saturating_add(late_by_ms),
-    };
-    match needed_ms > bound_ms && !plan.keeps_closed_windows() {
-        true => format!(
-            "To wait for such records, {}, which delays results by as much. {FINAL}",
-            set_bound(plan, needed_ms)
-        ),
-        false => FINAL.to_owned(),
-    }
 }
 
 /// The sentences on the bound, up to the command.

@@ -47,7 +47,7 @@ pub use counts::{
     Counts, count_text, of_change_faults, of_counts, of_failures, of_inaccuracies, on_no_results,
 };
 pub(crate) use fields::{hidden_field, missing_outer_name, unexpected_field};
-pub use late::{on_future_record, on_late_records, reset_repeats_rows};
+pub use late::{on_future_record, on_late_records};
 pub use recent::{Fates, Progress, Recent};
 pub(crate) use shape::{SampleField, fields_of};
 pub use sites::has_conditional_values;

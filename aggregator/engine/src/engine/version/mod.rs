@@ -15,13 +15,13 @@
 //! one ends, and its stale results are deleted (`recomputation.rs`).
 //!
 //! **A reset of rows.** Both versions would write the same keys, and neither could have the last
-//! word. So the old one ends first. The rows of a table stay until the new version has replaced them
-//! or has caught up. Other rows are deleted before it begins to read.
+//! word. So only one of them writes to the derived topic at a time (`clearing.rs`).
 //!
 //! **Epochs.** A version's epoch rises whenever its duty or scope changes. Its internal log says
 //! from where each epoch counts, and merge skips partials of earlier ones. So a broker that has not
 //! heard of a step can do no harm.
 
+mod clearing;
 mod cut;
 mod migration;
 mod position;
@@ -40,6 +40,7 @@ use crate::query::declaration::StoredJob;
 use crate::types::timestamp::timestamp_text;
 use crate::validation::parallelism::{shares_partitions, with_layout_of};
 
+pub use clearing::Clearing;
 pub use cut::{Cut, Offsets, Standing, cut, flow_reach_ms, is_cut_by_time};
 pub use migration::Migration;
 pub use position::{Position, Reset};
@@ -70,6 +71,9 @@ pub struct Versions {
     /// See [`Versions::had_several_writers`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     had_several_writers: bool,
+    /// See [`Versions::knows_sources`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    knows_sources: bool,
 }
 
 /// One version of a job.
@@ -102,12 +106,12 @@ pub struct Version {
     /// Set if the version takes the revisions of its source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Revisions>,
-    /// True for a reset that waits for the end of the earlier versions, and deletes their rows.
+    #[serde(flatten)]
+    clearing: Clearing,
+    /// True for a reset of windows whose source has replaced all its rows. No window lacks records
+    /// then, although the source's log does not begin at 0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub clears_topic: bool,
-    /// True if it does so by moving the start of the log, since no tombstone can delete them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub deletes_records: bool,
+    pub replaces_all_windows: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recomputation: Option<recomputation::Recomputation>,
     /// The version has no windows that begin before this time.
@@ -257,8 +261,8 @@ impl Version {
             written_to_ms: None,
             end: None,
             revisions: None,
-            clears_topic: false,
-            deletes_records: false,
+            clearing: Clearing::None,
+            replaces_all_windows: false,
             recomputation: None,
             from_ms: None,
             stage: Stage::Running,
@@ -279,7 +283,7 @@ impl Version {
 
     /// True if the topic may have results of declarations or sources that are no longer known.
     pub fn keeps_earlier_results(&self) -> bool {
-        self.number > 1 && !self.clears_topic
+        self.number > 1 && !self.clears_topic() && !self.replaces_all_windows
     }
 
     pub fn upserts(&self) -> Option<Upserts> {
@@ -356,6 +360,7 @@ impl Versions {
             has_changed_keys: false,
             resets: Vec::new(),
             had_several_writers: false,
+            knows_sources: false,
         }
     }
 
@@ -376,6 +381,17 @@ impl Versions {
     /// results stay there, in no order of time.
     pub fn had_several_writers(&self) -> bool {
         self.had_several_writers
+    }
+
+    /// False if results may stem from records that the sources cannot get back, and the metadata
+    /// does not say which. Earlier releases did not note a change of sources.
+    pub fn knows_sources(&self) -> bool {
+        self.knows_sources || self.last_number == 1
+    }
+
+    /// Notes that a source was recomputed from fewer records than the results here have.
+    pub fn forget_sources(&mut self) {
+        self.knows_sources = false;
     }
 
     pub fn newest_mut(&mut self) -> Option<&mut Version> {
@@ -447,7 +463,8 @@ impl Versions {
         self.list.drain(..self.list.len() - 1);
         (self.has_recomputed, self.has_changed_keys) = (false, false);
         self.resets.clear();
-        self.list[0].recomputation = None;
+        self.list[0].set_clearing(Clearing::None);
+        self.knows_sources = true;
         self.had_several_writers = false;
         if self.list[0].begin == Begin::Pending {
             self.list[0].begin = Begin::Declared;
@@ -475,10 +492,11 @@ impl Versions {
             (Duty::Pass, ..) => format!("writes the results that begin before {until}"),
             (Duty::Close, ..) => format!("reads the last records for the results that begin before {until}"),
             (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
-            (_, Begin::Reset(from), _) if version.clears_topic && version.is_replacing_results() => format!("recomputes all rows from {from}, and the earlier rows stay until then"),
+            (_, Begin::Reset(from), _) if version.is_staging() => format!("recomputes all rows from {from}, and replaces the earlier ones once it has caught up"),
+            (_, Begin::Reset(from), Gate::Open) if version.is_rewriting_log() => format!("recomputes all rows from {from}"),
             (_, _, Gate::Open) if version.is_replacing_results() => "deletes the results of earlier versions that it has not replaced".to_owned(),
             (_, _, Gate::Open) => return None,
-            (_, Begin::Reset(from), _) if version.clears_topic => format!("deletes all rows once the previous version has ended, and recomputes them from {from}"),
+            (_, Begin::Reset(from), _) if version.clears_topic() => format!("deletes all rows once the previous version has ended, and recomputes them from {from}"),
             (_, Begin::Reset(from), _) => format!("recomputes from {from}, and takes over once it has caught up"),
             (_, _, Gate::Before(_)) => format!("takes over with the results that begin at {}{cause}", timestamp_text(version.times().start)),
             _ => "waits until the previous version hands over; if that one cannot, replace it with job reset".to_owned(),
@@ -507,12 +525,8 @@ impl Versions {
                 }
             }
         }
-        let running = self
-            .list
-            .iter_mut()
-            .filter(|old| old.stage != Stage::Ending);
-        for old in running.filter(|_| new.clears_topic) {
-            old.enter(Stage::Ending);
+        if new.clears_topic() && !new.is_staging() {
+            self.end_before(self.list.len());
         }
         if let Begin::Reset(Position::Time(time_ms)) = new.begin
             && let Some(plan) = plan.filter(|plan| cut::resets_at_windows(plan))
@@ -524,6 +538,7 @@ impl Versions {
             );
         }
         self.has_recomputed |= is_reset;
+        self.knows_sources = self.knows_sources() || new.clears_topic();
         let mut earlier = self.list.iter();
         self.had_several_writers |= earlier.any(|old| shares_partitions(&old.declaration));
         self.last_number += 1;
@@ -531,6 +546,18 @@ impl Versions {
         new.epoch = 1;
         self.list.push(new);
         Ok(())
+    }
+
+    /// Ends all versions but the newest at once.
+    pub fn end_earlier(&mut self) {
+        self.end_before(self.list.len().saturating_sub(1));
+    }
+
+    fn end_before(&mut self, at: usize) {
+        let earlier = self.list.iter_mut().take(at);
+        for old in earlier.filter(|old| old.stage != Stage::Ending) {
+            old.enter(Stage::Ending);
+        }
     }
 
     pub fn duty(&self, number: u32) -> Duty {
@@ -542,7 +569,9 @@ impl Versions {
             .list
             .get(at + 1)
             .filter(|next| next.begin == Begin::Pending);
-        if let (0, Stage::Running, Some(it)) = (at, &version.stage, version.recomputation) {
+        if let (Stage::Running, Some(it)) = (&version.stage, version.recomputation)
+            && (at == 0 || version.is_staging() && !version.has_caught_up())
+        {
             return it.duty();
         }
         match &version.stage {
@@ -576,7 +605,7 @@ impl Versions {
         };
         let earlier = &self.list[..at];
         match &self.list[at].begin {
-            _ if earlier.is_empty() => Gate::Open,
+            _ if earlier.is_empty() || self.list[at].is_staging() => Gate::Open,
             Begin::Reset(_) if earlier.iter().any(|old| old.stage == Stage::Ending) => Gate::Shut,
             Begin::Reset(_) => Gate::Behind(earlier.iter().map(|old| old.number).collect()),
             _ if earlier.iter().all(Version::has_passed) => Gate::Open,
@@ -597,6 +626,10 @@ impl Versions {
         };
         let before = self.clone();
         match (self.duty(number), step) {
+            (Duty::CatchUp, Step::Done) if self.list[at].is_staging() => {
+                self.list[at].note_caught_up();
+                self.end_before(at);
+            }
             (Duty::CatchUp | Duty::Wait, step @ (Step::Done | Step::Offsets(_)))
                 if at == 0 && self.list[at].is_replacing_results() =>
             {
@@ -615,9 +648,7 @@ impl Versions {
                 self.list[at].enter(Stage::Ending)
             }
             (Duty::Finish | Duty::End, Step::Done) => drop(self.list.remove(at)),
-            (Duty::CatchUp, Step::Done) => self.list[..at]
-                .iter_mut()
-                .for_each(|old| old.enter(Stage::Ending)),
+            (Duty::CatchUp, Step::Done) => self.end_before(at),
             (_, Step::GiveUp) if at + 1 < self.list.len() => self.give_up(at),
             _ => return false,
         }

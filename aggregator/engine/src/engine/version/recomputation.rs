@@ -10,11 +10,17 @@ use super::cut::{common_start, resets_at_windows, windows_of};
 use super::{Begin, Duty, Position, Version, Versions};
 use crate::compiled::plan::Plan;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Recomputation {
     /// True if a window is recomputed although a part of its records is missing.
     is_forced: bool,
     pub is_sweeping: bool,
+    /// See [`Version::has_caught_up`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_caught_up: bool,
+    /// See [`Version::moves_keys`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moves_keys: bool,
 }
 
 impl Recomputation {
@@ -32,24 +38,15 @@ impl Version {
     /// replace. Other versions stay as they are.
     pub fn replace_results(&mut self, plan: &Plan, is_forced: bool) {
         let recomputes = matches!(&self.begin, Begin::Reset(from) if *from != Position::Latest);
-        self.recomputation = (recomputes && !self.clears_topic && !plan.writes_records())
-            .then_some(Recomputation {
+        if recomputes && !self.clears_topic() && !plan.writes_records() {
+            self.recomputation = Some(Recomputation {
                 is_forced,
-                is_sweeping: false,
+                ..Recomputation::default()
             });
+        }
     }
 
-    /// Has a reset that [clears its topic](Version::clears_topic) do so only once it has caught up.
-    /// Each key must keep its partition.
-    pub fn clear_last(&mut self) {
-        self.recomputation = Some(Recomputation {
-            is_forced: false,
-            is_sweeping: false,
-        });
-    }
-
-    /// True from [`Version::replace_results`] or [`Version::clear_last`] until the stale results
-    /// are deleted.
+    /// True until a reset has caught up, and has deleted the results that it does not replace.
     pub fn is_replacing_results(&self) -> bool {
         self.recomputation.is_some()
     }

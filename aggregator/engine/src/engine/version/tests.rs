@@ -159,3 +159,19 @@ fn a_reader_that_has_missed_several_resets_recomputes_from_the_earliest() {
     assert_eq!(versions.recomputed_since(1), Some(100));
     assert_eq!(versions.resets.len(), RESETS_MAX);
 }
+
+#[test]
+fn the_clearing_of_a_reset_is_stored_as_earlier_releases_read_it() {
+    let mut version = Version::new("topic: t", 1, None, Begin::Reset(Position::Earliest));
+    for clearing in [
+        Clearing::None,
+        Clearing::Tombstones,
+        Clearing::LogStart,
+        Clearing::Staged,
+    ] {
+        version.set_clearing(clearing);
+        let stored = serde_json::to_value(&version).unwrap();
+        assert_eq!(stored["clears_topic"] == true, clearing != Clearing::None);
+        assert_eq!(serde_json::from_value::<Version>(stored).unwrap(), version);
+    }
+}

@@ -13,7 +13,9 @@ use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::Version;
 use streamgauge_process::backoff::Backoff;
 use streamgauge_process::logging;
-use streamgauge_replica::topics::{AGGREGATION_TOPIC_PREFIX, aggregation_topic, job_of};
+use streamgauge_replica::topics::{
+    AGGREGATION_TOPIC_PREFIX, aggregation_topic, is_staging_topic, job_of,
+};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
@@ -192,12 +194,19 @@ impl Supervisor {
         // Compile all of them first: a job needs to know the one that makes its source topic.
         for (key, topic, version) in versions(&declared) {
             self.compile(&key, topic, version);
+            let gaps = self.cluster.job_gaps(topic.topic_id);
+            let (former, producer_id) = (
+                &gaps.former_source,
+                version.producer_id.or(topic.producer_id),
+            );
             self.statuses.cell(&key).update(|status| {
+                status.former_source = former.as_ref().map(|it| it.topic.clone());
+                status.has_read_former_source =
+                    (former.as_ref().zip(producer_id)).is_some_and(|(it, id)| id < it.producers_to);
                 status.is_aside = topic.versions.front().number != version.number;
                 status.keeps_earlier_results = version.keeps_earlier_results();
                 status.handover = topic.versions.describe(version.number);
             });
-            let gaps = self.cluster.job_gaps(topic.topic_id);
             self.statuses.cell(&key).books(|books| books.gaps = gaps);
         }
         for (key, topic, version) in versions(&declared) {
@@ -521,10 +530,16 @@ impl Supervisor {
         let internal = self.cluster.topics_with_prefix(AGGREGATION_TOPIC_PREFIX);
         // Read the derived topics after the internal ones. An internal topic is created after its
         // derived topic, so if that is missing now, it was deleted.
-        let declared = keys(&self.cluster.derived_topics());
+        let topics = self.cluster.derived_topics();
+        let (declared, all) = (keys(&topics), versions(&topics).into_iter());
+        let staging = BTreeSet::from_iter(all.filter(|it| it.2.is_staging()).map(|it| it.0));
         for (topic, topic_id) in internal {
             let key = job_of(&topic).map(|(name, number)| (name.to_owned(), number));
-            if key.is_none_or(|key| declared.contains(&key) || self.jobs.contains_key(&key)) {
+            let is_needed = |key: JobKey| match is_staging_topic(&topic) {
+                true => staging.contains(&key) || self.is_writing_staged(&key),
+                false => declared.contains(&key) || self.jobs.contains_key(&key),
+            };
+            if key.is_none_or(is_needed) {
                 continue;
             }
             // The broker that leads the internal topic deletes it. That may become this broker, so
@@ -541,6 +556,11 @@ impl Supervisor {
                 );
             }
         }
+    }
+
+    fn is_writing_staged(&self, key: &JobKey) -> bool {
+        let running = self.jobs.get(key).and_then(|job| job.running.as_ref());
+        running.is_some_and(|spec| spec.staging.is_some())
     }
 
     /// For each internal topic, whether this broker was to run its job when that was last checked.

@@ -208,12 +208,13 @@ impl Supervisor {
         };
         self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
         let status = self.statuses.cell(key);
-        let state = status.update(|status| status.state);
+        let (state, has_lost_source) = status.update(|it| (it.state, it.has_read_former_source));
         let is_stuck = topic.versions.duty(version.number) == Duty::End
             && status.outage().is_none()
             && !matches!(state, JobState::Running | JobState::Paused);
         job.stuck_since = is_stuck.then(|| job.stuck_since.unwrap_or_else(Instant::now));
         let cannot_run = match &job.compiled.plan {
+            Ok(_) if state == JobState::Failed && has_lost_source => true,
             Ok(plan) => plan
                 .source_topics()
                 .iter()

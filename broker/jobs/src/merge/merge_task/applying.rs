@@ -254,7 +254,7 @@ impl Running {
     }
 
     /// Sends outputs, and notes the records among them that are in no result.
-    fn send(&mut self, outputs: Outputs) -> Result<(), JobError> {
+    fn send(&mut self, mut outputs: Outputs) -> Result<(), JobError> {
         (self.checkpoints).note_work(self.disk.bytes as u64, (self.task.clock)());
         if outputs.results.len() + outputs.late.len() + outputs.dead_letters.len() > 0 {
             self.follow_compression();
@@ -291,6 +291,16 @@ impl Running {
         for batch in self.merger.take_exchanged() {
             let now_ms = (self.task.clock)();
             (self.outputs).send_exchange(&batch, self.result_bytes_max, now_ms)?;
+        }
+        match (self.fence.is_staging, self.task.version.is_staging()) {
+            // This is a replay, and the derived topic has got these rows from the staging topic.
+            (true, false) => self.outputs.skip_results(&mut outputs),
+            // A checkpoint would count results that the derived topic lacks.
+            (false, true) if !outputs.results.is_empty() => {
+                let reason = "another broker has replaced the earlier rows of the table";
+                return Err(JobError::Retry(reason.to_owned()));
+            }
+            _ => {}
         }
         self.outputs.send(outputs)
     }

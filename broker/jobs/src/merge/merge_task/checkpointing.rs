@@ -115,6 +115,11 @@ impl Running {
         if let Some(error) = merger.run_error().cloned() {
             return Err(reader.failure(&error).await);
         }
+        let mut checkpoint = checkpoint;
+        if let Some(it) = checkpoint.as_mut().filter(|it| it.fence.is_staging) {
+            // These may be offsets of the staging topic.
+            it.output_ends.clear();
+        }
         let outputs = OutputWriter::open(
             task.output_logs.clone(),
             task.first_producer_id,

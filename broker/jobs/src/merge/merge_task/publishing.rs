@@ -67,7 +67,7 @@ impl Running {
             links.set_awaited(*internal_partition, self.merger.next_due(), next_final);
         }
         // Downstream jobs would take the rows that are still to come for late ones.
-        if self.merger.holds_back_rows() {
+        if self.merger.holds_back_rows() || self.task.version.is_staging() {
             return;
         }
         let time_max = self

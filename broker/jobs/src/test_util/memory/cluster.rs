@@ -228,13 +228,18 @@ impl MemoryCluster {
             topic.versions().unwrap(),
             topic.logs.len() + more_partitions,
         );
-        let producer_id = self.next_id.fetch_add(100, Ordering::SeqCst);
+        // The ids ascend with the versions. A controller would drop a first one without any.
+        let next_id = || self.next_id.fetch_add(100, Ordering::SeqCst);
+        topic.producer_id.get_or_insert_with(next_id);
+        let producer_id = next_id();
         let earlier = versions.all().iter().map(|old| &old.declaration);
         let clears_topic =
             matches!(begin, Begin::Reset(_)) && reset_clears(name, earlier, declaration);
         let is_reset = matches!(begin, Begin::Reset(_));
         let mut version = Version::new(declaration, partitions as i32, Some(producer_id), begin);
-        version.clears_topic = clears_topic;
+        if clears_topic {
+            version.clear_keys(&versions);
+        }
         if versions
             .add(version, compile(name, declaration).ok().as_ref())
             .is_err()

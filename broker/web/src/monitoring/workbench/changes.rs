@@ -44,8 +44,10 @@ pub(super) async fn errors_of(
         let mut image = present.clone();
         for (change, error) in changes.iter().zip(&mut errors) {
             let depends_on_metadata = |error: &ClientError| {
-                error.code() == Some(ErrorCode::InvalidConfig)
-                    && change.decide(&node, &present).is_err()
+                matches!(
+                    error.code(),
+                    Some(ErrorCode::InvalidConfig | ErrorCode::PolicyViolation)
+                ) && change.decide(&node, &present).is_err()
             };
             if change.is_empty() || !error.as_ref().is_none_or(depends_on_metadata) {
                 continue;

@@ -68,7 +68,7 @@ pub struct Counter {
     linked_since: Option<i64>,
     /// By the name of each `+Inf` series. They are set for each report.
     last_bounds: BTreeMap<Box<[u8]>, LastBound>,
-    /// It is set for each report of a function whose readings hold.
+    /// For `time_weighted_avg` and `locf`: their state, which is set for each report.
     held: Option<Box<Held>>,
 }
 

@@ -1,0 +1,375 @@
+//! Decides what a reset does with the earlier results, and with the jobs that read them.
+
+use streamgauge_config::topic::is_true;
+use streamgauge_config::{
+    AGGREGATION_ADOPTED, AGGREGATION_RESUME_BLOCKED, CleanupPolicy, ConfigMap, RETENTION_CLOCK,
+};
+use streamgauge_engine::catalogue;
+use streamgauge_engine::changelog::Changelog;
+use streamgauge_engine::check::reset_clears;
+use streamgauge_engine::declaration::{Clock, Declaration, Start, StoredJob};
+use streamgauge_engine::plan::Plan;
+use streamgauge_engine::version::{Begin, Clearing, Position, Reset, Version};
+use streamgauge_process::clock;
+use streamgauge_protocol::error::ErrorCode;
+use streamgauge_security::Caller;
+
+use super::create_topics::declaration_of;
+use super::job_versions::{JobChange, decide, revisions_of};
+use super::restored_jobs::unblock_for_reset;
+use crate::controller::decide::{Placement, Refusal};
+use crate::controller::features::Feature;
+use crate::controller::image::{Image, Topic};
+use crate::controller::implied_retention::RETENTION_BYTES;
+use crate::controller::job_gaps::JobGaps;
+use crate::controller::record::MetadataRecord;
+
+/// Ends the message of a [harmful](Rejection::Harmful) reset.
+pub const FORCE_HELP: &str = "; help: to recompute anyway, add --force";
+
+/// Why a change of a job is refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Rejection {
+    Invalid(String),
+    /// A reset would lose, falsify or repeat results, and is not forced. Clients get
+    /// `POLICY_VIOLATION`.
+    Harmful(String),
+}
+
+impl From<String> for Rejection {
+    fn from(reason: String) -> Rejection {
+        Rejection::Invalid(reason)
+    }
+}
+
+impl From<Rejection> for Refusal {
+    fn from(rejection: Rejection) -> Refusal {
+        match rejection {
+            Rejection::Invalid(reason) => Refusal::new(ErrorCode::InvalidConfig, reason),
+            Rejection::Harmful(harm) => Refusal::new(ErrorCode::PolicyViolation, harm + FORCE_HELP),
+        }
+    }
+}
+
+/// A reset, and who asks for it.
+pub(super) struct Request {
+    pub reset: Reset,
+    /// True if the job's source replaces all its rows. The reset is then forced if that one is.
+    pub follows_source: bool,
+}
+
+impl Request {
+    pub fn of_client(reset: Reset) -> Request {
+        Request {
+            reset,
+            follows_source: false,
+        }
+    }
+}
+
+impl JobChange<'_> {
+    /// Makes a reset of the new version.
+    pub(super) fn make_reset(
+        &self,
+        version: &mut Version,
+        request: &Request,
+        declared: &Declaration,
+        configs: &mut ConfigMap,
+        gaps: &mut JobGaps,
+    ) -> Result<(), Rejection> {
+        let (image, reset, earlier) = (self.image, &request.reset, self.versions.all());
+        let is_adopted = is_true(configs, AGGREGATION_ADOPTED);
+        check_position(image, declared, &reset.from)?;
+        version.begin = Begin::Reset(reset.from.clone());
+        self.choose_clearing(version, reset);
+        // The source's force is no reason to lose windows here.
+        let takes_parts = reset.is_forced && !request.follows_source;
+        // In an adopted topic, other producers' records may look like stale results.
+        if let Some(plan) = catalogue::plan(self.new)
+            && (reset.is_forced || !is_adopted && !may_have_lost_any_record(image, &plan))
+        {
+            version.replace_results(&plan, takes_parts);
+        }
+        let keeps_results = !version.clears_topic() && reset.from != Position::Earliest;
+        unblock_for_reset(configs, reset.is_forced || keeps_results)?;
+        if !reset.is_forced {
+            self.check_harm(version, reset, is_adopted)?;
+        }
+        // An earlier reset may not have got through its history.
+        let past_to_ms = earlier.iter().filter_map(Version::past_to_ms).max();
+        version.written_to_ms = (reset.written_to_ms)
+            .and(reset.written_to_ms.max(past_to_ms))
+            .filter(|_| image.supports(Feature::ReplacedRows));
+        if version.clears_topic() {
+            gaps.former_source = None;
+        } else if reset.from == Position::Earliest && version.is_replacing_results() {
+            let has_all_rows = match request.follows_source {
+                true => !reset.is_forced && self.versions.knows_sources(),
+                // This reset takes the place of one that is under way.
+                false => (earlier.last())
+                    .is_some_and(|it| it.replaces_all_windows && it.is_replacing_results()),
+            };
+            version.replaces_all_windows = has_all_rows && gaps.former_source.is_none();
+            if let Some(former) = gaps.former_source.as_mut().filter(|_| takes_parts) {
+                former.producers_to = 0;
+            }
+        }
+        Ok(())
+    }
+
+    fn choose_clearing(&self, version: &mut Version, reset: &Reset) {
+        let (image, earlier) = (self.image, self.versions.all());
+        let may_replace = image.supports(Feature::ReplacedRows);
+        let replaces_rows = reset.replaces_rows && may_replace;
+        let jobs = earlier.iter().map(|old| &old.declaration);
+        if !self.has_run || !replaces_rows && !reset_clears(self.name, jobs, self.new) {
+            return;
+        }
+        let is_table = |job| catalogue::plan(job).is_some_and(|it| it.maintains_table());
+        // Only the readers of a table take its tombstones.
+        let ends_table =
+            is_table(self.old) && !is_table(self.new) && image.readers(self.name).next().is_none();
+        let has_appended_rows = replaces_rows && (self.appends(self.old) || self.appends(self.new))
+            || earlier.iter().any(Version::is_rewriting_log);
+        match may_replace {
+            false => version.set_clearing(Clearing::Tombstones),
+            true if ends_table || has_appended_rows => version.set_clearing(Clearing::LogStart),
+            true => version.clear_keys(&self.versions),
+        }
+    }
+
+    /// True if the rows of the job have no keys by which they could be replaced.
+    fn appends(&self, job: &StoredJob) -> bool {
+        catalogue::plan(job).is_some_and(|it| it.writes_records() && !it.writes_upserts())
+            && revisions_of(self.image, self.name, job).is_none()
+    }
+
+    fn check_harm(
+        &self,
+        version: &Version,
+        reset: &Reset,
+        is_adopted: bool,
+    ) -> Result<(), Rejection> {
+        let (image, name, clears_topic) = (self.image, self.name, version.clears_topic());
+        if clears_topic && is_adopted {
+            return Err(Rejection::Harmful(format!(
+                "a reset deletes every key of '{name}', also those of other producers"
+            )));
+        }
+        if image.topic(name).is_none() || reset.from == Position::Latest {
+            return Ok(());
+        }
+        if self.has_run && !clears_topic && (reset.replaces_rows || self.appends(self.old)) {
+            let level = Feature::ReplacedRows.level();
+            let when = match reset.replaces_rows {
+                true => format!("below metadata.version {level}, a"),
+                false => "this".to_owned(),
+            };
+            let harm = format!("{when} reset would write rows a second time");
+            return Err(Rejection::Harmful(harm));
+        }
+        if version.deletes_records() {
+            // See `follow`.
+            return Ok(());
+        }
+        // A narrower reset would end the one that has yet to delete the stale results.
+        let interrupts = reset.from != Position::Earliest
+            && (self.versions.all().iter()).any(Version::is_replacing_results);
+        // The tombstone of a key without a window deletes only its last window for a rollup.
+        let is_by_group = [self.old, self.new]
+            .iter()
+            .any(|it| catalogue::plan(*it).is_some_and(|it| it.keeps_latest_only()));
+        let has_other_keys = !clears_topic
+            && (!version.is_replacing_results() || interrupts || is_by_group)
+            && self.has_changed_keys();
+        check_readers(image, name, has_other_keys)
+    }
+}
+
+/// Resets the jobs that read a topic whose records a reset deletes, since no tombstone tells them.
+/// Adds their records to those of that reset, before the last.
+pub(super) fn follow(
+    image: &Image,
+    placement: &Placement,
+    source: &str,
+    mut records: Vec<MetadataRecord>,
+    request: &Request,
+    next_producer_id: &mut i64,
+) -> Result<Vec<MetadataRecord>, Rejection> {
+    let is_forced = request.reset.is_forced;
+    let reads = |job: &Declaration| job.sources().any(|it| it.topic == source);
+    let readers = image
+        .jobs()
+        .filter(|(_, job)| job.rules.is_empty() && reads(job));
+    let (mut after, last) = (None, records.len().saturating_sub(1));
+    for (topic_id, job) in readers {
+        let Some((topic, plan)) = image
+            .topic_by_id(topic_id)
+            .zip(catalogue::plan(job.stored()))
+        else {
+            continue;
+        };
+        match obstacle(image, topic, job, &plan, source, is_forced) {
+            Some(_) if is_forced => continue,
+            Some(why) => return Err(counted_twice(job, &format!(", since {why}"))),
+            None => {}
+        }
+        // The job is bound to its source as that will be.
+        let after = after.get_or_insert_with(|| {
+            let mut after = image.clone();
+            records.iter().for_each(|it| after.apply(it.clone()));
+            after
+        });
+        let request = Request {
+            reset: Reset {
+                from: Position::Earliest,
+                is_forced,
+                replaces_rows: plan.writes_records() && !plan.maintains_table(),
+                written_to_ms: None,
+            },
+            follows_source: true,
+        };
+        let configs = topic.configs.clone();
+        let unchanged = MetadataRecord::TopicConfigs { topic_id, configs };
+        let mut own = decide(after, placement, unchanged, Some(request), next_producer_id)?;
+        own.retain(|record| {
+            !matches!(record, MetadataRecord::TopicConfigs { topic_id, configs }
+                if image.topic_by_id(*topic_id).is_some_and(|it| it.configs == *configs))
+        });
+        // Otherwise other bindings would make the author of the reset the job's owner.
+        if let Some(MetadataRecord::TopicConfigs { topic_id: id, .. }) = own.last()
+            && *id == topic_id
+        {
+            let owner = Caller::clone(&image.owner_of(topic_id));
+            records.push(MetadataRecord::Owner { topic_id, owner });
+        }
+        records.extend(own);
+    }
+    if let Some(tail) = records.get_mut(last..) {
+        tail.rotate_left(1);
+    }
+    Ok(records)
+}
+
+/// Why a reset of this job would not give its results again, although `source` gets all its rows.
+fn obstacle(
+    image: &Image,
+    topic: &Topic,
+    job: &Declaration,
+    plan: &Plan,
+    source: &str,
+    is_forced: bool,
+) -> Option<&'static str> {
+    let config = |topic: &str, name: &str| Some(image.topic(topic)?.configs.get(name)?.as_str());
+    let policy =
+        |topic: &str| CleanupPolicy::parse(config(topic, "cleanup.policy").unwrap_or("delete"));
+    // The controller knows no log's start. A lookup needs only the last row of each key.
+    let may_lack_records = plan.inputs().into_iter().any(|(input, time)| {
+        input.topic != source && (time.is_some() || policy(&input.topic).delete)
+    });
+    let may_lose_rows = policy(source).compact && !plan.reads_as_changelog(source)
+        || config(source, RETENTION_BYTES).is_some_and(|it| it != "-1")
+        || config(source, RETENTION_CLOCK) == Some("record");
+    // Windows keep the results that they cannot compute again.
+    let has_other_rows = (plan.writes_records() || plan.maintains_table())
+        && (image.job_gaps(topic.topic_id).former_source.is_some()
+            || (image.versions_of(topic.topic_id)).is_some_and(|it| !it.knows_sources()));
+    Some(match () {
+        () if job.time.clock.is_some() => "it goes by the clock",
+        () if job.from.start == Start::Latest => "it starts at the latest record",
+        () if may_lack_records || !job.topic_patterns().is_empty() => "it also reads other topics",
+        () if is_true(&topic.configs, AGGREGATION_ADOPTED) => "it has adopted its topic",
+        () if topic.configs.contains_key(AGGREGATION_RESUME_BLOCKED) => "it has no state",
+        () if is_forced => return None,
+        () if may_lose_rows => "they may be deleted before it has read them",
+        () if has_other_rows => "it has results of earlier sources",
+        () => return None,
+    })
+}
+
+fn counted_twice(reader: &Declaration, why: &str) -> Rejection {
+    Rejection::Harmful(format!(
+        "the job of '{}' reads these results and would count them twice{why}",
+        reader.topic
+    ))
+}
+
+/// True if compaction may have removed records of any window of the plan.
+fn may_have_lost_any_record(image: &Image, plan: &Plan) -> bool {
+    let mut streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
+    streams.any(|(source, _)| {
+        let policy = image
+            .topic(&source.topic)
+            .and_then(|it| it.configs.get("cleanup.policy"));
+        policy.is_some_and(|it| it.contains("compact"))
+            && Changelog::of(&source.topic, &|it| declaration_of(image, it))
+                .is_none_or(|it| it.is_keyed_by_group)
+    })
+}
+
+fn check_position(
+    image: &Image,
+    declared: &Declaration,
+    position: &Position,
+) -> Result<(), String> {
+    let source = &declared.from.topic;
+    let count = image
+        .topic(source)
+        .map_or(usize::MAX, |source| source.partitions.len());
+    Err(match position {
+        _ if !declared.rules.is_empty() => {
+            "receivers would be notified of past alerts; to try rules on the past, use alert test"
+                .to_owned()
+        }
+        Position::Latest => return Ok(()),
+        _ if declared.time.clock == Some(Clock::Processing) => {
+            "with time: processing, all earlier records would count as arriving now".to_owned()
+        }
+        Position::Time(time_ms) if *time_ms > clock::now_ms() => {
+            format!("{position} is in the future")
+        }
+        Position::Offsets(offsets) => match offsets
+            .iter()
+            .map(|(partition, _)| partition.unsigned_abs() as usize)
+            .max()
+        {
+            Some(last) if last >= count => format!("topic '{source}' has no partition {last}"),
+            _ => return Ok(()),
+        },
+        _ => return Ok(()),
+    })
+}
+
+/// Fails if a job would count the results of a reset beside those that they replace. Alert rules
+/// do not. Nor do jobs that take revisions, unless the new results have other keys; but these jobs
+/// then write their own results again.
+pub(super) fn check_readers(
+    image: &Image,
+    topic: &str,
+    has_other_keys: bool,
+) -> Result<(), Rejection> {
+    let mut rewritten = vec![topic.to_owned()];
+    let mut next = 0;
+    while let Some(source) = rewritten.get(next).cloned() {
+        next += 1;
+        for (_, job) in image.jobs().filter(|it| it.1.rules.is_empty()) {
+            if job.sources().all(|read| read.topic != source) || rewritten.contains(&job.topic) {
+                continue;
+            }
+            // By a clock, a recomputed result falls into another window than the one before it.
+            let takes_revisions = revisions_of(image, &job.topic, &job.stored()).is_some()
+                && (job.select.is_some() || job.time.clock.is_none())
+                || catalogue::plan(job.stored())
+                    .is_some_and(|plan| plan.maintains_table() && plan.reads_as_changelog(&source));
+            if has_other_keys || !takes_revisions {
+                let why = match has_other_keys {
+                    true => ", since those of earlier groups or windows stay",
+                    false => "",
+                };
+                return Err(counted_twice(job, why));
+            }
+            rewritten.push(job.topic.clone());
+        }
+    }
+    Ok(())
+}
