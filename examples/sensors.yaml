@@ -14,6 +14,7 @@
 #   streamgauge apply -f examples/sensors.yaml
 #   examples/recent.sh examples/data/measurements.jsonl | streamgauge produce measurements
 #   streamgauge consume sensors --from-beginning
+#   curl 'localhost:9644/api/topics/sensor-readings/results?sensor=hall-3'
 topic: sensors
 description: Temperatures per sensor and minute; no measurements mean a silent sensor.
 from: { topic: measurements, format: json }
@@ -30,3 +31,11 @@ aggregate:
   current: locf(celsius)
 empty: zero
 forget_after: 10m
+---
+# A table, in which an application reads a sensor's row by its key.
+topic: sensor-readings
+description: The latest measurement of each sensor.
+from: { topic: measurements, format: json }
+time: { field: time }
+group_by: [sensor]
+aggregate: { celsius: last_value(celsius), measured: max(time) }

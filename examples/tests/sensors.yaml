@@ -12,3 +12,5 @@ tests:
         - { window_start: 2026-01-01T12:00:00Z, measurements: 2, celsius: 21.5, last: 21, weighted: 21.6 }
         - { window_start: 2026-01-01T12:01:00Z, measurements: 0, celsius: null, current: 21 }
         - { window_start: 2026-01-01T12:02:00Z, measurements: 1, celsius: 19 }
+      sensor-readings:
+        - { sensor: hall-3, celsius: 19 }

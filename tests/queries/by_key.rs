@@ -153,6 +153,8 @@ fn queries_by_key_have_the_rows_of_a_scan_and_read_few_records() {
                 assert_eq!(found, expected, "{sql}");
                 // A total over windows with `key: group` takes each record as a row.
                 let reads_all = job.contains("key: group") && columns.starts_with("count");
+                let warns = scan["warnings"].to_string().contains("each revision");
+                assert_eq!(warns, reads_all, "{sql}: {scan}");
                 assert!(
                     reads_all || 2 * read < scanned,
                     "{sql}: {read} of {scanned} records"

@@ -7,6 +7,7 @@ use streamgauge_client::{StartOffset, TopicPartition};
 use streamgauge_engine::adhoc::{
     AdHoc, Environment, FILE, ONE_ROW_TOPIC, PartitionScan, Settings, Watermarks,
 };
+use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
@@ -308,6 +309,13 @@ fn warnings(
             texts.push(format!(
                 "topic '{topic}' is compacted: earlier values of a key count until compaction \
                  removes them"
+            ));
+        }
+        let changelog = || Changelog::of(topic, &|it| sources.find(it));
+        if is_stream && changelog().is_some_and(|it| it.is_keyed_by_group) {
+            texts.push(format!(
+                "topic '{topic}' has key: group, so this query counts each revision of a result; \
+                 help: declare it with key: window"
             ));
         }
     }

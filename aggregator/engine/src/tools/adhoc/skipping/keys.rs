@@ -77,6 +77,7 @@ fn allowed(node: &Node, slots: Slots<'_>) -> Option<(String, Vec<String>)> {
             needle,
             list,
             negated: false,
+            ..
         } => Some((
             column(needle, slots)?,
             list.iter()
