@@ -103,8 +103,8 @@ pub fn measure(python: &Path, directory: &Path, records: usize, repeats: usize) 
     };
     print("DuckDB", &mut CONDITIONS.map(beside_duckdb));
 
-    let list = |count, item: fn(u32) -> String| Vec::from_iter((0..count).map(item)).join(",");
-    let lists: [(_, _, fn(u32) -> String); 3] = [
+    let list = |count, item: Literal| Vec::from_iter((0..count).map(item)).join(",");
+    let lists: [(_, _, Literal); 3] = [
         ("IN, numbers", "ms IN (", |at| (at * 31).to_string()),
         ("IN, texts", "name IN (", |at| format!("'user-{}'", at * 31)),
         ("subnets", "ip_in_subnet(ip, ", |at| {
@@ -120,6 +120,9 @@ pub fn measure(python: &Path, directory: &Path, records: usize, repeats: usize) 
     };
     print("a list of one", &mut lists.map(beside_one));
 }
+
+/// Gives the literal at a position of a list.
+type Literal = fn(u32) -> String;
 
 /// A name, and the CPU seconds of each round: Streamgauge's, and those to compare them with.
 type Row<'r> = (&'r str, (Vec<f64>, Vec<f64>));
