@@ -312,7 +312,18 @@ fn random_edits_resets_late_records_and_kills_give_the_results_of_a_new_job() {
     for (kind, query) in &queries {
         store.succeed("apply -f -", &format!("{{ topic: new_{kind}, {query} }}"));
         store.wait_for(true, || store.has_settled(&format!("edited_{kind}")));
-        let rows = |topic: &str| store.query(&format!("SELECT * FROM {topic}_{kind}"));
+        // How often a window was written depends on when its records arrived.
+        let without_revision = |line: &String| {
+            let mut row: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
+            row.retain(|column, _| column != "revision");
+            Value::from(row).to_string()
+        };
+        let rows = |topic: &str| {
+            let lines = store.query(&format!("SELECT * FROM {topic}_{kind}"));
+            let mut rows = Vec::from_iter(lines.iter().map(without_revision));
+            rows.sort();
+            rows
+        };
         let differing = || {
             let (edited, new) = (rows("edited"), rows("new"));
             (new.is_empty() || edited != new).then_some((seed, query, edited, new))
