@@ -672,6 +672,22 @@ mod tests {
         assert_eq!(values, ["0", "1", "2", "3", "4"].map(Bytes::from));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn the_results_after_staged_ones_are_written_once_through_replays() {
+        let cluster = MemoryCluster::new();
+        cluster.create("derived", 1, None);
+        let log = cluster.partition("derived", 0);
+        for end in [3, 5, 6] {
+            let (mut outputs, mut staged) = (writer(&log).await, results(0..3));
+            outputs.skip_results(&mut staged);
+            outputs.send(staged).unwrap();
+            outputs.send(results(3..end)).unwrap();
+            outputs.drain().await.unwrap();
+        }
+        let values = Vec::from_iter(log.records().into_iter().filter_map(|it| it.value));
+        assert_eq!(values, ["3", "4", "5"].map(Bytes::from));
+    }
+
     #[test]
     fn the_count_is_found_from_the_sequence_beyond_its_wrap() {
         const WRAP: u64 = 1 << 31;
