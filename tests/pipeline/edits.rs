@@ -3,15 +3,22 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use streamgauge_protocol::messages::IncrementalAlterConfigsRequest;
+use streamgauge_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, only_streamgauge};
 use streamgauge_tests::http::send;
 use streamgauge_tests::random::Random;
+use streamgauge_tests::requests::text;
+use streamgauge_tests::wire::Wire;
 
 use crate::recompute::delete_records;
 use crate::table_readers::Store;
 
 const START_MS: i64 = 1_767_225_600_000;
 const MINUTES: &str = "time: { field: t, idle_timeout: 200ms }, window: { tumbling: 1m }";
+const TOTAL: &str = "{ topic: total, from: { topic: large }, aggregate: { x: sum(x) } }";
 
 fn open(name: &str, partitions: usize) -> Store {
     let store = Store(Broker::start_with(name, &[NO_DISK_ALERT]));
@@ -582,4 +589,55 @@ fn a_user_who_may_not_describe_the_source_is_asked_before_a_deletion() {
     let names = ["may not describe source 'orders'", "--force"].map(|it| refusal.contains(it));
     assert_eq!(names, [true; 2], "{refusal}");
     store.succeed("job delete large --force", "");
+}
+
+#[test]
+fn a_forced_reset_needs_the_right_to_alter_the_jobs_that_follow() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let settings = [
+        NO_DISK_ALERT,
+        "authorizer.class.name=StandardAuthorizer",
+        "allow.everyone.if.no.acl.found=true",
+    ];
+    let store = Store(Broker::start_with("edits-of-others", &settings));
+    store.succeed("produce orders", &order(0, "a", 1));
+    store.succeed("apply -f -", &job("large", "select: { x: amount }"));
+    store.succeed("apply -f -", TOTAL);
+    store.wait_for("1", || store.xs("total"));
+    store.succeed("acl add --topic total alice all", "");
+    let refusal = store.refusal("job reset large --from earliest --force", "");
+    let names = ["AlterConfigs", "total"].map(|it| refusal.contains(it));
+    assert_eq!(names, [true; 2], "{refusal}");
+}
+
+#[test]
+fn one_request_cannot_reset_a_filter_and_change_its_reader() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-together", 1);
+    store.succeed("produce orders", &order(0, "a", 1));
+    store.succeed("apply -f -", &job("large", "select: { x: amount }"));
+    store.succeed("apply -f -", TOTAL);
+    store.wait_for("1", || store.xs("total"));
+    let set = |(topic, name, value): (&str, &str, &str)| {
+        let config = AlterableConfig::default().with_name(text(name));
+        AlterConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(text(topic))
+            .with_configs(vec![config.with_value(Some(text(value)))])
+    };
+    let edited = TOTAL.replace("aggregate", "description: all, aggregate");
+    let reset = set(("large", "aggregation.reset", "replace earliest"));
+    let edit = set(("total", "aggregation", &edited));
+    for resources in [vec![reset.clone(), edit.clone()], vec![edit, reset]] {
+        let request = IncrementalAlterConfigsRequest::default().with_resources(resources);
+        let answer = Wire::connect(store.0.address()).ask(1, &request.with_validate_only(true));
+        let responses = answer.expect("an answer").responses;
+        let reason = responses[1].error_message.as_deref().unwrap_or_default();
+        assert_eq!(responses[0].error_code, 0, "{responses:?}");
+        assert!(reason.contains("a request of its own"), "{responses:?}");
+    }
 }

@@ -174,6 +174,14 @@ fn may_alter<'a>(
         context.check_config(resource, name, value.as_deref())?;
         let declaration = value.as_deref().filter(|_| &**name == AGGREGATION);
         let controller = &context.broker.node.controller;
+        let reset = value.as_deref().filter(|_| &**name == AGGREGATION_RESET);
+        let reset = reset.and_then(|text| text.parse::<Reset>().ok());
+        // The jobs that follow are forced too, and may lose results.
+        if reset.is_some_and(|it| it.is_forced && it.replaces_rows) {
+            for topic in controller.read(|image| downstream(image, resource)) {
+                context.demand(Operation::AlterConfigs, Resource::Topic(&topic))?;
+            }
+        }
         match declaration.and_then(|text| {
             added_partitions(
                 &*controller.read(|image| image.topic(resource).cloned())?,
@@ -188,6 +196,19 @@ fn may_alter<'a>(
             None => Ok(()),
         }
     })
+}
+
+/// The jobs that read a topic, also through other jobs, without alert rules.
+fn downstream(image: &Image, topic: &str) -> BTreeSet<String> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![topic]);
+    while let Some(source) = open.pop() {
+        for (_, job) in image.jobs().filter(|(_, job)| job.rules.is_empty()) {
+            if job.sources().any(|it| it.topic == source) && found.insert(job.topic.clone()) {
+                open.push(&job.topic);
+            }
+        }
+    }
+    found
 }
 
 /// The topics that a job may read from their ends once these configs are set on its topic.
@@ -267,6 +288,7 @@ async fn write<R: Send + 'static>(
     let decided = context.write(move |image| {
         let (config, placement) = (&node.config, node.placement(image));
         let changed = RefCell::new(BTreeMap::new());
+        let decided_jobs = RefCell::new(BTreeSet::new());
         let decided = decide(image, config, &|topic, old, new| {
             check_config_change(image, config, topic, old, new)?;
             if let Some(text) = new
@@ -283,9 +305,21 @@ async fn write<R: Send + 'static>(
                     topic_id: topic.topic_id,
                     configs: topic.configs.replaced_by(new.clone()),
                 });
-            record.map_or(Ok(()), |record| {
-                with_versions(image, &placement, record, &mut 0).map(drop)
-            })
+            let all = record.map(|record| with_versions(image, &placement, record, &mut 0));
+            // A reset also decides for the jobs that follow it, and each decision has the same image.
+            let jobs = all.transpose()?.into_iter().flatten();
+            let jobs = BTreeSet::from_iter(jobs.filter_map(|record| match record {
+                MetadataRecord::JobVersions { topic_id, .. }
+                | MetadataRecord::TopicConfigs { topic_id, .. } => Some(topic_id),
+                _ => None,
+            }));
+            if !decided_jobs.borrow().is_disjoint(&jobs) {
+                let reason = "this request changes a job and resets its source; help: give this \
+                              topic a request of its own";
+                return Err(reason.to_owned().into());
+            }
+            decided_jobs.borrow_mut().extend(jobs);
+            Ok(())
         });
         let mut next_producer_id = image.next_producer_id();
         // The check above has found that none of them fails.
