@@ -54,6 +54,14 @@ fn hostile_statements_are_refused_within_bounds() {
             ),
             "once they are written out",
         ),
+        (
+            format!(
+                "SELECT percentile(CASE WHEN x IN ({}1) THEN 1 END, ARRAY[{}0]) FROM s",
+                "1,".repeat(9_000),
+                "0,".repeat(150)
+            ),
+            "p must be a number",
+        ),
         ("x".repeat(100_000), "longer than 65536 bytes"),
     ] {
         let (error, peak_bytes) = refusal(&statement);

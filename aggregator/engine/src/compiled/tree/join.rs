@@ -151,11 +151,14 @@ impl Compiler<'_> {
         let needs_value = |(left, right)| is_key(right) && (has_decoded_keys || !is_key(left));
         let is_current = self.state_format.has_level_35_defaults();
         let parts = Vec::from_iter(&residual.0);
+        let range = containment(&parts, width, &slots.0);
+        let range = range.filter(|_| is_current && right.0.is_empty());
+        let is_bound =
+            (range.iter().flat_map(|it| it.bounds())).any(|it| is_record_key(it, &slots.0));
         Access {
             is_on_key: matches!(&right.0[..], [key] if is_key(key)),
-            decodes_key: is_current && left.0.iter().zip(&right.0).any(needs_value),
-            range: containment(&parts, width, &slots.0)
-                .filter(|_| is_current && right.0.is_empty()),
+            decodes_key: is_bound || is_current && left.0.iter().zip(&right.0).any(needs_value),
+            range,
         }
     }
 

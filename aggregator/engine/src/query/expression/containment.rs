@@ -93,6 +93,14 @@ impl Containment {
         })
     }
 
+    /// The expressions over the right row.
+    pub fn bounds(&self) -> Vec<&Expression> {
+        match &self.bounds {
+            Bounds::Subnet(subnet) => vec![subnet],
+            Bounds::Between(low, high) => vec![low, high],
+        }
+    }
+
     /// The range of a right row. `None` if it has no values.
     pub fn interval(&self, row: &Row<'_>) -> Result<Option<Interval>, String> {
         let (low, high) = match &self.bounds {
@@ -151,7 +159,7 @@ impl Containment {
                     .map(number_point),
                 "numbers",
             ),
-            Domain::Text => (None, "texts"),
+            Domain::Text => (text_point(&value), "texts"),
         };
         match point {
             None => failed(
@@ -164,6 +172,7 @@ impl Containment {
 
     fn point_of(&self, value: &Value<'_>) -> Option<Point> {
         let is_declared_text = || match &self.bounds {
+            _ if self.value.node.declared_type().scale().is_some() => false,
             Bounds::Between(low, high) => [&self.value, low, high]
                 .iter()
                 .any(|it| it.node.is_declared_text()),
@@ -173,18 +182,20 @@ impl Containment {
         if let Some(number) = spelled.as_ref().unwrap_or(value).to_f64() {
             return Some(number_point(number));
         }
-        if let Some((time_ms, _)) = value.instant() {
-            return Some(time_point(time_ms));
-        }
-        let Value::String(text) = value else {
-            return None;
-        };
-        let start = text.bytes().chain(std::iter::repeat(0)).take(16);
-        Some(Point {
-            domain: Domain::Text,
-            ordinal: start.fold(0, |all, byte| all << 8 | u128::from(byte)),
-        })
+        let time_ms = value.instant().map(|it| it.0).or_else(|| value.open_end());
+        time_ms.map(time_point).or_else(|| text_point(value))
     }
+}
+
+fn text_point(value: &Value<'_>) -> Option<Point> {
+    let Value::String(text) = value else {
+        return None;
+    };
+    let start = text.bytes().chain(std::iter::repeat(0)).take(16);
+    Some(Point {
+        domain: Domain::Text,
+        ordinal: start.fold(0, |all, byte| all << 8 | u128::from(byte)),
+    })
 }
 
 fn evaluate<'r>(expression: &'r Expression, row: &'r Row<'_>) -> Result<Value<'r>, String> {

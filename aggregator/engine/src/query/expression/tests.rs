@@ -153,6 +153,8 @@ fn lists_have_thousands_of_literals() {
     }
     let error = |text: String| evaluate(&text, JSON).unwrap_err();
     assert!(error(format!("ip_in_subnet(user, user, {subnets})")).contains("only literal"));
+    assert!(error(format!("n IN ({}1)", "1,".repeat(11_000))).contains("10000 literals"));
+    assert!(error(format!("n IN (ARRAY[{}1])", "1,".repeat(500))).contains("400 tokens"));
     assert!(error(format!("n IN (1, '{}')", "x".repeat(5_000))).contains("4096 bytes"));
     assert!(error(format!("n IN ({subnets}, {subnets})")).contains("65536 bytes"));
 }

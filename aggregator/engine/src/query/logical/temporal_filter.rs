@@ -23,10 +23,14 @@ impl TemporalFilter {
             Lt | LtEq => (right, left),
             _ => return None,
         };
-        // These differ in each field, and follow months of different lengths.
-        let [one, other] = [1_773_405_296_789, 1_780_882_509_123]
+        // These span two centuries, differ in each field, and follow months and years of all lengths.
+        let mut lengths = (0..40)
+            .map(|step| 1_000_000_000_000 + step * step * 3_987_654_321)
             .map(|now_ms| Some(now_ms - start.at_time(now_ms)?.constant_time(None)?));
-        let length_ms = one.filter(|ms| other == one && (1..=REACH_MS_MAX).contains(ms))?;
+        let length_ms = (lengths.next()?).filter(|ms| (1..=REACH_MS_MAX).contains(ms))?;
+        if lengths.any(|other| other != Some(length_ms)) {
+            return None;
+        }
         Some(TemporalFilter {
             time,
             length_ms: length_ms + i64::from(matches!(operator, GtEq | LtEq)),

@@ -14,6 +14,8 @@ use crate::types::expr::{Expr, Position};
 
 /// The longest text of an expression with its lists, which is that of a statement.
 const TEXT_BYTES_MAX: usize = 64 << 10;
+/// The most literals in the lists of an expression. Each takes about 1 KiB while it is planned.
+const LISTED_MAX: usize = 10_000;
 /// Room for a domain name in quotes. The planner copies expressions, and bounds only their nodes.
 const LISTED_BYTES_MAX: usize = 256;
 
@@ -99,6 +101,10 @@ pub(super) fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, Compile
     PARSED.set(PARSED.get() + 1);
     check_bytes(byte_count(tokens), EXPRESSION_BYTES_MAX)?;
     check_words(word_count(tokens))?;
+    if tokens.len() > EXPRESSION_TOKENS_MAX + 2 * LISTED_MAX {
+        let reason = format!("has more than {LISTED_MAX} literals; help: look them up in a table");
+        return Err(CompileError::new(reason));
+    }
     let first = (tokens.first()).ok_or_else(|| no_expression("it is empty", (1, 1)))?;
     // The rewrites of later formats are for statements, and those have had them by now.
     let mut parser = Parser::new(StateFormat::LEGACY, None);
@@ -161,8 +167,8 @@ fn advice_on_rest(word: &str, text: &str) -> Option<&'static str> {
     }
 }
 
-/// The tokens that count towards the bounds. A list of short literals adds no depth, and counts as
-/// its first token.
+/// The tokens that count towards the bounds. The short literals of `IN` and of `ip_in_subnet` add no
+/// depth, and each run of them counts as its first token.
 fn counted(tokens: &[Token]) -> impl Iterator<Item = &Token> {
     let is_listed = |token: &Token| {
         matches!(
@@ -171,7 +177,20 @@ fn counted(tokens: &[Token]) -> impl Iterator<Item = &Token> {
         ) && token.text().len() <= LISTED_BYTES_MAX
     };
     let runs = tokens.chunk_by(move |one, next| is_listed(one) && is_listed(next));
-    runs.filter_map(<[Token]>::first)
+    // For each open bracket, whether it is that of such a list.
+    let (mut open, mut follows_name) = (Vec::new(), false);
+    runs.flat_map(move |run| {
+        match run[0].kind {
+            TokenKind::LParen | TokenKind::LBracket => open.push(follows_name),
+            TokenKind::RParen | TokenKind::RBracket => drop(open.pop()),
+            _ => {}
+        }
+        follows_name = run[0].is("IN") || run[0].is("IP_IN_SUBNET");
+        match open.last() {
+            Some(true) => &run[..1],
+            _ => run,
+        }
+    })
 }
 
 pub(super) fn word_count(tokens: &[Token]) -> usize {

@@ -194,6 +194,9 @@ fn is_condition(expr: &Expr) -> bool {
     }
 }
 
+/// The call is copied for each share, and may have a long list of literals.
+const COPIED_BYTES_MAX: usize = 1 << 20;
+
 /// Turns `percentile(x, ARRAY[p, q])` into an array of percentiles.
 pub(super) fn array_of_percentiles(call: &FunctionCall) -> Option<Expr> {
     let is_array = |it: &Argument| matches!(it.value(), Some(Expr::Array { .. }));
@@ -208,6 +211,9 @@ pub(super) fn array_of_percentiles(call: &FunctionCall) -> Option<Expr> {
     };
     let are_numbers = shares.iter().all(super::is_number);
     if !is_percentile(meaning(&name).unwrap_or(&name)) || !are_numbers {
+        return None;
+    }
+    if Expr::from(call.clone()).to_string().len() * shares.len() > COPIED_BYTES_MAX {
         return None;
     }
     let calls = shares.iter().map(|share| {
