@@ -171,15 +171,16 @@ keys = {
     "integer": serialization.IntegerSerializer(),
 }
 send("visits", (lambda visit, _: json.dumps(visit), {"user": 7}))
+user = AvroSerializer(registry, record("User", land="string"))
 for name, serializer in keys.items():
     users = f"users-by-{name}"
     create(users, **{"cleanup.policy": "compact"})
     key = serializer(7, serialization.SerializationContext(users, "key"))
-    producer.produce(users, '{"land": "NL"}', key, timestamp=NOON_MS - 1)
+    producer.produce(users, user({"land": "NL"}, context(users)), key, timestamp=NOON_MS - 1)
     assert producer.flush(60) == 0
     create(f"of-{users}", aggregation=json.dumps({
         "topic": f"of-{users}", "from": {"topic": "visits", "as": "v"},
-        "join": [{"table": users, "as": "u", "on": "v.user = u.key"}],
+        "join": [{"table": users, "as": "u", "format": "avro", "on": "v.user = u.key"}],
         "select": {"land": "u.land"}}))
 
 plain = {
