@@ -66,8 +66,9 @@ fn a_query_has_the_current_time_and_a_zone_and_a_job_explains_their_fate() {
     );
     on(&bootstrap, &["apply", "-f", "-"], &job);
 
+    let older = recent.replace('>', "<");
     for (arguments, error) in [
-        (&["--follow", recent][..], "not a job or --follow"),
+        (&["--follow", &older][..], "not a job or --follow"),
         (
             &["--time-zone", "Tokyo", days],
             "did you mean 'Asia/Tokyo'?",
