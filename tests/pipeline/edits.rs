@@ -236,6 +236,60 @@ fn a_total_of_windows_follows_their_edit() {
     store.wait_for(r#"{"n":30}"#, total);
 }
 
+#[test]
+fn windows_with_other_keys_replace_the_earlier_ones_window_by_window() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-staged", 1);
+    let orders = (0..40).map(|minute| order(60 * minute, ["a", "b"][minute as usize % 2], 1));
+    store.succeed("produce orders", &String::from_iter(orders));
+    let total = |topic: &str| {
+        store
+            .query(&format!("SELECT sum(x) AS x FROM {topic}"))
+            .concat()
+    };
+    for key in ["window", "group"] {
+        let (topic, reader) = (format!("by_{key}"), format!("total_{key}"));
+        let apply = |rest: &str, factor: i64| {
+            let sum = format!("aggregate: {{ x: sum(amount * {factor}) }}");
+            let query = format!("partitions: 1, {MINUTES}, key: {key}, {sum}, {rest}");
+            store.succeed("apply -f -", &job(&topic, &query));
+        };
+        apply("group_by: [shop]", 1);
+        store.wait_for(r#"{"x":40}"#, || total(&topic));
+        let follower = TOTAL.replace("total", &reader).replace("large", &topic);
+        store.succeed("apply -f -", &follower);
+        store.wait_for("40", || store.xs(&reader));
+        let before = store.history(&topic).len();
+        apply("group_by: [amount]", 2);
+        store.wait_for(true, || store.has_settled(&topic));
+        store.wait_for(r#"{"x":80}"#, || total(&topic));
+        store.wait_for("80", || store.xs(&reader));
+        // A tombstone counts as -1, and a new result as 2.
+        let mut surplus = 0;
+        for value in &store.history(&topic)[before..] {
+            surplus += value.signum();
+            assert!((-1..=1).contains(&surplus), "{key}: {surplus}");
+        }
+
+        // Of the key that stays, the last window goes.
+        apply(
+            &format!("group_by: [amount], where: t < {}", START_MS + 60_000),
+            3,
+        );
+        store.wait_for(r#"{"x":3}"#, || total(&topic));
+        store.wait_for("3", || store.xs(&reader));
+        store.wait_for(true, || store.has_settled(&topic));
+        let warnings = store.run("sql", &format!("SELECT x FROM {topic}")).stderr;
+        assert!(!warnings.contains("incomplete"), "{warnings}");
+    }
+    assert_eq!(store.history("by_group").last(), Some(&3));
+    let query = format!("{MINUTES}, key: group, aggregate: {{ x: sum(amount) }}");
+    let refusal = store.refusal("apply -f -", &job("by_window", &query));
+    assert!(refusal.contains("several windows for one"), "{refusal}");
+}
+
 /// The jobs over the filter of [`random_query`].
 const FOLLOWERS: [(u64, &str); 3] = [
     (4, "group_by: [shop], aggregate: { x: sum(amount) }"),
@@ -516,7 +570,7 @@ fn a_table_shows_no_partial_total_and_is_served_while_it_is_recomputed() {
     store.wait_for("1 2 4001", || store.xs("counts"));
     store.wait_for(false, || {
         let topics = store.succeed("topic list --internal", "");
-        topics.contains("s-counts")
+        topics.contains("02-counts")
     });
 }
 

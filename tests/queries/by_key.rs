@@ -20,7 +20,7 @@ use streamgauge_tests::random::Random;
 use streamgauge_tests::requests::{produce, text};
 use streamgauge_tests::wire::Wire;
 
-use crate::routes::{comes_to, ok, query};
+use crate::routes::{comes_to, ok, post, query};
 use crate::{TIME_MAX, on, try_on};
 
 const TOTALS: &str = "topic: totals\npartitions: 1\n\
@@ -135,13 +135,16 @@ fn queries_by_key_have_the_rows_of_a_scan_and_read_few_records() {
         on(&bootstrap, &["produce", "payments"], &payments);
         for (topic, job, rest) in JOBS {
             let last = format!("CAST(card AS STRING) LIKE 'last-{round}-%'");
-            comes_to(
-                address,
-                &format!("SELECT count(*) FROM {topic} WHERE {last}"),
-                &json!([[8]]),
-            );
+            let has_totals = !job.contains("session");
+            let (column, expected) = match has_totals {
+                true => ("count(*)", json!([[8]])),
+                false => ("n", json!(vec![[1]; 8])),
+            };
+            let sql = format!("SELECT {column} FROM {topic} WHERE {last}");
+            comes_to(address, &sql, &expected);
             for _ in 0..test_scale::count(8, 80) {
-                let columns = random.one_of(&["*", "card, n", "count(*), sum(n)"]);
+                let columns = ["*", "card, n", "count(*), sum(n)"];
+                let columns = random.one_of(&columns[..2 + usize::from(has_totals)]);
                 let sql = format!(
                     "SELECT {columns} FROM {topic} WHERE {} {rest}",
                     condition(&mut random)
@@ -151,19 +154,28 @@ fn queries_by_key_have_the_rows_of_a_scan_and_read_few_records() {
                 let scan = ok(address, "/api/queries", &json!({ "sql": sql, "from": 1 }));
                 let (expected, scanned) = rows_of(&scan);
                 assert_eq!(found, expected, "{sql}");
-                // A total over windows with `key: group` takes each record as a row.
-                let reads_all = job.contains("key: group") && columns.starts_with("count");
-                let warns = scan["warnings"].to_string().contains("each revision");
-                assert_eq!(warns, reads_all, "{sql}: {scan}");
-                assert!(
-                    reads_all || 2 * read < scanned,
-                    "{sql}: {read} of {scanned} records"
-                );
+                assert!(2 * read < scanned, "{sql}: {read} of {scanned} records");
                 rows += found.len();
             }
         }
     }
     assert!(rows > 150, "{rows}");
+    // The window of the last payment is revised, and counts once.
+    let total = |topic: &str| format!("SELECT sum(n) FROM {topic} WHERE card = 'revised'");
+    for count in 1..3 {
+        let payment = json!({ "card": "revised", "shop": 0, "amount": 1, "at": at });
+        on(&bootstrap, &["produce", "payments"], &payment.to_string());
+        comes_to(address, &total("minutes"), &json!([[count]]));
+    }
+    let (status, refusal) = post(
+        address,
+        "/api/queries",
+        &json!({ "sql": total("sessions") }),
+    );
+    assert!(
+        status == 400 && refusal.to_string().contains("key: window"),
+        "{refusal}"
+    );
     // Names in another letter case, and aliases, are bound as in a scan.
     for sql in [
         "SELECT N FROM totals WHERE CARD = 'last-0-0'",

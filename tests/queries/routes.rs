@@ -11,7 +11,7 @@ use streamgauge_tests::process::{poll, status_bytes};
 
 use crate::{TIME_MAX, fill, on};
 
-fn post(address: SocketAddr, path: &str, body: &Value) -> (u16, Value) {
+pub fn post(address: SocketAddr, path: &str, body: &Value) -> (u16, Value) {
     let (status, answer) = send(address, "POST", path, &[], body.to_string().as_bytes());
     (status, answer.body.parse().expect("JSON"))
 }

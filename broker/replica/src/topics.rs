@@ -58,9 +58,10 @@ pub fn aggregation_topic(derived_topic: &str, version: u32) -> String {
     }
 }
 
-/// The topic that takes the rows of a version of a table until they replace the earlier ones.
+/// The topic that takes the results of a version until they replace the earlier ones. Earlier
+/// releases reserve the names with a leading zero too, so no user has such a topic.
 pub fn staging_topic(derived_topic: &str, version: u32) -> String {
-    format!("{AGGREGATION_TOPIC_PREFIX}{version}s-{derived_topic}")
+    format!("{AGGREGATION_TOPIC_PREFIX}0{version}-{derived_topic}")
 }
 
 pub fn is_staging_topic(topic: &str) -> bool {
@@ -90,10 +91,7 @@ pub fn job_of(topic: &str) -> Option<(&str, u32)> {
         .split_once('-')?
     {
         ("", derived_topic) => Some((derived_topic, 1)),
-        (version, derived_topic) => {
-            let version = version.strip_suffix('s').unwrap_or(version);
-            Some((derived_topic, version.parse().ok()?))
-        }
+        (version, derived_topic) => Some((derived_topic, version.parse().ok()?)),
     }
 }
 

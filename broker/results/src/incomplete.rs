@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::incomplete::{Incomplete, Loss, Overlap};
+use streamgauge_engine::incomplete::{Incomplete, Overlap};
 
 use super::Results;
 
 impl Results {
     /// Empty for a topic that no job makes.
-    pub fn incomplete(&self, topic: &str, now_ms: i64) -> Incomplete {
-        self.incomplete_among(topic, now_ms, &mut BTreeMap::new())
+    pub fn incomplete(&self, topic: &str) -> Incomplete {
+        self.incomplete_among(topic, &mut BTreeMap::new())
             .unwrap_or_default()
     }
 
@@ -17,7 +17,6 @@ impl Results {
     fn incomplete_among(
         &self,
         topic: &str,
-        now_ms: i64,
         visited: &mut BTreeMap<String, Incomplete>,
     ) -> Option<Incomplete> {
         if let Some(known) = visited.get(topic) {
@@ -26,16 +25,9 @@ impl Results {
         let compiled = self.compiled(topic).ok()?;
         let (derived, plan) = (&compiled.derived, compiled.plan()?);
         let mut windows = self.cluster.job_gaps(derived.topic_id).incomplete();
-        // Until a reset has deleted the results with earlier keys, readers add up both.
-        let versions = derived.versions.all().iter();
-        for version in
-            versions.filter(|it| it.is_replacing_results() && derived.versions.has_changed_keys)
-        {
-            windows.add(Loss::Reset, version.times().start.max(0), now_ms);
-        }
         visited.insert(topic.to_owned(), Incomplete::default());
         for source in plan.source_topics() {
-            if let Some(inherited) = self.incomplete_among(source, now_ms, visited) {
+            if let Some(inherited) = self.incomplete_among(source, visited) {
                 windows.overlay(&plan.affected_windows(&inherited), Overlap::Sum);
             }
         }

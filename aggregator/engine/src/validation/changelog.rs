@@ -63,9 +63,9 @@ impl Changelog {
         None
     }
 
-    /// True if each key names one result, whose timestamp is the end of its window.
-    pub(super) fn is_keyed_by_window(&self) -> bool {
-        self.key == UpsertKey::KeyAndTimestamp && !self.is_keyed_by_group
+    /// True if a key and a timestamp name one result. That timestamp is the end of its window.
+    pub(super) fn has_fixed_windows(&self) -> bool {
+        self.key == UpsertKey::KeyAndTimestamp
     }
 
     fn of_aggregation(plan: &Plan) -> Changelog {

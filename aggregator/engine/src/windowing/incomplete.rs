@@ -24,24 +24,22 @@ pub enum Loss {
     Unreadable,
     /// Records were gone before the job read them.
     Missed,
-    /// Results of earlier versions are left that no tombstone can delete, or that a reset has yet
-    /// to delete. Earlier releases also marked the rows that a reset had written twice.
-    Reset,
     /// State, such as a counter's previous reading, links the window to one that lacks records.
-    /// Or the window was open to missed records, whose event times are unknown.
+    /// Or the window was open to missed records, whose event times are unknown. Earlier releases
+    /// stored `reset` for results that may stem from a former version.
+    #[serde(alias = "reset")]
     Indirect,
 }
 
 impl Loss {
     /// The causes that a batch can carry, in the order of their numbers.
-    const ALL: [Loss; 4] = [Loss::Late, Loss::Unreadable, Loss::Missed, Loss::Reset];
+    const ALL: [Loss; 4] = [Loss::Late, Loss::Unreadable, Loss::Missed, Loss::Indirect];
 
     fn text(self, size: Option<Share>) -> String {
         let records = match self {
             Loss::Late => "late records",
             Loss::Unreadable => "unreadable records",
             Loss::Missed => "records that were deleted unread",
-            Loss::Reset => return "may include those from before a reset".to_owned(),
             Loss::Indirect => return "may depend on lost records".to_owned(),
         };
         match size {
@@ -104,7 +102,16 @@ impl Overlap {
 
 /// Ranges in the order of their causes and times. Those of one cause do not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<LostRange>")]
 pub struct Incomplete(Vec<LostRange>);
+
+impl From<Vec<LostRange>> for Incomplete {
+    fn from(ranges: Vec<LostRange>) -> Incomplete {
+        let mut sorted = Incomplete::default();
+        sorted.add_all(&Incomplete(ranges));
+        sorted
+    }
+}
 
 impl Incomplete {
     pub fn is_empty(&self) -> bool {
@@ -141,7 +148,7 @@ impl Incomplete {
     #[must_use]
     pub fn around(&self, before_ms: i64, after_ms: i64) -> Incomplete {
         let (mut around, cause) = (Incomplete::default(), Loss::Indirect);
-        for it in self.0.iter().filter(|it| it.cause != Loss::Reset) {
+        for it in &self.0 {
             let before = (it.from.saturating_sub(before_ms), it.from);
             for (from, to) in [before, (it.to, it.to.saturating_add(after_ms))] {
                 around.insert(
@@ -302,9 +309,20 @@ mod tests {
     #[test]
     fn a_range_without_a_known_start_names_only_its_end() {
         let mut marks = Incomplete::default();
-        marks.add(Loss::Reset, 0, 1_767_268_800_000);
+        marks.add(Loss::Indirect, 0, 1_767_268_800_000);
         let warning = marks.warning("t").unwrap();
         assert!(warning.contains(": some before 2026-01-01T12:00:00.000Z may "));
+    }
+
+    #[test]
+    fn a_stored_mark_of_a_reset_becomes_an_indirect_one() {
+        let stored = r#"[{"cause":"reset","from":5,"to":9},{"cause":"indirect","from":1,"to":6}]"#;
+        let mut expected = Incomplete::default();
+        expected.add(Loss::Indirect, 1, 9);
+        assert_eq!(
+            serde_json::from_str::<Incomplete>(stored).unwrap(),
+            expected
+        );
     }
 
     proptest! {

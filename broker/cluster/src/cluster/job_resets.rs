@@ -10,6 +10,7 @@ use streamgauge_engine::check::reset_clears;
 use streamgauge_engine::declaration::{Clock, Declaration, Start, StoredJob};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Clearing, Position, Reset, Version};
+use streamgauge_engine::window::WindowAssigner;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::Caller;
@@ -89,6 +90,9 @@ impl JobChange<'_> {
             && (reset.is_forced || !is_adopted && !may_have_lost_any_record(image, &plan))
         {
             version.replace_results(&plan, takes_parts);
+            if image.supports(Feature::ReplacedRows) {
+                version.stage_windows(&plan, self.has_changed_keys());
+            }
         }
         let keeps_results = !version.clears_topic() && reset.from != Position::Earliest;
         unblock_for_reset(configs, reset.is_forced || keeps_results)?;
@@ -175,14 +179,26 @@ impl JobChange<'_> {
         // A narrower reset would end the one that has yet to delete the stale results.
         let interrupts = reset.from != Position::Earliest
             && (self.versions.all().iter()).any(Version::is_replacing_results);
-        // The tombstone of a key without a window deletes only its last window for a rollup.
-        let is_by_group = [self.old, self.new]
-            .iter()
-            .any(|it| catalogue::plan(*it).is_some_and(|it| it.keeps_latest_only()));
         let has_other_keys = !clears_topic
-            && (!version.is_replacing_results() || interrupts || is_by_group)
+            && (!version.is_replacing_results() || interrupts)
             && self.has_changed_keys();
-        check_readers(image, name, has_other_keys)
+        check_readers(image, name, has_other_keys)?;
+        // A version that reads window results is bound to the way in which they replace each other.
+        let identity = |job: &StoredJob| {
+            let plan = catalogue::plan(job).filter(|it| it.keeps_latest_only())?;
+            Some(matches!(plan.window, WindowAssigner::Session(_)))
+        };
+        let is_other = identity(self.new).is_some() && identity(self.new) != identity(self.old);
+        let reads = |job: &Declaration| job.sources().any(|it| it.topic == name);
+        let mut readers = (image.jobs()).filter(|(_, job)| job.rules.is_empty() && reads(job));
+        match readers.next().filter(|_| is_other && !clears_topic) {
+            Some((_, reader)) => Err(Rejection::Harmful(format!(
+                "the job of '{}' reads these results, and with key: group would take several \
+                 windows for one",
+                reader.topic
+            ))),
+            None => Ok(()),
+        }
     }
 }
 

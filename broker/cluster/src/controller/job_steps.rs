@@ -13,6 +13,7 @@ use streamgauge_engine::version::{Begin, Migration, Position, Revisions, Step, V
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 
+use super::features::Feature;
 use super::image::{Image, Topic};
 pub use super::job_cleanup::default_cleanup_policy;
 use super::record::MetadataRecord;
@@ -244,6 +245,9 @@ fn replan(
     let may_delete = !is_true(&configs, AGGREGATION_ADOPTED);
     if let Some(plan) = plan.as_ref().filter(|_| may_delete) {
         new.replace_results(plan, false);
+        if image.supports(Feature::ReplacedRows) {
+            new.stage_windows(plan, versions.has_changed_keys);
+        }
     }
     versions.add(new, plan.as_deref())?;
     versions.note_reset();

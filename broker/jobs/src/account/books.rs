@@ -159,10 +159,6 @@ impl Books {
         Losses::recent_of(&self.losses, now_ms).late_share()
     }
 
-    pub fn newest_ms(&self) -> Option<i64> {
-        self.ledgers.values().filter_map(Ledger::newest_ms).max()
-    }
-
     /// Notes which ledgers the later stages have passed. `position_of` gives the source position of
     /// an internal partition, once that has reported.
     pub fn settle(&mut self, position_of: impl Fn(i32) -> Option<u64>) {

@@ -178,14 +178,14 @@ impl Bookkeeper {
         }
     }
 
-    /// Marks the windows of the results that have a copy in another partition, which is now stale.
+    /// Marks the windows of revised results whose copy in another partition lacks the late records.
     pub fn note_moved(&mut self, outputs: &Outputs, moved_to_ms: i64) {
         let Some(batch) = &mut self.batch else {
             return;
         };
         let timestamps = outputs.results.iter().map(|it| it.timestamp);
         for timestamp in timestamps.filter(|it| *it <= moved_to_ms) {
-            batch.lost.add_instant(Loss::Reset, timestamp);
+            batch.lost.add_instant(Loss::Late, timestamp);
         }
     }
 

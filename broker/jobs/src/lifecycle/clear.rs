@@ -40,6 +40,15 @@ pub(super) fn result_log(
     (job.cluster.log(spec.derived.topic_id, partition)).ok_or_else(|| JobError::Retry(offline()))
 }
 
+pub(super) fn staged_log(
+    job: &JobContext,
+    staging: TopicInfo,
+    partition: i32,
+) -> Result<Arc<dyn JobLog>, JobError> {
+    let offline = || JobError::Retry("the staging topic is offline".to_owned());
+    (job.cluster.log(staging.topic_id, partition)).ok_or_else(offline)
+}
+
 /// Clears one partition of a derived topic for the version with this first producer id.
 pub async fn clear(log: &Arc<dyn JobLog>, first_producer_id: i64) -> Result<(), JobError> {
     let replacement = Replacement {
@@ -64,11 +73,9 @@ pub(super) async fn replace_rows(
         .skip(usize::from(!spec.version.moves_keys()))
     {
         for partition in 0..staging.partitions {
-            let offline = || JobError::Retry("the staging topic is offline".to_owned());
-            let staged = job.cluster.log(staging.topic_id, partition);
             let replacement = Replacement {
                 log: &result_log(job, spec, partition)?,
-                staged: Some(staged.ok_or_else(offline)?),
+                staged: Some(staged_log(job, staging, partition)?),
                 first_producer_id: spec.first_producer_id,
                 compression: job.cluster.compression(&spec.name),
             };
@@ -78,7 +85,7 @@ pub(super) async fn replace_rows(
     Ok(())
 }
 
-/// The work on one partition.
+/// The replacement of the rows in one partition of the derived topic.
 struct Replacement<'a> {
     log: &'a Arc<dyn JobLog>,
     staged: Option<Arc<dyn JobLog>>,
@@ -109,7 +116,7 @@ impl Replacement<'_> {
                     batch.records_count() == 0 || bytes < BATCH_BYTES_MAX
                 }) {
                     if let Some(record) = records.staged.as_ref().or(records.tombstone.as_ref()) {
-                        record.push(key, &mut batch);
+                        record.push(key, &[], &mut batch);
                         sequence = next_sequence(sequence);
                     }
                 }
@@ -197,15 +204,16 @@ struct Key {
     tombstone: Option<Record>,
 }
 
-struct Record {
-    timestamp: i64,
+/// A record without its key.
+pub(super) struct Record {
+    pub timestamp: i64,
     value: Option<Box<[u8]>>,
     headers: Vec<(String, Option<Box<[u8]>>)>,
 }
 
 impl Record {
     /// `None` for a tombstone.
-    fn copy_of(row: &RecordRef<'_>) -> Option<Record> {
+    pub fn copy_of(row: &RecordRef<'_>) -> Option<Record> {
         let headers = row.headers.flatten();
         Some(Record {
             timestamp: row.timestamp,
@@ -227,12 +235,17 @@ impl Record {
         })
     }
 
-    fn push(&self, key: &[u8], batch: &mut BatchBuilder) {
+    pub fn bytes(&self) -> usize {
+        let parts = self.headers.iter().map(|it| &it.1).chain([&self.value]);
+        parts.flatten().map(|it| it.len()).sum()
+    }
+
+    pub fn push(&self, key: &[u8], more_headers: &[Header<'_>], batch: &mut BatchBuilder) {
         let headers = self.headers.iter().map(|(key, value)| Header {
             key,
             value: value.as_deref(),
         });
-        let headers = Vec::from_iter(headers);
+        let headers = Vec::from_iter(headers.chain(more_headers.iter().copied()));
         batch.push(self.timestamp, Some(key), self.value.as_deref(), &headers);
     }
 }
@@ -240,8 +253,7 @@ impl Record {
 impl Key {
     fn bytes(&self, key: &[u8]) -> usize {
         let records = self.staged.iter().chain(&self.tombstone);
-        let parts = records.flat_map(|it| it.headers.iter().map(|it| &it.1).chain([&it.value]));
-        key.len() + parts.flatten().map(|it| it.len()).sum::<usize>() + KEY_OVERHEAD_BYTES
+        key.len() + records.map(Record::bytes).sum::<usize>() + KEY_OVERHEAD_BYTES
     }
 }
 

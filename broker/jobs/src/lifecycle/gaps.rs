@@ -107,24 +107,17 @@ impl Gaps<'_> {
 
     fn incomplete(&self) -> JobGapChange {
         let (plan, version) = (&self.job.plan, &self.spec.version);
-        let (mut windows, newest_ms) = self.status.books(|it| (it.incomplete(), it.newest_ms()));
-        let session_ms = self.status.books(|it| it.session_ms());
+        let (mut windows, session_ms) = self.status.books(|it| (it.incomplete(), it.session_ms()));
         windows.add_all(&plan.affected_windows(&windows.around(0, session_ms)));
-        let mut of_reset = Incomplete::default();
-        if let Some(replaced) = self
-            .start
-            .replaced
-            .filter(|_| version.is_replacing_results())
+        if let Some(replaced) = self.start.replaced
+            && version.replaces_by_parts()
+            && !self.reads_all()
+            && replaced.first_ms > i64::MIN
         {
-            if version.replaces_by_parts() && !self.reads_all() && replaced.first_ms > i64::MIN {
-                of_reset.add_instant(Loss::Missed, replaced.first_ms);
-            }
-            // No tombstone can delete an earlier window of a key that has no window.
-            if let Some(newest_ms) = newest_ms.filter(|_| plan.keeps_latest_only()) {
-                of_reset.add(Loss::Reset, replaced.first_ms, newest_ms.saturating_add(1));
-            }
+            let mut missed = Incomplete::default();
+            missed.add_instant(Loss::Missed, replaced.first_ms);
+            windows.add_all(&plan.affected_windows(&missed));
         }
-        windows.add_all(&plan.affected_windows(&of_reset));
         JobGapChange::Incomplete {
             version: version.number,
             windows,

@@ -316,7 +316,7 @@ fn limits(topic: &DerivedTopic, version: &Version, plan: &Plan) -> Limits {
     }
 }
 
-/// Compaction bounds the topic by the rows of the table.
+/// Compaction bounds the topic by the rows of a table. Keys of windows may lack the window.
 async fn staging(
     cluster: &Arc<dyn JobCluster>,
     derived: &DerivedTopic,
@@ -326,7 +326,9 @@ async fn staging(
         return Ok(None);
     }
     let mut configs = internal_configs();
-    configs.insert("cleanup.policy".to_owned(), "compact".to_owned());
+    if version.clears_topic() {
+        configs.insert("cleanup.policy".to_owned(), "compact".to_owned());
+    }
     let new = NewJobTopic {
         name: staging_topic(&derived.name, version.number),
         partitions: version.partitions,

@@ -19,11 +19,10 @@ use tokio::time::Instant;
 
 use super::clear::replace_rows;
 use super::gaps;
-use super::sweep::Sweep;
+use super::sweep::{newest_stale_ms, replace_windows};
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeHandle, MergeLinks, MergeState, written_states};
 use crate::merge::opening::later_stages;
-use crate::partitions::cluster::TopicInfo;
 use crate::spec::{JobContext, JobSpec, TimeSpec};
 use crate::state::internal::StartMark;
 use crate::status::{JobState, JobStatus};
@@ -103,6 +102,9 @@ impl Steward {
         match &self.spec.duty {
             Duty::CatchUp if self.spec.version.has_caught_up() => {
                 self.read_to_ends().await?;
+                if !self.spec.version.clears_topic() {
+                    self.reach_stale_results().await?;
+                }
                 return Ok(Step::Offsets(Offsets::default()));
             }
             Duty::CatchUp if self.spec.version.clears_topic() => {
@@ -113,21 +115,17 @@ impl Steward {
                     self.reach_soon(newest_ms).await?;
                 }
             }
+            Duty::CatchUp if self.spec.version.is_staging() => drop(self.read_to_ends().await?),
             Duty::CatchUp if self.spec.gate == Gate::Open => {
-                if self.has_stale_results().await? {
+                self.read_to_ends().await?;
+                if self.reach_stale_results().await? && self.newest_stale_ms().await?.is_some() {
                     return Ok(Step::Offsets(Offsets::default()));
                 }
             }
             // A copy that has begun is completed. Otherwise a deposed broker could go on with it
             // after the next version's.
-            Duty::Wait | Duty::End if let Some(staging) = self.copied_topic() => {
-                self.states(|_| true).await?;
-                replace_rows(&self.job, &self.spec, staging).await?;
-            }
-            Duty::Wait if self.spec.version.is_sweeping() => {
-                self.states(|_| true).await?;
-                self.sweep().await?.delete(&self.job, &self.spec).await?;
-            }
+            Duty::End if self.is_copying() => self.replace().await?,
+            Duty::Wait if self.spec.version.is_sweeping() => self.replace().await?,
             Duty::Run | Duty::Wait => std::future::pending().await,
             Duty::NameCut(next) => {
                 return Ok(Step::Cut(self.cut(next, &self.states(|_| true).await?)));
@@ -166,15 +164,23 @@ impl Steward {
         Ok(Step::Done)
     }
 
-    /// The staging topic, once its rows are to replace the earlier ones.
-    fn copied_topic(&self) -> Option<TopicInfo> {
-        self.spec
-            .staging
-            .filter(|_| self.spec.version.is_sweeping())
+    /// True once the results in the staging topic are to replace the earlier ones.
+    fn is_copying(&self) -> bool {
+        self.spec.staging.is_some() && self.spec.version.is_sweeping()
     }
 
-    async fn sweep(&self) -> Result<Sweep, JobError> {
-        Sweep::open(&self.job, &self.spec, self.start.replaced).await
+    /// Leaves only this version's results in the derived topic.
+    async fn replace(&self) -> Result<(), JobError> {
+        let (job, spec) = (&self.job, &*self.spec);
+        self.states(|_| true).await?;
+        match spec.staging.filter(|_| spec.version.clears_topic()) {
+            Some(staging) => replace_rows(job, spec, staging).await,
+            None => replace_windows(job, spec, self.start.replaced).await,
+        }
+    }
+
+    async fn newest_stale_ms(&self) -> Result<Option<i64>, JobError> {
+        newest_stale_ms(&self.job, &self.spec, self.start.replaced).await
     }
 
     /// Waits until the version has processed the records that its sources have now.
@@ -213,14 +219,13 @@ impl Steward {
         self.states(|_| true).await
     }
 
-    /// Waits for the version to replace the results of the earlier ones, and looks for the rest.
-    async fn has_stale_results(&self) -> Result<bool, JobError> {
-        self.read_to_ends().await?;
-        let Some(newest_ms) = self.sweep().await?.newest_stale_ms().await? else {
+    /// Waits a while for the version to get past the results of the earlier ones. Returns false if
+    /// it has replaced them all already.
+    async fn reach_stale_results(&self) -> Result<bool, JobError> {
+        let Some(newest_ms) = self.newest_stale_ms().await? else {
             return Ok(false);
         };
-        self.reach_soon(newest_ms).await?;
-        Ok(self.sweep().await?.newest_stale_ms().await?.is_some())
+        self.reach_soon(newest_ms).await.map(|()| true)
     }
 
     /// Waits a while for results that the earlier version may have emitted by the clock.
@@ -250,10 +255,9 @@ impl Steward {
                 positions.take(first_stage).min() <= Some(state.source_position)
             };
             let is_finishing = self.spec.duty == Duty::Finish;
-            let is_copying = self.copied_topic().is_some();
             let is_through = match before.len() < first_stage {
                 true => !is_finishing || self.has_read_all(state),
-                false => !is_finishing && !is_copying || has_all(),
+                false => !is_finishing && !self.is_copying() || has_all(),
             };
             state.epoch == self.spec.version.epoch && is_through && is_wanted(state)
         };

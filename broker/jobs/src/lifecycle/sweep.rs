@@ -1,14 +1,18 @@
-//! Deletes the window results that earlier versions have left beside those of a reset.
+//! Replaces the window results of earlier versions with those of a reset.
 //!
-//! A key is stale if its last record is a result of an earlier version. It gets a tombstone. Charts
-//! identify a result by less than its key, so the new result with the same identity is then written
-//! again, in the same batch. As in `clear.rs`, these are the records of one idempotent producer.
+//! A result is stale if an earlier version has written the last record of its key and timestamp. It
+//! gets a tombstone. Charts identify a result by less than its key, so the new result with the same
+//! identity follows in the same batch. The results in a staging topic are copied along the way, so
+//! the topic changes window by window. As in `clear.rs`, one idempotent producer writes all this.
 //!
-//! If the topic has grown, that copy may lie in another partition than the new result. The metadata
-//! learns of it first, so that a later revision of such a window marks it.
+//! If the topic has grown, the copy after a tombstone may lie in another partition than the new
+//! result. The metadata learns of it first, so that a later revision of such a window marks it.
 //!
-//! The topic is read once for the timestamps of its blocks. Each further pass takes as many windows
-//! as fit into memory, and reads only their blocks.
+//! Compaction keeps only the last record of a key, so a key without a window finally gets its
+//! newest result once more.
+//!
+//! The topics are read once for the timestamps of their blocks. Each further pass takes as many
+//! windows as fit into memory, and reads only their blocks.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -19,8 +23,11 @@ use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_engine::plan::{RECOMPUTED_HEADER, StoredKey};
 use streamgauge_engine::version::{Begin, Position};
 use streamgauge_protocol::batch::{BatchBuilder, Header, RecordRef};
+use streamgauge_protocol::compression::Compression;
 
-use super::clear::{BATCH_BYTES_MAX, LATE, next_sequence, result_log, visit_records};
+use super::clear::{
+    BATCH_BYTES_MAX, LATE, Record, next_sequence, result_log, staged_log, visit_records,
+};
 use crate::error::JobError;
 use crate::merge::output::producer_id;
 use crate::partitions::log::JobLog;
@@ -31,15 +38,69 @@ const PASS_BYTES_MAX: usize = if cfg!(test) { 10_000 } else { 32 << 20 };
 const RESULT_OVERHEAD_BYTES: usize = 250;
 /// A block takes 40 bytes of memory.
 const BLOCK_RECORDS: i64 = if cfg!(test) { 16 } else { 8192 };
+const RECOMPUTED: [Header<'static>; 1] = [Header {
+    key: RECOMPUTED_HEADER,
+    value: None,
+}];
 
-/// The timestamp of a result and its [group](StoredKey::group). A key without a window has the
-/// greatest time.
+/// The [time](Round::time_of) of a result and its [group](StoredKey::group).
 type Identity = (i64, String);
 
-/// The derived topic, as far as it was written when this was opened.
-pub struct Sweep {
+/// The greatest timestamp of a stale result.
+pub async fn newest_stale_ms(
+    job: &JobContext,
+    spec: &JobSpec,
+    replaced: Option<Replaced>,
+) -> Result<Option<i64>, JobError> {
+    let sweep = Sweep::open(job, spec, replaced, Round::Windows).await?;
+    let (mut next, mut newest_ms) = (Some((sweep.first_ms, String::new())), None);
+    while let Some(from) = next {
+        let pass = sweep.read(from).await?;
+        newest_ms = newest_ms.max(pass.newest_stale_ms());
+        next = pass.until;
+    }
+    Ok(newest_ms)
+}
+
+/// The new version must write nothing meanwhile.
+pub async fn replace_windows(
+    job: &JobContext,
+    spec: &JobSpec,
+    replaced: Option<Replaced>,
+) -> Result<(), JobError> {
+    let mut sweep = Sweep::open(job, spec, replaced, Round::Windows).await?;
+    sweep.write(job, spec).await?;
+    if sweep.has_keys_without_window {
+        let mut sweep = Sweep::open(job, spec, replaced, Round::Newest).await?;
+        sweep.write(job, spec).await?;
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    Windows,
+    /// Visits each key that has no window, with all its results.
+    Newest,
+}
+
+impl Round {
+    /// `None` for a record that the round leaves out.
+    fn time_of(self, record: &RecordRef<'_>) -> Option<i64> {
+        match self {
+            Round::Windows => Some(record.timestamp),
+            Round::Newest => (!StoredKey::has_window(record.key?)).then_some(i64::MAX),
+        }
+    }
+}
+
+/// The topics, as far as they were written when this was opened.
+struct Sweep {
+    round: Round,
+    /// Those of the staging topic come first.
     partitions: Vec<Partition>,
     first_producer_id: i64,
+    has_keys_without_window: bool,
     /// Windows that begin before this time keep their results.
     starts_from_ms: i64,
     /// So do those that end by this time, of which the sources have no records.
@@ -49,6 +110,8 @@ pub struct Sweep {
 }
 
 struct Partition {
+    index: i32,
+    is_staged: bool,
     log: Arc<dyn JobLog>,
     next_sequence: i32,
     /// Offsets with the times of their identities.
@@ -59,11 +122,17 @@ struct Partition {
 #[derive(Default)]
 struct Results {
     /// The partition, key and timestamp of each.
-    stale: Vec<(usize, Bytes, i64)>,
-    /// The key, value and timestamp of the new version's.
-    current: Option<(Bytes, Bytes, i64)>,
-    /// The partition to which the new version writes them.
-    partition: Option<usize>,
+    stale: Vec<(i32, Bytes, i64)>,
+    current: Option<Current>,
+}
+
+/// The new version's result.
+struct Current {
+    partition: i32,
+    key: Bytes,
+    record: Record,
+    /// True if its partition of the derived topic has yet to get it.
+    is_due: bool,
 }
 
 #[derive(Default)]
@@ -74,91 +143,90 @@ struct Pass {
     until: Option<Identity>,
 }
 
-fn time_of(record: &RecordRef<'_>) -> i64 {
-    if record.key.is_some_and(StoredKey::has_window) {
-        record.timestamp
-    } else {
-        i64::MAX
-    }
-}
-
 impl Sweep {
-    pub async fn open(
+    async fn open(
         job: &JobContext,
         spec: &JobSpec,
         replaced: Option<Replaced>,
+        round: Round,
     ) -> Result<Sweep, JobError> {
-        let reach_ms = job.plan.window.reach_ms();
-        let mut first_ms = replaced.map_or(i64::MAX, |it| it.first_ms);
-        let (first_producer_id, mut partitions) = (spec.first_producer_id, Vec::new());
         // Sessions have no first window. One that begins after the missing records lacks none.
         let after_missing_ms = replaced
             .and_then(|it| it.missing_to_ms)
             .map_or(i64::MIN, |it| it.saturating_add(1));
-        let starts_from_ms = match (spec.version.times().start, &spec.version.begin) {
-            (i64::MIN, Begin::Reset(Position::Time(time_ms))) => after_missing_ms.max(*time_ms),
-            (from_ms, _) => after_missing_ms.max(from_ms),
+        let mut sweep = Sweep {
+            round,
+            partitions: Vec::new(),
+            first_producer_id: spec.first_producer_id,
+            has_keys_without_window: false,
+            starts_from_ms: match (spec.version.times().start, &spec.version.begin) {
+                (i64::MIN, Begin::Reset(Position::Time(time_ms))) => after_missing_ms.max(*time_ms),
+                (from_ms, _) => after_missing_ms.max(from_ms),
+            },
+            first_ms: replaced.map_or(i64::MAX, |it| it.first_ms),
+            reach_ms: job.plan.window.reach_ms(),
         };
-        for partition in 0..spec.derived.partitions {
-            let log = result_log(job, spec, partition)?;
-            // The sequence comes first. If another broker appends after it, the log refuses ours.
-            let last = log
-                .last_sequence(producer_id(first_producer_id, 0, LATE))
-                .await?;
-            log.catch_up().await?;
-            let mut blocks: Vec<(Range<i64>, RangeInclusive<i64>)> = Vec::new();
-            let start = match starts_from_ms {
-                ..=0 => 0,
-                time_ms => log.offset_at(time_ms).await?,
+        if let Some(staging) = spec.staging {
+            for index in 0..staging.partitions {
+                let log = staged_log(job, staging, index)?;
+                sweep.add(index, true, log).await?;
+            }
+        }
+        for index in 0..spec.derived.partitions {
+            let log = result_log(job, spec, index)?;
+            sweep.add(index, false, log).await?;
+        }
+        Ok(sweep)
+    }
+
+    async fn add(
+        &mut self,
+        index: i32,
+        is_staged: bool,
+        log: Arc<dyn JobLog>,
+    ) -> Result<(), JobError> {
+        // The sequence comes first. If another broker appends after it, the log refuses ours.
+        let last = log.last_sequence(self.producer_id()).await?;
+        log.catch_up().await?;
+        let mut blocks: Vec<(Range<i64>, RangeInclusive<i64>)> = Vec::new();
+        let start = match self.starts_from_ms {
+            time_ms @ 1.. if !is_staged => log.offset_at(time_ms).await?,
+            _ => 0,
+        };
+        visit_records(&*log, start..log.stable_offset(), |producer_id, record| {
+            if producer_id >= self.first_producer_id {
+                self.first_ms = self.first_ms.min(record.timestamp);
+                self.has_keys_without_window |= Round::Newest.time_of(record).is_some();
+            }
+            let (offset, Some(time)) = (record.offset, self.round.time_of(record)) else {
+                return;
             };
-            visit_records(&*log, start..log.stable_offset(), |producer_id, record| {
-                if producer_id >= first_producer_id {
-                    first_ms = first_ms.min(record.timestamp);
+            match (blocks.last_mut()).filter(|it| offset < it.0.start + BLOCK_RECORDS) {
+                Some((offsets, times)) => {
+                    offsets.end = offset + 1;
+                    *times = time.min(*times.start())..=time.max(*times.end());
                 }
-                let (offset, time) = (record.offset, time_of(record));
-                match blocks
-                    .last_mut()
-                    .filter(|it| offset < it.0.start + BLOCK_RECORDS)
-                {
-                    Some((offsets, times)) => {
-                        (offsets.end, *times) = (
-                            offset + 1,
-                            time.min(*times.start())..=time.max(*times.end()),
-                        )
-                    }
-                    None => blocks.push((offset..offset + 1, time..=time)),
-                }
-            })
-            .await?;
-            partitions.push(Partition {
-                log,
-                next_sequence: last.map_or(0, next_sequence),
-                blocks,
-            });
-        }
-        Ok(Sweep {
-            reach_ms,
-            partitions,
-            first_producer_id,
-            starts_from_ms,
-            first_ms,
+                None => blocks.push((offset..offset + 1, time..=time)),
+            }
         })
+        .await?;
+        self.partitions.push(Partition {
+            index,
+            is_staged,
+            log,
+            next_sequence: last.map_or(0, next_sequence),
+            blocks,
+        });
+        Ok(())
     }
 
-    /// The greatest timestamp of a stale result.
-    pub async fn newest_stale_ms(&self) -> Result<Option<i64>, JobError> {
-        let (mut next, mut newest_ms) = (Some((self.first_ms, String::new())), None);
-        while let Some(from) = next {
-            let pass = self.read(from).await?;
-            newest_ms = newest_ms.max(pass.newest_stale_ms());
-            next = pass.until;
-        }
-        Ok(newest_ms)
+    fn producer_id(&self) -> i64 {
+        producer_id(self.first_producer_id, 0, LATE)
     }
 
-    /// Deletes the stale results. The new version must write nothing meanwhile.
-    pub async fn delete(mut self, job: &JobContext, spec: &JobSpec) -> Result<(), JobError> {
-        let producer_id = producer_id(self.first_producer_id, 0, LATE);
+    async fn write(&mut self, job: &JobContext, spec: &JobSpec) -> Result<(), JobError> {
+        let (producer_id, compression) = (self.producer_id(), job.cluster.compression(&spec.name));
+        let is_copying = self.round == Round::Windows && spec.staging.is_some();
         let (mut next, mut has_moved) = (Some((self.first_ms, String::new())), false);
         while let Some(from) = next {
             let pass = self.read(from).await?;
@@ -169,8 +237,8 @@ impl Sweep {
                 let storing = job.cluster.change_gaps(spec.derived.topic_id, moved);
                 storing.await.map_err(JobError::Retry)?;
             }
-            for (index, partition) in self.partitions.iter_mut().enumerate() {
-                partition.delete(index, producer_id, &pass).await?;
+            for partition in self.partitions.iter_mut().filter(|it| !it.is_staged) {
+                (partition.write(producer_id, compression, is_copying, &pass)).await?;
             }
             next = pass.until;
         }
@@ -179,23 +247,21 @@ impl Sweep {
 
     async fn read(&self, from: Identity) -> Result<Pass, JobError> {
         let mut pass = Pass::default();
-        for (index, partition) in self.partitions.iter().enumerate() {
+        for partition in &self.partitions {
             for (offsets, times) in &partition.blocks {
                 if *times.end() < from.0 || *times.start() > pass.time_max() {
                     continue;
                 }
-                visit_records(&*partition.log, offsets.clone(), |producer_id, record| {
-                    let time = time_of(record);
-                    let key = record
-                        .key
-                        .filter(|_| (from.0..=pass.time_max()).contains(&time));
-                    let Some(key) = key.and_then(StoredKey::parse) else {
+                visit_records(&*partition.log, offsets.clone(), |writer, record| {
+                    let time = self.round.time_of(record);
+                    let time = time.filter(|it| (from.0..=pass.time_max()).contains(it));
+                    let Some((time, key)) = time.zip(record.key.and_then(StoredKey::parse)) else {
                         return;
                     };
                     let identity = (time, key.group());
                     if identity >= from {
                         pass.update(identity, |it| {
-                            self.take(it, (index, producer_id), &key, record)
+                            self.take(it, partition, writer, &key, record)
                         });
                     }
                 })
@@ -208,74 +274,79 @@ impl Sweep {
     fn take(
         &self,
         results: &mut Results,
-        (partition, writer): (usize, i64),
+        partition: &Partition,
+        writer: i64,
         stored: &StoredKey,
         record: &RecordRef<'_>,
     ) {
-        let (key, timestamp) = (
-            Bytes::copy_from_slice(record.key.unwrap_or_default()),
-            record.timestamp,
-        );
-        results
-            .stale
-            .retain(|it| (it.0, &it.1) != (partition, &key));
+        let (index, timestamp) = (partition.index, record.timestamp);
+        let key = Bytes::copy_from_slice(record.key.unwrap_or_default());
+        results.stale.retain(|it| (it.0, &it.1) != (index, &key));
         // The cluster gives out producer ids in ascending order.
-        if (0..self.first_producer_id).contains(&writer) {
-            let is_recomputed = timestamp >= self.first_ms
-                && stored
-                    .window_start()
-                    .unwrap_or(timestamp.saturating_sub(self.reach_ms - 1))
-                    >= self.starts_from_ms;
-            // A version that was still running may have deleted the new result.
-            if is_recomputed && (record.value.is_some() || results.current.is_some()) {
-                results.stale.push((partition, key, timestamp));
-            }
-        } else if writer >= 0 && writer != producer_id(self.first_producer_id, 0, LATE) {
-            results.partition = Some(partition);
-            match record.value {
-                Some(value) => {
-                    results.current = Some((key, Bytes::copy_from_slice(value), timestamp))
-                }
-                None => drop(results.current.take_if(|it| it.0 == key)),
-            }
+        let is_earlier = (0..self.first_producer_id).contains(&writer);
+        if writer >= self.first_producer_id && writer != self.producer_id() {
+            results.current.take_if(|it| it.key == key);
+            let current = Record::copy_of(record).map(|record| Current {
+                partition: index,
+                key,
+                record,
+                is_due: partition.is_staged,
+            });
+            results.current = current.or(results.current.take());
+            return;
+        }
+        let current = results.current.as_mut().filter(|_| writer >= 0);
+        if let Some(it) = current.filter(|it| (it.partition, &it.key) == (index, &key)) {
+            let is_same = record.value.is_some() && timestamp == it.record.timestamp;
+            it.is_due = is_earlier || !is_same;
+        }
+        let start_ms = stored.window_start();
+        let start_ms = start_ms.unwrap_or(timestamp.saturating_sub(self.reach_ms - 1));
+        let is_recomputed = timestamp >= self.first_ms && start_ms >= self.starts_from_ms;
+        // A version that was still running may have deleted the new result.
+        let matters = record.value.is_some() || results.current.is_some();
+        if self.round == Round::Windows && is_earlier && is_recomputed && matters {
+            results.stale.push((index, key, timestamp));
         }
     }
 }
 
 impl Partition {
-    async fn delete(
+    async fn write(
         &mut self,
-        index: usize,
         producer_id: i64,
+        (codec, level): (Compression, Option<i32>),
+        is_copying: bool,
         pass: &Pass,
     ) -> Result<(), JobError> {
-        let headers = [Header {
-            key: RECOMPUTED_HEADER,
-            value: None,
-        }];
-        let has_stale = |it: &&Results| it.stale.iter().any(|it| it.0 == index);
-        let mut left = Vec::from_iter(pass.results.values().filter(has_stale).rev());
+        let index = self.index;
+        let is_due = |it: &Current| it.is_due && it.partition == index;
+        let has_work = |it: &&Results| {
+            it.stale.iter().any(|it| it.0 == index) || it.current.as_ref().is_some_and(is_due)
+        };
+        let mut left = Vec::from_iter(pass.results.values().filter(has_work).rev());
         while !left.is_empty() {
             let mut batch = BatchBuilder::new().producer(producer_id, 0, self.next_sequence);
             while batch.size_in_bytes() < BATCH_BYTES_MAX
-                && let Some(Results { stale, current, .. }) = left.pop()
+                && let Some(Results { stale, current }) = left.pop()
             {
-                let deleted = stale
-                    .iter()
-                    .filter(|it| it.0 == index && current.as_ref().is_none_or(|new| new.0 != it.1));
-                let tombstones = deleted.map(|(_, key, timestamp)| (key, None, timestamp));
-                let again = current
-                    .iter()
-                    .map(|(key, value, timestamp)| (key, Some(&**value), timestamp));
-                for (key, value, timestamp) in tombstones.chain(again) {
-                    batch.push(*timestamp, Some(key), value, &headers);
+                for (partition, key, timestamp) in stale {
+                    if *partition == index && current.as_ref().is_none_or(|it| it.key != key) {
+                        batch.push(*timestamp, Some(key), None, &RECOMPUTED);
+                        self.next_sequence = next_sequence(self.next_sequence);
+                    }
+                }
+                if let Some(current) = current {
+                    // Alert rules skip what they have seen, which is all but a staged result.
+                    let is_first = is_copying && is_due(current);
+                    let headers = if is_first { &[][..] } else { &RECOMPUTED };
+                    current.record.push(&current.key, headers, &mut batch);
                     self.next_sequence = next_sequence(self.next_sequence);
                 }
             }
-            let batch = batch
-                .build()
-                .map_err(|error| JobError::retry("stale results cannot be deleted", error))?;
-            self.log.append(batch).await?;
+            let batch = batch.compression(codec).compression_level(level).build();
+            let failed = |error| JobError::retry("stale results cannot be replaced", error);
+            self.log.append(batch.map_err(failed)?).await?;
         }
         Ok(())
     }
@@ -283,12 +354,12 @@ impl Partition {
 
 impl Results {
     fn has_moved(&self) -> bool {
-        (self.partition).is_some_and(|new| self.stale.iter().any(|it| it.0 != new))
+        (self.current.as_ref()).is_some_and(|new| self.stale.iter().any(|it| it.0 != new.partition))
     }
 
     fn bytes(&self) -> usize {
         let stale = self.stale.iter().map(|it| 2 * it.1.len());
-        let current = self.current.iter().map(|it| 2 * it.0.len() + it.1.len());
+        let current = (self.current.iter()).map(|it| 2 * it.key.len() + it.record.bytes());
         stale
             .chain(current)
             .map(|bytes| bytes + RESULT_OVERHEAD_BYTES)

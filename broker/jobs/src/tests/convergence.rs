@@ -406,6 +406,53 @@ fn a_recomputation_leaves_only_its_own_results_and_replaces_no_window_by_a_part(
 }
 
 #[test]
+fn a_recomputation_replaces_each_window_of_a_key_without_window() {
+    let changes = [
+        ("[k]", "[k, v]"),
+        ("1s }", "2s }"),
+        (
+            "group_by",
+            &*format!("where: t < {}\ngroup_by", FIRST_MS + 9_000),
+        ),
+    ]
+    .map(|(old, new)| format!("{}\nkey: group", SUMS.trim_end().replace(old, new)));
+    // The last record of each key and timestamp.
+    let windows = |cluster: &MemoryCluster| {
+        let records = cluster.partition("sums", 0).records().into_iter();
+        let last = BTreeMap::from_iter(records.map(|it| ((it.key, it.timestamp), it.value)));
+        Vec::from_iter(
+            last.into_iter()
+                .filter_map(|(id, value)| value.and(Some(id))),
+        )
+    };
+    for seed in super::brokers::seeds_with_quick(3) {
+        let _seed = Seed(seed);
+        let changed = &changes[seed as usize % changes.len()];
+        let query = format!("{}\nkey: group", SUMS.trim_end());
+        let mut world = world(seed, (1, 1), &query, "");
+        let (events, cluster) = (events(&mut world.random), Arc::clone(&world.cluster));
+        cluster.delete("totals");
+        let expected = oracle(changed, &events);
+        runtime().block_on(async {
+            let brokers = MemoryBrokers::new(Arc::clone(&cluster), BROKERS, seed);
+            let mut lives = Lives::start_all(&brokers, &world);
+            send(&cluster, 0, &events[..70]);
+            (lives.wait_until("the first results", |_| windows(&cluster).len() > 20)).await;
+            cluster.recompute("sums", &declaration(changed, ""));
+            for chunk in events[70..].chunks(4) {
+                send(&cluster, 0, chunk);
+                lives.have_trouble(&mut world.random).await;
+                (1..=BROKERS).for_each(|id| lives.start(id));
+            }
+            brokers.heal();
+            converges(&cluster, "sums", &current(&expected, "sums")).await;
+            assert_eq!(windows(&cluster), windows(&expected));
+            assert_eq!(marked(&cluster), Incomplete::default());
+        });
+    }
+}
+
+#[test]
 fn a_recomputation_deletes_no_result_whose_records_have_expired() {
     for window in [
         "{ tumbling: 1s }",
@@ -470,7 +517,7 @@ fn a_revision_that_misses_the_copy_in_an_old_partition_is_marked_until_a_reset()
         );
 
         send(cluster, 0, &events[..5]);
-        is_marked_with(cluster, FIRST_MS, &[Loss::Reset]).await;
+        is_marked_with(cluster, FIRST_MS, &[Loss::Late]).await;
         is_marked_with(cluster, FIRST_MS + 1_000, &[]).await;
         assert!(values().len() > before.len());
 

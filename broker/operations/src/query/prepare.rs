@@ -178,6 +178,7 @@ impl Prepared {
             declaration = declare(&statement, &settings).await?;
             plan = sources.plan(&declaration)?;
         }
+        check_revisions(&sources, &plan)?;
         let failure = lookup.error.as_ref().map(|error| {
             let text = format!("the lookup by key failed, so the query scans its topic: {error}");
             Warning::of_declaration(text)
@@ -294,6 +295,23 @@ async fn incomplete(session: &mut Session, topic: &str, options: &QueryOptions) 
     windows.warning(topic).map(Warning::of_declaration)
 }
 
+/// Refuses a query that would take each revision of a session as a row.
+fn check_revisions(sources: &Sources, plan: &Plan) -> Result<(), OperationError> {
+    let is_by_group = |topic: &str| {
+        Changelog::of(topic, &|it| sources.find(it)).is_some_and(|it| it.is_keyed_by_group)
+    };
+    let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
+    let mut topics = streams.map(|(source, _)| &*source.topic);
+    match topics.find(|it| plan.latest.is_none() && !plan.reads_as_changelog(it) && is_by_group(it))
+    {
+        Some(topic) => Err(OperationError::Refused(format!(
+            "topic '{topic}' has key: group, and this query cannot tell its results from their \
+             revisions; help: declare it with key: window"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// The warnings that need no records.
 fn warnings(
     sources: &Sources,
@@ -309,13 +327,6 @@ fn warnings(
             texts.push(format!(
                 "topic '{topic}' is compacted: earlier values of a key count until compaction \
                  removes them"
-            ));
-        }
-        let changelog = || Changelog::of(topic, &|it| sources.find(it));
-        if is_stream && changelog().is_some_and(|it| it.is_keyed_by_group) {
-            texts.push(format!(
-                "topic '{topic}' has key: group, so this query counts each revision of a result; \
-                 help: declare it with key: window"
             ));
         }
     }

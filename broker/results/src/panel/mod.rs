@@ -107,7 +107,7 @@ impl Results {
         let range = (after_ms, until_ms);
         let mut data = (self.read_with_history(topic, range, now_ms, expired, current)).await?;
         data.incomplete = self
-            .incomplete(topic.name(), now_ms)
+            .incomplete(topic.name())
             .within(question.from, question.to);
         let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) else {
             return Ok(data);

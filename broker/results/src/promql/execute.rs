@@ -151,7 +151,7 @@ impl Results {
             metric.check_shape(&read)?;
             let (after_ms, until_ms) = (metric.needed_after_ms(&read), read.times.last_ms());
             let incomplete = self
-                .incomplete(metric.topic.name(), now_ms)
+                .incomplete(metric.topic.name())
                 .within(after_ms, until_ms);
             selected
                 .warnings

@@ -3,7 +3,6 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 use streamgauge_node::services::Broker;
-use streamgauge_process::clock;
 use streamgauge_results::filter::GroupFilter;
 
 use super::{Answer, Problem, Question};
@@ -36,7 +35,7 @@ pub(super) async fn find(
         });
         json!({
             "is_json": topic.plan.avro.is_none(),
-            "incomplete": broker.results.incomplete(name, clock::now_ms()),
+            "incomplete": broker.results.incomplete(name),
             "partitions": Value::from_iter(partitions),
         })
     }))

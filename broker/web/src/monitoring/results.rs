@@ -240,7 +240,7 @@ pub(super) async fn chart(
     let marks = marks::of(broker, rights, &topic, &wanted, &chart, None).await;
     let incomplete = broker
         .results
-        .incomplete(topic.name(), wanted.now_ms)
+        .incomplete(topic.name())
         .within(wanted.from, wanted.to);
     json(&Drawing {
         chart,
@@ -257,7 +257,7 @@ pub(super) fn incomplete(broker: &Broker, topic: &str) -> Result<Answer, Problem
             "topic '{topic}' does not exist"
         )));
     }
-    json(&broker.results.incomplete(topic, clock::now_ms()))
+    json(&broker.results.incomplete(topic))
 }
 
 /// Reads the parameters `from`, `to`, `top` and `points`.

@@ -195,6 +195,9 @@ impl Compiler<'_> {
                     .then(|| KeyDecoder::new(source, self.schemas))
                     .flatten(),
                 adds_key,
+                has_timestamp_in_key: scan.has_results
+                    && !need.is_table
+                    && (self.declaration.bindings.keyed_by_group).contains(&source.topic),
                 nullable_time,
                 ends_with_window,
                 waits: ends_with_window || need.waits && is_waited_for,

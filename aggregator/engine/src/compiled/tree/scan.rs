@@ -58,6 +58,8 @@ pub(crate) struct Scan {
     pub(super) keys: Option<KeyDecoder>,
     /// True if the rows of a changelog end with their key.
     pub adds_key: bool,
+    /// True for results with `key: group`, whose keys lack the window.
+    pub(super) has_timestamp_in_key: bool,
     /// True for upserts that are final, and forgotten, once the watermark has passed them.
     pub ends_with_window: bool,
     /// See [`Tree::waits`].
@@ -235,6 +237,9 @@ impl Tree {
                 match scan.has_join_key {
                     true => input.put_key(raw_key, key.to_mut())?,
                     false => key = reader.identity(raw_key)?,
+                }
+                if scan.has_timestamp_in_key {
+                    put_signed(key.to_mut(), record.timestamp);
                 }
                 let key: &[u8] = &key;
                 let event_time = match input.decode(partition, record, row) {

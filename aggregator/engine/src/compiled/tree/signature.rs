@@ -110,6 +110,7 @@ canonical! { struct Tree {
 canonical! { struct Scan {
     filter, ends_at_null, partials, changes, adds_key, ends_with_window, waits, lateness, view,
     has_join_key, has_table_watermark, has_optional_time, keys, parent, discovered, nullable_time,
+    has_timestamp_in_key,
 } }
 canonical! { enum Changes {
     None, Upserts, OrderedUpserts, Events(events), LegacyDebezium { primary_key },

@@ -102,7 +102,8 @@ impl Version {
 
     /// True while the version's results go to its staging topic.
     pub fn is_staging(&self) -> bool {
-        self.clearing == Clearing::Staged && self.is_replacing_results()
+        (self.recomputation)
+            .is_some_and(|it| it.stages_windows || self.clearing == Clearing::Staged)
     }
 
     /// True until a version that [deletes records](Version::deletes_records) has caught up.

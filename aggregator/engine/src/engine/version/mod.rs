@@ -492,7 +492,7 @@ impl Versions {
             (Duty::Pass, ..) => format!("writes the results that begin before {until}"),
             (Duty::Close, ..) => format!("reads the last records for the results that begin before {until}"),
             (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
-            (_, Begin::Reset(from), _) if version.is_staging() => format!("recomputes all rows from {from}, and replaces the earlier ones once it has caught up"),
+            (_, Begin::Reset(from), _) if version.is_staging() => format!("recomputes from {from}, and replaces the earlier results once it has caught up"),
             (_, Begin::Reset(from), Gate::Open) if version.is_rewriting_log() => format!("recomputes all rows from {from}"),
             (_, _, Gate::Open) if version.is_replacing_results() => "deletes the results of earlier versions that it has not replaced".to_owned(),
             (_, _, Gate::Open) => return None,

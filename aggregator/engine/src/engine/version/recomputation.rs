@@ -3,6 +3,9 @@
 //! Once the earlier versions have ended, the new one has [`Duty::CatchUp`] again: it reads to the
 //! end of its sources, and looks for their stale results. If it finds any, it reports its offsets
 //! and gets [`Duty::Wait`], so that it writes nothing while it deletes them.
+//!
+//! Results that would not simply replace the earlier ones go through a staging topic, as the rows
+//! of a table do (`clearing.rs`). They are copied while the stale ones are deleted.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +24,9 @@ pub(super) struct Recomputation {
     /// See [`Version::moves_keys`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub moves_keys: bool,
+    /// See [`Version::stage_windows`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stages_windows: bool,
 }
 
 impl Recomputation {
@@ -43,6 +49,15 @@ impl Version {
                 is_forced,
                 ..Recomputation::default()
             });
+        }
+    }
+
+    /// Keeps the windows of a reset out of the derived topic until it has caught up, if readers
+    /// would add them to the earlier ones, or take past windows for the current ones.
+    pub fn stage_windows(&mut self, plan: &Plan, has_changed_keys: bool) {
+        let is_needed = !self.clears_topic() && (has_changed_keys || plan.keeps_latest_only());
+        if let Some(recomputation) = &mut self.recomputation {
+            recomputation.stages_windows = is_needed;
         }
     }
 

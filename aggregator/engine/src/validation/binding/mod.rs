@@ -284,6 +284,7 @@ fn rebind_by(
     bindings.compacted.clear();
     bindings.results.clear();
     bindings.rows.clear();
+    bindings.keyed_by_group.clear();
     let appending = stored.with_bindings(bindings.clone());
     let (job, Some(before)) = declare(&appending).map_err(|it| it.to_string())? else {
         return Ok(appending);
@@ -322,10 +323,15 @@ fn rebind_by(
         || plan.writes_table()
         || job.revises_rows() && plan.writes_records() && reads_row_ids(&job, find);
     if takes_any || !job.join.is_empty() && job.key_columns.is_empty() {
-        let has_results = |topic: &String| {
-            Changelog::of(topic, find).is_some_and(|changelog| changelog.is_keyed_by_window())
-        };
-        bindings.results = sources().filter(has_results).collect();
+        for topic in sources() {
+            match Changelog::of(&topic, find).filter(Changelog::has_fixed_windows) {
+                None => continue,
+                Some(it) if !it.is_keyed_by_group => {}
+                Some(_) if !stored.state_format.has_level_35_defaults() => continue,
+                Some(_) => drop(bindings.keyed_by_group.insert(topic.clone())),
+            }
+            bindings.results.insert(topic);
+        }
         bindings.rows = sources().filter(|it| has_row_ids(it, find)).collect();
     }
     if !bindings.results.is_empty() {

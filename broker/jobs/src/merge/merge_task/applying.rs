@@ -297,7 +297,7 @@ impl Running {
             (true, false) => self.outputs.skip_results(&mut outputs),
             // A checkpoint would count results that the derived topic lacks.
             (false, true) if !outputs.results.is_empty() => {
-                let reason = "another broker has replaced the earlier rows of the table";
+                let reason = "another broker has replaced the earlier results";
                 return Err(JobError::Retry(reason.to_owned()));
             }
             _ => {}

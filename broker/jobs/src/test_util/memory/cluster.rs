@@ -207,10 +207,20 @@ impl MemoryCluster {
         ));
         let mut topics = self.lock();
         let versions = topics.get_mut(name).unwrap().versions.as_mut().unwrap();
-        versions
-            .newest_mut()
-            .unwrap()
-            .replace_results(&compile(name, declaration).unwrap(), false);
+        let old = compile(name, &versions.all()[0].declaration).unwrap();
+        let (new, plan) = (
+            versions.newest_mut().unwrap(),
+            compile(name, declaration).unwrap(),
+        );
+        let keys = |it: &streamgauge_engine::plan::Plan| {
+            (
+                it.group_by.len(),
+                it.window.reach_ms(),
+                it.keeps_latest_only(),
+            )
+        };
+        new.replace_results(&plan, false);
+        new.stage_windows(&plan, keys(&old) != keys(&plan));
     }
 
     /// Adds a version, unless there are too many.

@@ -43,7 +43,7 @@ export function lossNotes(marks) {
     const worst = Math.max(...direct.filter((mark) => mark.cause === cause).map(percentOf));
     const share = worst < Infinity ? ` (up to ${percentText(worst)} of a window)` : '';
     if (worst < 1) minor.push(`${percentText(worst)} ${cause}`);
-    else major.push(cause === 'reset' ? 'a reset' : `${cause} records${share}`);
+    else major.push(`${cause} records${share}`);
   }
   const notes = major.length ? [`incomplete because of ${major.join(' and ')}`] : [];
   if (!major.length && (marks.some(isMajor) || (marks.length && !minor.length)))
