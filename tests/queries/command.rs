@@ -52,10 +52,13 @@ fn a_query_has_the_current_time_and_a_zone_and_a_job_explains_their_fate() {
     let rows = sql(&["--time-zone", "Asia/Tokyo", days]).expect_success("a zone");
     assert_eq!(rows, "{\"d\":\"2023-11-15T00:00:00.000+09:00\",\"n\":30}\n");
 
-    let job = sql(&["--time-zone", "Asia/Tokyo", "--job", "n", recent]);
+    let job = sql(&["--job", "n", recent]).expect_success("a temporal filter");
+    assert!(job.contains("WHERE _timestamp > now()"), "{job}");
+    let today = "SELECT count(*) FROM orders WHERE _timestamp >= today()";
+    let job = sql(&["--time-zone", "Asia/Tokyo", "--job", "n", today]);
     assert!(
         job.stderr
-            .contains("leaves out the filter _timestamp > now()"),
+            .contains("leaves out the filter _timestamp >= today()"),
         "{}",
         job.stderr
     );

@@ -1,5 +1,5 @@
-//! Looks ahead: the fields of a topic, the likely mistakes of a statement, and the job that it would
-//! become.
+//! Looks ahead: the fields of a topic, the likely mistakes of a statement, and the job that it
+//! would become.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -280,10 +280,9 @@ async fn propose_as_written(
     }
     if let Some(filter) = query.statement().dropped_filter() {
         notes.push(format!(
-            "A job has no current time, so it leaves out the filter {filter}: it reads all stored \
-             records, and then each new one. For a moving period, group by a window such as \
-             HOP(t, INTERVAL '1' MINUTE, INTERVAL '1' HOUR). To skip old records, start the job \
-             with apply --from."
+            "The job leaves out the filter {filter}: it reads all stored records, and then each new \
+             one. A job keeps only a filter such as t > now() - INTERVAL '1' HOUR, and none before \
+             a window. To skip old records, start the job with apply --from."
         ));
     }
     let declaration = &query.prepared.declaration;

@@ -82,8 +82,26 @@ impl AdHoc {
     /// Reads a query with a current time or a time zone.
     pub fn parse_in(sql: &str, environment: &Environment) -> Result<AdHoc, Diagnostic> {
         let sql = sql.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-        AdHocStatement::read(&sql.replace('\r', "\n"), FILE, environment)
-            .map(|read| AdHoc(Arc::new(read), Lists::new()))
+        let read = |environment: &Environment| {
+            AdHocStatement::read(&sql.replace('\r', "\n"), FILE, environment)
+                .map(|read| AdHoc(Arc::new(read), Lists::new()))
+        };
+        let can_be_saved = |whole: &AdHoc| {
+            let job = Some(TOPIC.to_owned());
+            let declared = whole.declaration(&Settings {
+                job,
+                ..Settings::default()
+            });
+            declared.is_ok_and(|it| Plan::compile(&it).is_ok())
+        };
+        let statement = read(environment)?;
+        let whole = statement
+            .dropped_filter()
+            .map(|_| read(&environment.keeping_filters()));
+        Ok(whole
+            .and_then(Result::ok)
+            .filter(can_be_saved)
+            .unwrap_or(statement))
     }
 
     /// The topics without a schema whose fields decide which table an unqualified name belongs to.

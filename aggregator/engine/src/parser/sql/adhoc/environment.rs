@@ -31,11 +31,20 @@ impl Environment {
         Environment::timeless(false)
     }
 
-    /// For a query that is saved as a job. It loses a filter for its recent records.
+    /// For a query that is saved as a job. It loses a filter for its recent records if a job cannot
+    /// have that.
     pub fn job() -> Environment {
         Environment {
             is_job: true,
             ..Environment::timeless(false)
+        }
+    }
+
+    /// The same without the loss of a filter.
+    pub(crate) fn keeping_filters(&self) -> Environment {
+        Environment {
+            is_job: false,
+            ..self.clone()
         }
     }
 
