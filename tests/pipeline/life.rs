@@ -46,6 +46,18 @@ fn start(name: &str) -> Option<Broker> {
 }
 
 #[test]
+fn a_trial_has_the_empty_windows_between_its_records() {
+    let Some(broker) = start("job-test-zeros") else {
+        return;
+    };
+    produce(&broker, &[(0, "1"), (3, "2")]);
+    let tried = on(&broker, "job test -f -", &format!("{COUNTS}empty: zero\n"));
+    let totals = tried.stdout.lines().filter_map(|it| it.rsplit(':').next());
+    let expected = ["1}", "0}", "0}", "2}"];
+    assert_eq!(Vec::from_iter(totals), expected, "{}", tried.stderr);
+}
+
+#[test]
 fn a_declaration_is_tried_on_the_newest_records_and_nothing_changes() {
     let Some(broker) = start("job-test") else {
         return;

@@ -203,7 +203,8 @@ fn keep_newest(records: &mut Records, wanted: usize) {
 /// Runs a job over records, and ends all its windows after them.
 pub(super) fn run(plan: &Plan, mut sources: Records) -> Result<Outcome, String> {
     let mut unread: Vec<i32> = sources.keys().copied().collect();
-    let mut trial = Trial::new(plan.clone(), &unread, streamgauge_process::clock::now_ms());
+    let mut trial =
+        Trial::with_empty_windows(plan.clone(), &unread, streamgauge_process::clock::now_ms());
     while let Some(source) = trial.pick(&unread) {
         match sources.get_mut(&source).and_then(VecDeque::pop_front) {
             Some(record) => trial.add(source, &batch_of(&record)?)?,

@@ -18,6 +18,9 @@ use crate::windowing::disorder::Disorder;
 use crate::windowing::watermark::END_OF_TIME;
 use crate::windowing::watermark::UNORDERED;
 
+/// The most results of a trial with empty windows.
+const RESULTS_MAX: usize = 1 << 20;
+
 /// A combiner and a merger without a log between them.
 #[derive(Debug)]
 pub struct Trial {
@@ -28,6 +31,10 @@ pub struct Trial {
     disorder: Disorder,
     /// By source: true if its first batch is not the start of its partition.
     lacks_start: BTreeMap<i32, bool>,
+    /// Set if the trial ends with the last window of a record: the sources that have ended.
+    ended: Option<Vec<i32>>,
+    plan: Arc<Plan>,
+    newest_ms: Option<i64>,
 }
 
 impl Trial {
@@ -38,6 +45,20 @@ impl Trial {
         for source in sources {
             trial.combiner.set_history(*source, i64::MAX);
         }
+        trial
+    }
+
+    /// Like [`Trial::new`], with the results of `empty: zero` up to the last window of a record.
+    pub fn with_empty_windows(plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
+        let has_windows = plan.rules.is_none() && !plan.writes_records() && !plan.writes_table();
+        if !has_windows || plan.forget_after_ms.is_none() {
+            return Trial::new(plan, sources, now_ms);
+        }
+        let mut trial = Trial::simulated(plan, sources, now_ms);
+        for source in sources {
+            trial.combiner.set_history(*source, i64::MAX);
+        }
+        trial.ended = Some(Vec::new());
         trial
     }
 
@@ -71,11 +92,14 @@ impl Trial {
         }
         Trial {
             combiner,
-            merger: Merger::new(plan, 0, count, MergerConfig::default()),
+            merger: Merger::new(Arc::clone(&plan), 0, count, MergerConfig::default()),
             now_ms,
             outputs: Outputs::default(),
             disorder: Disorder::default(),
             lacks_start: BTreeMap::new(),
+            ended: None,
+            plan,
+            newest_ms: None,
         }
     }
 
@@ -105,7 +129,11 @@ impl Trial {
     /// Call this after the last record of each source partition.
     pub fn end(&mut self, source: i32) -> Result<(), String> {
         self.combiner.end_history(source);
-        self.advance_watermark(source, END_OF_TIME)
+        match &mut self.ended {
+            Some(ended) => ended.push(source),
+            None => self.advance_watermark(source, END_OF_TIME)?,
+        }
+        Ok(())
     }
 
     /// Declares that the source has no more records up to this event time.
@@ -139,6 +167,12 @@ impl Trial {
             self.combiner.end_history(source);
         }
         self.flush()?;
+        let last = self.newest_ms.and_then(|it| self.plan.window.pane_at(it));
+        if let Some((ended, pane)) = self.ended.clone().zip(last) {
+            let end_ms = pane.last.end().saturating_add(self.plan.result_delay_ms());
+            (ended.into_iter()).try_for_each(|source| self.advance_watermark(source, end_ms))?;
+            self.flush()?;
+        }
         for late in &self.outputs.late {
             self.disorder.note_late(late.event_time, late.watermark);
         }
@@ -160,23 +194,28 @@ impl Trial {
             self.outputs.results.extend(outputs.results);
             self.outputs.late.extend(outputs.late);
             self.outputs.dead_letters.extend(outputs.dead_letters);
+            self.ended.is_none() || self.outputs.results.len() <= RESULTS_MAX
         };
         flush_into(&mut self.combiner, &mut self.merger, self.now_ms, take)
             .map_err(|error| error.to_string())?;
+        if !self.merger.is_done() {
+            return Err("the empty windows give over a million results; help: lower --last".into());
+        }
         let tallies = self.combiner.flushed_tallies(0).into_iter();
         for tally in tallies.flat_map(|it| it.by_source.values()) {
             self.disorder.add(&tally.disorder);
+            self.newest_ms = self.newest_ms.max(tally.newest_ms);
         }
         Ok(())
     }
 }
 
-/// Passes what combine has to merge, and the outputs to `take`.
+/// Passes what combine has to merge, and the outputs to `take` while that returns true.
 fn flush_into(
     combiner: &mut Combiner,
     merger: &mut Merger,
     now_ms: i64,
-    mut take: impl FnMut(Outputs),
+    mut take: impl FnMut(Outputs) -> bool,
 ) -> Result<(), MergeError> {
     // There is one internal partition, and so at most one batch.
     let Some(batch) = combiner.flush(now_ms).pop() else {
@@ -185,9 +224,9 @@ fn flush_into(
     let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
     let offset = merger.next_offset();
     merger.note_first_time(combiner.flushed_tallies(0).and_then(Tallies::first_time_ms));
-    take(merger.apply(offset, offset + 1, &values)?);
-    while !merger.is_done() {
-        take(merger.go_on()?);
+    let mut wants_more = take(merger.apply(offset, offset + 1, &values)?);
+    while wants_more && !merger.is_done() {
+        wants_more = take(merger.go_on()?);
     }
     Ok(())
 }
@@ -200,7 +239,8 @@ pub(super) fn counters_of(combiner: &Combiner, merger: &Merger) -> CombinerCount
     counters
 }
 
-/// True if the source has revisions, which come after the results of later windows and are not late.
+/// True if the source has revisions, which come after the results of later windows and are not
+/// late.
 pub(super) fn may_be_revised(plan: &Plan) -> bool {
     let latest = plan.latest.as_ref();
     latest.is_some_and(|latest| latest.upserts.lag_ms.is_some())
