@@ -5,6 +5,7 @@
 #   {"id":1,"card":4571000000000104,"ip":"192.0.2.7","amount":12.5,"time":"2026-01-01T12:00:03Z"}
 #
 # The table `networks` has a subnet as each key, and `issuers` a range of card numbers in each row.
+# Neither may overlap: a payment gets a decision for each row that it finds.
 #
 # To try it:
 #

@@ -288,6 +288,9 @@ fn windows_with_other_keys_replace_the_earlier_ones_window_by_window() {
     let query = format!("{MINUTES}, key: group, aggregate: {{ x: sum(amount) }}");
     let refusal = store.refusal("apply -f -", &job("by_window", &query));
     assert!(refusal.contains("several windows for one"), "{refusal}");
+    store.succeed("topic alter by_group --config cleanup.policy=compact", "");
+    let refusal = store.refusal("apply -f -", &job("by_group", &query));
+    assert!(refusal.contains("count them twice"), "{refusal}");
 }
 
 /// The jobs over the filter of [`random_query`].

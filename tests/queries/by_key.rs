@@ -167,6 +167,21 @@ fn queries_by_key_have_the_rows_of_a_scan_and_read_few_records() {
         on(&bootstrap, &["produce", "payments"], &payment.to_string());
         comes_to(address, &total("minutes"), &json!([[count]]));
     }
+    for (rows, expected) in [
+        (
+            "SELECT DISTINCT n FROM minutes WHERE card = 'revised'",
+            json!([[2]]),
+        ),
+        (
+            "SELECT n FROM minutes WHERE card = 'revised' UNION SELECT 2",
+            json!([[2]]),
+        ),
+    ] {
+        assert_eq!(query(address, rows)["rows"], expected, "{rows}");
+    }
+    let count = |rows: &str| rows_of(&query(address, rows)).0.len();
+    let twice = "SELECT n FROM minutes UNION ALL SELECT n FROM minutes";
+    assert_eq!(count(twice), 2 * count("SELECT n FROM minutes"));
     let (status, refusal) = post(
         address,
         "/api/queries",

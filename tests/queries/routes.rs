@@ -1,4 +1,5 @@
-//! The routes of the workbench. `security` tests their rights, and `page` the web UI on top of them.
+//! The routes of the workbench. `security` tests their rights, and `page` the web UI on top of
+//! them.
 
 use std::net::SocketAddr;
 use std::thread;

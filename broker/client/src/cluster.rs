@@ -130,6 +130,13 @@ impl Client {
         }
     }
 
+    /// Like [`Client::connect`]. It fetches the cluster's metadata only once a request needs that.
+    pub async fn open(options: ClientOptions) -> Result<Client, ClientError> {
+        let mut client = Client::unconnected(options);
+        client.bootstrap = Some(retrying!(client.retry(), client.open_any().await));
+        Ok(client)
+    }
+
     async fn start(
         options: ClientOptions,
         transport: Option<Arc<dyn Transport>>,

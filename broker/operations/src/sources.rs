@@ -1,12 +1,14 @@
 //! Looks up the topics that declarations read, and plans the declarations as a broker would.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
 
 use streamgauge_client::Client;
 use streamgauge_config::{AGGREGATION, AGGREGATION_ROW_IDS, CleanupPolicy};
 use streamgauge_engine::binding::{
     bind, bound, declared_with_defaults, rebind, unmatched_pattern, with_defaults,
 };
+use streamgauge_engine::catalogue;
 use streamgauge_engine::check::{
     CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
 };
@@ -42,9 +44,7 @@ struct Source {
 impl Sources {
     /// A topic whose settings the user may not see counts as a plain one.
     pub async fn look_up(client: &mut Client, declarations: &[Declaration]) -> Sources {
-        Sources::default()
-            .look_up_others(client, declarations)
-            .await
+        (Sources::default().follow(client, declarations, |_| true)).await
     }
 
     /// Tables that no job makes, and that no broker needs to describe.
@@ -61,10 +61,18 @@ impl Sources {
         }
     }
 
-    pub(crate) async fn look_up_others(
+    /// Adds those of an ad hoc query. It reads a table alike, whatever that is made of.
+    pub(crate) async fn with_query(self, client: &mut Client, query: &Declaration) -> Sources {
+        let is_needed = |job: &StoredJob| catalogue::plan(job).is_none_or(|it| !it.writes_table());
+        (self.follow(client, slice::from_ref(query), is_needed)).await
+    }
+
+    /// Also looks up the sources of the jobs whose own are needed.
+    async fn follow(
         self,
         client: &mut Client,
         declarations: &[Declaration],
+        is_needed: impl Fn(&StoredJob) -> bool,
     ) -> Sources {
         let mut sources = self;
         let mut jobs = declarations.to_vec();
@@ -83,7 +91,9 @@ impl Sources {
                     }
                     let declared = declarations.iter().find(|job| job.topic == *topic);
                     let source = Source::look_up(client, topic, declared).await;
-                    if let (SourceTopic::Derived(writer), None) = (&source.made_by, declared) {
+                    if let (SourceTopic::Derived(writer), None) = (&source.made_by, declared)
+                        && is_needed(writer)
+                    {
                         jobs.extend(parse(writer));
                     }
                     sources.topics.insert(topic.clone(), source);

@@ -57,7 +57,21 @@ impl ConnectArgs {
     ) -> Result<Client, ClientError> {
         let mut options = self.options()?;
         set(&mut options);
-        let mut connecting = std::pin::pin!(Client::connect(options));
+        self.await_connection(Client::connect(options)).await
+    }
+
+    /// Like [`ConnectArgs::connect_briefly`], by [`Client::open`].
+    pub async fn open_briefly(&self) -> Result<Client, ClientError> {
+        let mut options = self.options()?;
+        options.operation_timeout = BRIEF_OPERATION_TIME_MAX;
+        self.await_connection(Client::open(options)).await
+    }
+
+    async fn await_connection(
+        &self,
+        connecting: impl Future<Output = Result<Client, ClientError>>,
+    ) -> Result<Client, ClientError> {
+        let mut connecting = std::pin::pin!(connecting);
         tokio::select! {
             connected = &mut connecting => connected,
             () = warn_if_down(&self.bootstrap_server) => connecting.await,

@@ -218,18 +218,24 @@ pub(super) fn check_revisions(
     let (Some(job), Some(plan)) = (definition.job(), definition.plan()) else {
         return Ok(());
     };
-    let logical = plan.tree.iter().flat_map(|tree| &tree.logical);
-    let scans = logical.flat_map(|it| it.root.scans());
-    let undeclared = scans.filter(|it| !it.is_changelog_declared && !plan.can_take_upserts());
-    let mut topics = undeclared.flat_map(|it| &it.sources).map(|it| &it.topic);
-    let is_appended =
-        |topic: &&String| !plan.reads_as_changelog(topic) && Changelog::of(topic, find).is_some();
-    topics.find(is_appended).map_or(Ok(()), |topic| {
+    topic_of_appended_revisions(plan, find).map_or(Ok(()), |topic| {
         let reason = revisions_are_appended(job, topic);
         Err(format!(
             "{reason}, or write changelog: append if that is meant"
         ))
     })
+}
+
+/// A source whose revisions the plan takes as new records, although it does not declare that.
+pub fn topic_of_appended_revisions<'p>(
+    plan: &'p Plan,
+    find: &impl Fn(&str) -> SourceTopic,
+) -> Option<&'p str> {
+    let logical = plan.tree.iter().flat_map(|tree| &tree.logical);
+    let scans = logical.flat_map(|it| it.root.scans());
+    let undeclared = scans.filter(|it| !it.is_changelog_declared && !plan.can_take_upserts());
+    let mut topics = undeclared.flat_map(|it| &it.sources).map(|it| &*it.topic);
+    topics.find(|topic| !plan.reads_as_changelog(topic) && Changelog::of(topic, find).is_some())
 }
 
 fn counts_at_window_end(plan: &Plan) -> bool {

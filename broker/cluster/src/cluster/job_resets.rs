@@ -180,8 +180,8 @@ impl JobChange<'_> {
         let interrupts = reset.from != Position::Earliest
             && (self.versions.all().iter()).any(Version::is_replacing_results);
         let has_other_keys = !clears_topic
-            && (!version.is_replacing_results() || interrupts)
-            && self.has_changed_keys();
+            && ((!version.is_replacing_results() || interrupts) && self.has_changed_keys()
+                || self.may_leave_compacted_windows());
         check_readers(image, name, has_other_keys)?;
         // A version that reads window results is bound to the way in which they replace each other.
         let identity = |job: &StoredJob| {

@@ -276,6 +276,18 @@ impl JobChange<'_> {
         })
     }
 
+    /// True if the new job may lack windows that compaction has removed from the topic. They get no
+    /// tombstone, so its readers would keep them.
+    pub fn may_leave_compacted_windows(&self) -> bool {
+        let topic = self.image.topic(self.name);
+        let policy = topic.and_then(|it| it.configs.get("cleanup.policy"));
+        let old = self.new.state_format.apply_to(self.old);
+        let changed = parts_for_new_version(self.name, &old, self.new, self.partitions);
+        policy.is_some_and(|it| it.contains("compact"))
+            && catalogue::plan(self.old).is_some_and(|it| it.keeps_latest_only())
+            && changed.iter().any(|part| part != "aggregate")
+    }
+
     /// True if the new job has other groups or windows than an earlier one.
     pub fn has_changed_keys(&self) -> bool {
         // Another planner changes no keys.

@@ -1,13 +1,12 @@
 //! Plans a statement over the topics as they are now, and finds the offsets to read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::slice;
 
 use streamgauge_client::{StartOffset, TopicPartition};
 use streamgauge_engine::adhoc::{
     AdHoc, Environment, FILE, ONE_ROW_TOPIC, PartitionScan, Settings, Watermarks,
 };
-use streamgauge_engine::changelog::Changelog;
+use streamgauge_engine::changelog::{Changelog, topic_of_appended_revisions};
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
@@ -80,7 +79,7 @@ impl Prepared {
             && statement.topics_to_sample().len() == 1
             && let Ok(unbound) = declare(&statement, &settings).await
         {
-            sources = (sources.look_up_others(session.client(), slice::from_ref(&unbound))).await;
+            sources = sources.with_query(session.client(), &unbound).await;
             Box::pin(lookup.update(session, &sources, &unbound)).await;
         }
         let mut statement = match lookup.bind(&statement).await {
@@ -88,8 +87,7 @@ impl Prepared {
             None => bound(session, statement, options).await?,
         };
         let declaration = declare(&statement, &settings).await?;
-        let sources = sources.look_up_others(session.client(), slice::from_ref(&declaration));
-        let sources = sources.await;
+        let sources = sources.with_query(session.client(), &declaration).await;
         if may_look_up {
             Box::pin(lookup.update(session, &sources, &declaration)).await;
         }
@@ -295,21 +293,22 @@ async fn incomplete(session: &mut Session, topic: &str, options: &QueryOptions) 
     windows.warning(topic).map(Warning::of_declaration)
 }
 
-/// Refuses a query that would take each revision of a session as a row.
+/// Refuses a query that would take each revision of a result as a row, as a job is refused.
 fn check_revisions(sources: &Sources, plan: &Plan) -> Result<(), OperationError> {
-    let is_by_group = |topic: &str| {
-        Changelog::of(topic, &|it| sources.find(it)).is_some_and(|it| it.is_keyed_by_group)
+    let find = |topic: &str| sources.find(topic);
+    let Some(topic) = topic_of_appended_revisions(plan, &find).filter(|_| plan.latest.is_none())
+    else {
+        return Ok(());
     };
-    let streams = plan.inputs().into_iter().filter(|(_, time)| time.is_some());
-    let mut topics = streams.map(|(source, _)| &*source.topic);
-    match topics.find(|it| plan.latest.is_none() && !plan.reads_as_changelog(it) && is_by_group(it))
-    {
-        Some(topic) => Err(OperationError::Refused(format!(
-            "topic '{topic}' has key: group, and this query cannot tell its results from their \
-             revisions; help: declare it with key: window"
-        ))),
-        None => Ok(()),
-    }
+    let remedy = match Changelog::of(topic, &find).is_some_and(|it| it.is_keyed_by_group) {
+        true => "declare it with key: window",
+        false => "query the source records",
+    };
+    Err(OperationError::Refused(format!(
+        "the results in topic '{topic}' can be revised, and this query would take each revision as \
+         a row; help: {remedy}, or if that is meant, declare the table with 'changelog.mode' = \
+         'append'"
+    )))
 }
 
 /// The warnings that need no records.

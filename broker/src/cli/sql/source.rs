@@ -35,10 +35,7 @@ pub(super) struct SourceArgs {
 impl SourceArgs {
     pub async fn session(&self) -> Result<Session, CommandError> {
         let registry = self.external_registry()?;
-        Ok(Session::new(
-            self.connect.connect_briefly().await?,
-            registry,
-        ))
+        Ok(Session::new(self.connect.open_briefly().await?, registry))
     }
 
     /// A session that connects only if a query reads a topic.

@@ -16,7 +16,9 @@ use crate::formats::source::BadValues;
 use crate::query::declaration::StateFormat;
 use crate::query::declaration::{Declaration, Text, Window};
 use crate::query::expression::{CompileError, Expression};
-use crate::query::logical::{ColumnRef, LogicalPlan, NamedScalar, Operator, Relation, Scalar};
+use crate::query::logical::{
+    ColumnRef, LogicalPlan, NamedScalar, Operator, Relation, Scalar, Scan,
+};
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 
@@ -29,6 +31,8 @@ pub(super) struct Compiler<'c> {
     pub mistakes: Vec<Diagnostic>,
     pub state_format: StateFormat,
     pub compilation: Compilation,
+    /// The scans whose record keys a join compares with values, and so must not stay encoded.
+    pub decoded_keys: Vec<*const Scan>,
     pub tree: Tree,
 }
 
@@ -127,6 +131,7 @@ impl<'c> Compiler<'c> {
             schemas,
             mistakes: Vec::new(),
             compilation: Compilation::default(),
+            decoded_keys: Vec::new(),
             state_format: declaration.state_format,
             tree: Tree {
                 inputs: Vec::new(),

@@ -1,5 +1,7 @@
 //! Compiles the scans of a logical plan into the inputs of a tree.
 
+use std::ptr::from_ref;
+
 use super::changes::ChangeEvents;
 use super::compile::{Compiler, Need, Stream, Wanted};
 use super::scan::{Changes, DELETED};
@@ -168,7 +170,8 @@ impl Compiler<'_> {
                 self.schemas,
             );
             input.source.format = source.format.clone();
-            if need.decodes_key && scan.key_format.is_none() && input.rows.key.is_none() {
+            let decodes_key = need.decodes_key || self.decoded_keys.contains(&from_ref(scan));
+            if decodes_key && scan.key_format.is_none() && input.rows.key.is_none() {
                 input.rows.key = KeyReader::detecting(source, self.schemas);
             }
             (input.has_own_time, input.lacks_time) = (stream_time.is_none(), lacks_time);

@@ -1,6 +1,7 @@
 //! Compiles a join: its keys, what it needs of the time of its inputs, and the delay that it adds.
 
 use std::collections::BTreeSet;
+use std::ptr::from_ref;
 use std::sync::Arc;
 
 use super::compile::{Compiler, Need, Slots, Stream, Wanted, position_among};
@@ -89,7 +90,10 @@ impl Compiler<'_> {
             columns[side].push((input - side * width, origin));
         }
         let first_input = self.tree.inputs.len();
+        self.note_compared_keys(relation, join);
         let left_rows = self.relation(left, &columns[0], of_left);
+        // A join in the left side may have decoded a key.
+        self.note_compared_keys(relation, join);
         let (lookup, right_rows) = match shape {
             Some(shape) => {
                 if join.bound == JoinBound::AsOfEventTime {
@@ -135,6 +139,31 @@ impl Compiler<'_> {
             ..Calc::default()
         });
         self.add_node(Kind::Calc(calc), slots.names(), joined, vec![rows])
+    }
+
+    /// Has a record key decoded if an equality compares it with anything but an encoded key. For
+    /// the table of a lookup, [`Compiler::access`] decides.
+    fn note_compared_keys(&mut self, relation: &Relation, join: &logical::Join) {
+        let is_current = self.state_format.has_level_35_defaults() && !self.tree.has_legacy_planner;
+        for part in join.on.conjuncts().iter().filter(|_| is_current) {
+            let Some((BinaryOperator::Eq, sides)) = part.compared() else {
+                continue;
+            };
+            let is_constant = sides.iter().any(|it| it.columns().is_empty());
+            let columns = sides.map(|it| relation.column(&it));
+            let scans = columns.each_ref().map(|it| relation.scans_of_key(it));
+            let is_decoded = |it: &&logical::Scan| self.decoded_keys.contains(&from_ref(*it));
+            let has_value = columns.iter().any(|it| !relation.depends_on_key(it))
+                || scans.iter().flatten().any(is_decoded);
+            let table = relation.inputs[1]
+                .scans()
+                .filter(|_| join.bound.is_temporal());
+            let table = Vec::from_iter(table.map(from_ref));
+            let compared = scans.into_iter().flatten().map(from_ref);
+            if has_value && !is_constant {
+                (self.decoded_keys).extend(compared.filter(|it| !table.contains(it)));
+            }
+        }
     }
 
     /// `first_input` is the first input of the join's left side, which has `width` tables.

@@ -233,13 +233,13 @@ impl Tree {
             }
             Changes::Upserts | Changes::OrderedUpserts => {
                 let raw_key = record.key.ok_or(NO_KEY)?;
+                let timed =
+                    (scan.has_timestamp_in_key).then(|| timed_key(raw_key, record.timestamp));
+                let raw_key = timed.as_deref().unwrap_or(raw_key);
                 let mut key = Cow::<[u8]>::Owned(Vec::new());
                 match scan.has_join_key {
                     true => input.put_key(raw_key, key.to_mut())?,
                     false => key = reader.identity(raw_key)?,
-                }
-                if scan.has_timestamp_in_key {
-                    put_signed(key.to_mut(), record.timestamp);
                 }
                 let key: &[u8] = &key;
                 let event_time = match input.decode(partition, record, row) {
@@ -250,7 +250,10 @@ impl Tree {
                         scratch.is_kept = scan.filter.is_some().then_some(passes);
                         event_time
                     }
-                    Err(_) if record.value.is_none() => reader.put_deletion(key, record, out),
+                    // Compaction would leave no row of such a key either.
+                    Err(_) if matches!(record.value, None | Some(b"" | b"null")) => {
+                        reader.put_deletion(key, record, out)
+                    }
                     // Connect's older tombstones are envelopes with a null payload.
                     Err(Unread(Reading::Skipped)) if input.source.format == Format::ConnectJson => {
                         reader.put_deletion(key, record, out)
@@ -382,6 +385,12 @@ impl Scan {
             .wanted(self.filter.as_ref())
             .filter(|_| !self.is_changelog())
     }
+}
+
+/// See [`Scan::has_timestamp_in_key`]. The keys of results are JSON.
+fn timed_key(key: &[u8], timestamp: i64) -> Vec<u8> {
+    let head = format!("{{\"timestamp\":{timestamp},\"key\":");
+    [head.as_bytes(), key, b"}"].concat()
 }
 
 /// Reads one record. Its methods return the event time.

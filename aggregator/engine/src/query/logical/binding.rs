@@ -24,6 +24,11 @@ impl Relation {
                 self.count_duplicates();
                 Ok(())
             }
+            // So was a DISTINCT or a UNION.
+            (Operator::FirstSeen(_), Some(input)) if input.scans().any(|it| it.has_results) => {
+                self.count_duplicates();
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

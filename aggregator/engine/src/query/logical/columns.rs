@@ -1,10 +1,11 @@
 //! The columns of a relation, and where each comes from.
 
 use super::{
-    Elements, Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, WINDOW_COLUMNS,
+    Elements, Firing, JoinBound, NamedScalar, Operator, Project, Relation, Scalar, Scan,
+    WINDOW_COLUMNS,
 };
 use crate::formats::decode::naming::{
-    FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Naming, Origin, PROCTIME, Schema,
+    FlowColumn, InputName, JOIN_WINDOW_COLUMNS, Metadata, Naming, Origin, PROCTIME, Schema,
 };
 use crate::formats::decode::{PathStep, Projection};
 use crate::query::declaration::Text;
@@ -306,6 +307,38 @@ impl Relation {
                 Origin::Path(_) => self.source_in(&aggregate.group_by, None, origin),
                 _ => Source::Here,
             },
+        }
+    }
+
+    /// The scans whose record keys a column passes on.
+    pub fn scans_of_key(&self, column: &ColumnRef) -> Vec<&Scan> {
+        match (self.source_of(column), &self.operator, column) {
+            (Source::Input(input, below), ..) => self.inputs[input].scans_of_key(&below),
+            (Source::Inputs, ..) => {
+                Vec::from_iter(self.inputs.iter().flat_map(|it| it.scans_of_key(column)))
+            }
+            (_, Operator::Scan(scan), ColumnRef::Of(_, Origin::Own(Metadata::Key))) => vec![scan],
+            _ => Vec::new(),
+        }
+    }
+
+    /// True if a column is a record key, or may be computed from one.
+    pub fn depends_on_key(&self, column: &ColumnRef) -> bool {
+        let reads_key = |relation: &Relation, expression: &Scalar| {
+            let mut columns = expression
+                .columns()
+                .into_iter()
+                .map(|it| relation.column(&it));
+            columns.any(|it| matches!(it, ColumnRef::Of(..)) && relation.depends_on_key(&it))
+        };
+        match (column, self.source_of(column), &self.operator) {
+            (ColumnRef::Expression(expression), ..) => reads_key(self, expression),
+            (_, Source::Input(input, below), _) => self.inputs[input].depends_on_key(&below),
+            (_, Source::Inputs, _) => self.inputs.iter().any(|it| it.depends_on_key(column)),
+            (_, Source::Here, Operator::Aggregate(it)) => {
+                (it.columns.iter()).any(|it| reads_key(&self.inputs[0], &it.expression))
+            }
+            _ => matches!(column, ColumnRef::Of(_, Origin::Own(Metadata::Key))),
         }
     }
 

@@ -382,9 +382,10 @@ impl Relation {
     /// Turns the deduplication of whole rows into an aggregation, if these can be retracted.
     pub(super) fn count_duplicates(&mut self) {
         if let (Operator::FirstSeen(distinct), [input]) = (&self.operator, &self.inputs[..])
-            && let Operator::Project(project) = &input.operator
-            && let (None, None, []) = (&distinct.column, distinct.within_ms, &project.rest[..])
-            && (project.columns.iter().map(|it| &it.name)).eq(distinct.by.iter().map(|it| &it.name))
+            && matches!(input.operator, Operator::Project(_) | Operator::Union)
+            && let (None, None, [rows]) = (&distinct.column, distinct.within_ms, &input.scope()[..])
+            && rows.schema.is_closed
+            && (rows.schema.columns.iter()).eq(distinct.by.iter().map(|it| &it.name))
             && input.updates()
         {
             self.operator = Operator::Aggregate(Aggregate {

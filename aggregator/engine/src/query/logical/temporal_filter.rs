@@ -23,7 +23,8 @@ impl TemporalFilter {
             Lt | LtEq => (right, left),
             _ => return None,
         };
-        // These span two centuries, differ in each field, and follow months and years of all lengths.
+        // These span two centuries, differ in each field, and follow months and years of all
+        // lengths.
         let mut lengths = (0..40)
             .map(|step| 1_000_000_000_000 + step * step * 3_987_654_321)
             .map(|now_ms| Some(now_ms - start.at_time(now_ms)?.constant_time(None)?));

@@ -131,6 +131,64 @@ fn the_usual_encodings_of_a_key_need_no_key_format() {
 }
 
 #[test]
+fn any_join_decodes_a_key_that_it_compares_with_a_value() {
+    for (sql, expected) in [
+        (
+            "SELECT u.name FROM s JOIN users u ON s.uid = u._key",
+            "name:Ada",
+        ),
+        (
+            "SELECT s.name FROM s JOIN users u ON s._key = u.uid",
+            "name:Ada",
+        ),
+        (
+            "SELECT s.name FROM s JOIN users u ON s._key = u._key",
+            "name:Ada",
+        ),
+        (
+            "SELECT s.name FROM s JOIN users u ON CAST(s._key AS STRING) = CAST(u._key AS STRING)",
+            "name:Ada",
+        ),
+        (
+            "SELECT s.name FROM s JOIN users u ON coalesce(s._key, s._key) = u._key",
+            "name:Ada",
+        ),
+        (
+            "SELECT s.uid FROM s WHERE s._key IN (SELECT max(_key) FROM users)",
+            "uid:7",
+        ),
+        (
+            "SELECT s.uid FROM s WHERE s.uid IN (SELECT _key FROM users)",
+            "uid:7",
+        ),
+    ] {
+        for key in [&7i64.to_be_bytes()[..], br#"{"id":7}"#, b"7"] {
+            let mut rig = Rig::new(&format!("sql: {sql}"));
+            for input in 0..2 {
+                let value = br#"{"name":"Ada","uid":7}"#;
+                rig.add(input, BatchBuilder::new().record(1, Some(key), Some(value)));
+            }
+            let rows = rig.advance(100).join("");
+            assert!(rows.contains(expected), "{sql}, {key:?}: {rows}");
+        }
+    }
+}
+
+#[test]
+fn a_value_that_is_empty_or_null_deletes_its_row() {
+    for value in ["", "null"] {
+        let mut rig = Rig::new(
+            "from: { topic: s }\ntime: record\nselect: [u.name]\n\
+             join: [{ table: users, as: u, type: left, on: s.uid = u.key }]",
+        );
+        rig.put(1, 1, Some("7"), Some("{'name':'Ada'}"));
+        rig.put(1, 2, Some("7"), Some(value));
+        rig.send(0, 10, "{'uid':7}");
+        assert_eq!(rig.advance(100), ["10 {name:null}"], "{value}");
+    }
+}
+
+#[test]
 fn two_record_keys_match_in_any_encoding_and_plain_keys_stay_as_they_are() {
     for (on, key) in [
         ("s._key = u.key", r#"{"id":7}"#),
