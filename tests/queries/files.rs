@@ -17,6 +17,50 @@ fn every_step_of_the_guide_on_testing_works() {
 }
 
 #[test]
+fn a_query_reads_no_more_of_a_file_than_its_rows_depend_on() {
+    let directory = tempfile::tempdir().unwrap();
+    let sql = |arguments: &[&str]| {
+        let mut command = streamgauge();
+        let output = command.current_dir(&directory).arg("sql").args(arguments);
+        let output = output.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        (output.stdout, String::from_utf8(output.stderr).unwrap())
+    };
+    // Only other columns tell how `due` and `price` are spelled, and which row is the last.
+    let csv = "at,paid,due,price,tax,Shop\n\
+               2026-01-02T00:00:00Z,01/13/2026,02/03/2026,1.200,\"0,5\",elm\n\
+               2026-01-01T00:00:00Z,01/14/2026,02/04/2026,950,\"1,5\",oak\n";
+    std::fs::write(directory.path().join("f.csv"), csv).unwrap();
+    for format in ["json", "parquet"] {
+        let (bytes, _) = sql(&["SELECT * FROM 'f.csv'", "-o", format]);
+        std::fs::write(directory.path().join(format!("f.{format}")), bytes).unwrap();
+    }
+    for file in ["'f.csv'", "'f.json'", "'f.parquet'"] {
+        for (columns, expected) in [
+            ("max(shop)", r#""oak""#),
+            ("max(due)", r#""2026-02-04""#),
+            ("sum(price)", "2150"),
+            ("last_value(shop)", r#""elm""#),
+            ("count(*)", "2"),
+        ] {
+            let (rows, said) = sql(&[&format!("SELECT {columns} AS x FROM {file}")]);
+            let expected = format!("{{\"x\":{expected}}}\n");
+            assert_eq!(String::from_utf8_lossy(&rows), expected, "{file}: {said}");
+        }
+        let (_, said) = sql(&[&format!("SELECT count(tax) FROM {file}")]);
+        assert!(said.contains("Read 2 records (9"), "{said}");
+        let (_, said) = sql(&[&format!("SELECT sum(prize) FROM {file}")]);
+        assert!(said.contains("`price`"), "{said}");
+        let (_, said) = sql(&[&format!("SELECT * FROM {file} LIMIT 1")]);
+        assert_eq!(
+            said.contains("the first 1 row"),
+            file != "'f.csv'",
+            "{said}"
+        );
+    }
+}
+
+#[test]
 fn a_test_that_cannot_show_an_alert_does_not_pass() {
     let directory = tempfile::tempdir().unwrap();
     let jobs = "{ topic: o, from: { topic: h }, group_by: [k], aggregate: { n: sum(v) } }\n---\n\

@@ -115,7 +115,7 @@ impl Field {
         }
     }
 
-    fn cannot_fail(&self) -> bool {
+    pub fn cannot_fail(&self) -> bool {
         self.column.is_valid && !self.is_event_time
     }
 
@@ -158,6 +158,13 @@ impl Field {
         context: Context<'_>,
         json: &mut String,
     ) -> Option<Option<i64>> {
+        if let (Conversion::None, Cell::Json(value)) = (self.column.conversion, cell)
+            && context.options.nulls.is_empty()
+            && !self.is_event_time
+        {
+            json.push_str(value);
+            return Some(None);
+        }
         let whole = cell.text();
         let (text, start) = (trimmed(&whole), json.len());
         match (self.column.conversion, cell) {

@@ -10,7 +10,7 @@ use crate::input::Input;
 use crate::options::{Conventions, DateOrder, Options, Type};
 use crate::reader::Reader;
 use crate::rows::Rows;
-use crate::schema::{Column, Conversion, Inference, proven_spellings};
+use crate::schema::{Column, Conversion, Inference, is_ambiguous, proven_spellings};
 use crate::survey::{Spelling, Survey};
 use crate::time::TimeParser;
 
@@ -31,7 +31,24 @@ impl Draft {
     pub fn new(input: Input, flags: &Options, topic: &Conventions) -> Result<Draft, Error> {
         let options = inherit(flags, &mut topic.clone());
         let mut rows = Rows::detect(input, &options)?;
+        if let Some(survey) = survey_of_needed(&mut rows, &options)? {
+            let time = vec![NO_TIME.to_owned()];
+            let flags = Options {
+                time,
+                ..flags.clone()
+            };
+            return Ok(Draft {
+                rows,
+                survey,
+                flags,
+            });
+        }
         rows.nested = event_time::nested(&rows, &options)?;
+        if options.keeps_texts {
+            // A field that the first rows lack may be in later ones.
+            let rows_max = options.needs.records.filter(|_| options.read_by.is_none());
+            rows.spool(&options, &|_| true, rows_max)?;
+        }
         let survey = Survey::of(&rows, &options, &parser(&rows, &options, None)?)?;
         Ok(Draft {
             rows,
@@ -74,7 +91,7 @@ impl Draft {
     pub fn decide(mut self, topic: &mut Conventions) -> Result<Reader, Error> {
         let mut options = inherit(&self.flags, topic);
         // An earlier file of the command may have chosen the event time since the survey.
-        if !options.time.is_empty() {
+        if !options.time.is_empty() && !options.keeps_texts {
             let nested = event_time::nested(&self.rows, &options)?;
             if nested != self.rows.nested {
                 self.rows.nested = nested;
@@ -107,7 +124,7 @@ impl Draft {
         let converter = with_event_time(fields, &topic.time, of_event_time);
         let others = event_time::candidates(survey, &types);
         let others = listed(others.filter(|it| is_chosen && !topic.time.contains(it)));
-        let mut reader = Reader::validated(self.rows, options, converter, warnings)?;
+        let mut reader = Reader::validated(self.rows, &self.survey, options, converter, warnings)?;
         if !others.is_empty() {
             reader.report.event_time += &format!(" Other candidates for --time: {others}.");
         }
@@ -138,6 +155,33 @@ impl Draft {
             warnings,
         }
     }
+}
+
+/// Reads only the columns that a query names. `None` if it needs others too: for the event time, to
+/// settle a spelling, or to suggest a name.
+fn survey_of_needed(rows: &mut Rows, options: &Options) -> Result<Option<Survey>, Error> {
+    let fields = options.needs.fields.as_ref();
+    let has_flags = !options.time.is_empty() || !options.types.is_empty();
+    let Some(fields) = fields.filter(|_| options.read_by.is_some() && !has_flags) else {
+        return Ok(None);
+    };
+    rows.spool(
+        options,
+        &|name| options.is_read(name),
+        options.needs.records,
+    )?;
+    let survey = Survey::of(rows, options, &parser(rows, options, None)?)?;
+    let has = |field: &String| {
+        survey
+            .columns
+            .keys()
+            .any(|it| it == field || !rows.is_cut && it.eq_ignore_ascii_case(field))
+    };
+    if fields.iter().all(has) && !survey.columns.values().any(is_ambiguous) {
+        return Ok(Some(survey));
+    }
+    rows.forget_spool();
+    Ok(None)
 }
 
 fn parser(rows: &Rows, options: &Options, pattern: Option<&str>) -> Result<TimeParser, Error> {

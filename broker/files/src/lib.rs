@@ -8,6 +8,11 @@
 //!    (`draft`), `schema` derives the types.
 //! 3. `convert` validates all rows, and finds where the clocks went back (`repeated_hour`).
 //! 4. `convert` writes the records.
+//!
+//! A query parses its file only once, and keeps the cells that it needs in a scratch file for these
+//! passes. `output` writes the rows of a query as a file.
+
+pub mod output;
 
 mod flags;
 

@@ -44,6 +44,10 @@ impl<'c> Number<'c> {
 
     fn split_affixes(cell: &'c str) -> Option<Number<'c>> {
         let bytes = cell.as_bytes();
+        // Most texts end here. No unit begins with these.
+        if matches!(bytes, [b'a'..=b'j' | b'l'..=b'y' | b'/', ..]) {
+            return None;
+        }
         let first = bytes.iter().position(u8::is_ascii_digit)?;
         let last = bytes.iter().rposition(u8::is_ascii_digit)?;
         let first = first - usize::from(matches!(bytes[..first], [.., b'.' | b',']));

@@ -5,6 +5,7 @@ use encoding_rs::Encoding;
 use indexmap::IndexMap;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
+use streamgauge_engine::adhoc::Needs;
 use streamgauge_ingest::text::encoding_named;
 
 #[derive(Clone, Debug, Default, Args)]
@@ -18,6 +19,8 @@ pub struct Options {
     /// A statement that reads only the columns that it names. Others need no decision.
     #[arg(skip)]
     pub read_by: Option<String>,
+    #[arg(skip)]
+    pub needs: Needs,
     /// True in a query, which shows the texts of JSON, Parquet and Avro as they are.
     #[arg(skip)]
     pub keeps_texts: bool,

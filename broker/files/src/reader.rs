@@ -12,6 +12,7 @@ use crate::input::Fingerprint;
 use crate::options::{Options, name_of};
 use crate::rows::{Item, Rows, record_bytes};
 use crate::schema::Conversion;
+use crate::survey::Survey;
 use crate::time::DAY_MS;
 
 const BAD_ROWS_SHOWN_MAX: usize = 20;
@@ -48,12 +49,16 @@ pub struct Report {
 impl Reader {
     pub(crate) fn validated(
         rows: Rows,
+        survey: &Survey,
         options: Options,
         converter: Converter,
         warnings: Vec<String>,
     ) -> Result<Reader, Error> {
+        // Otherwise the survey has the largest row, and only cells that may fail are left to read.
+        let may_drop_rows = survey.has_bad_rows || options.skip_bad_rows;
         let report = Report {
             warnings,
+            largest: survey.largest.filter(|_| !may_drop_rows),
             ..Report::default()
         };
         let mut reader = Reader {
@@ -62,7 +67,7 @@ impl Reader {
             converter,
             report,
         };
-        reader.validate()?;
+        reader.validate(may_drop_rows)?;
         reader.describe();
         reader.rows.input.limits.deadline = None;
         Ok(reader)
@@ -140,53 +145,59 @@ impl Reader {
         })
     }
 
-    fn validate(&mut self) -> Result<(), Error> {
+    fn validate(&mut self, needs_all_cells: bool) -> Result<(), Error> {
+        let fields = self.converter.fields.iter();
+        let fallible = fields.filter(|(_, it)| !it.cannot_fail()).map(|it| it.0);
+        let paths = Vec::from_iter(fallible.chain(&self.converter.joined).cloned());
+        let is_wanted = |name: &str| needs_all_cells || paths.iter().any(|it| it.starts_with(name));
         let (options, report, mut json, mut row) =
             (&self.options, &mut self.report, String::new(), 0);
         let (mut bad, mut bad_count, mut timeless) = (Vec::new(), 0, None);
         let (mut previous_ms, mut new_year) = (None::<i64>, None);
         let mut skipped = BTreeMap::<&str, (u64, Place)>::new();
-        self.rows.read(options, &mut |place, item| {
-            row += u64::from(matches!(item, Item::Row(_)));
-            let context = Context {
-                row,
-                place,
-                pass: Pass::Validate,
-                options,
-            };
-            let converted = match item {
-                Item::Row(cells) => self
-                    .converter
-                    .convert(cells, context, &mut json)
-                    .map(|it| (it, record_bytes(cells))),
-                Item::Bad(reason) => Err(reason),
-                Item::Skipped(noun) => {
-                    skipped.entry(noun).or_insert((0, place)).0 += 1;
-                    return Ok(());
-                }
-            };
-            match converted {
-                Ok((time_ms, size)) => {
-                    report.add_row(time_ms, size, place);
-                    if let Some((now, before)) = time_ms.zip(previous_ms)
-                        && before > now + NEW_YEAR_STEP_MS
-                    {
-                        new_year.get_or_insert(place);
+        self.rows
+            .read_columns(options, &is_wanted, &mut |place, item| {
+                row += u64::from(matches!(item, Item::Row(_)));
+                let context = Context {
+                    row,
+                    place,
+                    pass: Pass::Validate,
+                    options,
+                };
+                let converted = match item {
+                    Item::Row(cells) => self
+                        .converter
+                        .convert(cells, context, &mut json)
+                        .map(|it| (it, record_bytes(cells))),
+                    Item::Bad(reason) => Err(reason),
+                    Item::Skipped(noun) => {
+                        skipped.entry(noun).or_insert((0, place)).0 += 1;
+                        return Ok(());
                     }
-                    previous_ms = time_ms.or(previous_ms);
-                    if time_ms.is_none() {
-                        timeless.get_or_insert((0, place)).0 += 1;
+                };
+                match converted {
+                    Ok((time_ms, size)) => {
+                        report.add_row(time_ms, size, place);
+                        if let Some((now, before)) = time_ms.zip(previous_ms)
+                            && before > now + NEW_YEAR_STEP_MS
+                        {
+                            new_year.get_or_insert(place);
+                        }
+                        previous_ms = time_ms.or(previous_ms);
+                        if time_ms.is_none() {
+                            timeless.get_or_insert((0, place)).0 += 1;
+                        }
+                    }
+                    Err(reason) => {
+                        bad_count += 1;
+                        bad.extend(
+                            (bad.len() < BAD_ROWS_SHOWN_MAX)
+                                .then(|| format!("\n  {place} {reason}")),
+                        );
                     }
                 }
-                Err(reason) => {
-                    bad_count += 1;
-                    bad.extend(
-                        (bad.len() < BAD_ROWS_SHOWN_MAX).then(|| format!("\n  {place} {reason}")),
-                    );
-                }
-            }
-            Ok(())
-        })?;
+                Ok(())
+            })?;
         let (all, format) = (
             count_text(report.rows + bad_count, "row"),
             self.rows.describe(),
@@ -223,7 +234,8 @@ impl Reader {
         report.warnings.extend(timeless.filter(|_| has_event_time).map(|(count, place)| {
             format!("the event time is missing in {}, first in {place}; the timestamp is then that of the row before", count_text(count, "row"))
         }));
-        report.summary = format!("{}, {format}", count_text(report.rows, "row"));
+        let first = if self.rows.is_cut { "the first " } else { "" };
+        report.summary = format!("{first}{}, {format}", count_text(report.rows, "row"));
         for (noun, (count, place)) in skipped {
             report.summary += &format!("; skipped {} from {place}", count_text(count, noun));
         }

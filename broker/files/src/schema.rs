@@ -493,6 +493,12 @@ impl Inference<'_> {
     }
 }
 
+/// True if other columns may decide how the numbers or the dates of a column are read.
+pub(crate) fn is_ambiguous(profile: &Profile) -> bool {
+    let has_open_numbers = profile.count(AMBIGUOUS) > 0 && proven_decimal(profile).is_none();
+    profile.is_untyped && (has_open_numbers || profile.short_date.is_some())
+}
+
 fn has_times(name: &str, profile: &Profile) -> bool {
     (1..=profile.count(TIMES)).contains(&profile.values()) && !may_be_no_dates(name, profile)
 }

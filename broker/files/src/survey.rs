@@ -65,6 +65,9 @@ impl fmt::Display for Example {
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub rows: u64,
+    pub has_bad_rows: bool,
+    /// The approximate size of the largest record, and its place.
+    pub largest: Option<(usize, Place)>,
     pub columns: IndexMap<String, Profile>,
 }
 
@@ -99,10 +102,15 @@ impl Survey {
         let (mut survey, limits, mut bytes) = (Survey::default(), rows.input.limits, 0);
         rows.read(options, &mut |place, item| {
             let Item::Row(cells) = item else {
+                survey.has_bad_rows |= matches!(item, Item::Bad(_));
                 return Ok(());
             };
             survey.rows += 1;
-            bytes += record_bytes(cells);
+            let size = record_bytes(cells);
+            bytes += size;
+            if survey.largest.is_none_or(|(most, _)| most < size) {
+                survey.largest = Some((size, place));
+            }
             if bytes > limits.records_bytes {
                 return Err(not_uploadable("gives more than 256 MiB of records"));
             }

@@ -222,7 +222,7 @@ impl Decimal {
         const EXACT: i128 = 1 << 53;
         if self.mantissa.abs() <= EXACT && self.scale <= 22 {
             // Both numbers are exact doubles, so that the division rounds only once.
-            return self.mantissa as f64 / 10f64.powi(self.scale as i32);
+            return self.mantissa as i64 as f64 / 10f64.powi(self.scale as i32);
         }
         format!("{}e-{}", self.mantissa, self.scale)
             .parse()

@@ -7,6 +7,7 @@ use std::io::BufRead;
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess};
 use serde_json::value::RawValue;
+use streamgauge_engine::decode::Outline;
 
 use super::row::{Cell, Item, Visitor};
 use crate::error::{Error, Place, quoted};
@@ -49,51 +50,97 @@ pub(super) struct Objects<'o, 'v> {
     pub visit: &'o mut Visitor<'v>,
 }
 
-impl Objects<'_, '_> {
+impl<'o> Objects<'o, '_> {
     pub fn add(&mut self, place: Place, json: &str) -> Result<(), Error> {
-        let Some(path) = self.unnest else {
-            return self.add_row(place, json);
-        };
-        match member_at(json, path).and_then(|it| serde_json::from_str::<Vec<&RawValue>>(it).ok()) {
+        match self.unnest {
+            Some(path) => self.add_list(place, path, member_at(json, path)),
+            None => self.add_row(place, json),
+        }
+    }
+
+    /// Like [`Objects::add`], for the members of an object.
+    pub fn add_cells<'c>(&mut self, place: Place, cells: &mut Cells<'c>) -> Result<(), Error>
+    where
+        'o: 'c,
+    {
+        match self.unnest {
+            Some(path) => self.add_list(place, path, member_in(cells, path)),
+            None => self.visit_row(place, cells),
+        }
+    }
+
+    fn add_list(&mut self, place: Place, path: &str, list: Option<&str>) -> Result<(), Error> {
+        match list.and_then(|it| serde_json::from_str::<Vec<&RawValue>>(it).ok()) {
             Some(list) => list.iter().try_for_each(|it| self.add_row(place, it.get())),
             None => (self.visit)(place, Item::Bad(format!("has no list {}", quoted(path)))),
         }
     }
 
     fn add_row(&mut self, place: Place, json: &str) -> Result<(), Error> {
+        // The engine's scanner is faster. Serde tells what is wrong with any other text.
+        let outline = Outline::of(json, 1).filter(|it| it.is_valid && json.starts_with('{'));
+        if let Some(outline) = outline {
+            let mut names = Vec::with_capacity(16);
+            names.extend(
+                outline
+                    .root()
+                    .children()
+                    .map(|it| (it.unescaped_name(), it.text())),
+            );
+            let cells = names.iter().map(|(name, json)| (&**name, Cell::Json(json)));
+            return self.visit_row(place, &mut Vec::from_iter(cells));
+        }
         let members = match json.trim_start().starts_with('{') {
             true => serde_json::from_str::<Members>(json),
             false => serde_json::from_str(json).map(|it| Members(vec![(Name("value".into()), it)])),
         };
-        let members = match members {
-            Ok(members) => members,
-            Err(error) => {
-                let error = error.to_string();
-                let cause = error.split(" at line ").next().unwrap_or_default();
-                return (self.visit)(
-                    place,
-                    Item::Bad(format!("is not JSON ({cause}): {}", quoted(json))),
-                );
-            }
-        };
-        let mut cells = members.cells();
-        cells.extend(
-            self.nested
-                .and_then(|path| Some((path, Cell::Json(member_at(json, path)?)))),
-        );
-        (self.visit)(place, Item::Row(&cells))
+        match members {
+            Ok(members) => self.visit_row(place, &mut members.cells()),
+            Err(error) => self.add_invalid(place, json, &error),
+        }
+    }
+
+    pub fn add_invalid(
+        &mut self,
+        place: Place,
+        json: &str,
+        error: &serde_json::Error,
+    ) -> Result<(), Error> {
+        let error = error.to_string();
+        let cause = error.split(" at line ").next().unwrap_or_default();
+        let reason = format!("is not JSON ({cause}): {}", quoted(json));
+        (self.visit)(place, Item::Bad(reason))
+    }
+
+    fn visit_row<'c>(&mut self, place: Place, cells: &mut Cells<'c>) -> Result<(), Error>
+    where
+        'o: 'c,
+    {
+        let nested = (self.nested).and_then(|it| Some((it, Cell::Json(member_in(cells, it)?))));
+        cells.extend(nested);
+        (self.visit)(place, Item::Row(cells))
     }
 }
 
+type Cells<'c> = Vec<(&'c str, Cell<'c>)>;
+
 /// The value at a path such as `a.b`. A name may have dots too.
+fn member_in<'j>(cells: &[(&str, Cell<'j>)], path: &str) -> Option<&'j str> {
+    cells.iter().find_map(|(name, cell)| {
+        let (Cell::Json(json) | Cell::Text(json)) = *cell;
+        match path.strip_prefix(name)? {
+            "" => Some(json),
+            rest => member_at(json, rest.strip_prefix('.')?),
+        }
+    })
+}
+
 fn member_at<'j>(json: &'j str, path: &str) -> Option<&'j str> {
     let Members(members) = serde_json::from_str(json).ok()?;
-    members
+    let cells = members
         .iter()
-        .find_map(|(name, value)| match path.strip_prefix(&*name.0)? {
-            "" => Some(value.get()),
-            rest => member_at(value.get(), rest.strip_prefix('.')?),
-        })
+        .map(|(name, it)| (&*name.0, Cell::Json(it.get())));
+    member_in(&Vec::from_iter(cells), path)
 }
 
 /// Splits a text at the ends of its values, and of the elements of its arrays. Only one is in
@@ -172,7 +219,7 @@ impl Members<'_> {
 
 impl<'j> Deserialize<'j> for Members<'j> {
     fn deserialize<D: Deserializer<'j>>(json: D) -> Result<Self, D::Error> {
-        json.deserialize_map(Members(Vec::new()))
+        json.deserialize_map(Members(Vec::with_capacity(16)))
     }
 }
 

@@ -8,6 +8,7 @@ mod json;
 mod logs;
 mod parquet;
 mod row;
+mod spool;
 
 use std::fs::File;
 
@@ -22,15 +23,24 @@ use crate::options::{FileFormat, Options, name_of};
 use csv_layout::{CsvLayout, look_like_names};
 use entries::has_clock;
 use json::{Framing, Objects};
+pub use row::text_of;
 pub(crate) use row::{Cell, Item, Visitor, record_bytes, trimmed};
+use spool::Spool;
 
 /// The format is detected from so many lines. All others are validated against it.
 const SAMPLE_LINES: usize = 1000;
+
+/// Takes the name of a column.
+pub(crate) type Wanted<'w> = &'w dyn Fn(&str) -> bool;
 
 pub(crate) struct Rows {
     pub input: Input,
     encoding: &'static Encoding,
     layout: Layout,
+    /// If set, the rows come from here.
+    spool: Option<Spool>,
+    /// True if the spool has only the first rows.
+    pub is_cut: bool,
     /// The path of a nested field that each row gets as a further cell, with dots in its name.
     pub nested: Option<String>,
     /// Supplies the year of times without one.
@@ -81,20 +91,89 @@ impl Rows {
             input,
             encoding,
             layout,
+            spool: None,
+            is_cut: false,
             nested: None,
             warnings: Vec::from_iter(warning),
         })
     }
 
+    /// Parses the file for all further passes of a query, and keeps the columns that are wanted.
+    pub fn spool(
+        &mut self,
+        options: &Options,
+        is_wanted: Wanted<'_>,
+        rows_max: Option<usize>,
+    ) -> Result<(), Error> {
+        // The type of any other cell depends on its whole column.
+        let has_types = matches!(
+            self.layout,
+            Layout::Json(_) | Layout::Parquet(_) | Layout::Avro
+        );
+        let keeps_values = has_types && options.types.is_empty() && options.time_format.is_none();
+        let left = rows_max.filter(|_| keeps_values);
+        let mut left = left.map(|it| it.max(1));
+        let (mut spool, mut is_cut) = (Spool::new()?, false);
+        // Most rows have the names of the row before.
+        let mut known = Vec::<(String, bool)>::new();
+        let mut is_kept = |at: usize, name: &str| match known.get(at) {
+            Some((own, is_kept)) if own == name => *is_kept,
+            _ => {
+                known.truncate(at);
+                known.push((name.to_owned(), is_wanted(name)));
+                known[at].1
+            }
+        };
+        self.parse(options, is_wanted, &mut |place, item| {
+            if left == Some(0) {
+                is_cut = true;
+                return Err(Error::Stopped);
+            }
+            left = left.map(|it| it - usize::from(matches!(item, Item::Row(_))));
+            Ok(spool.push(place, &item, &mut is_kept)?)
+        })
+        .or_else(unless_stopped)?;
+        spool.flush()?;
+        (self.spool, self.is_cut) = (Some(spool), is_cut);
+        Ok(())
+    }
+
+    pub fn forget_spool(&mut self) {
+        (self.spool, self.is_cut) = (None, false);
+    }
+
     /// Returns `Ok` if the visitor has stopped the reading.
     pub fn read(&self, options: &Options, visit: &mut Visitor<'_>) -> Result<(), Error> {
+        self.read_columns(options, &|_| true, visit)
+    }
+
+    /// Like [`Rows::read`]. The rows may lack the columns that are not wanted.
+    pub fn read_columns(
+        &self,
+        options: &Options,
+        is_wanted: Wanted<'_>,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
+        let read = match &self.spool {
+            Some(spool) => spool.read(&self.input, visit),
+            None => self.parse(options, is_wanted, visit),
+        };
+        read.or_else(unless_stopped)
+    }
+
+    fn parse(
+        &self,
+        options: &Options,
+        is_wanted: Wanted<'_>,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
         let (input, encoding) = (&self.input, self.encoding);
         let mut objects = Objects {
             unnest: options.unnest.as_deref(),
             nested: self.nested.as_deref(),
             visit,
         };
-        let read = match &self.layout {
+        match &self.layout {
             Layout::Csv(layout) => {
                 csv::read(input.lines(encoding)?, layout, options, objects.visit)
             }
@@ -114,12 +193,11 @@ impl Rows {
                 self.reference_ms,
                 objects.visit,
             ),
-            Layout::Parquet(file) => parquet::read(file, input, &mut objects),
+            Layout::Parquet(file) => {
+                let is_read = |name: &str| options.unnest.is_some() || is_wanted(name);
+                parquet::read(file, input, &is_read, &mut objects)
+            }
             Layout::Avro => avro::read(input.bytes()?, &mut objects),
-        };
-        match read {
-            Err(Error::Stopped) => Ok(()),
-            other => other,
         }
     }
 
@@ -149,6 +227,13 @@ impl Rows {
             Layout::Parquet(_) => "parquet".to_owned(),
             Layout::Avro => "avro".to_owned(),
         }
+    }
+}
+
+fn unless_stopped(error: Error) -> Result<(), Error> {
+    match error {
+        Error::Stopped => Ok(()),
+        error => Err(error),
     }
 }
 

@@ -29,16 +29,24 @@ impl<'r> Cell<'r> {
     pub fn text(self) -> Cow<'r, str> {
         match self {
             Cell::Json("null") => "".into(),
-            Cell::Json(json) if json.starts_with('"') => match json.contains('\\') {
-                true => serde_json::from_str::<String>(json).map_or(json.into(), Cow::Owned),
-                false => json.trim_matches('"').into(),
-            },
-            Cell::Json(text) | Cell::Text(text) => text.into(),
+            Cell::Json(json) => text_of(json).unwrap_or(json.into()),
+            Cell::Text(text) => text.into(),
         }
     }
 
     pub fn is_json_number(self) -> bool {
         matches!(self, Cell::Json(json) if matches!(json.as_bytes(), [b'-' | b'0'..=b'9', ..]))
+    }
+}
+
+/// The content of a JSON string; `None` for any other value.
+#[inline]
+pub fn text_of(json: &str) -> Option<Cow<'_, str>> {
+    let inside = json.strip_prefix('"')?.strip_suffix('"')?;
+    // Without an early exit, the compiler tests many bytes at a time.
+    match inside.bytes().fold(false, |has, it| has | (it == b'\\')) {
+        true => serde_json::from_str::<String>(json).ok().map(Cow::Owned),
+        false => Some(Cow::Borrowed(inside)),
     }
 }
 

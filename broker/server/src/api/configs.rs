@@ -306,7 +306,8 @@ async fn write<R: Send + 'static>(
                     configs: topic.configs.replaced_by(new.clone()),
                 });
             let all = record.map(|record| with_versions(image, &placement, record, &mut 0));
-            // A reset also decides for the jobs that follow it, and each decision has the same image.
+            // A reset also decides for the jobs that follow it, and each decision has the same
+            // image.
             let jobs = all.transpose()?.into_iter().flatten();
             let jobs = BTreeSet::from_iter(jobs.filter_map(|record| match record {
                 MetadataRecord::JobVersions { topic_id, .. }

@@ -4,7 +4,6 @@
 
 mod fields;
 mod output;
-mod parquet;
 mod shell;
 mod source;
 mod tables;
@@ -21,13 +20,13 @@ use streamgauge_engine::declaration::DECLARATION_BYTES_MAX;
 use streamgauge_engine::health::message_of;
 use streamgauge_engine::message::{Message, Severity, with_help};
 use streamgauge_engine::plan::read_timestamp;
+use streamgauge_files::output::ParquetFile;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::query::inspect::{self, Listing};
 use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, Summary, preview};
 use streamgauge_process::clock;
 use tokio::task::block_in_place;
 
-use self::parquet::ParquetFile;
 use super::error::CommandError;
 use super::terminal::{print, printable};
 use crate::cli::report::{report, warn};
@@ -178,7 +177,10 @@ async fn query(session: &mut Session, sql: &str, args: &SqlArgs) -> Result<(), C
             let mut reading = args.reading.clone();
             reading.keeps_texts = true;
             let has_period = args.since.is_some() || args.until.is_some();
-            reading.read_by = tables::naming_its_columns(sql, files).filter(|_| !has_period);
+            if !has_period {
+                reading.read_by = tables::naming_its_columns(sql, files);
+                reading.needs = tables::needs(files, &args.time_zone);
+            }
             block_in_place(|| tables::load(files, &reading, format, &args.time_zone))?
         }
         None if args.source.format.as_deref() == Some("csv") => {
@@ -269,6 +271,13 @@ fn print_listing(listing: Listing, args: &SqlArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
+fn unwritten(error: streamgauge_files::Error) -> CommandError {
+    match error {
+        streamgauge_files::Error::Io(error) => CommandError::output(error),
+        other => CommandError::Refused(other.to_string()),
+    }
+}
+
 async fn print_rows(
     session: &mut Session,
     sql: &str,
@@ -283,10 +292,10 @@ async fn print_rows(
     let mut query = query.map_err(|error| reported(sql, error))?;
     let mut writer = args.writer(query.columns());
     let mut file = match args.output {
-        Some(Output::Parquet) => Some(ParquetFile::new(
-            query.columns(),
-            query.statement().column_types(),
-        )?),
+        Some(Output::Parquet) => {
+            let types = query.statement().column_types();
+            Some(ParquetFile::new(query.columns(), types).map_err(unwritten)?)
+        }
         _ => None,
     };
     let total = query.left().unwrap_or(0);
@@ -302,7 +311,7 @@ async fn print_rows(
             None => progress.finish_and_clear(),
         }
         if let Some(file) = &mut file {
-            file.add(&rows)?;
+            file.add(&rows).map_err(unwritten)?;
             continue;
         }
         if query.is_sorted() && args.follow && !rows.is_empty() {
@@ -315,7 +324,7 @@ async fn print_rows(
     }
     match file {
         Some(file) => {
-            for warning in file.finish(io::stdout())? {
+            for warning in file.finish(io::stdout()).map_err(unwritten)? {
                 warn(warning);
             }
         }

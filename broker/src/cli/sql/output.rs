@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use clap::ValueEnum;
 use indexmap::IndexMap;
 use streamgauge_engine::adhoc::Row;
+use streamgauge_files::output::{csv, text_of};
 
 use super::super::terminal::{printable, printable_lines};
 
@@ -85,21 +86,30 @@ impl Writer {
     /// Returns the rows that have waited, after the header if that is due.
     pub fn finish(&mut self) -> String {
         let (rows, mut text) = (std::mem::take(&mut self.held), String::new());
-        rows.iter()
-            .flat_map(Row::cells)
-            .for_each(|(name, value)| self.learn(&name, value));
+        if self.output == Output::Table || !self.has_header {
+            let cells = rows.iter().flat_map(Row::cells);
+            cells.for_each(|(name, value)| self.learn(&name, value));
+        }
         if self.output == Output::Json || self.columns.is_empty() {
             return text;
         }
-        if !self.has_header {
-            text.push_str(if self.has_written { "\n" } else { "" });
-            let names = self.columns.keys().map(|name| Cell::Text(name.into()));
-            text.push_str(&self.line(names));
+        let has_header = std::mem::replace(&mut self.has_header, true);
+        if self.output == Output::Csv {
+            if !has_header {
+                csv::write_header(self.columns.keys(), &mut text);
+            }
+            let unknown = csv::write_rows(&self.columns, &rows, &mut text);
+            self.omitted = self.omitted.take().or(unknown);
+            return self.safe(text);
         }
-        (self.has_header, self.has_written) = (true, true);
+        if !has_header {
+            text.push_str(if self.has_written { "\n" } else { "" });
+            text.push_str(&self.line(self.columns.keys().map(Cow::from)));
+        }
+        self.has_written = true;
         for row in &rows {
             let values = HashMap::<_, _>::from_iter(row.cells());
-            let cell = |name: &String| Cell::of(values.get(name.as_str()).unwrap_or(&"null"));
+            let cell = |name: &String| shown(values.get(name.as_str()).unwrap_or(&"null"));
             text.push_str(&self.line(self.columns.keys().map(cell)));
         }
         self.safe(text)
@@ -107,7 +117,7 @@ impl Writer {
 
     fn learn(&mut self, name: &str, value: &str) {
         if !self.columns.contains_key(name) {
-            if self.output == Output::Csv && self.has_header || self.columns.len() >= COLUMNS_MAX {
+            if self.columns.len() >= COLUMNS_MAX {
                 self.omitted.get_or_insert_with(|| name.to_owned());
                 return;
             }
@@ -120,16 +130,13 @@ impl Writer {
             .get_mut(name)
             .filter(|_| self.output == Output::Table)
         {
-            *widest = width(Cell::of(value).text()).min(WIDTH_MAX).max(*widest);
+            *widest = width(&shown(value)).min(WIDTH_MAX).max(*widest);
         }
     }
 
-    fn line<'c>(&self, cells: impl Iterator<Item = Cell<'c>>) -> String {
-        if self.output == Output::Csv {
-            return Vec::from_iter(cells.map(|cell| cell.csv())).join(",") + "\n";
-        }
+    fn line<'c>(&self, cells: impl Iterator<Item = Cow<'c, str>>) -> String {
         let cells = cells.zip(self.columns.values());
-        let cells = cells.map(|(cell, &width)| format!("{:width$}", printable(cell.text())));
+        let cells = cells.map(|(cell, &width)| format!("{:width$}", printable(&cell)));
         Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
     }
 
@@ -147,45 +154,11 @@ fn width(text: &str) -> usize {
     printable(text).chars().count()
 }
 
-enum Cell<'c> {
-    Null,
-    Text(Cow<'c, str>),
-    /// Any other value, as JSON.
-    Json(&'c str),
-}
-
-impl Cell<'_> {
-    fn of(json: &str) -> Cell<'_> {
-        match json {
-            "null" => Cell::Null,
-            _ if !json.starts_with('"') => Cell::Json(json),
-            _ => Cell::Text(serde_json::from_str::<String>(json).map_or(json.into(), Cow::Owned)),
-        }
-    }
-
-    fn text(&self) -> &str {
-        match self {
-            Cell::Null => NULL,
-            Cell::Text(text) => text,
-            Cell::Json(json) => json,
-        }
-    }
-
-    /// NULL is an empty cell, and an empty text is `""`.
-    fn csv(&self) -> String {
-        let text = self.text();
-        let is_formula = text.starts_with(['\t', '\r'])
-            || text
-                .trim_start()
-                .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-        // Some spreadsheets also split at semicolons and tabs.
-        let needs_quotes = text.is_empty() || text.contains([',', '"', '\n', '\r', ';', '\t']);
-        match self {
-            Cell::Null => String::new(),
-            Cell::Text(_) if is_formula => format!("\"'{}\"", text.replace('"', "\"\"")),
-            _ if needs_quotes => format!("\"{}\"", text.replace('"', "\"\"")),
-            _ => text.to_owned(),
-        }
+/// A JSON value in a table.
+fn shown(json: &str) -> Cow<'_, str> {
+    match json {
+        "null" => NULL.into(),
+        _ => text_of(json).unwrap_or(json.into()),
     }
 }
 

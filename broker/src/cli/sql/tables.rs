@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::ValueEnum;
-use streamgauge_engine::adhoc::{FileTables, Inspection};
+use streamgauge_engine::adhoc::{AdHoc, Environment, FileTables, Inspection, Needs};
 use streamgauge_files::{Conventions, FileFormat, Options};
 use streamgauge_operations::query::LocalTable;
 use streamgauge_process::clock::now_ms;
@@ -28,6 +28,22 @@ pub(super) fn naming_its_columns(sql: &str, found: &FileTables) -> Option<String
         && !others.any(|it| text.contains(it));
     let paths = found.files.iter().map(|(_, path)| format!("'{path}'"));
     names_them.then(|| paths.fold(sql.to_owned(), |sql, path| sql.replace(&path, "")))
+}
+
+/// See [`AdHoc::needs`].
+pub(super) fn needs(found: &FileTables, zone: &str) -> Needs {
+    let words = found
+        .sql
+        .split(|it: char| !it.is_alphanumeric() && it != '_');
+    let is_metadata = |word: &str| {
+        ["_time", "_value"]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(word))
+    };
+    let environment = Environment::bounded(now_ms()).in_time_zone(zone).ok();
+    let statement = environment.and_then(|it| AdHoc::parse_in(&found.sql, &it).ok());
+    let statement = statement.filter(|_| !words.into_iter().any(is_metadata));
+    statement.map(|it| it.needs()).unwrap_or_default()
 }
 
 /// Blocks. `format` and `zone` are those of the query.

@@ -98,6 +98,10 @@ impl Decoder {
         &self.projection
     }
 
+    pub(super) fn is_json(&self) -> bool {
+        matches!(self.method, Method::Json)
+    }
+
     /// The slot of `window_end`, if it is read to compute `window_time`.
     pub(crate) fn window_end_slot(&self) -> Option<usize> {
         self.window_time.map(|it| it.end)

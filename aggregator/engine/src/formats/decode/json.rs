@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use super::json_text::{self, BYTE_ORDER_MARK, Child, Escape, Source};
 use super::layouts::Notes;
+use super::outline::Entry;
 use super::search::{self, Place};
 use super::{DecodeError, Field, JSON_DEPTH_MAX, Node, ROOT};
 use crate::types::decimal::Decimal;
@@ -23,6 +24,7 @@ pub(super) struct Scanner<'a, 'p> {
     needs_search: bool,
     /// True once the source is known not to be valid JSON.
     pub has_faults: bool,
+    pub has_blanks_or_escapes: bool,
 }
 
 struct StringToken {
@@ -44,6 +46,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
             notes: None,
             needs_search: false,
             has_faults: source.text.is_none(),
+            has_blanks_or_escapes: false,
         }
     }
 
@@ -110,6 +113,11 @@ impl<'a, 'p> Scanner<'a, 'p> {
         let start = self.skip_prefix();
         self.value(node, 0)?;
         let end = self.at;
+        self.finish().map(|()| start..end)
+    }
+
+    /// Fails unless the source ends after the value.
+    pub(super) fn finish(&mut self) -> Result<(), DecodeError> {
         self.skip_space();
         while self.peek() == Some(0) {
             self.has_faults = true;
@@ -117,7 +125,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
             self.skip_space();
         }
         match self.peek() {
-            None => Ok(start..end),
+            None => Ok(()),
             Some(_) => Err(self.malformed("text after the value")),
         }
     }
@@ -164,6 +172,59 @@ impl<'a, 'p> Scanner<'a, 'p> {
             self.skip_space();
             if self.peek()? != b',' {
                 return (self.peek()? == end).then_some(());
+            }
+        }
+    }
+
+    /// Scans one value, and lists it with its parts on so many levels.
+    #[inline(always)]
+    pub(super) fn outline(
+        &mut self,
+        name: Range<usize>,
+        levels: usize,
+        depth: usize,
+        entries: &mut Vec<Entry>,
+    ) -> Option<()> {
+        let (index, start) = (entries.len(), self.at);
+        match self.peek()? {
+            b'"' => _ = self.string().ok()?,
+            b'0'..=b'9' => self.number(None).ok()?,
+            opening @ (b'{' | b'[') if levels > 0 && depth < JSON_DEPTH_MAX => {
+                let (value, end) = (start..start, index);
+                entries.push(Entry { name, value, end });
+                self.outline_children(opening == b'{', levels - 1, depth + 1, entries)?;
+                (entries[index].value.end, entries[index].end) = (self.at, entries.len());
+                return Some(());
+            }
+            _ => self.value(None, depth).ok()?,
+        }
+        let (value, end) = (start..self.at, index + 1);
+        entries.push(Entry { name, value, end });
+        Some(())
+    }
+
+    #[inline(never)]
+    fn outline_children(
+        &mut self,
+        is_object: bool,
+        levels: usize,
+        depth: usize,
+        entries: &mut Vec<Entry>,
+    ) -> Option<()> {
+        let (closing, first) = (if is_object { b'}' } else { b']' }, entries.len());
+        loop {
+            self.at += 1;
+            self.skip_space();
+            if entries.len() > first || self.peek()? != closing {
+                let name = match is_object {
+                    true => self.member_name().ok()?.between_quotes,
+                    false => 0..0,
+                };
+                self.outline(name, levels, depth, entries)?;
+                self.skip_space();
+            }
+            if self.peek()? != b',' {
+                return (self.peek()? == closing).then(|| self.at += 1);
             }
         }
     }
@@ -243,7 +304,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     /// Reads a member up to its value.
-    #[inline]
+    #[inline(always)]
     fn member_name(&mut self) -> Result<StringToken, DecodeError> {
         if self.peek() != Some(b'"') {
             return Err(self.malformed("expected a member name"));
@@ -390,6 +451,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
         Ok(())
     }
 
+    #[inline(always)]
     fn number(&mut self, node: Option<&'p Node>) -> Result<(), DecodeError> {
         let start = self.at;
         let negative = self.peek() == Some(b'-');
@@ -456,6 +518,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     /// Reads a string token, from its opening quote to behind the closing one.
+    #[inline(always)]
     fn string(&mut self) -> Result<StringToken, DecodeError> {
         const ONES: u64 = u64::from_ne_bytes([1; 8]);
         const HIGHS: u64 = u64::from_ne_bytes([0x80; 8]);
@@ -490,7 +553,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
                     });
                 }
                 Some(b'\\') => {
-                    escaped = true;
+                    (escaped, self.has_blanks_or_escapes) = (true, true);
                     at += 1;
                     match json_text::escape(bytes.get(at..).unwrap_or_default()) {
                         Escape::Valid(_, length) => at += length,
@@ -524,6 +587,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
 
     fn skip_space(&mut self) {
         while let Some(b' ' | b'\n' | b'\r' | b'\t') = self.peek() {
+            self.has_blanks_or_escapes = true;
             self.at += 1;
         }
     }

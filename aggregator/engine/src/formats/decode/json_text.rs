@@ -111,11 +111,10 @@ pub(super) fn member_bytes(value: &[u8], is_wanted: impl Fn(&str) -> bool) -> Op
 /// of an array. They keep their faults. `None` if the text is malformed.
 pub(crate) fn children(text: &str) -> Option<Vec<(&str, &str)>> {
     let mut scanner = Scanner::skipping(Source::of_text(text));
-    let start = scanner.skip_prefix();
-    let children = scanner.children_at(start)?.into_iter();
-    children
-        .map(|child| Some((text.get(child.name)?, text.get(child.value)?)))
-        .collect()
+    let (start, mut children) = (scanner.skip_prefix(), Vec::with_capacity(16));
+    let part = |range| text.get(range).unwrap_or_default();
+    scanner.each_child(start, |it| children.push((part(it.name), part(it.value))))?;
+    Some(children)
 }
 
 /// A value of any type as valid JSON. It is borrowed unless it has faults. `None` if it is

@@ -27,6 +27,7 @@ mod lines;
 pub(crate) mod member_times;
 pub(crate) mod naming;
 pub(crate) mod otlp;
+mod outline;
 mod pattern;
 mod projection;
 mod protobuf;
@@ -59,6 +60,7 @@ pub(crate) use csv::CSV_HEADER_IN_ANOTHER_ORDER;
 pub use decoder::Decoder;
 use json_text::check_listable;
 pub(crate) use json_text::{child_count, children, compact, repaired, unescape};
+pub use outline::{Outline, Part};
 pub use schemas::{Schemas, WriterSchema};
 pub(crate) use search::{Locator, text_at};
 

@@ -79,6 +79,11 @@ impl Projection {
         })
     }
 
+    /// By slot.
+    pub(crate) fn paths(&self) -> &[Vec<PathStep>] {
+        &self.paths
+    }
+
     /// True if a path begins with this member of the value.
     pub(crate) fn reads_member(&self, name: &str) -> bool {
         self.nodes[ROOT].member(name).is_some()

@@ -12,7 +12,7 @@ use std::ops::Range;
 use super::json::Scanner;
 use super::json_text::{Child, Source, check_listable};
 use super::layouts::Notes;
-use super::{Field, Node, PathStep, Projection, ROOT};
+use super::{Field, Node, Outline, Part, PathStep, Projection, ROOT};
 use crate::types::value::Value;
 
 /// The names of a pair's members: those of OpenTelemetry, AWS and Kubernetes.
@@ -70,7 +70,8 @@ pub(super) fn complete<'a>(
     }
 }
 
-/// Finds the text of one path in JSON texts, by the rules of the decoder.
+/// Finds the text of one path in JSON texts, by the rules of the decoder. Its `Debug` text is a
+/// part of plan signatures.
 #[derive(Clone, Debug)]
 pub(crate) struct Locator(Vec<Node>);
 
@@ -81,21 +82,45 @@ impl Locator {
         Locator(projection.nodes)
     }
 
-    /// `None` if the text is malformed or too large, or has no such path. The result keeps its
-    /// faults.
-    pub fn find<'a>(&self, json: &'a str) -> Option<&'a str> {
-        check_listable(json.as_bytes()).ok()?;
-        let source = Source::of_text(json);
-        let whole = Scanner::skipping(source).whole(None).ok()?;
-        let found = Search::run(source, &self.0, Place::start(ROOT, whole, 0));
-        let mut places = found.into_iter().map(|found| found.place);
-        json.get(places.find(|place| place.node == self.0.len() - 1)?.value)
+    /// Takes the path of [`Locator::new`]. `None` if the text is malformed or too large, or lacks
+    /// the path. The result keeps its faults.
+    pub fn find<'a>(&self, json: &'a str, path: &[PathStep]) -> Option<&'a str> {
+        find(json, path, || Cow::Borrowed(&self.0))
     }
 }
 
 /// The text of the value at a path. It keeps its faults.
 pub(crate) fn text_at<'a>(text: &'a str, path: &[PathStep]) -> Option<&'a str> {
-    Locator::new(path).find(text)
+    find(text, path, || Cow::Owned(Locator::new(path).0))
+}
+
+/// Searches only if the path is not spelled as nested objects and arrays, which would win.
+fn find<'a, 'n>(
+    json: &'a str,
+    path: &[PathStep],
+    nodes: impl FnOnce() -> Cow<'n, [Node]>,
+) -> Option<&'a str> {
+    check_listable(json.as_bytes()).ok()?;
+    let outline = Outline::of(json, path.len())?;
+    let root = outline.root();
+    let plain = path
+        .iter()
+        .try_fold(root, |part, step| match (step, part.text().as_bytes()) {
+            (PathStep::Field(name), [b'{', ..]) => {
+                (part.children().filter(|it| it.unescaped_name() == **name)).last()
+            }
+            (PathStep::Element(index), [b'[', ..]) => {
+                part.children().nth((*index as usize).checked_sub(1)?)
+            }
+            _ => None,
+        });
+    if plain.is_some() || path.len() == 1 && root.text().starts_with('{') {
+        return plain.map(Part::text);
+    }
+    let (source, nodes) = (Source::of_text(json), nodes());
+    let found = Search::run(source, &nodes, Place::start(ROOT, root.range(), 0));
+    let mut places = found.into_iter().map(|found| found.place);
+    json.get(places.find(|place| place.node == nodes.len() - 1)?.value)
 }
 
 struct Found {

@@ -179,12 +179,13 @@ fn concat_any(call: &Arguments<'_, '_>, row: &Row<'_>) -> Result<Value<'static>,
 /// The value of a field or a literal, where it lies.
 #[inline]
 fn in_place<'r>(node: &'r Node, row: &'r Row<'_>) -> Option<&'r Value<'r>> {
-    match node {
-        Node::Literal(value) => Some(value),
-        Node::Field { slot, .. } => match row.field(*slot) {
-            Field::Value(value) => Some(value),
-            _ => None,
-        },
+    let field = match node {
+        Node::Literal(value) => return Some(value),
+        Node::Nested(inner) => field_of(inner, row)?,
+        _ => field_of(node, row)?,
+    };
+    match field {
+        Field::Value(value) => Some(value),
         _ => None,
     }
 }
@@ -324,7 +325,10 @@ fn apply<'r, const N: usize>(
     let held = row.held_bytes.get();
     let mut values = [const { Value::Null }; N];
     for (value, argument) in values.iter_mut().zip(call.evaluated()) {
-        *value = evaluate(argument, row)?;
+        match in_place(argument, row) {
+            Some(own) => *value = own.reborrow(),
+            None => *value = evaluate(argument, row)?,
+        }
         if matches!(call.function.body, Body::ConcatAny) && value.is_null() {
             return Ok(Value::Null);
         }

@@ -167,8 +167,8 @@ fn advice_on_rest(word: &str, text: &str) -> Option<&'static str> {
     }
 }
 
-/// The tokens that count towards the bounds. The short literals of `IN` and of `ip_in_subnet` add no
-/// depth, and each run of them counts as its first token.
+/// The tokens that count towards the bounds. The short literals of `IN` and of `ip_in_subnet` add
+/// no depth, and each run of them counts as its first token.
 fn counted(tokens: &[Token]) -> impl Iterator<Item = &Token> {
     let is_listed = |token: &Token| {
         matches!(

@@ -77,6 +77,31 @@ pub(super) fn compare(order: &[OrderKey], one: &[Key<'_>], other: &[Key<'_>]) ->
     Ordering::Equal
 }
 
+/// The positions of rows in their order. Equal rows keep theirs.
+pub(super) fn sorted_positions<'k>(
+    order: &[OrderKey],
+    rows: impl Iterator<Item = &'k [Key<'k>]>,
+) -> Vec<usize> {
+    let rows = Vec::from_iter(rows);
+    // If the first keys are all integers or all times, they are sorted without reading the rows.
+    let has_times = matches!(rows.first(), Some([(Value::Timestamp(_), _), ..]));
+    let is_descending = order.first().is_some_and(|it| it.is_descending);
+    let number = |keys: &&[Key<'_>]| match (&keys.first()?.0, has_times) {
+        (Value::Int(it), false) | (Value::Timestamp(it), true) => {
+            Some(if is_descending { !*it } else { *it })
+        }
+        _ => None,
+    };
+    let numbers: Option<Vec<i64>> = rows.iter().map(number).collect();
+    let numbers = numbers.unwrap_or_else(|| vec![0; rows.len()]);
+    let mut sorted = Vec::from_iter(numbers.into_iter().zip(0_usize..));
+    sorted.sort_unstable();
+    for ties in sorted.chunk_by_mut(|one, next| one.0 == next.0) {
+        ties.sort_by(|one, other| compare(order, rows[one.1], rows[other.1]));
+    }
+    Vec::from_iter(sorted.into_iter().map(|(_, at)| at))
+}
+
 /// The value that its JSON reads as. A double becomes its shortest decimal.
 #[cold]
 pub(super) fn as_written(value: &Value<'_>) -> Value<'static> {

@@ -12,14 +12,16 @@ use indexmap::IndexMap;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use super::columns::in_zone;
-use super::order::{Keys, Kinds, compare, is_ambiguous, key_of, owned, with_types};
+use super::order::{
+    Keys, Kinds, compare, is_ambiguous, key_of, owned, sorted_positions, with_types,
+};
 use super::sieve::Sieve;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
 use crate::engine::health::{SortedValues, Warning};
 use crate::engine::merge::ResultRecord;
 use crate::engine::runs::external_sort::ExternalSort;
-use crate::formats::decode::{children, compact};
+use crate::formats::decode::{Outline, children, compact};
 use crate::parser::{AdHocStatement, OrderKey};
 use crate::query::expression::{unescaped, value_of};
 use crate::types::timestamp::read_timestamp;
@@ -319,13 +321,14 @@ impl Rows {
         for (keys, _) in rows.iter_mut() {
             zip(&kinds, keys).for_each(|(kinds, key)| kinds.resolve(key));
         }
-        rows.sort_by(|(one, _), (other, _)| compare(&self.order, one, other));
-        rows.truncate(self.wanted());
+        let positions = sorted_positions(&self.order, rows.iter().map(|(keys, _)| &keys[..]));
+        let wanted = positions.into_iter().take(self.wanted());
+        *rows = Vec::from_iter(wanted.map(|at| std::mem::take(&mut rows[at])));
         kinds
     }
 
-    /// The rows that are new or have changed since the last call. With ORDER BY, all rows if any has
-    /// changed, or only [`DELETED`] if none is left.
+    /// The rows that are new or have changed since the last call. With ORDER BY, all rows if any
+    /// has changed, or only [`DELETED`] if none is left.
     pub fn take(&mut self, is_last: bool) -> Vec<Row> {
         if self.is_streaming() {
             return self.drain();
@@ -429,36 +432,47 @@ impl Rows {
     }
 
     fn row(&self, text: &str) -> Row {
-        let text = compact(text.as_bytes());
-        let members = children(&text).unwrap_or_default();
+        let mut copy = String::new();
+        let outline = Outline::of_compact(text, 1, &mut copy);
+        let members = || outline.iter().flat_map(|it| it.root().children());
         let find = |name: &str| {
-            let found = members.iter().find(|(own, _)| unescaped(own) == name);
-            found.map_or("null", |(_, value)| *value)
+            let found = members().find(|it| it.unescaped_name() == name);
+            found.map_or("null", |it| it.text())
         };
-        let mut json = String::from("{");
-        let mut push = |name: &str, value: &str| {
-            json.push_str(if json.len() > 1 { "," } else { "" });
-            write_json_string(name, &mut json);
-            let local = self.zone.as_ref().and_then(|zone| in_zone(value, zone));
-            json.extend([":", local.as_deref().unwrap_or(value)]);
+        let start = (self.has_windows).then(|| find(WINDOW_BOUNDS[0]).trim_matches('"'));
+        let has_columns = match &self.columns {
+            Some(columns) => members().map(|it| it.name()).eq(columns),
+            None => self.hidden.is_empty(),
         };
-        match &self.columns {
-            Some(columns) => columns.iter().for_each(|name| push(name, find(name))),
-            None => {
-                let all = members.iter().map(|(name, value)| (unescaped(name), value));
-                let shown = all.filter(|(name, _)| self.hidden.iter().all(|it| it != name));
-                shown.for_each(|(name, value)| push(&name, value));
-            }
-        }
-        json.push('}');
-        let start = self
-            .has_windows
-            .then(|| find(WINDOW_BOUNDS[0]).trim_matches('"'));
+        let json = match outline.as_ref().map(|it| it.root().text()) {
+            Some(json) if has_columns && self.zone.is_none() => json.to_owned(),
+            _ => match &self.columns {
+                Some(columns) => self.object(columns.iter().map(|it| (it.into(), find(it)))),
+                None => {
+                    let all = members().map(|it| (it.unescaped_name(), it.text()));
+                    self.object(all.filter(|(name, _)| self.hidden.iter().all(|it| it != name)))
+                }
+            },
+        };
         Row {
-            // The copy has no spare capacity.
-            json: json.as_str().to_owned(),
+            json,
             window_start_ms: start.and_then(read_timestamp),
         }
+    }
+
+    /// Writes times in the query's zone.
+    fn object<'m>(&self, members: impl Iterator<Item = (Cow<'m, str>, &'m str)>) -> String {
+        let mut json = String::with_capacity(256);
+        json.push('{');
+        for (name, value) in members {
+            json.push_str(if json.len() > 1 { "," } else { "" });
+            write_json_string(&name, &mut json);
+            let local = self.zone.as_ref().and_then(|zone| in_zone(value, zone));
+            json.extend([":", local.as_deref().unwrap_or(value)]);
+        }
+        json.push('}');
+        // The copy has no spare capacity.
+        json.as_str().to_owned()
     }
 }
 

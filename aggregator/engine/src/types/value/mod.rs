@@ -42,6 +42,8 @@ const COMPARABLE_MS: std::ops::Range<i64> = 315_532_800_000..7_258_118_400_000;
 
 /// A value; strings and bytes borrow from the record where they can.
 #[derive(Clone, Debug)]
+// After a tag of one byte, a move would copy the rest in unaligned pieces, which stalls.
+#[repr(u64)]
 pub enum Value<'a> {
     Null,
     Bool(bool),

@@ -1,8 +1,9 @@
 //! The index of a table whose rows are ranges, in the same store as an index of values.
 //!
-//! The *level* of a range is the least even number of bits that holds its length. Each level divides
-//! the ordinals into cells of that size, so a range overlaps at most two cells, and a cell overlaps
-//! at most five disjoint ranges of its level. A lookup reads one cell of each level that has ranges.
+//! The *level* of a range is the least even number of bits that holds its length. Each level
+//! divides the ordinals into cells of that size, so a range overlaps at most two cells, and a cell
+//! overlaps at most five disjoint ranges of its level. A lookup reads one cell of each level that
+//! has ranges.
 //!
 //! ```text
 //! range   domain u8 | low u128 | high u128                      all big-endian

@@ -30,8 +30,8 @@ impl Lookups {
         self.latest >= Some(time)
     }
 
-    /// Marks the lookups of a key in the times of a new version. With `is_exact`, each of them would
-    /// have found that version.
+    /// Marks the lookups of a key in the times of a new version. With `is_exact`, each of them
+    /// would have found that version.
     pub fn mark(
         &self,
         key: &[u8],

@@ -6,7 +6,7 @@ use super::changes::Head;
 use super::{Context, Stage};
 use crate::compiled::flow::Conditions;
 use crate::compiled::tree::{Calc, Elements, Loaded, OVERLAP_MAX, Output, Unnest, Windows};
-use crate::formats::decode::children;
+use crate::formats::decode::{Outline, Part};
 use crate::query::expression::{unescaped, value_of};
 use crate::types::bounds::{ELEMENTS_MAX, SPLIT_BYTES_MAX, check_row};
 use crate::types::value::Value;
@@ -141,9 +141,10 @@ impl Unnest {
         context: &mut Context<'_>,
     ) -> Result<(), String> {
         let list = list.value(row, head.position)?;
-        let elements = match &list {
-            Value::Null => Vec::new(),
-            Value::List(json) | Value::Object(json) => children(json).unwrap_or_default(),
+        let mut copy = String::new();
+        let outline = match &list {
+            Value::Null => None,
+            Value::List(json) | Value::Object(json) => Outline::of_compact(json, 2, &mut copy),
             other => {
                 return Err(format!(
                     "UNNEST needs an array or a map, got {}",
@@ -152,18 +153,20 @@ impl Unnest {
             }
         };
         let (kept, width) = (row.first_columns(self.kept), self.names.len().max(1));
-        if elements.len() > ELEMENTS_MAX || elements.len() * kept.len() > SPLIT_BYTES_MAX {
+        let elements = outline.iter().flat_map(|it| it.root().children());
+        let count = elements.clone().count();
+        if count > ELEMENTS_MAX || count * kept.len() > SPLIT_BYTES_MAX {
             return Err("UNNEST gives more than 100,000 rows, or more than 32 MiB".to_owned());
         }
-        if elements.is_empty() {
+        if count == 0 {
             self.pad(head, kept, context);
         }
-        for (ordinal, (name, json)) in (1..).zip(elements) {
+        for (ordinal, element) in (1..).zip(elements) {
             context.out.write(head, |out| {
                 out.extend_from_slice(kept);
                 match list {
-                    Value::Object(_) => put_entry(name, json, width, out),
-                    _ => put_element(&self.names, json, out),
+                    Value::Object(_) => put_entry(element, width, out),
+                    _ => put_element(&self.names, element, out),
                 }
                 Value::Int(ordinal).encode(out);
             });
@@ -173,39 +176,45 @@ impl Unnest {
 }
 
 /// An entry of a map has two columns. Without names for both, it is an object of them.
-fn put_entry(name: &str, json: &str, width: usize, out: &mut Vec<u8>) {
+fn put_entry(entry: Part<'_, '_>, width: usize, out: &mut Vec<u8>) {
+    let (name, json) = (entry.name(), entry.text());
     if width == 1 {
         return Value::Object(format!("{{\"key\":\"{name}\",\"value\":{json}}}").into())
             .encode(out);
     }
     Value::String(unescaped(name)).encode(out);
-    value_of(json).encode_typed(out);
+    put_part(entry, out);
     (2..width).for_each(|_| Value::Null.encode(out));
 }
 
 /// The members of an object go by these names. If it has none of them, they go by their positions,
 /// as the fields of a row do in Flink. A single name then stands for the whole element.
-fn put_element(names: &[String], json: &str, out: &mut Vec<u8>) {
-    let members = json
-        .starts_with('{')
-        .then(|| children(json))
-        .flatten()
-        .unwrap_or_default();
-    let named = |name: &String| members.iter().rfind(|(known, _)| unescaped(known) == *name);
+fn put_element(names: &[String], element: Part<'_, '_>, out: &mut Vec<u8>) {
+    let is_object = element.text().starts_with('{');
+    let members = || element.children().take_while(|_| is_object);
+    let named = |name: &String| members().filter(|it| it.unescaped_name() == *name).last();
     let has_names = names.iter().any(|name| named(name).is_some());
-    if !has_names && (names.len() <= 1 || members.is_empty()) {
-        value_of(json).encode_typed(out);
+    if !has_names && (names.len() <= 1 || members().next().is_none()) {
+        put_part(element, out);
         return (1..names.len()).for_each(|_| Value::Null.encode(out));
     }
     for (at, name) in names.iter().enumerate() {
-        let member = if has_names {
+        match if has_names {
             named(name)
         } else {
-            members.get(at)
-        };
-        member
-            .map_or(Value::Null, |(_, json)| value_of(json))
-            .encode_typed(out);
+            members().nth(at)
+        } {
+            Some(member) => put_part(member, out),
+            None => Value::Null.encode(out),
+        }
+    }
+}
+
+/// The outline must be compact.
+fn put_part(part: Part<'_, '_>, out: &mut Vec<u8>) {
+    match part.text() {
+        json if json.starts_with(['[', '{']) => Value::of_nested(json.into()).encode_typed(out),
+        json => value_of(json).encode_typed(out),
     }
 }
 

@@ -1,9 +1,10 @@
 //! `key_format`: reads the key of a record.
 //!
-//! A key with a single field is that field's value, so that `{"id":7}`, `"7"` and the eight bytes of
-//! a long all find the row 7. A key with several fields is its JSON text, without white space.
+//! A key with a single field is that field's value, so that `{"id":7}`, `"7"` and the eight bytes
+//! of a long all find the row 7. A key with several fields is its JSON text, without white space.
 //!
-//! A lookup needs no `key_format`: the encodings of Kafka's usual serializers tell themselves apart.
+//! A join needs no `key_format`: the encodings of Kafka's usual serializers tell themselves
+//! apart.
 
 use std::borrow::Cow;
 

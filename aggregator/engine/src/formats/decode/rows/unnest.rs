@@ -13,13 +13,18 @@
 
 use std::borrow::Cow;
 use std::collections::HashSet;
+use std::ops::Range;
 
 use super::{BYTES_MAX, ROWS_MAX, TOO_MANY_ROWS, Unread, json_of};
 use crate::formats::decode::{
-    Decoder, PLAIN_FIELD, PathStep, Projection, Schemas, check_listable, children,
+    Decoder, Outline, PLAIN_FIELD, Part, PathStep, Projection, Schemas, check_listable,
 };
 use crate::formats::source::Source;
+use crate::types::fault::Fault;
 use crate::types::value::write_json_string;
+
+/// Up to so many names are compared with each other, instead of being hashed.
+const COMPARED_NAMES_MAX: usize = 24;
 
 /// See the top of this file.
 #[derive(Clone, Debug)]
@@ -37,21 +42,21 @@ struct Step {
     is_read: bool,
 }
 
-/// The names and texts of an object's members.
-type Members<'t> = Vec<(&'t str, &'t str)>;
-
 /// An element on the way to a row.
 struct Level<'t> {
     text: &'t str,
-    /// Without the next list. `None` if the element is no object.
-    members: Option<Members<'t>>,
+    /// The positions in [`Walk::members`], without the next list. `None` if it is no object.
+    members: Option<Range<usize>>,
 }
 
 /// The walk through the lists of one record.
-struct Walk<'w, 't> {
-    steps: &'w [Step],
+struct Walk<'o, 't> {
+    steps: &'t [Step],
     /// The record, and then the current element of each list.
     levels: Vec<Level<'t>>,
+    members: Vec<Part<'o, 't>>,
+    /// Memory for the members of a row.
+    row: Vec<(&'t str, Cow<'t, str>)>,
     rows: Vec<Vec<u8>>,
     bytes: usize,
 }
@@ -83,138 +88,166 @@ impl Unnest {
     }
 
     pub fn rows(&self, value: &[u8]) -> Result<Vec<Vec<u8>>, Unread> {
-        let json = json_of(&self.decoder, value)?;
-        let json = json.trim();
-        check_listable(json.as_bytes()).map_err(|error| error.kind())?;
-        let is_whole = self
-            .steps
-            .first()
-            .is_some_and(|step| step.name == PLAIN_FIELD);
-        let has_member = || {
-            let members = children(json).filter(|_| json.starts_with('{'));
-            members
-                .iter()
-                .flatten()
-                .any(|(name, _)| *name == PLAIN_FIELD)
+        let check = |json: &'_ str| check_listable(json.as_bytes()).map_err(|it| it.kind());
+        let levels = 2 * self.steps.len() + 1;
+        let text = str::from_utf8(value)
+            .ok()
+            .filter(|_| self.decoder.is_json());
+        text.map_or(Ok(()), check)?;
+        let converted;
+        let record = match text.and_then(|it| Outline::of(it, levels)) {
+            Some(record) if record.is_valid => record,
+            _ => {
+                converted = json_of(&self.decoder, value)?;
+                check(&converted)?;
+                Outline::of(&converted, levels).ok_or(Fault::NotJson.text())?
+            }
         };
-        let json = match (is_whole, json.starts_with('{')) {
-            (true, _) if !has_member() => Cow::Owned(format!("{{\"{PLAIN_FIELD}\":{json}}}")),
-            (false, false) => return Err("unnest: the record itself is no object".into()),
-            _ => Cow::Borrowed(json),
-        };
+        let (root, first) = (record.root(), self.steps.first());
+        let is_whole = first.is_some_and(|step| step.name == PLAIN_FIELD);
+        if is_whole && root.children().all(|it| it.name() != PLAIN_FIELD) {
+            let json = format!("{{\"{PLAIN_FIELD}\":{}}}", root.text());
+            return self.walk(
+                Outline::of(&json, levels)
+                    .ok_or(Fault::NotJson.text())?
+                    .root(),
+            );
+        }
+        match root.text().starts_with('{') {
+            true => self.walk(root),
+            false => Err("unnest: the record itself is no object".into()),
+        }
+    }
+
+    fn walk<'t>(&'t self, record: Part<'_, 't>) -> Result<Vec<Vec<u8>>, Unread> {
         let mut walk = Walk {
             steps: &self.steps,
             levels: Vec::new(),
-            rows: Vec::new(),
+            members: Vec::with_capacity(16),
+            row: Vec::with_capacity(16),
+            rows: Vec::with_capacity(8),
             bytes: 0,
         };
-        walk.enter(&json)?;
+        walk.enter(record)?;
         Ok(walk.rows)
     }
 }
 
-impl<'t> Walk<'_, 't> {
+impl<'o, 't> Walk<'o, 't> {
     /// Makes the rows of an element.
-    fn enter(&mut self, text: &'t str) -> Result<(), Unread> {
-        let depth = self.levels.len();
-        let mut members = text.starts_with('{').then(|| children(text)).flatten();
-        let Some(step) = self.steps.get(depth) else {
-            self.levels.push(Level { text, members });
-            self.write_row()?;
-            self.levels.truncate(depth);
-            return Ok(());
-        };
-        let Some((list, skipped)) = self.take_list(members.as_mut(), step) else {
-            // Senders leave out the inner lists that are empty, or that are of another kind.
-            return match depth {
-                0 => Err(format!("unnest: the record has no field '{}'", step.name).into()),
-                _ => Ok(()),
-            };
-        };
+    fn enter(&mut self, element: Part<'o, 't>) -> Result<(), Unread> {
+        let (depth, first, text) = (self.levels.len(), self.members.len(), element.text());
+        let list = self.list_in(element);
+        // The list is no member of the rows, also if the object has it twice.
+        let is_kept = |it: &Part<'_, '_>| list.is_none_or(|(list, _)| list.name() != it.name());
+        let members = text.starts_with('{').then(|| {
+            self.members.extend(element.children().filter(is_kept));
+            first..self.members.len()
+        });
         self.levels.push(Level { text, members });
-        self.levels.extend((0..skipped).map(|_| Level {
-            text: "{}",
-            members: Some(Vec::new()),
-        }));
-        match list {
-            "null" => {}
-            list if list.starts_with('[') => {
-                for (_, element) in children(list).unwrap_or_default() {
-                    self.enter(element)?;
+        match (self.steps.get(depth), list) {
+            (None, _) => self.write_row()?,
+            (Some(step), None) if depth == 0 => {
+                return Err(format!("unnest: the record has no field '{}'", step.name).into());
+            }
+            // Senders leave out the inner lists that are empty, or that are of another kind.
+            (Some(_), None) => {}
+            (Some(_), Some((list, skipped))) => {
+                self.levels.extend((0..skipped).map(|_| Level {
+                    text: "{}",
+                    members: Some(0..0),
+                }));
+                match list.text().as_bytes() {
+                    b"null" => {}
+                    [b'[', ..] => list.children().try_for_each(|it| self.enter(it))?,
+                    _ => self.enter(list)?,
                 }
             }
-            single => self.enter(single)?,
         }
         self.levels.truncate(depth);
+        self.members.truncate(first);
         Ok(())
     }
 
-    /// Removes the member that a step names, and returns its text. If there is none, a key with dots
-    /// may stand for this step and some more; their number is returned too.
-    fn take_list(
-        &self,
-        members: Option<&mut Members<'t>>,
-        step: &Step,
-    ) -> Option<(&'t str, usize)> {
-        let (members, mut key) = (members?, step.escaped.clone());
-        let mut later = self.steps.iter().skip(self.levels.len() + 1);
+    /// The member that the next step names. If there is none, a key with dots may stand for this
+    /// step and some more; their number is returned too.
+    fn list_in(&self, element: Part<'o, 't>) -> Option<(Part<'o, 't>, usize)> {
+        let mut steps = self.steps.iter().skip(self.levels.len());
+        let mut key = Cow::from(&steps.next()?.escaped);
+        element.text().starts_with('{').then_some(())?;
         for skipped in 0.. {
-            if let Some((_, list)) = members.iter().rfind(|(name, _)| *name == key).copied() {
-                members.retain(|(name, _)| *name != key);
+            if let Some(list) = element.children().filter(|it| it.name() == key).last() {
                 return Some((list, skipped));
             }
-            key.extend([".", &later.next()?.escaped]);
+            key.to_mut().extend([".", &steps.next()?.escaped]);
         }
         None
     }
 
+    fn members_of(&self, level: &Level<'t>) -> impl Iterator<Item = (&'t str, &'t str)> {
+        let members = &self.members[level.members.clone().unwrap_or_default()];
+        members.iter().map(|it| (it.name(), it.text()))
+    }
+
     fn write_row(&mut self) -> Result<(), Unread> {
-        // From the inside out, so that the first member of a name is the one that counts.
-        let mut members: Vec<(&str, Cow<'_, str>)> = Vec::new();
-        for (depth, level) in self.levels.iter().enumerate().rev() {
-            let own = level.members.iter().flatten().rev();
-            members.extend(own.map(|(name, text)| (*name, Cow::Borrowed(*text))));
+        let mut members = std::mem::take(&mut self.row);
+        for (depth, level) in self.levels.iter().enumerate() {
             let list = depth.checked_sub(1).map(|at| &self.steps[at]);
             if let Some(list) = list.filter(|list| list.is_read || level.members.is_none()) {
                 members.push((&list.escaped, self.element(depth)));
             }
+            members.extend(self.members_of(level).map(|(name, it)| (name, it.into())));
         }
         // Members that others hide count too, since they take time.
-        self.bytes += members
-            .iter()
-            .map(|(name, text)| name.len() + text.len() + 4)
-            .sum::<usize>();
+        let sizes = members.iter().map(|(name, it)| name.len() + it.len() + 4);
+        let bytes: usize = sizes.sum();
+        self.bytes += bytes;
         if self.rows.len() >= ROWS_MAX || self.bytes > BYTES_MAX {
             return Err(TOO_MANY_ROWS.into());
         }
-        let mut names = HashSet::with_capacity_and_hasher(
-            members.len(),
-            foldhash::fast::RandomState::default(),
-        );
-        members.retain(|(name, _)| names.insert(*name));
-        let row = object(members.iter().rev().map(|(name, text)| (*name, &**text)));
+        keep_last_of_each_name(&mut members);
+        let row = object(members.iter().map(|(name, it)| (*name, &**it)), bytes);
         self.rows.push(row.into_bytes());
+        members.clear();
+        self.row = members;
         Ok(())
     }
 
     /// The current element of a list, in which the next list is its current element too.
     fn element(&self, depth: usize) -> Cow<'t, str> {
         let level = &self.levels[depth];
-        let Some((members, next)) = level.members.as_ref().zip(self.steps.get(depth)) else {
+        let Some(next) = self.steps.get(depth).filter(|_| level.members.is_some()) else {
             return Cow::Borrowed(level.text);
         };
         let inner = self.element(depth + 1);
-        Cow::Owned(object(
-            members.iter().copied().chain([(&*next.escaped, &*inner)]),
-        ))
+        let members = Vec::from_iter(self.members_of(level));
+        let members = members.into_iter().chain([(&*next.escaped, &*inner)]);
+        Cow::Owned(object(members, inner.len()))
     }
 }
 
-/// A JSON object of members whose names are escaped already.
-fn object<'m>(members: impl Iterator<Item = (&'m str, &'m str)>) -> String {
-    let mut json = String::from("{");
-    for (name, text) in members {
-        json.extend([if json.len() > 1 { ",\"" } else { "\"" }, name, "\":", text]);
+fn keep_last_of_each_name(members: &mut Vec<(&str, Cow<'_, str>)>) {
+    let is_repeated = |at: usize| members[..at].iter().any(|it| it.0 == members[at].0);
+    if members.len() <= COMPARED_NAMES_MAX && !(1..members.len()).any(is_repeated) {
+        return;
     }
-    json + "}"
+    let hasher = foldhash::fast::RandomState::default();
+    let mut names = HashSet::with_capacity_and_hasher(members.len(), hasher);
+    members.reverse();
+    members.retain(|(name, _)| names.insert(*name));
+    members.reverse();
+}
+
+/// A JSON object of members whose names are escaped already, and which have about so many bytes.
+fn object<'m>(members: impl Iterator<Item = (&'m str, &'m str)>, bytes: usize) -> String {
+    let mut json = String::with_capacity(bytes + 2);
+    json.push('{');
+    for (name, text) in members {
+        json.push_str(if json.len() > 1 { ",\"" } else { "\"" });
+        json.push_str(name);
+        json.push_str("\":");
+        json.push_str(text);
+    }
+    json.push('}');
+    json
 }

@@ -83,7 +83,7 @@ impl JsonPath {
         let (Value::String(json) | Value::List(json) | Value::Object(json)) = document else {
             return None;
         };
-        Some(compact(self.locator.find(json)?.as_bytes()))
+        Some(compact(self.locator.find(json, &self.steps)?.as_bytes()))
     }
 }
 

@@ -1,11 +1,8 @@
-//! The rows of a Parquet file as JSON. Decimals and times keep all their digits.
+//! The values of Parquet as JSON. Decimals and times keep all their digits.
 
-use std::fs::File;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use core::fmt::NumBuffer;
 
-use ::parquet::basic::{LogicalType, TimeUnit, Type};
-use ::parquet::errors::ParquetError;
-use ::parquet::file::reader::{FileReader, SerializedFileReader};
+use ::parquet::basic::{LogicalType, TimeUnit};
 use ::parquet::record::{Field, Row};
 use ::parquet::schema::types::ColumnDescPtr;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -13,66 +10,11 @@ use num_bigint::{BigInt, Sign};
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_engine::value::write_json_string;
 
-use super::json::Objects;
-use crate::error::{Error, Place, quoted};
-use crate::input::Input;
 use crate::time::DAY_MS;
-
-const ROWS_PER_REPORT: u64 = 4096;
-
-pub(super) fn read(file: &File, input: &Input, objects: &mut Objects<'_, '_>) -> Result<(), Error> {
-    let file = file.try_clone()?;
-    let reader = guarded(0, || SerializedFileReader::new(file))?;
-    let metadata = reader.metadata().file_metadata();
-    let mut rows = guarded(0, || reader.get_row_iter(None))?;
-    let (mut json, mut count) = (String::new(), 0);
-    while let Some(row) = guarded(count, || rows.next().transpose())? {
-        json.clear();
-        write_row(
-            &row,
-            Leaves(metadata.schema_descr().columns(), 0),
-            &mut json,
-        );
-        count += 1;
-        objects.add(Place::Row(count), &json)?;
-        if count % ROWS_PER_REPORT == 0 {
-            input.report_share(count, metadata.num_rows().unsigned_abs());
-        }
-    }
-    Ok(())
-}
-
-/// The warning for times of which the library keeps only the milliseconds.
-pub(super) fn on_times(file: &File) -> Option<String> {
-    let reader = guarded(0, || SerializedFileReader::new(file.try_clone()?)).ok()?;
-    let columns = reader.metadata().file_metadata().schema_descr().columns();
-    let column = columns
-        .iter()
-        .find(|it| it.physical_type() == Type::INT96)?;
-    Some(format!(
-        "column {} has INT96 times, which are cut to milliseconds",
-        quoted(column.name())
-    ))
-}
-
-/// The library panics on types that it lacks, such as INTERVAL, and on some damage.
-fn guarded<T>(rows: u64, read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T, Error> {
-    let cause = match catch_unwind(AssertUnwindSafe(read)) {
-        Ok(Ok(value)) => return Ok(value),
-        Ok(Err(error)) if error.to_string().contains("brotli") => {
-            "its codec Brotli is not Snappy, gzip, LZ4 or zstd".to_owned()
-        }
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "a column is damaged, or has a type that is not supported".to_owned(),
-    };
-    Err(Error::Invalid(format!(
-        "cannot be read as Parquet after row {rows}: {cause}"
-    )))
-}
 
 /// The leaf columns of a value, and the number of names that their paths have in common.
 #[derive(Clone, Copy)]
-struct Leaves<'s>(&'s [ColumnDescPtr], usize);
+pub(super) struct Leaves<'s>(pub &'s [ColumnDescPtr], pub usize);
 
 impl<'s> Leaves<'s> {
     /// The leaves of each member of a group or a map entry, below the levels that wrap a list.
@@ -122,7 +64,7 @@ fn write_all<T>(
     json.push(brackets[1]);
 }
 
-fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
+pub(super) fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
     let logical = leaves.0.first().and_then(|it| it.logical_type_ref());
     if let Some(text) = text_of(field, logical) {
         return write_json_string(&text, json);
@@ -130,6 +72,9 @@ fn write(field: &Field, leaves: Leaves<'_>, json: &mut String) {
     match field {
         Field::Str(text) if logical == Some(&LogicalType::Json) => json.extend(text.lines()),
         Field::Str(text) => write_json_string(text, json),
+        Field::Bool(truth) => json.push_str(if *truth { "true" } else { "false" }),
+        Field::Int(number) => json.push_str(number.format_into(&mut NumBuffer::new())),
+        Field::Long(number) => json.push_str(number.format_into(&mut NumBuffer::new())),
         Field::Group(row) => write_row(row, leaves, json),
         Field::ListInternal(list) => write_all(['[', ']'], list.elements(), json, |it, json| {
             write(it, leaves, json)
@@ -187,15 +132,12 @@ fn text_of(field: &Field, logical: Option<&LogicalType>) -> Option<String> {
     // `digits` are those below a millisecond.
     let local = |count: i64, digits: u32| {
         let per_ms = 10_i64.pow(digits);
-        let (text, rest) = (
-            timestamp_text(count.div_euclid(per_ms)),
-            per_ms + count.rem_euclid(per_ms),
-        );
-        [
-            text.trim_end_matches('Z'),
-            rest.to_string()[1..].trim_end_matches('0'),
-        ]
-        .concat()
+        let mut text = timestamp_text(count.div_euclid(per_ms));
+        text.truncate(text.trim_end_matches('Z').len());
+        if let rest @ 1.. = count.rem_euclid(per_ms) {
+            text += (per_ms + rest).format_into(&mut NumBuffer::new())[1..].trim_end_matches('0');
+        }
+        text
     };
     let part = |text: String, at| text.split('T').nth(at).unwrap_or(&text).to_owned();
     Some(match (field, logical) {

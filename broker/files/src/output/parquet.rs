@@ -3,10 +3,9 @@
 //! A file has one schema, but the last row can still change the type of a column, or add one. So
 //! the rows wait in a temporary file while their types are learned. Memory holds one row group.
 
-mod types;
-
+use std::borrow::Cow;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::sync::Arc;
 
 use ::parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
@@ -18,64 +17,123 @@ use ::parquet::errors::ParquetError;
 use ::parquet::file::properties::WriterProperties;
 use ::parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use ::parquet::schema::types::Type;
+use bytes::Bytes;
 use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
 use streamgauge_engine::adhoc::{Row, SqlType};
+use streamgauge_engine::decode::Outline;
 
-use super::super::error::CommandError;
-use types::{ColumnType, DECIMAL_DIGITS, Observed};
+use super::text_of;
+use super::types::{self, ColumnType, DECIMAL_DIGITS, Observed};
+use crate::error::Error;
+use crate::survey::position;
 
 /// The most columns of `SELECT *`.
 const COLUMNS_MAX: usize = 10_000;
 /// The memory of the values of a row group, and that of each value beside its text.
 const GROUP_BYTES_MAX: usize = if cfg!(test) { 200 } else { 32 << 20 };
 const VALUE_BYTES: usize = 32;
-const TEMPORARY: &str = "the temporary file of --output parquet, in $TMPDIR";
 
-pub(super) struct ParquetFile {
+pub struct ParquetFile {
     columns: IndexMap<String, Observed>,
     declared: Vec<(String, SqlType)>,
-    /// A row on each line.
-    rows: BufWriter<File>,
+    /// The row group that is being filled.
+    group: Group,
+    group_bytes: usize,
+    /// The full ones, each after its size.
+    groups: File,
 }
 
-/// The values of a column in a row group, as JSON, each with the index of its row.
-type Cells = Vec<(usize, String)>;
+#[derive(Default, Serialize, Deserialize)]
+struct Group {
+    rows: usize,
+    /// Without those that were added later.
+    columns: Vec<Cells>,
+}
+
+/// The values of a column in a row group, except for NULL.
+#[derive(Default, Serialize, Deserialize)]
+struct Cells {
+    json: String,
+    /// The index of each value's row, and the end of its JSON.
+    ends: Vec<(usize, usize)>,
+}
 
 impl ParquetFile {
     pub fn new(
         columns: Option<&[String]>,
         declared: Vec<(String, SqlType)>,
-    ) -> Result<ParquetFile, CommandError> {
+    ) -> Result<ParquetFile, Error> {
         let columns = columns.unwrap_or_default().iter();
         Ok(ParquetFile {
             columns: columns
                 .map(|name| (name.clone(), Observed::default()))
                 .collect(),
             declared,
-            rows: BufWriter::new(tempfile::tempfile().map_err(CommandError::io(TEMPORARY))?),
+            group: Group::default(),
+            group_bytes: 0,
+            groups: tempfile::tempfile().map_err(in_scratch)?,
         })
     }
 
-    pub fn add(&mut self, rows: &[Row]) -> Result<(), CommandError> {
+    pub fn add(&mut self, rows: &[Row]) -> Result<(), Error> {
         for row in rows {
-            for (name, json) in row.cells() {
-                match self.columns.get_mut(&*name) {
-                    Some(column) => column.add(json),
-                    None => self.columns.entry(name.into_owned()).or_default().add(json),
-                }
+            let outline = Outline::of(&row.json, 1);
+            let members = outline.iter().flat_map(|it| it.root().children());
+            for (at, member) in members.enumerate() {
+                self.add_value(at, &member.unescaped_name(), member.text());
             }
             if self.columns.len() > COLUMNS_MAX {
                 let reason =
                     format!("the rows have over {COLUMNS_MAX} columns; help: name some in SELECT");
-                return Err(CommandError::Refused(reason));
+                return Err(Error::Invalid(reason));
             }
-            writeln!(self.rows, "{}", row.json).map_err(CommandError::io(TEMPORARY))?;
+            self.group.rows += 1;
+            self.group_bytes += VALUE_BYTES;
+            if self.group_bytes >= GROUP_BYTES_MAX {
+                self.store_group().map_err(in_scratch)?;
+            }
         }
         Ok(())
     }
 
-    /// Writes the file. Returns warnings about its columns.
-    pub fn finish(mut self, out: impl Write + Send) -> Result<Vec<String>, CommandError> {
+    fn add_value(&mut self, expected: usize, name: &str, json: &str) {
+        let at = position(&self.columns, expected, name).unwrap_or_else(|| {
+            (self
+                .columns
+                .insert_full(name.to_owned(), Observed::default()))
+            .0
+        });
+        self.columns[at].add(json);
+        let Group { rows, columns } = &mut self.group;
+        if columns.len() <= at {
+            columns.resize_with(at + 1, Cells::default);
+        }
+        let cells = &mut columns[at];
+        // Of a repeated member, the last counts.
+        if cells.ends.pop_if(|last| last.0 == *rows).is_some() {
+            cells.json.truncate(cells.ends.last().map_or(0, |it| it.1));
+        }
+        if json != "null" {
+            cells.json.push_str(json);
+            cells.ends.push((*rows, cells.json.len()));
+        }
+        self.group_bytes += VALUE_BYTES + json.len();
+    }
+
+    fn store_group(&mut self) -> io::Result<()> {
+        let bytes = postcard::to_vec(&std::mem::take(&mut self.group));
+        let bytes = bytes.map_err(io::Error::other)?;
+        self.group_bytes = 0;
+        self.groups.write_all(&bytes.len().to_le_bytes())?;
+        self.groups.write_all(&bytes)
+    }
+
+    /// Writes the file. Returns warnings about its columns. An [`Error::Io`] is that of `out`.
+    pub fn finish(mut self, out: impl Write + Send) -> Result<Vec<String>, Error> {
+        if self.group.rows > 0 {
+            self.store_group().map_err(in_scratch)?;
+        }
         let (mut types, mut warnings) = (IndexMap::new(), Vec::new());
         if self.columns.is_empty() {
             let declared = self.declared.iter();
@@ -97,25 +155,26 @@ impl ParquetFile {
             }
             types.insert(name, column);
         }
-        let rows = self
-            .rows
-            .into_inner()
-            .map_err(io::IntoInnerError::into_error);
-        let mut rows = rows.map_err(CommandError::io(TEMPORARY))?;
-        rows.rewind().map_err(CommandError::io(TEMPORARY))?;
-        write(BufReader::new(rows), &types, out).map_err(|error| match error {
+        self.groups.rewind().map_err(in_scratch)?;
+        write(self.groups, &types, out).map_err(|error| match error {
             ParquetError::External(cause) => match cause.downcast::<io::Error>() {
-                Ok(cause) => CommandError::output(*cause),
-                Err(cause) => CommandError::Refused(format!("--output parquet: {cause}")),
+                Ok(cause) => Error::Io(*cause),
+                Err(cause) => Error::Invalid(format!("--output parquet: {cause}")),
             },
-            other => CommandError::Refused(format!("--output parquet: {other}")),
+            other => Error::Invalid(format!("--output parquet: {other}")),
         })?;
         Ok(warnings)
     }
 }
 
+fn in_scratch(error: io::Error) -> Error {
+    Error::Invalid(format!(
+        "the temporary file of --output parquet, in $TMPDIR: {error}"
+    ))
+}
+
 fn write(
-    rows: impl BufRead,
+    groups: File,
     types: &IndexMap<String, ColumnType>,
     out: impl Write + Send,
 ) -> Result<(), ParquetError> {
@@ -126,31 +185,22 @@ fn write(
     let properties = WriterProperties::builder().set_compression(Compression::SNAPPY);
     let (schema, properties) = (Arc::new(schema.build()?), Arc::new(properties.build()));
     let mut file = SerializedFileWriter::new(out, schema, properties)?;
-    let mut lines = rows.lines().peekable();
-    while lines.peek().is_some() {
-        let (mut columns, mut count, mut bytes) = (vec![Cells::new(); types.len()], 0, 0);
-        while bytes < GROUP_BYTES_MAX
-            && let Some(json) = lines.next()
-        {
-            let row = Row {
-                json: json?,
-                window_start_ms: None,
-            };
-            for (name, json) in row.cells() {
-                let Some(cells) = types.get_index_of(&*name).map(|at| &mut columns[at]) else {
-                    continue;
-                };
-                // Of a repeated member, the last counts.
-                cells.pop_if(|last| last.0 == count);
-                cells.extend((json != "null").then(|| (count, json.to_owned())));
-                bytes += VALUE_BYTES + json.len();
-            }
-            (count, bytes) = (count + 1, bytes + VALUE_BYTES);
-        }
-        let mut group = file.next_row_group()?;
-        for (cells, column) in columns.into_iter().zip(types.values()) {
+    let (mut groups, mut size) = (BufReader::new(groups), [0; _]);
+    while !groups.fill_buf()?.is_empty() {
+        groups.read_exact(&mut size)?;
+        let mut bytes = vec![0; usize::from_le_bytes(size)];
+        groups.read_exact(&mut bytes)?;
+        let Group { rows, columns } = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
+        drop(bytes);
+        let (mut group, mut columns) = (file.next_row_group()?, columns.into_iter());
+        for column in types.values() {
             if let Some(mut writer) = group.next_column()? {
-                write_column(&mut writer, *column, &cells, count)?;
+                write_column(
+                    &mut writer,
+                    *column,
+                    columns.next().unwrap_or_default(),
+                    rows,
+                )?;
                 writer.close()?;
             }
         }
@@ -199,17 +249,22 @@ fn field(name: &str, column: ColumnType) -> Result<Type, ParquetError> {
 fn write_column(
     writer: &mut SerializedColumnWriter<'_>,
     column: ColumnType,
-    cells: &Cells,
+    cells: Cells,
     rows: usize,
 ) -> Result<(), ParquetError> {
+    let text = Bytes::from(cells.json);
+    let shared = |part: &str| ByteArray::from(text.slice_ref(part.as_bytes()));
     let chunk = Chunk {
         writer,
-        cells,
+        text: str::from_utf8(&text)?,
+        ends: &cells.ends,
         rows,
     };
     match column {
         ColumnType::Boolean => chunk.write::<BoolType>(|json| json.parse().ok()),
-        ColumnType::Integer => chunk.write::<Int64Type>(|it| types::scaled(it, 0)?.try_into().ok()),
+        ColumnType::Integer => chunk.write::<Int64Type>(|json| {
+            (json.parse().ok()).or_else(|| types::scaled(json, 0)?.try_into().ok())
+        }),
         ColumnType::Double => chunk.write::<DoubleType>(|it| it.trim_matches('"').parse().ok()),
         ColumnType::Decimal { scale } => chunk.write::<FixedLenByteArrayType>(|json| {
             Some(FixedLenByteArray::from(
@@ -222,10 +277,12 @@ fn write_column(
                 .try_into()
                 .ok()
         }),
-        ColumnType::Json => chunk.write::<ByteArrayType>(|json| Some(ByteArray::from(json))),
+        ColumnType::Json => chunk.write::<ByteArrayType>(|json| Some(shared(json))),
         ColumnType::String | ColumnType::Mixed => chunk.write::<ByteArrayType>(|json| {
-            let text = serde_json::from_str::<String>(json);
-            Some(ByteArray::from(text.as_deref().unwrap_or(json)))
+            Some(match text_of(json).unwrap_or(json.into()) {
+                Cow::Borrowed(text) => shared(text),
+                Cow::Owned(text) => ByteArray::from(text.into_bytes()),
+            })
         }),
     }
 }
@@ -233,14 +290,17 @@ fn write_column(
 /// One column of one row group.
 struct Chunk<'c, 'w> {
     writer: &'c mut SerializedColumnWriter<'w>,
-    cells: &'c Cells,
+    text: &'c str,
+    ends: &'c [(usize, usize)],
     rows: usize,
 }
 
 impl Chunk<'_, '_> {
     fn write<T: DataType>(self, read: impl Fn(&str) -> Option<T::T>) -> Result<(), ParquetError> {
-        let (mut values, mut is_present) = (Vec::new(), vec![0; self.rows]);
-        for (row, json) in self.cells {
+        let (mut values, mut is_present) = (Vec::with_capacity(self.rows), vec![0; self.rows]);
+        let mut start = 0;
+        for (row, end) in self.ends {
+            let json = &self.text[std::mem::replace(&mut start, *end)..*end];
             let misfit = || ParquetError::General("a value does not fit its column".to_owned());
             values.push(read(json).ok_or_else(misfit)?);
             is_present[*row] = 1;

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use streamgauge_engine::adhoc::SqlType;
 use streamgauge_engine::decimal::Decimal;
+use streamgauge_engine::plan::read_timestamp;
 
 pub(super) const DECIMAL_DIGITS: u32 = 38;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
@@ -60,6 +61,8 @@ impl Observed {
             b"true" | b"false" => BOOLEAN,
             b"\"NaN\"" | b"\"Infinity\"" | b"\"-Infinity\"" => NOT_FINITE,
             [b'[' | b'{', ..] => NESTED,
+            // The column is one of texts, whatever follows.
+            [b'"', ..] if self.kinds & OTHER_TEXT != 0 => OTHER_TEXT,
             [b'"', ..] if days(json).is_some() => DATE,
             [b'"', ..] => time(json).map_or(OTHER_TEXT, |(nanos, has_zone)| {
                 self.has_nanos |= nanos % 1000 != 0;
@@ -71,11 +74,19 @@ impl Observed {
     }
 
     fn add_number(&mut self, json: &str) -> u16 {
-        let double = json.parse::<f64>().ok().filter(|it| it.is_finite());
+        if let Ok(number) = json.parse::<i32>() {
+            let digits = number
+                .unsigned_abs()
+                .checked_ilog10()
+                .map_or(0, |it| it + 1);
+            self.whole_digits = self.whole_digits.max(digits);
+            return NUMBER;
+        }
+        let double = || json.parse::<f64>().ok().filter(|it| it.is_finite());
         let Ok(number) = Decimal::parse(json).map(Decimal::normalized) else {
             // Queries, too, read a number of more than 38 digits as a double.
             (self.whole_digits, self.exceeds_long) = (DECIMAL_DIGITS + 1, true);
-            self.exceeds_double |= double.is_none();
+            self.exceeds_double |= double().is_none();
             return NUMBER;
         };
         let digits = number
@@ -87,7 +98,7 @@ impl Observed {
         self.scale = self.scale.max(number.scale());
         self.exceeds_long |= number.to_i64().is_none();
         if digits > f64::DIGITS {
-            let nearest = double.and_then(|it| Decimal::parse(&it.to_string()).ok());
+            let nearest = double().and_then(|it| Decimal::parse(&it.to_string()).ok());
             self.exceeds_double |= nearest != Some(number);
         }
         NUMBER
@@ -167,6 +178,12 @@ pub(super) fn days(json: &str) -> Option<i32> {
 /// The nanoseconds since the epoch, and whether the time has an offset.
 pub(super) fn time(json: &str) -> Option<(i128, bool)> {
     let text = dated(json).filter(|text| text.contains(':') && !text.contains('['))?;
+    // Queries write their times in this form.
+    if let [.., b'T', _, _, b':', _, _, b':', _, _, b'.', _, _, _, b'Z'] = text.as_bytes()
+        && let Some(ms) = read_timestamp(text)
+    {
+        return Some((i128::from(ms) * 1_000_000, true));
+    }
     if text.get(10..)?.contains(['Z', 'z', '+', '-']) {
         return Some((text.parse::<Timestamp>().ok()?.as_nanosecond(), true));
     }
