@@ -1,7 +1,8 @@
 """Runs a query on one thread, writes its rows as JSON lines, and prints its CPU seconds.
 
 Usage: engines.py DuckDB|ClickHouse SQL OUTPUT [FILE COLUMNS]...
-Each file is a table with the file's name. The columns have the types of ClickHouse.
+Each file is a table with the file's name. The columns have the types of ClickHouse. DuckDB also
+takes lists of structs, and writes CSV or Parquet if OUTPUT ends that way.
 """
 
 import importlib
@@ -18,10 +19,11 @@ def duckdb(sql: str, output: str, tables: dict[str, str]) -> tuple[Execute, str]
     execute: Execute = importlib.import_module("duckdb").connect().execute
     execute("SET threads = 1; SET enable_progress_bar = false")
     for path, columns in tables.items():
-        types = re.sub(r"(\w+) (?:Nullable\()?(\w+)\)?", r"\1: '\2'", columns)
+        plain = re.sub(r"Nullable\((\w+)\)", r"\1", columns)
+        types = re.sub(r"(\w+) (\w+(?:\(.*?\)\[\])?)", r"\1: '\2'", plain)
         source = f"read_ndjson('{path}', columns = {{{types}}})"
         execute(f"CREATE VIEW {Path(path).stem} AS FROM {source}")
-    return execute, f"COPY ({sql}) TO '{output}' (FORMAT json)"
+    return execute, f"COPY ({sql}) TO '{output}'"
 
 
 def clickhouse(sql: str, output: str, tables: dict[str, str]) -> tuple[Execute, str]:

@@ -9,11 +9,11 @@ use std::path::Path;
 use serde_json::{Value, json};
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Peer, Server, settle};
-use streamgauge_benches::table::{cell, spread};
 use streamgauge_benches::variables::number;
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_tests::random::Random;
 
+use crate::ratios::print;
 use crate::scans::in_duckdb;
 use crate::{children_cpu_seconds, command};
 
@@ -123,20 +123,6 @@ pub fn measure(python: &Path, directory: &Path, records: usize, repeats: usize) 
 
 /// Gives the literal at a position of a list.
 type Literal = fn(u32) -> String;
-
-/// A name, and the CPU seconds of each round: Streamgauge's, and those to compare them with.
-type Row<'r> = (&'r str, (Vec<f64>, Vec<f64>));
-
-fn print(reference: &str, rows: &mut [Row<'_>]) {
-    let median = |figures: &[f64]| spread(figures).map_or(f64::NAN, |it| it.0);
-    let ratio = |(_, (own, other)): &Row<'_>| median(own) / median(other);
-    rows.sort_by(|one, other| ratio(other).total_cmp(&ratio(one)));
-    println!("\n| condition | CPU s | {reference} | ratio |\n|---|---|---|---|");
-    for row @ (name, (own, other)) in &*rows {
-        let [own, other] = [own, other].map(|it| cell(spread(it)));
-        println!("| {name} | {own} | {other} | {:.2} |", ratio(row));
-    }
-}
 
 fn write_requests(path: &Path, records: usize, random: &mut Random) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);

@@ -1,8 +1,10 @@
 //! Measures the CPU time of `streamgauge sql` and `streamgauge import`. `README.md` has the parts.
 
+mod formats;
 mod functions;
 mod import;
 mod joins;
+mod ratios;
 mod scans;
 mod spill;
 
@@ -34,6 +36,9 @@ fn main() {
     }
     if selects("BENCH_PART", "functions") {
         functions::measure(&python(), &directory, records, repeats);
+    }
+    if selects("BENCH_PART", "formats") {
+        formats::measure(&python(), &directory, records, repeats);
     }
     fs::remove_dir_all(directory).expect("the files can be removed");
     if selects("BENCH_PART", "joins") {
