@@ -243,6 +243,12 @@ fn an_edit_of_a_paused_job_notifies_of_the_events_in_its_backlog_and_of_no_other
     apply(&shop, &jobs("n >= 1"));
     (shop.run(&["job", "resume", "failures"], "")).expect_success("resume");
     assert_eq!(labels(&hook.next(), "user"), ["bob"]);
+    let history = shop.run(&["alert", "history"], "").stdout;
+    assert_eq!(
+        ["ann", "bob"].map(|it| history.matches(it).count()),
+        [1, 1],
+        "{history}"
+    );
 }
 
 #[test]

@@ -54,8 +54,9 @@ pub struct History {
     entries: VecDeque<Entry>,
     /// The memory that `entries` take.
     bytes: usize,
-    /// How many of them are events.
-    events: usize,
+    /// The events among them by their times, each with its topic.
+    events: BTreeMap<i64, Vec<(String, Arc<Change>)>>,
+    events_count: usize,
     /// The phases of alerts that go on.
     phases: BTreeMap<AlertId, Phase>,
     /// The time up to which changes were dropped or never read.
@@ -97,8 +98,12 @@ impl History {
         if before.unwrap_or(Phase::Over) == phase && !change.is_event {
             return;
         }
-        self.events += usize::from(change.is_event);
-        if self.events > EVENTS_MAX
+        if change.is_event {
+            let same_time = self.events.entry(change.window_start.milliseconds());
+            (same_time.or_default()).push((topic.to_owned(), Arc::clone(change)));
+            self.events_count += 1;
+        }
+        if self.events_count > EVENTS_MAX
             && let Some(at) = self.entries.iter().position(|it| it.change.is_event)
         {
             self.remove(at);
@@ -117,10 +122,26 @@ impl History {
         });
     }
 
+    /// True if the history has an event of this rule, for a row with this time and these values.
+    pub fn has_event(&self, topic: &str, event: &Change) -> bool {
+        let same_time = self.events.get(&event.window_start.milliseconds());
+        let is_same = |(of, it): &(String, Arc<Change>)| {
+            (&**of, &it.alert, &it.values) == (topic, &event.alert, &event.values)
+        };
+        event.is_event && same_time.is_some_and(|it| it.iter().any(is_same))
+    }
+
     fn remove(&mut self, at: usize) {
         if let Some(Entry { change, .. }) = self.entries.remove(at) {
             self.bytes -= footprint::bytes(&change);
-            self.events -= usize::from(change.is_event);
+            let time_ms = change.window_start.milliseconds();
+            if let Some(events) = self.events.get_mut(&time_ms).filter(|_| change.is_event) {
+                events.retain(|it| !Arc::ptr_eq(&it.1, &change));
+                self.events_count -= 1;
+                if events.is_empty() {
+                    self.events.remove(&time_ms);
+                }
+            }
             self.note_missing_until(&change);
         }
     }
