@@ -110,7 +110,7 @@ impl ParquetFile {
             columns.resize_with(at + 1, Cells::default);
         }
         let cells = &mut columns[at];
-        // Of a repeated member, the last counts.
+        // A repeated member has its last value.
         if cells.ends.pop_if(|last| last.0 == *rows).is_some() {
             cells.json.truncate(cells.ends.last().map_or(0, |it| it.1));
         }

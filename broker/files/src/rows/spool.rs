@@ -32,10 +32,17 @@ pub(super) struct Spool {
     text: String,
 }
 
+/// The caller reports the error with the name of the input, which is not at fault.
+fn in_scratch(error: io::Error) -> io::Error {
+    io::Error::other(format!(
+        "its temporary copy in $TMPDIR cannot be written: {error}"
+    ))
+}
+
 impl Spool {
     pub fn new() -> io::Result<Spool> {
         Ok(Spool {
-            file: tempfile::tempfile()?,
+            file: tempfile::tempfile().map_err(in_scratch)?,
             size: 0,
             nouns: Vec::new(),
             heads: Vec::new(),
@@ -43,7 +50,7 @@ impl Spool {
         })
     }
 
-    /// Of a row, this takes the cells that are kept, by their position and name.
+    /// `is_kept` chooses the cells of a row by their position and name.
     pub fn push(
         &mut self,
         place: Place,
@@ -99,7 +106,7 @@ impl Spool {
     pub fn flush(&mut self) -> io::Result<()> {
         let sizes = [self.heads.len(), self.text.len()].map(|it| (it as u64).to_le_bytes());
         for part in [sizes.as_flattened(), &self.heads, self.text.as_bytes()] {
-            self.file.write_all(part)?;
+            self.file.write_all(part).map_err(in_scratch)?;
             self.size += part.len() as u64;
         }
         self.heads.clear();
