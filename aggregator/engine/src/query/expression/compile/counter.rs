@@ -54,8 +54,7 @@ impl Compiler<'_, '_> {
             )));
         }
         if names.is_empty() && start.is_none() {
-            let unnamed = Expression::of_node(Node::Literal(Value::Int(1)));
-            return Ok((!self.has_legacy_state()).then_some(unnamed));
+            return Ok(self.unnamed_series());
         }
         if self.has_legacy_state() {
             let reason = not_in_legacy_state("a counter with a series or a start");
@@ -71,6 +70,11 @@ impl Compiler<'_, '_> {
             parts.push(self.as_key(node));
         }
         Ok(Some(of_parts(call, parts, replica.is_some())))
+    }
+
+    /// Makes one series of all records of a group.
+    pub(super) fn unnamed_series(&self) -> Option<Expression> {
+        (!self.has_legacy_state()).then(|| Expression::of_node(Node::Literal(Value::Int(1))))
     }
 
     fn start(&mut self, start: Option<&Expr>) -> Result<Node, CompileError> {

@@ -58,9 +58,11 @@ impl Compiler<'_, '_> {
         Ok(AggregateCall {
             function,
             argument: Some(self.filtered(&filter, point, StaticType::Unknown, parsed)),
-            by: match function.is_counter() {
-                true => self.series(parsed, &names, [None; 2])?,
-                false => None,
+            by: match first {
+                // A point names its own series, and each of its `le` samples has another key.
+                Argument::Star(_) if names.is_empty() => self.unnamed_series(),
+                _ if function.is_counter() => self.series(parsed, &names, [None; 2])?,
+                _ => None,
             },
             text: parsed.to_string().replacen(&call.name, name, 1),
         })
