@@ -27,6 +27,8 @@ pub struct Changelog {
     pub chain: Vec<String>,
     /// True if the keys lack the window, so that compaction keeps only each group's last one.
     pub is_keyed_by_group: bool,
+    /// True for the results of a window aggregation, and false for single rows.
+    pub(super) has_windows: bool,
     /// True if the bounds in the results are on the clocks of a zone.
     has_local_bounds: bool,
     key: UpsertKey,
@@ -64,7 +66,7 @@ impl Changelog {
     }
 
     /// True if a key and a timestamp name one result. That timestamp is the end of its window.
-    pub(super) fn has_fixed_windows(&self) -> bool {
+    pub fn has_fixed_windows(&self) -> bool {
         self.key == UpsertKey::KeyAndTimestamp
     }
 
@@ -74,6 +76,7 @@ impl Changelog {
         Changelog {
             chain: vec![plan.topic.clone()],
             is_keyed_by_group,
+            has_windows: !plan.writes_upserts(),
             has_local_bounds: plan.has_local_bounds(),
             key: match has_sessions && is_keyed_by_group {
                 true => UpsertKey::Session,
@@ -128,6 +131,11 @@ pub fn lag_of_appended_revisions(
     let retracts = plan.latest.is_some() || plan.rules.is_some() || plan.reads_as_changelog(topic);
     let changelog = Changelog::of(topic, find).filter(|_| !retracts && plan.can_be_late())?;
     Some(changelog.lag_ms(plan).unwrap_or(0))
+}
+
+/// True if the job's scans tell the windows of a source apart, also if their keys do not.
+pub fn names_windows_by_timestamp(job: &Declaration, source: &str) -> bool {
+    job.bindings.windows.contains(source)
 }
 
 /// True if a job makes the topic, and each record replaces the row of its key for good.

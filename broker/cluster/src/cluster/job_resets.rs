@@ -5,8 +5,8 @@ use streamgauge_config::{
     AGGREGATION_ADOPTED, AGGREGATION_RESUME_BLOCKED, CleanupPolicy, ConfigMap, RETENTION_CLOCK,
 };
 use streamgauge_engine::catalogue;
-use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::check::reset_clears;
+use streamgauge_engine::changelog::{Changelog, names_windows_by_timestamp};
+use streamgauge_engine::check::{SourceTopic, reset_clears};
 use streamgauge_engine::declaration::{Clock, Declaration, Start, StoredJob};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::{Begin, Clearing, Position, Reset, Version};
@@ -90,8 +90,14 @@ impl JobChange<'_> {
             && (reset.is_forced || !is_adopted && !may_have_lost_any_record(image, &plan))
         {
             version.replace_results(&plan, takes_parts);
-            if image.supports(Feature::ReplacedRows) {
-                version.stage_windows(&plan, self.has_changed_keys());
+            let may_stage = image.supports(Feature::ReplacedRows);
+            let is_mixed = version.stage_windows(&plan, self.has_changed_keys(), may_stage);
+            if is_mixed && self.has_run && !reset.is_forced {
+                return Err(Rejection::Harmful(format!(
+                    "below metadata.version {}, readers would see the windows of both versions \
+                     until this reset has caught up",
+                    Feature::ReplacedRows.level()
+                )));
             }
         }
         let keeps_results = !version.clears_topic() && reset.from != Position::Earliest;
@@ -135,9 +141,14 @@ impl JobChange<'_> {
             is_table(self.old) && !is_table(self.new) && image.readers(self.name).next().is_none();
         let has_appended_rows = replaces_rows && (self.appends(self.old) || self.appends(self.new))
             || earlier.iter().any(Version::is_rewriting_log);
+        // A tombstone has its row's timestamp, so nothing orders it against another partition's row.
+        let moves_rows =
+            replaces_rows && !is_table(self.new) && self.versions.spreads_keys(version.partitions);
         match may_replace {
             false => version.set_clearing(Clearing::Tombstones),
-            true if ends_table || has_appended_rows => version.set_clearing(Clearing::LogStart),
+            true if ends_table || has_appended_rows || moves_rows => {
+                version.set_clearing(Clearing::LogStart)
+            }
             true => version.clear_keys(&self.versions),
         }
     }
@@ -183,22 +194,40 @@ impl JobChange<'_> {
             && ((!version.is_replacing_results() || interrupts) && self.has_changed_keys()
                 || self.may_leave_compacted_windows());
         check_readers(image, name, has_other_keys)?;
-        // A version that reads window results is bound to the way in which they replace each other.
+        match self.reader_by_key().filter(|_| !clears_topic) {
+            Some(reader) => Err(Rejection::Harmful(format!(
+                "the job of '{reader}' reads these results, and with key: group would take several \
+                 windows for one"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// A job that tells these windows apart by their keys, if the new keys no longer name them.
+    fn reader_by_key(&self) -> Option<&str> {
         let identity = |job: &StoredJob| {
             let plan = catalogue::plan(job).filter(|it| it.keeps_latest_only())?;
             Some(matches!(plan.window, WindowAssigner::Session(_)))
         };
-        let is_other = identity(self.new).is_some() && identity(self.new) != identity(self.old);
-        let reads = |job: &Declaration| job.sources().any(|it| it.topic == name);
-        let mut readers = (image.jobs()).filter(|(_, job)| job.rules.is_empty() && reads(job));
-        match readers.next().filter(|_| is_other && !clears_topic) {
-            Some((_, reader)) => Err(Rejection::Harmful(format!(
-                "the job of '{}' reads these results, and with key: group would take several \
-                 windows for one",
-                reader.topic
-            ))),
-            None => Ok(()),
-        }
+        let (old, new) = (identity(self.old), identity(self.new));
+        let before = |topic: &str| declaration_of(self.image, topic);
+        let after = |topic: &str| match topic == self.name {
+            true => SourceTopic::of(Some(self.new.clone())),
+            false => before(topic),
+        };
+        let is_by_key = |job: &Declaration, source: &String| {
+            let origin = Changelog::of(source, &before).and_then(|it| it.chain.into_iter().next());
+            let uses_timestamps = old.is_none()
+                && Changelog::of(source, &after).is_some_and(|it| it.has_fixed_windows())
+                && (names_windows_by_timestamp(job, source)
+                    || revisions_of(self.image, &job.topic, &job.stored()).is_some());
+            origin.as_ref().unwrap_or(source) == self.name && !uses_timestamps
+        };
+        let mut jobs = self.image.jobs().filter(|it| it.1.rules.is_empty());
+        let (_, reader) = jobs.find(|(_, job)| {
+            new.is_some() && new != old && job.sources().any(|it| is_by_key(job, &it.topic))
+        })?;
+        Some(&reader.topic)
     }
 }
 
@@ -388,4 +417,59 @@ pub(super) fn check_readers(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::cluster::job_versions::with_versions;
+
+    #[test]
+    fn windows_get_other_keys_only_by_force_where_they_cannot_be_staged() {
+        let (topic_id, level) = (Uuid::from_u128(10), Feature::ReplacedRows.level());
+        let placement = Placement {
+            brokers: vec![1],
+            fenced: Vec::new(),
+            partitions_default: 1,
+            replication_factor_default: 1,
+        };
+        let configs = |group: &str, reset: &str| {
+            let job = format!(
+                "{{ topic: t, from: {{ topic: s }}, time: record, window: {{ tumbling: 1m }}, \
+                 group_by: [{group}], aggregate: {{ n: count(*) }} }}"
+            );
+            let pairs = [(AGGREGATION, &*job), (AGGREGATION_RESET, reset)];
+            ConfigMap::from_iter(pairs.map(|it| (it.0.to_owned(), it.1.to_owned()))).into()
+        };
+        for (level, group, reset, is_refused) in [
+            (level - 1, "b", "earliest", true),
+            (level - 1, "b", "force earliest", false),
+            (level - 1, "a", "earliest", false),
+            (level, "b", "earliest", false),
+        ] {
+            let mut image = Image::default();
+            image.apply(MetadataRecord::Level { level });
+            let created = MetadataRecord::Topic {
+                name: "t".to_owned(),
+                topic_id,
+                partitions: vec![vec![1]],
+                witnesses: Vec::new(),
+                configs: configs("a", "earliest"),
+            };
+            let records = with_versions(&image, &placement, created, &mut 0).unwrap();
+            records.into_iter().for_each(|it| image.apply(it));
+            let configs = configs(group, reset);
+            let change = MetadataRecord::TopicConfigs { topic_id, configs };
+            let refusal = with_versions(&image, &placement, change, &mut 100).err();
+            let is_harmful = refusal.map(|it| matches!(it, Rejection::Harmful(_)));
+            assert_eq!(
+                is_harmful,
+                is_refused.then_some(true),
+                "{level}, {group}, {reset}"
+            );
+        }
+    }
 }

@@ -91,7 +91,7 @@ pub enum JobGapChange {
         recomputed_from_ms: Option<i64>,
     },
     /// A reset has moved keys to other partitions. Its results up to this timestamp may have a copy
-    /// in the old partition, which no revision reaches.
+    /// in the old partition, which the version keeps up to date.
     Moved {
         version: u32,
         to_ms: i64,

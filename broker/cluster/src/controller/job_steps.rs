@@ -245,9 +245,8 @@ fn replan(
     let may_delete = !is_true(&configs, AGGREGATION_ADOPTED);
     if let Some(plan) = plan.as_ref().filter(|_| may_delete) {
         new.replace_results(plan, false);
-        if image.supports(Feature::ReplacedRows) {
-            new.stage_windows(plan, versions.has_changed_keys);
-        }
+        let may_stage = image.supports(Feature::ReplacedRows);
+        new.stage_windows(plan, versions.has_changed_keys, may_stage);
     }
     versions.add(new, plan.as_deref())?;
     versions.note_reset();

@@ -178,17 +178,6 @@ impl Bookkeeper {
         }
     }
 
-    /// Marks the windows of revised results whose copy in another partition lacks the late records.
-    pub fn note_moved(&mut self, outputs: &Outputs, moved_to_ms: i64) {
-        let Some(batch) = &mut self.batch else {
-            return;
-        };
-        let timestamps = outputs.results.iter().map(|it| it.timestamp);
-        for timestamp in timestamps.filter(|it| *it <= moved_to_ms) {
-            batch.lost.add_instant(Loss::Late, timestamp);
-        }
-    }
-
     /// Takes the number of results that the merger has filtered since it was restored.
     pub fn note_filtered_results(&mut self, count: u64) {
         let before = std::mem::replace(&mut self.filtered_results, count);

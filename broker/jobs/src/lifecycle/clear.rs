@@ -235,6 +235,10 @@ impl Record {
         })
     }
 
+    pub fn value(&self) -> Option<&[u8]> {
+        self.value.as_deref()
+    }
+
     pub fn bytes(&self) -> usize {
         let parts = self.headers.iter().map(|it| &it.1).chain([&self.value]);
         parts.flatten().map(|it| it.len()).sum()

@@ -190,11 +190,7 @@ async fn start(
             }
         }
     }
-    let mut mark = start_mark(&spec, job, first_internal, &found, &sources).await?;
-    if let Some(replaced) = &mut mark.replaced {
-        let gaps = cluster.job_gaps(spec.derived.topic_id);
-        replaced.moved_to_ms = gaps.moved_to_ms(spec.version.number);
-    }
+    let mark = start_mark(&spec, job, first_internal, &found, &sources).await?;
     if let Some(time_ms) = mark.replaced.and_then(|it| it.whole_from_ms) {
         Arc::make_mut(&mut spec)
             .version

@@ -1,6 +1,7 @@
 //! Starts, stops and changes the jobs that this broker leads.
 
 pub mod clear;
+mod copies;
 pub mod declaration_files;
 pub mod declared;
 pub mod discovery;

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::clear::replace_rows;
+use super::copies::Copies;
 use super::gaps;
 use super::sweep::{newest_stale_ms, replace_windows};
 use crate::error::JobError;
@@ -126,7 +127,12 @@ impl Steward {
             // after the next version's.
             Duty::End if self.is_copying() => self.replace().await?,
             Duty::Wait if self.spec.version.is_sweeping() => self.replace().await?,
-            Duty::Run | Duty::Wait => std::future::pending().await,
+            Duty::Run | Duty::Wait => {
+                if let Some(mut copies) = Copies::open(&self.job, &self.spec)? {
+                    copies.keep_current().await?;
+                }
+                std::future::pending().await
+            }
             Duty::NameCut(next) => {
                 return Ok(Step::Cut(self.cut(next, &self.states(|_| true).await?)));
             }
@@ -158,7 +164,12 @@ impl Steward {
                 self.states(|state| close_ms <= Some(state.watermark))
                     .await?;
             }
-            Duty::End => drop(self.states(|_| true).await?),
+            Duty::End => {
+                self.states(|_| true).await?;
+                if let Some(mut copies) = Copies::open(&self.job, &self.spec)? {
+                    copies.update().await?;
+                }
+            }
             Duty::CatchUp => self.catch_up().await,
         }
         Ok(Step::Done)

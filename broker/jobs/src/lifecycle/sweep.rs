@@ -6,7 +6,7 @@
 //! the topic changes window by window. As in `clear.rs`, one idempotent producer writes all this.
 //!
 //! If the topic has grown, the copy after a tombstone may lie in another partition than the new
-//! result. The metadata learns of it first, so that a later revision of such a window marks it.
+//! result. The metadata learns of it first, and `copies.rs` then repeats each revision there.
 //!
 //! Compaction keeps only the last record of a key, so a key without a window finally gets its
 //! newest result once more.
@@ -38,7 +38,7 @@ const PASS_BYTES_MAX: usize = if cfg!(test) { 10_000 } else { 32 << 20 };
 const RESULT_OVERHEAD_BYTES: usize = 250;
 /// A block takes 40 bytes of memory.
 const BLOCK_RECORDS: i64 = if cfg!(test) { 16 } else { 8192 };
-const RECOMPUTED: [Header<'static>; 1] = [Header {
+pub(super) const RECOMPUTED: [Header<'static>; 1] = [Header {
     key: RECOMPUTED_HEADER,
     value: None,
 }];
@@ -97,7 +97,7 @@ impl Round {
 /// The topics, as far as they were written when this was opened.
 struct Sweep {
     round: Round,
-    /// Those of the staging topic come first.
+    /// The partitions of the staging topic come first.
     partitions: Vec<Partition>,
     first_producer_id: i64,
     has_keys_without_window: bool,

@@ -122,7 +122,6 @@ pub async fn replaced(
         first_ms,
         whole_from_ms,
         missing_to_ms,
-        moved_to_ms: None,
     })
 }
 

@@ -136,9 +136,6 @@ pub struct Replaced {
     pub whole_from_ms: Option<i64>,
     /// No deleted or skipped record is later. No result that may have one is deleted.
     pub missing_to_ms: Option<i64>,
-    /// Results up to this timestamp may have a copy in another partition. The metadata stores it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub moved_to_ms: Option<i64>,
 }
 
 /// Says where the job began to read a joined topic.

@@ -498,7 +498,7 @@ async fn is_marked_with(cluster: &MemoryCluster, time_ms: i64, causes: &[Loss]) 
 }
 
 #[test]
-fn a_revision_that_misses_the_copy_in_an_old_partition_is_marked_until_a_reset() {
+fn a_revision_reaches_the_copy_in_an_old_partition() {
     let mut world = world(1, (1, 1), SUMS, AUTO);
     let (events, cluster) = (events(&mut world.random), &world.cluster);
     cluster.delete("totals");
@@ -516,14 +516,19 @@ fn a_revision_that_misses_the_copy_in_an_old_partition_is_marked_until_a_reset()
             (&before, Incomplete::default())
         );
 
-        send(cluster, 0, &events[..5]);
-        is_marked_with(cluster, FIRST_MS, &[Loss::Late]).await;
-        is_marked_with(cluster, FIRST_MS + 1_000, &[]).await;
-        assert!(values().len() > before.len());
+        for late in [&events[..5], &events[..60]] {
+            let earlier = values();
+            send(cluster, 0, late);
+            sleep(Duration::from_secs(20)).await;
+            // A stale copy would be one more value.
+            assert_eq!((values().len(), values() == earlier), (before.len(), false));
+            assert_eq!(marked(cluster), Incomplete::default());
+        }
 
+        let revised = values();
         cluster.recompute("sums", &declaration(SUMS, AUTO));
-        is_marked_with(cluster, FIRST_MS, &[]).await;
-        assert_eq!(values().len(), before.len());
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(values().len(), revised.len());
     });
 }
 

@@ -71,6 +71,9 @@ pub struct Versions {
     /// See [`Versions::had_several_writers`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     had_several_writers: bool,
+    /// See [`Versions::spreads_keys`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_grown: bool,
     /// See [`Versions::knows_sources`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     knows_sources: bool,
@@ -360,6 +363,7 @@ impl Versions {
             has_changed_keys: false,
             resets: Vec::new(),
             had_several_writers: false,
+            has_grown: false,
             knows_sources: false,
         }
     }
@@ -381,6 +385,11 @@ impl Versions {
     /// results stay there, in no order of time.
     pub fn had_several_writers(&self) -> bool {
         self.had_several_writers
+    }
+
+    /// True if the topic may have a key in another partition than a version with so many would use.
+    pub fn spreads_keys(&self, partitions: i32) -> bool {
+        self.has_grown || self.list.iter().any(|it| it.partitions != partitions)
     }
 
     /// False if results may stem from records that the sources cannot get back, and the metadata
@@ -465,7 +474,7 @@ impl Versions {
         self.resets.clear();
         self.list[0].set_clearing(Clearing::None);
         self.knows_sources = true;
-        self.had_several_writers = false;
+        (self.had_several_writers, self.has_grown) = (false, false);
         if self.list[0].begin == Begin::Pending {
             self.list[0].begin = Begin::Declared;
         }
@@ -538,6 +547,7 @@ impl Versions {
             );
         }
         self.has_recomputed |= is_reset;
+        self.has_grown = self.spreads_keys(new.partitions) && !new.deletes_records();
         self.knows_sources = self.knows_sources() || new.clears_topic();
         let mut earlier = self.list.iter();
         self.had_several_writers |= earlier.any(|old| shares_partitions(&old.declaration));

@@ -53,12 +53,14 @@ impl Version {
     }
 
     /// Keeps the windows of a reset out of the derived topic until it has caught up, if readers
-    /// would add them to the earlier ones, or take past windows for the current ones.
-    pub fn stage_windows(&mut self, plan: &Plan, has_changed_keys: bool) {
+    /// would add them to the earlier ones, or take past windows for the current ones. Returns
+    /// true if that is needed, but not possible.
+    pub fn stage_windows(&mut self, plan: &Plan, has_changed_keys: bool, may_stage: bool) -> bool {
         let is_needed = !self.clears_topic() && (has_changed_keys || plan.keeps_latest_only());
-        if let Some(recomputation) = &mut self.recomputation {
-            recomputation.stages_windows = is_needed;
-        }
+        self.recomputation.as_mut().is_some_and(|it| {
+            it.stages_windows = is_needed && may_stage;
+            is_needed && !may_stage
+        })
     }
 
     /// True until a reset has caught up, and has deleted the results that it does not replace.

@@ -30,10 +30,10 @@ pub(crate) struct Bindings {
     /// the floor has passed their event time.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub rows: BTreeSet<String>,
-    /// The topics of `results` with `key: group`, where only the timestamp names the window. This
-    /// needs `metadata.version` 35.
+    /// The topics of `results` that have or may get `key: group`, where only the timestamp names
+    /// the window. This needs `metadata.version` 35.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub keyed_by_group: BTreeSet<String>,
+    pub windows: BTreeSet<String>,
     /// A version without a layout has one internal partition for each derived one, or a single one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layout: Option<BoundLayout>,

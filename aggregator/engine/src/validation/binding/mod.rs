@@ -284,7 +284,7 @@ fn rebind_by(
     bindings.compacted.clear();
     bindings.results.clear();
     bindings.rows.clear();
-    bindings.keyed_by_group.clear();
+    bindings.windows.clear();
     let appending = stored.with_bindings(bindings.clone());
     let (job, Some(before)) = declare(&appending).map_err(|it| it.to_string())? else {
         return Ok(appending);
@@ -326,9 +326,11 @@ fn rebind_by(
         for topic in sources() {
             match Changelog::of(&topic, find).filter(Changelog::has_fixed_windows) {
                 None => continue,
-                Some(it) if !it.is_keyed_by_group => {}
-                Some(_) if !stored.state_format.has_level_35_defaults() => continue,
-                Some(_) => drop(bindings.keyed_by_group.insert(topic.clone())),
+                Some(it) if it.has_windows && stored.state_format.has_level_35_defaults() => {
+                    bindings.windows.insert(topic.clone());
+                }
+                Some(it) if it.is_keyed_by_group => continue,
+                Some(_) => {}
             }
             bindings.results.insert(topic);
         }

@@ -260,9 +260,6 @@ impl Running {
             self.follow_compression();
         }
         self.bookkeeper.note(&self.task.plan, &outputs);
-        if let Some(to_ms) = self.task.start.replaced.and_then(|it| it.moved_to_ms) {
-            self.bookkeeper.note_moved(&outputs, to_ms);
-        }
         if self.merger.is_done() {
             let dropped = self.merger.take_dropped();
             (self.bookkeeper).note_filtered_results(self.merger.observed().left_out_by_having);

@@ -220,7 +220,7 @@ impl MemoryCluster {
             )
         };
         new.replace_results(&plan, false);
-        new.stage_windows(&plan, keys(&old) != keys(&plan));
+        new.stage_windows(&plan, keys(&old) != keys(&plan), true);
     }
 
     /// Adds a version, unless there are too many.

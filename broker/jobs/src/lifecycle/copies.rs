@@ -1,0 +1,194 @@
+//! Repeats the revisions of a window in the partitions that have a copy of it.
+//!
+//! When a reset moves a key to another partition, `sweep.rs` leaves a copy of each of its windows in
+//! the old one: readers take partitions in any order, so a tombstone there could delete the new
+//! result. For the same reason, a copy must follow each revision. The job's tasks never write the
+//! key to that partition, so they need not stand still for this.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use streamgauge_engine::plan::StoredKey;
+use streamgauge_protocol::batch::{BatchBuilder, RecordRef};
+use tokio::sync::Notify;
+
+use super::clear::{BATCH_BYTES_MAX, LATE, Record, next_sequence, result_log, visit_records};
+use super::sweep::RECOMPUTED;
+use crate::error::JobError;
+use crate::merge::output::producer_id;
+use crate::partitions::log::JobLog;
+use crate::spec::{JobContext, JobSpec};
+
+/// The most revisions that one pass over the topic repeats.
+const REVISIONS_MAX: usize = if cfg!(test) { 3 } else { 8192 };
+/// Revisions gather for this long, since each pass reads the topic from the oldest of them on.
+const PASS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The timestamp of a result and its [group](StoredKey::group).
+type Identity = (i64, String);
+
+/// See the top of this file.
+pub(super) struct Copies<'v> {
+    job: &'v JobContext,
+    spec: &'v JobSpec,
+    /// Each partition, with the offset up to which its revisions have been repeated.
+    logs: Vec<(Arc<dyn JobLog>, i64)>,
+    /// No later result has a copy.
+    moved_to_ms: i64,
+}
+
+/// The last record that the job's tasks have written for a window.
+struct Revision {
+    partition: usize,
+    key: Bytes,
+    /// `None` for a tombstone.
+    record: Option<Record>,
+}
+
+impl<'v> Copies<'v> {
+    /// `None` if the version has moved no key.
+    pub fn open(job: &'v JobContext, spec: &'v JobSpec) -> Result<Option<Self>, JobError> {
+        let gaps = job.cluster.job_gaps(spec.derived.topic_id);
+        let Some(moved_to_ms) = gaps.moved_to_ms(spec.version.number) else {
+            return Ok(None);
+        };
+        let logs = (0..spec.derived.partitions).map(|it| Ok((result_log(job, spec, it)?, 0)));
+        Ok(Some(Copies {
+            job,
+            spec,
+            logs: logs.collect::<Result<_, JobError>>()?,
+            moved_to_ms,
+        }))
+    }
+
+    /// Returns only after an error.
+    pub async fn keep_current(&mut self) -> Result<(), JobError> {
+        let waiter = Arc::new(Notify::new());
+        loop {
+            self.logs.iter().for_each(|(log, _)| log.wake(&waiter));
+            self.update().await?;
+            waiter.notified().await;
+            tokio::time::sleep(PASS_INTERVAL).await;
+        }
+    }
+
+    /// Repeats the revisions that the topic has now.
+    pub async fn update(&mut self) -> Result<(), JobError> {
+        for partition in 0..self.logs.len() {
+            let (log, mut from) = self.logs[partition].clone();
+            log.catch_up().await?;
+            let end = log.stable_offset();
+            while from < end {
+                let (mut revised, mut next) = (BTreeMap::new(), end);
+                visit_records(&*log, from..end, |writer, record| {
+                    let identity = self.identity(record).filter(|_| self.is_task(writer));
+                    match identity.filter(|_| record.offset < next) {
+                        Some(_) if revised.len() == REVISIONS_MAX => next = record.offset,
+                        Some(identity) => drop(revised.insert(identity, None)),
+                        None => {}
+                    }
+                })
+                .await?;
+                self.repeat(partition, from, revised).await?;
+                from = next;
+            }
+            self.logs[partition].1 = end;
+        }
+        Ok(())
+    }
+
+    /// Gives the copies of these windows their last record in a partition, from an offset on.
+    async fn repeat(
+        &self,
+        partition: usize,
+        from: i64,
+        mut revised: BTreeMap<Identity, Option<Revision>>,
+    ) -> Result<(), JobError> {
+        let Some(&(oldest_ms, _)) = revised.keys().next() else {
+            return Ok(());
+        };
+        // The sequences come first. If another broker appends after them, the logs refuse ours.
+        let mut sequences = Vec::new();
+        for (log, _) in &self.logs {
+            let last = log.last_sequence(self.producer_id()).await?;
+            sequences.push(last.map_or(0, next_sequence));
+        }
+        let own = &*self.logs[partition].0;
+        own.catch_up().await?;
+        visit_records(own, from..own.stable_offset(), |writer, record| {
+            let identity = self.identity(record).filter(|_| self.is_task(writer));
+            if let Some(last) = identity.and_then(|it| revised.get_mut(&it)) {
+                *last = Some(Revision {
+                    partition,
+                    key: Bytes::copy_from_slice(record.key.unwrap_or_default()),
+                    record: Record::copy_of(record),
+                });
+            }
+        })
+        .await?;
+        for (index, ((log, _), sequence)) in self.logs.iter().zip(sequences).enumerate() {
+            log.catch_up().await?;
+            let offsets = log.offset_at(oldest_ms.max(0)).await?..log.stable_offset();
+            let mut stale = BTreeMap::new();
+            visit_records(&**log, offsets, |writer, record| {
+                let identity = self.identity(record);
+                let found = identity.and_then(|it| revised.get_key_value(&it));
+                if let Some((identity, Some(last))) = found
+                    && last.partition != index
+                    && writer == self.producer_id()
+                    && record.key == Some(&last.key)
+                {
+                    match record.value == last.record.as_ref().and_then(Record::value) {
+                        true => stale.remove(identity),
+                        false => stale.insert(identity, last),
+                    };
+                }
+            })
+            .await?;
+            self.write(&**log, sequence, stale).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        log: &dyn JobLog,
+        mut sequence: i32,
+        mut revisions: BTreeMap<&Identity, &Revision>,
+    ) -> Result<(), JobError> {
+        let (codec, level) = self.job.cluster.compression(&self.spec.name);
+        while !revisions.is_empty() {
+            let mut batch = BatchBuilder::new().producer(self.producer_id(), 0, sequence);
+            while batch.size_in_bytes() < BATCH_BYTES_MAX
+                && let Some(((timestamp, _), Revision { key, record, .. })) = revisions.pop_first()
+            {
+                match record {
+                    Some(record) => record.push(key, &RECOMPUTED, &mut batch),
+                    None => batch.push(*timestamp, Some(key), None, &RECOMPUTED),
+                }
+                sequence = next_sequence(sequence);
+            }
+            let batch = batch.compression(codec).compression_level(level).build();
+            let failed = |error| JobError::retry("a revision cannot be repeated", error);
+            log.append(batch.map_err(failed)?).await?;
+        }
+        Ok(())
+    }
+
+    /// `None` for a record that has no copy.
+    fn identity(&self, record: &RecordRef<'_>) -> Option<Identity> {
+        let key = record.key.filter(|_| record.timestamp <= self.moved_to_ms);
+        Some((record.timestamp, StoredKey::parse(key?)?.group()))
+    }
+
+    fn producer_id(&self) -> i64 {
+        producer_id(self.spec.first_producer_id, 0, LATE)
+    }
+
+    /// The cluster gives out producer ids in ascending order.
+    fn is_task(&self, writer: i64) -> bool {
+        writer >= self.spec.first_producer_id && writer != self.producer_id()
+    }
+}
