@@ -87,6 +87,7 @@ pub fn records(bytes: &[u8]) {
     if let Some(schema_type) = schema_type {
         let mut parts = payload.splitn(2, |byte| *byte == 0);
         let text = SchemaText {
+            is_of_other_records: false,
             versions: Vec::new(),
             schema_type,
             text: String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned(),

@@ -273,7 +273,7 @@ fn windows_with_other_keys_replace_the_earlier_ones_window_by_window() {
             assert!((-1..=1).contains(&surplus), "{key}: {surplus}");
         }
 
-        // Of the key that stays, the last window goes.
+        // The key stays, but loses its last window.
         apply(
             &format!("group_by: [amount], where: t < {}", START_MS + 60_000),
             3,
@@ -286,22 +286,30 @@ fn windows_with_other_keys_replace_the_earlier_ones_window_by_window() {
     }
     assert_eq!(store.history("by_group").last(), Some(&3));
     let query = format!("{MINUTES}, key: group, aggregate: {{ x: sum(amount) }}");
-    let refusal = store.refusal("apply -f -", &job("by_window", &query));
+    store.succeed("apply -f -", &job("by_window", &query));
+    store.wait_for(true, || store.has_settled("by_window"));
+    store.wait_for("40", || store.xs("total_window"));
+    store.succeed("produce orders", &order(39 * 60, "a", 2));
+    store.wait_for("42", || store.xs("total_window"));
+    let sessions = query.replace("tumbling", "session");
+    let refusal = store.refusal("apply -f -", &job("by_window", &sessions));
     assert!(refusal.contains("several windows for one"), "{refusal}");
     store.succeed("topic alter by_group --config cleanup.policy=compact", "");
     let refusal = store.refusal("apply -f -", &job("by_group", &query));
     assert!(refusal.contains("count them twice"), "{refusal}");
 }
 
-/// The jobs over the filter of [`random_query`].
-const FOLLOWERS: [(u64, &str); 3] = [
-    (4, "group_by: [shop], aggregate: { x: sum(amount) }"),
-    (5, "select: [t, amount]"),
+/// The jobs over the filter and the windows of [`random_query`], each with the kind of its source.
+const FOLLOWERS: [(u64, u64, &str); 4] = [
+    (4, 2, "group_by: [shop], aggregate: { x: sum(amount) }"),
+    (5, 2, "select: [t, amount]"),
     (
         6,
+        2,
         "time: { field: t, idle_timeout: 200ms }, window: { tumbling: 1m }, \
          aggregate: { x: sum(amount) }",
     ),
+    (7, 1, "group_by: [shop], aggregate: { x: sum(x) }"),
 ];
 
 /// A query of the same kind for each `kind`, with random details.
@@ -318,7 +326,8 @@ fn random_query(kind: u64, random: &mut Random) -> String {
         0 => format!("group_by: [{group}], aggregate: {{ {columns} }}"),
         1 => {
             let window = format!("window: {{ tumbling: {}m }}", 1 + random.below(2));
-            format!("{time}, {window}, group_by: [{group}], aggregate: {{ {columns} }}")
+            let key = random.one_of(&["window", "group"]);
+            format!("{time}, {window}, key: {key}, group_by: [{group}], aggregate: {{ {columns} }}")
         }
         2 => "select: [t, shop, amount]".to_owned(),
         _ => {
@@ -353,7 +362,9 @@ fn random_edits_resets_late_records_and_kills_give_the_results_of_a_new_job() {
             if round > 0 && random.one_in(3) {
                 store.succeed(&format!("job reset edited_{kind} --from earliest"), "");
             } else if round == 0 || !random.one_in(3) {
-                let query = random_query(kind, &mut random);
+                // The topics grow.
+                let partitions = format!("partitions: {}", 3 + round / 3);
+                let query = random_query(kind, &mut random).replace("partitions: 3", &partitions);
                 store.succeed(
                     "apply -f -",
                     &format!("{{ topic: edited_{kind}, {query} }}"),
@@ -361,8 +372,8 @@ fn random_edits_resets_late_records_and_kills_give_the_results_of_a_new_job() {
                 queries.insert(kind, query);
             }
         }
-        for (kind, query) in FOLLOWERS.iter().filter(|_| round == 0) {
-            let query = format!("from: {{ topic: edited_2 }}, {query}");
+        for (kind, source, query) in FOLLOWERS.iter().filter(|_| round == 0) {
+            let query = format!("from: {{ topic: edited_{source} }}, {query}");
             store.succeed(
                 "apply -f -",
                 &format!("{{ topic: edited_{kind}, {query} }}"),
@@ -372,6 +383,10 @@ fn random_edits_resets_late_records_and_kills_give_the_results_of_a_new_job() {
         if random.one_in(3) {
             store.0.kill_and_restart();
         }
+    }
+    // Such a job has revised only the newest window of each group.
+    if queries[&1].contains("key: group") {
+        store.succeed("job reset edited_1 --from earliest", "");
     }
     for (kind, query) in &queries {
         store.succeed("apply -f -", &format!("{{ topic: new_{kind}, {query} }}"));
@@ -394,6 +409,59 @@ fn random_edits_resets_late_records_and_kills_give_the_results_of_a_new_job() {
         };
         store.wait_for(None, differing);
     }
+}
+
+#[test]
+fn a_field_in_another_letter_case_is_refused_unless_a_record_has_it() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-letter-case", 1);
+    let total = |field: &str| job("total", &format!("aggregate: {{ x: sum({field}) }}"));
+    store.succeed(
+        "produce orders",
+        r#"{"amount":1,"cart":{"itemCount":2},"p":3,"P":4}"#,
+    );
+    for (field, meant) in [
+        ("Amount", "`amount`"),
+        ("cart.itemcount", "`cart.itemCount`"),
+    ] {
+        let refusal = store.refusal("apply -f -", &total(field));
+        assert!(
+            refusal.contains(meant) && refusal.contains("--force"),
+            "{refusal}"
+        );
+        let (status, refusal) =
+            store.call("POST", "/api/jobs", &json!({ "declaration": total(field) }));
+        assert!(status == 400 && refusal.contains(meant), "{refusal}");
+    }
+    store.succeed("apply -f -", &total("P"));
+    store.wait_for("4", || store.xs("total"));
+    store.succeed("apply -f - --force", &total("Amount"));
+}
+
+#[test]
+fn a_total_may_declare_that_it_adds_up_revisions() {
+    if only_streamgauge("jobs") {
+        return;
+    }
+    let store = open("edits-appended", 1);
+    store.succeed("produce orders", &order(0, "a", 5));
+    let sessions = MINUTES.replace("tumbling", "session");
+    let query = format!("{sessions}, key: group, aggregate: {{ x: sum(amount) }}");
+    store.succeed("apply -f -", &job("large", &query));
+    let sum = "SELECT sum(x) AS x FROM large";
+    let refusal = store.refusal("sql", sum);
+    assert!(refusal.contains("'changelog.mode' = 'append'"), "{refusal}");
+    let declared = format!("CREATE TABLE large WITH ('changelog.mode' = 'append'); {sum}");
+    store.wait_for(r#"{"x":5}"#, || store.query(&declared).concat());
+    let refusal = store.refusal("apply -f -", TOTAL);
+    assert!(refusal.contains("changelog: append"), "{refusal}");
+    store.succeed(
+        "apply -f -",
+        &TOTAL.replace("large", "large, changelog: append"),
+    );
+    store.wait_for("5", || store.xs("total"));
 }
 
 #[test]

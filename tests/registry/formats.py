@@ -183,6 +183,20 @@ for name, serializer in keys.items():
         "join": [{"table": users, "as": "u", "format": "avro", "on": "v.user = u.key"}],
         "select": {"land": "u.land"}}))
 
+# With JSON values. The Avro key has eight bytes, and so has the long, which begins with its id.
+send("calls-of-users", (lambda call, _: json.dumps(call), {"user": 9000}))
+create("by-avro", **{"cleanup.policy": "compact"})
+create("by-long", **{"cleanup.policy": "compact"})
+key = keys["avro"](9000, serialization.SerializationContext("by-avro", "key"))
+assert len(key) == 8
+for users, user_id in [("by-avro", 9000), ("by-long", int.from_bytes(key, "big"))]:
+    producer.produce(users, '{"land": "NL"}', key, timestamp=NOON_MS - 1)
+    assert producer.flush(60) == 0
+    create(f"of-{users}", aggregation=json.dumps({
+        "topic": f"of-{users}", "from": {"topic": "calls-of-users", "as": "v"},
+        "join": [{"table": users, "as": "u", "on": f"v.user + {user_id - 9000} = u.key"}],
+        "select": {"land": "u.land"}}))
+
 plain = {
     "json_schema": (JSONSerializer('{"title": "V"}', registry), {"value": 2}, 2),
     "text": (serialization.StringSerializer(), "é", "é"),
@@ -213,6 +227,8 @@ expect(AvroDeserializer(registry)(first("pairs").value(), context("pairs")),
        items='["hat","cap"]', size=5)
 for name in keys:
     expect(first(f"of-users-by-{name}").value(), land="NL")
+for users in ["by-avro", "by-long"]:
+    expect(first(f"of-{users}").value(), land="NL")
 for name, (_, _, most) in plain.items():
     expect(first(f"of-{name}").value(), most=most)
 

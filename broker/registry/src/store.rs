@@ -177,6 +177,7 @@ impl Store {
             text: text.to_owned(),
         });
         Ok(SchemaText {
+            is_of_other_records: false,
             versions: Vec::new(),
             schema_type,
             text: schema.text.clone(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_engine::declaration::Format;
-use streamgauge_engine::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
+use streamgauge_engine::decode::{DecodeError, Schemas, split_schema_id};
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::schema::SchemaText;
@@ -98,12 +98,13 @@ impl Sampler {
                 .reads_as_changelog(&source.topic)
                 .then_some(&source.format);
             let key_format = source.key_format.as_ref().or(of_values);
+            let has_key_schemas = key_format.is_some_and(needs_schemas) || plan.decodes_keys(input);
             for (partition, records) in records {
                 for record in &records {
                     if needs_schemas(&source.format) {
                         decoding::fetch_schema(record, &plan.schemas, connect).await?;
                     }
-                    if key_format.is_some_and(needs_schemas) {
+                    if has_key_schemas {
                         fetch_key_schema(record, &plan.schemas, connect).await?;
                     }
                 }
@@ -124,7 +125,7 @@ async fn fetch_key_schema(
     schemas: &Schemas,
     connect: &ConnectArgs,
 ) -> Result<(), CommandError> {
-    let Some(Ok((id, _))) = record.key.as_deref().map(split_schema_id) else {
+    let Some(Ok((id @ 1.., _))) = record.key.as_deref().map(split_schema_id) else {
         return Ok(());
     };
     if let Err(DecodeError::NeedsSchema { .. }) = schemas.get(id) {
@@ -133,7 +134,7 @@ async fn fetch_key_schema(
         let target =
             format!("/api/topics/{topic}/schema?partition={partition}&offset={offset}&part=key");
         match ask::parse::<Option<SchemaText>>(&ask::get(connect, &target).await?)? {
-            Some(text) => schemas.insert(id, WriterSchema::parse(&text)),
+            Some(text) => drop(schemas.add(id, &text)),
             None => schemas.insert_unknown(id),
         }
     }

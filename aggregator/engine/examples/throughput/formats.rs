@@ -30,6 +30,7 @@ pub enum Avro {
 pub fn add_schemas(schemas: &Schemas) {
     let add = |id, schema_type, text| {
         let text = SchemaText {
+            is_of_other_records: false,
             versions: Vec::new(),
             schema_type,
             text,

@@ -48,6 +48,7 @@ impl SchemaRegistry for MemoryRegistry {
             self.reach().await?;
             let text = self.schemas.lock().unwrap().get(&id).cloned();
             Ok(text.map(|text| SchemaText {
+                is_of_other_records: false,
                 versions: Vec::new(),
                 schema_type: SchemaType::Avro,
                 text,

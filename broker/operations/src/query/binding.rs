@@ -32,7 +32,7 @@ pub(super) async fn bound(
     };
     let (by_sample, mut has_more) = (bind(fields.clone()).await?, false);
     for (topic, name) in by_sample.substituted_fields() {
-        if may_have(session, &topic, &name, options).await {
+        if may_have(session, &topic, std::slice::from_ref(&name), options).await {
             fields.add_field(&topic, &name);
             has_more = true;
         }
@@ -46,13 +46,14 @@ pub(super) async fn bound(
 
 /// False only if no record within the query's period has the field. The future is boxed
 /// because the search is a query too.
-fn may_have<'s>(
+pub(super) fn may_have<'s>(
     session: &'s mut Session,
     topic: &str,
-    name: &str,
+    path: &[String],
     options: &QueryOptions,
 ) -> Pin<Box<dyn Future<Output = bool> + Send + 's>> {
-    let [topic, name] = [topic, name].map(|it| it.replace('`', "``"));
+    let topic = topic.replace('`', "``");
+    let name = Vec::from_iter(path.iter().map(|it| it.replace('`', "``"))).join("`.`");
     let sql =
         format!("SELECT 1 AS found FROM `{topic}` AS `$t` WHERE `$t`.`{name}` IS NOT NULL LIMIT 1");
     let options = QueryOptions {

@@ -5,6 +5,7 @@
 
 pub mod inspect;
 
+pub mod letter_case;
 pub mod preview;
 
 mod passes;

@@ -65,7 +65,7 @@ pub struct Proposal {
     pub summary: Summary,
 }
 
-fn sampling(format: Option<String>) -> QueryOptions {
+pub(super) fn sampling(format: Option<String>) -> QueryOptions {
     QueryOptions {
         format,
         newest: Some(SAMPLE_RECORDS),

@@ -13,7 +13,7 @@ use streamgauge_client::{
 };
 use streamgauge_config::AGGREGATION;
 use streamgauge_engine::adhoc::{Environment, Run};
-use streamgauge_engine::decode::{Schemas, WriterSchema, split_schema_id};
+use streamgauge_engine::decode::{Schemas, split_schema_id};
 use streamgauge_engine::schema::SchemaText;
 use streamgauge_jobs::schemas::{self, SchemaRegistry};
 use streamgauge_protocol::batch::BatchHeader;
@@ -205,7 +205,9 @@ impl Session {
         };
         match text {
             Some(text) => {
-                schemas.insert(id, blocking(move || Ok(WriterSchema::parse(&text))).await?)
+                // The records of a schema that cannot be parsed are reported as unreadable.
+                let schemas = schemas.clone();
+                blocking(move || Ok(drop(schemas.add(id, &text)))).await?;
             }
             None => schemas.insert_unknown(id),
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use streamgauge_engine::schema::{SchemaText, subject_of_readers};
+use streamgauge_engine::schema::{SchemaText, is_of_other_records, subject_of_readers};
 use uuid::Uuid;
 
 use super::Call;
@@ -106,10 +106,14 @@ impl<'a> Call<'a> {
         let holders = Vec::from_iter(self.holders(version).map(|it| &*it.subject));
         let wanted = Vec::from_iter(self.request.all("reader"));
         let subject = subject_of_readers(&holders, &wanted).filter(|_| !wanted.is_empty());
+        let is_of_other_records = is_of_other_records(&holders, &wanted);
         let versions = subject.into_iter().flat_map(|it| self.store.live(it).rev());
+        let versions =
+            versions.chain((subject.is_none() && is_of_other_records).then_some(version));
         let mut bytes = 0;
         for reader in versions.take(SchemaText::VERSIONS_MAX) {
-            let reader = self.store.resolve(&reader.subject, &reader.schema)?;
+            let mut reader = self.store.resolve(&reader.subject, &reader.schema)?;
+            reader.is_of_other_records = is_of_other_records;
             bytes += reader.bytes();
             resolved.versions.push(reader);
             if bytes > SchemaText::VERSIONS_BYTES_MAX {

@@ -99,6 +99,7 @@ impl Parsed {
             Tree::Protobuf(_) => return Ok(self),
         };
         Parsed::new(SchemaText {
+            is_of_other_records: false,
             versions: Vec::new(),
             text,
             ..self.source

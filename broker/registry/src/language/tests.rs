@@ -15,6 +15,7 @@ fn parse(
         text: text.to_string(),
     });
     Parsed::new(SchemaText {
+        is_of_other_records: false,
         versions: Vec::new(),
         schema_type,
         text: text.to_owned(),

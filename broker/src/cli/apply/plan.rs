@@ -13,6 +13,7 @@ use streamgauge_operations::changes::{
 use streamgauge_operations::diff::{differences, fields_of};
 use streamgauge_operations::export::dashboard_text;
 use streamgauge_operations::jobs;
+use streamgauge_operations::query::{Session, letter_case};
 
 use super::{DiffArgs, Wanted, prune};
 use crate::cli::error::CommandError;
@@ -127,6 +128,15 @@ pub(super) async fn steps<'w>(
             &subject,
             dashboard_step(client, subject.clone(), dashboard, jobs).await,
         );
+    }
+    let changed = steps.iter().filter_map(|step| match step.action {
+        Action::Job { job, .. } if step.is_change() && !args.force => Some(job),
+        _ => None,
+    });
+    let changed = Vec::from_iter(changed);
+    let mut session = Session::new(args.connect.unconnected()?, None);
+    for (topic, reason) in letter_case::refusals(&mut session, &changed).await {
+        errors.push(Message::error(reason).about(&topic));
     }
     let changes = Vec::from_iter(steps.iter().filter_map(Step::change));
     let validating = busy(format!("validating {} declarations", changes.len()));

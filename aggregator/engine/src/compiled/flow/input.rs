@@ -55,7 +55,7 @@ pub(super) enum InputColumn {
         is_written: bool,
     },
     WholeValue,
-    /// A field of the key, which has a `key_format`.
+    /// A field of the key.
     KeyField(Vec<PathStep>),
     Own(Expression),
     EventTime,
@@ -72,12 +72,13 @@ impl InputColumn {
         is_table: bool,
         projection: &mut Projection,
     ) -> InputColumn {
+        let has_key_fields = source.key_format.is_some() || projection.naming.has_key_fields;
         if let Origin::Own(Metadata::Header(_)) = origin {
             projection.read_headers();
         }
         match origin {
             Origin::Path(path) if path.is_empty() => InputColumn::WholeValue,
-            Origin::Path(path) if source.key_format.is_some() && is_in_key(path, is_table) => {
+            Origin::Path(path) if has_key_fields && is_in_key(path, is_table) => {
                 InputColumn::KeyField(path[1..].to_vec())
             }
             Origin::Path(path) => InputColumn::Field {
@@ -172,8 +173,11 @@ impl Input {
             }
             column
         });
-        let columns = columns.enumerate().collect();
-        let (rows, decoder) = Rows::new(source, projection, schemas);
+        let columns = Vec::from_iter(columns.enumerate());
+        let (mut rows, decoder) = Rows::new(source, projection, schemas);
+        if (columns.iter()).any(|(_, it)| matches!(it, InputColumn::KeyField(_))) {
+            rows.decode_keys(source, schemas);
+        }
         Input {
             source: source.clone(),
             is_table,

@@ -1,6 +1,6 @@
 //! The properties of a plan that follow from its use of `increase` and `rate`.
 
-use super::{EventTime, GroupColumn, Plan};
+use super::{EventTime, Form, GroupColumn, Plan};
 use crate::compiled::tree::{Aggregate, Kind, Tree};
 use crate::formats::decode::PathStep;
 use crate::query::expression::{COMMON_POINT_FIELDS, Expression, Node, POINT_FIELDS, Parameter};
@@ -26,6 +26,16 @@ impl Plan {
         functions
             .chain(&self.functions)
             .any(|it| it.holds_readings())
+    }
+
+    /// True if a job weights readings by a time that it does not name.
+    pub(super) fn lacks_time_of_readings(&self) -> bool {
+        let is_untimed = match self.wording.form {
+            Form::Yaml => true,
+            Form::SqlInYaml => self.has_untimed_counters(),
+            _ => false,
+        };
+        is_untimed && !self.wording.has_time_field && self.holds_readings()
     }
 
     pub(crate) fn has_histogram_counters(&self) -> bool {

@@ -50,6 +50,7 @@ use crate::formats::encode::{AvroResults, Target};
 use crate::formats::source::Source;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey};
 use crate::query::expression::Expression;
+use crate::query::logical::names_in;
 use crate::types::diagnostic::Diagnostic;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
@@ -325,6 +326,18 @@ impl Plan {
             Some(inputs) => inputs.iter().map(|input| &input.decoder).collect(),
             None => vec![&self.decoder],
         }
+    }
+
+    /// The fields that the job reads in the values of an input, each with the names on its path.
+    pub fn fields(&self, input: usize) -> Vec<Vec<String>> {
+        let paths = self.decoders().get(input).map(|it| it.projection().paths());
+        Vec::from_iter(paths.into_iter().flatten().map(|it| names_in(it).collect()))
+    }
+
+    /// True if the keys of an input are decoded, and so may need schemas.
+    pub fn decodes_keys(&self, input: usize) -> bool {
+        let input = self.event_inputs().and_then(|inputs| inputs.get(input));
+        input.is_some_and(|it| it.rows.key.is_some())
     }
 
     /// `None` for rules, whose plan reads its records itself.

@@ -35,6 +35,13 @@ impl Plan {
                 order_ends_by_period(&mut logical.to_mut().root);
                 written = Plan::of_tree(declaration, &logical)?;
             }
+            if written.lacks_time_of_readings() {
+                let reason = "time_weighted_avg and locf need the time of each reading; help: \
+                              declare time: { field: t } for a field t, or time: record for the \
+                              Kafka timestamp";
+                let place = &logical.root.place;
+                return Err(vec![declaration.diagnostic(place, "time", reason)]);
+            }
             if written.divides_counters_by_period() {
                 let reason = "increase, time_weighted_avg and their like would miss the steps \
                               between these periods; help: group by a window, as in \

@@ -9,7 +9,7 @@ use super::{Edge, Kind, Lateness, Output, Scan};
 use crate::compiled::flow::{Input, is_in_key};
 use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::naming::{Metadata, Naming, Origin};
-use crate::formats::decode::rows::{KeyReader, Rows};
+use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, PathStep, Projection};
 use crate::formats::format::{Format, LineFormat};
 use crate::formats::source::Source;
@@ -31,13 +31,25 @@ impl Compiler<'_> {
     /// `None` if it has a mistake.
     pub fn needs_rows(&self, scan: &Relation, condition: &Scalar) -> Option<bool> {
         let mut slots = self.slots_over(scan);
-        let has_key_format = scan.sources().any(|source| source.key_format.is_some());
+        let has_key_fields = scan.scans().any(|it| self.has_key_fields(it));
         let is_of_row = |(_, origin): &Wanted| match origin {
-            Origin::Path(path) => has_key_format && is_in_key(path, true),
+            Origin::Path(path) => has_key_fields && is_in_key(path, true),
             other => *other == Origin::EventTime,
         };
         condition.compile(&mut slots.0).ok()?;
         Some(slots.wanted().iter().any(is_of_row))
+    }
+
+    /// True if a path such as `_key.id` names a field of the record's key.
+    pub fn has_key_fields(&self, scan: &logical::Scan) -> bool {
+        scan.sources.iter().any(|it| it.key_format.is_some()) || self.detects_key_fields(scan)
+    }
+
+    fn detects_key_fields(&self, scan: &logical::Scan) -> bool {
+        self.state_format.has_level_35_defaults()
+            && !self.tree.has_legacy_planner
+            && scan.key_format.is_none()
+            && !scan.schema.is_closed
     }
 
     pub fn scan(
@@ -98,6 +110,7 @@ impl Compiler<'_> {
                 compilation: self.compilation.clone(),
                 time_fields: slots.0.naming.time_fields.clone(),
                 has_legacy_planner: self.tree.has_legacy_planner,
+                has_key_fields: self.detects_key_fields(scan),
                 has_infinities: !self.tree.has_legacy_planner
                     && (scan.changelog.dialect().is_some() || source.format == Format::ConnectJson),
                 ..Naming::of_table(Some(&relation.name), &scan.schema)
@@ -171,8 +184,8 @@ impl Compiler<'_> {
             );
             input.source.format = source.format.clone();
             let decodes_key = need.decodes_key || self.decoded_keys.contains(&from_ref(scan));
-            if decodes_key && scan.key_format.is_none() && input.rows.key.is_none() {
-                input.rows.key = KeyReader::detecting(source, self.schemas);
+            if decodes_key && scan.key_format.is_none() {
+                input.rows.decode_keys(source, self.schemas);
             }
             (input.has_own_time, input.lacks_time) = (stream_time.is_none(), lacks_time);
             if let Err(reason) = input.decoder.check_fields() {
@@ -188,6 +201,13 @@ impl Compiler<'_> {
                 ..Stream::default()
             };
             let is_waited_for = !is_changelog && !need.is_table;
+            let is_key = |(_, it): &Wanted| *it == Origin::Own(Metadata::Key);
+            let has_optional_keys = need.is_table
+                && !self.tree.has_legacy_planner
+                && scan.primary_key.is_empty()
+                && !needs_key
+                && input.rows.key.is_none()
+                && !slots.wanted().iter().any(is_key);
             self.tree.inputs.push(input);
             self.tree.scans.push(Scan {
                 filter,
@@ -198,9 +218,10 @@ impl Compiler<'_> {
                     .then(|| KeyDecoder::new(source, self.schemas))
                     .flatten(),
                 adds_key,
+                has_optional_keys,
                 has_timestamp_in_key: scan.has_results
                     && !need.is_table
-                    && (self.declaration.bindings.keyed_by_group).contains(&source.topic),
+                    && self.declaration.bindings.windows.contains(&source.topic),
                 nullable_time,
                 ends_with_window,
                 waits: ends_with_window || need.waits && is_waited_for,

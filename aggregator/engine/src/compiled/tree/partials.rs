@@ -83,7 +83,7 @@ impl Compiler<'_> {
         }
         let is_lone = is_root && !forgets && !scan.has_several_topics();
         // Only events have the fields of a key, and `_time`. To a lone aggregate that is a field.
-        let has_key_fields = scan.sources.iter().any(|it| it.key_format.is_some());
+        let has_key_fields = self.has_key_fields(scan);
         let needs_event = |(_, origin): &(usize, Origin)| match origin {
             Origin::EventTime => !is_lone,
             Origin::Path(path) => {

@@ -19,6 +19,7 @@ use super::{Edge, Lateness, Loaded, Partials, Tree, View};
 use crate::compiled::flow::{
     Events, Input, Scratch, Selection, failed_in, put_result, split_source, write_object,
 };
+use crate::compiled::plan::StoredKey;
 use crate::formats::decode::change::{Dialect, KeyDecoder};
 use crate::formats::decode::columns::{Block, Wanted};
 use crate::formats::decode::reading::Reading;
@@ -58,7 +59,9 @@ pub(crate) struct Scan {
     pub(super) keys: Option<KeyDecoder>,
     /// True if the rows of a changelog end with their key.
     pub adds_key: bool,
-    /// True for results with `key: group`, whose keys lack the window.
+    /// True for a lookup's table whose keys nothing reads. A record without one is a row of its own.
+    pub(super) has_optional_keys: bool,
+    /// True for the results of windows, whose keys lack the window with `key: group`.
     pub(super) has_timestamp_in_key: bool,
     /// True for upserts that are final, and forgotten, once the watermark has passed them.
     pub ends_with_window: bool,
@@ -232,9 +235,12 @@ impl Tree {
                 event_time
             }
             Changes::Upserts | Changes::OrderedUpserts => {
-                let raw_key = record.key.ok_or(NO_KEY)?;
-                let timed =
-                    (scan.has_timestamp_in_key).then(|| timed_key(raw_key, record.timestamp));
+                let place = (record.key.is_none() && scan.has_optional_keys)
+                    .then(|| format!("\u{1}{partition}:{}", record.offset));
+                let raw_key = record.key.or(place.as_ref().map(String::as_bytes));
+                let raw_key = raw_key.ok_or(NO_KEY)?;
+                let timed = (scan.has_timestamp_in_key && !StoredKey::has_window(raw_key))
+                    .then(|| timed_key(raw_key, record.timestamp));
                 let raw_key = timed.as_deref().unwrap_or(raw_key);
                 let mut key = Cow::<[u8]>::Owned(Vec::new());
                 match scan.has_join_key {
@@ -389,8 +395,9 @@ impl Scan {
 
 /// See [`Scan::has_timestamp_in_key`]. The keys of results are JSON.
 fn timed_key(key: &[u8], timestamp: i64) -> Vec<u8> {
-    let head = format!("{{\"timestamp\":{timestamp},\"key\":");
-    [head.as_bytes(), key, b"}"].concat()
+    let mut timed = format!("{{\"timestamp\":{timestamp},\"key\":").into_bytes();
+    timed.extend(key.iter().chain(b"}"));
+    timed
 }
 
 /// Reads one record. Its methods return the event time.

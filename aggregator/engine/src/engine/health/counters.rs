@@ -35,34 +35,29 @@ pub(super) fn missing_steps(plan: &Plan) -> Option<Warning> {
     Some(Warning::new(WarningKind::Declaration, summary, &advice))
 }
 
-/// The warning for aggregates that ignore a time that the records have. The timestamps of a
-/// loaded file say nothing about its readings.
-pub(super) fn without_time(plan: &Plan, observed: &Observed) -> Option<Warning> {
-    if plan.has_untimed_ends() {
+/// The warning for `first_value` and `last_value` in periods of a time that they do not go by.
+pub(super) fn ends_without_time(plan: &Plan) -> Option<Warning> {
+    plan.has_untimed_ends().then(|| {
         let summary = "first_value and last_value went by the timestamps of the Kafka records";
         let advice = "to go by a field t, write last_value(x ORDER BY t), or group by TUMBLE(t, …)";
-        return Some(Warning::new(
-            WarningKind::Declaration,
-            summary.to_owned(),
-            advice,
-        ));
-    }
+        Warning::new(WarningKind::Declaration, summary.to_owned(), advice)
+    })
+}
+
+/// The error for a query whose readings have two times: a field and the record's timestamp.
+pub(crate) fn ambiguous_time(plan: &Plan, observed: &Observed) -> Option<String> {
     if plan.wording.form != Form::Query || !plan.has_untimed_counters() {
         return None;
     }
     let mut samples = observed.samples.iter().filter(|it| it.input() == 0);
     let has_times = samples.any(|it| has_time(plan, it) == Some(true));
     has_times.then(|| {
-        let summary = format!(
-            "{} went by the timestamps of the Kafka records",
-            functions(plan)
-        );
-        let advice = format!(
-            "to go by a field t, group by TUMBLE(t, …), or begin the query with: \
-             CREATE TABLE `{}` (WATERMARK FOR t AS t);",
-            plan.source.topic
-        );
-        Warning::new(WarningKind::Declaration, summary, &advice)
+        let (functions, topic) = (functions(plan), &plan.source.topic);
+        format!(
+            "{functions} could go by a field of the records, or by their Kafka timestamps; help: \
+             begin the query with CREATE TABLE `{topic}` (WATERMARK FOR t AS t); for a field t, or \
+             with CREATE TABLE `{topic}`; for the timestamps"
+        )
     })
 }
 

@@ -296,6 +296,9 @@ fn advice(
     if WINDOW_COLUMNS.contains(&&*wanted) && bounds::reads_in_aggregate(plan, &wanted) {
         return bounds::NO_BOUNDS.to_owned();
     }
+    if missing.names.first().is_some_and(|it| it == "key") && plan.inputs().len() > 1 {
+        return format!("for the key of the record, write `_{wanted}`");
+    }
     if is_compared_in_double_quotes(&wanted, sql) {
         return format!(
             "double quotes name a field, and a string needs single quotes: write '{wanted}'"

@@ -42,6 +42,7 @@ pub use bounds::aggregates_window_bounds;
 pub(crate) use bounds::misused as misused_bound;
 pub use columns::unknown_columns;
 pub use conditions::Conditions;
+pub(crate) use counters::ambiguous_time;
 pub use counters::of_mixed_series;
 pub use counts::{
     Counts, count_text, of_change_faults, of_counts, of_failures, of_inaccuracies, on_no_results,
@@ -186,7 +187,7 @@ pub fn of_records(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
         event_times::misordered(plan, observed).or_else(|| event_times::truncated(plan, observed)),
     );
     warnings.extend(counters::missing_steps(plan));
-    warnings.extend(counters::without_time(plan, observed));
+    warnings.extend(counters::ends_without_time(plan));
     warnings
 }
 

@@ -40,6 +40,7 @@ impl Probe {
         let schemas = Schemas::default();
         for (id, text) in (1..).zip(texts) {
             let text = SchemaText {
+                is_of_other_records: false,
                 versions: Vec::new(),
                 schema_type,
                 text: text.to_string(),

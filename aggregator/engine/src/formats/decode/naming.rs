@@ -49,6 +49,8 @@ pub(crate) struct Naming {
     pub has_legacy_planner: bool,
     /// True if a declared timestamp may be `infinity` or `-infinity`, as in a database.
     pub has_infinities: bool,
+    /// True if `_key.id` names a field of the record's key, also without a `key_format`.
+    pub has_key_fields: bool,
     /// True if the rows come from a union, so that a column may have the spellings of two sources.
     pub has_union: bool,
     /// True if the records are upserts, so that a key names a row and no series of rows.

@@ -8,9 +8,11 @@ use prost_reflect::prost::encoding::{self as proto, encode_varint};
 use serde_json::json;
 
 use super::{Decoder, Projection, RecordInput, Row, Schemas, WriterSchema};
+use crate::formats::decode::naming::{Naming, Schema};
 use crate::formats::format::{Csv, CsvType, Format};
 use crate::formats::schema::{SchemaText, SchemaType};
 use crate::query::expression::compile;
+use crate::types::declared::DeclaredType;
 use crate::types::timestamp::{date_text, timestamp_text};
 
 const EXPRESSIONS: [&str; 10] = [
@@ -229,6 +231,7 @@ fn protobuf_schema(is_second: bool) -> String {
 
 fn registry(schema_type: SchemaType, text_of: impl Fn(bool) -> String) -> Schemas {
     let [first, second] = [false, true].map(|is_second| SchemaText {
+        is_of_other_records: false,
         schema_type,
         text: text_of(is_second),
         references: Vec::new(),
@@ -281,6 +284,29 @@ fn a_renamed_constant_of_an_enum_has_its_newest_name() {
         let value = [0, 0, 0, 0, 1, 0, 8, number];
         let (values, json) = read(&Format::Protobuf, &schemas, &["s"], &value);
         assert_eq!((&*values[0], json), (name, format!("{{\"s\":{name}}}")));
+    }
+}
+
+#[test]
+fn an_enum_in_an_integer_column_is_its_number() {
+    let schemas = registry(SchemaType::Protobuf, |_| {
+        "syntax = \"proto3\"; message M { enum S { NEW = 0; HELD = 2; } S s = 1; }".to_owned()
+    });
+    let schema = Schema {
+        types: vec![("s".to_owned(), DeclaredType::Integer { bits: 64 })],
+        ..Schema::default()
+    };
+    let mut projection = Projection::with_naming(Naming::of_table(None, &schema));
+    let column = compile("s", &mut projection).unwrap();
+    let decoder = Decoder::new(&Format::Protobuf, projection, &schemas);
+    for (fields, number) in [(&[][..], "0"), (&[8, 2], "2")] {
+        let (value, mut row) = ([&[0, 0, 0, 0, 1, 0], fields].concat(), Row::new());
+        let record = RecordInput {
+            value: Some(&value),
+            ..RecordInput::default()
+        };
+        decoder.decode(record, &mut row).unwrap();
+        assert_eq!(column.evaluate(&row).unwrap().to_json(), number);
     }
 }
 

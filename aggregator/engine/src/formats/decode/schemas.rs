@@ -90,6 +90,18 @@ pub struct Schemas {
 struct Answers {
     known: HashMap<i32, Result<WriterSchema, SchemaError>>,
     unknown: HashSet<i32>,
+    /// The known ids with [`SchemaText::is_of_other_records`].
+    of_other_records: HashSet<i32>,
+}
+
+impl Answers {
+    fn insert(&mut self, id: i32, schema: Result<WriterSchema, SchemaError>) {
+        if self.known.len() >= SCHEMAS_MAX {
+            self.known.clear();
+            self.of_other_records.clear();
+        }
+        self.known.insert(id, schema);
+    }
 }
 
 impl Schemas {
@@ -112,11 +124,23 @@ impl Schemas {
 
     /// Keeps a schema, or the reason why it cannot be parsed.
     pub fn insert(&self, id: i32, schema: Result<WriterSchema, SchemaError>) {
-        let known = &mut self.lock().known;
-        if known.len() >= SCHEMAS_MAX {
-            known.clear();
+        self.lock().insert(id, schema);
+    }
+
+    /// Parses a schema, and keeps it. That may take long.
+    pub fn add(&self, id: i32, text: &SchemaText) -> Result<(), SchemaError> {
+        let schema = WriterSchema::parse(text);
+        let (outcome, mut answers) = (schema.as_ref().err().cloned(), self.lock());
+        answers.insert(id, schema);
+        if text.versions.iter().any(|it| it.is_of_other_records) {
+            answers.of_other_records.insert(id);
         }
-        known.insert(id, schema);
+        outcome.map_or(Ok(()), Err)
+    }
+
+    /// See [`SchemaText::is_of_other_records`].
+    pub(super) fn is_of_other_records(&self, id: i32) -> bool {
+        self.lock().of_other_records.contains(&id)
     }
 
     /// Notes that the registry has no such schema. Records with this id are bad from now on.

@@ -276,6 +276,7 @@ fn layouts_with_keys_with_dots_are_learned() {
 fn paths_find_the_keys_with_dots_of_avro_maps() {
     use crate::formats::schema::{SchemaText, SchemaType};
     let text = SchemaText {
+        is_of_other_records: false,
         versions: Vec::new(),
         schema_type: SchemaType::Avro,
         text: r#"{"type":"map","values":["long",{"type":"map","values":"long"}]}"#.to_owned(),

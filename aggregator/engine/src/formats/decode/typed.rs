@@ -2,6 +2,7 @@
 //! that follows sees only the converted values.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use super::cell::Cell;
 use super::columns::{Block, Outcome};
@@ -31,6 +32,10 @@ impl TypedSlots {
         // As in Flink, a STRING column takes an object or an array as its JSON text.
         for (slot, _) in typed.iter().filter(|it| it.1 == DeclaredType::String) {
             projection.keep_json(*slot);
+        }
+        for node in &mut projection.nodes {
+            let declared = typed.iter().find(|it| Some(it.0) == node.slot);
+            node.is_integer = matches!(declared, Some((_, DeclaredType::Integer { .. })));
         }
         TypedSlots(typed)
     }
@@ -79,7 +84,12 @@ impl TypedSlots {
                 Conversion::Invalid if row.tolerate_bad_value() => Value::Null,
                 Conversion::Invalid => {
                     let name = path_text(projection.path(*slot));
-                    let reason = format!("{name}: cannot read {found} as {declared}");
+                    let mut reason = format!("{name}: cannot read {found} as {declared}");
+                    if projection.naming.has_infinities && declared.is_time() && found == "a number"
+                    {
+                        reason += ": its unit follows from the precision, which is 6 for \
+                                   microseconds and 9 for nanoseconds";
+                    }
                     let is_required = |it: &Node| it.slot == Some(*slot) && it.is_required;
                     if projection.nodes.iter().any(is_required) {
                         return Err(DecodeError::NotOfType(reason.into()));
@@ -164,6 +174,8 @@ fn convert_field(declared: &DeclaredType, field: &Field<'_>) -> (Conversion, &'s
 #[cold]
 fn debezium_time(value: &Value<'_>, declared: &DeclaredType) -> Option<Value<'static>> {
     const DAY_MS: i64 = 86_400_000;
+    /// The years 1 to 9999.
+    const YEARS_MS: Range<i64> = -62_135_596_800_000..253_402_300_800_000;
     let number = value.as_decimal()?.to_i64()?;
     let per_ms = match *declared {
         DeclaredType::TimeOfDay if (0..DAY_MS).contains(&number) => 1,
@@ -172,6 +184,7 @@ fn debezium_time(value: &Value<'_>, declared: &DeclaredType) -> Option<Value<'st
         DeclaredType::Timestamp { digits, .. } => 1000_i64.pow(digits.saturating_sub(1) / 3),
         _ => return None,
     };
+    Some(number.div_euclid(per_ms)).filter(|it| YEARS_MS.contains(it))?;
     let nanos = number.rem_euclid(per_ms) * (1_000_000 / per_ms);
     let time = sortable_text(number.div_euclid(per_ms), &format!("{nanos:06}"));
     let text = local_text(&time, 0);

@@ -42,6 +42,10 @@ pub struct SchemaText {
     /// The versions of its subject, the latest first, if records are to be read with it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<SchemaText>,
+    /// Set in `versions` if [`is_of_other_records`] holds for the schema. Without a subject, it is
+    /// then its own only version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_other_records: bool,
 }
 
 impl SchemaText {
@@ -66,6 +70,15 @@ pub fn subject_of_readers<'s>(holders: &[&'s str], wanted: &[&str]) -> Option<&'
         .first()
         .filter(|first| holders.iter().all(|it| it == *first));
     wanted.iter().find_map(find).or(only).copied()
+}
+
+/// True if a schema's subjects show that it is not for the keys of the topics that are read: all
+/// are named after topics, and none is a `wanted` subject of keys.
+pub fn is_of_other_records(holders: &[&str], wanted: &[&str]) -> bool {
+    let mut names = holders.iter().filter_map(|it| it.rsplit(':').next());
+    !wanted.is_empty()
+        && !holders.is_empty()
+        && names.all(|it| it.ends_with("-value") || it.ends_with("-key") && !wanted.contains(&it))
 }
 
 /// A schema to which another one refers.

@@ -207,6 +207,7 @@ impl Reader<'_> {
             } else {
                 Form::Yaml
             },
+            has_time_field: self.find(&mapping, "time").is_some(),
             has_bound_field: self.find(&mapping, "time").is_some_and(time::has_bound),
             ..Wording::default()
         };

@@ -294,7 +294,10 @@ impl Reader<'_> {
             None if needs_plan && query.is_complete => {
                 LogicalPlan::of_fields(job, &query.additions)
             }
-            None => return true,
+            None => {
+                job.wording.appended = query.additions.changelogs.iter().map(|it| it.0).collect();
+                return true;
+            }
         };
         let checked = plan.and_then(|mut plan| {
             // By a clock, no record is late, and `auto` has no effect.

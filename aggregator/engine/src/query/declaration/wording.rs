@@ -30,6 +30,10 @@ impl Form {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wording {
     pub form: Form,
+    /// True if the declaration has the field `time`.
+    pub has_time_field: bool,
+    /// The inputs of a flat query that declare their records as appended.
+    pub appended: Vec<usize>,
     /// True if a field or an option gives the bound on out-of-orderness.
     pub has_bound_field: bool,
     /// The columns of the WATERMARK clauses, unless a field or an option overrides their bound.

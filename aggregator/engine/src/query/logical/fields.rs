@@ -198,7 +198,12 @@ impl Declaration {
         if let Some(plan) = &self.tree {
             return Arc::clone(plan);
         }
-        let (mut input, top) = (joined(self, &Additions::default()), Text::at_top());
+        let appended = self.wording.appended.iter();
+        let additions = Additions {
+            changelogs: appended.map(|it| (*it, ChangelogMode::Append)).collect(),
+            ..Additions::default()
+        };
+        let (mut input, top) = (joined(self, &additions), Text::at_top());
         if self.join.is_empty() {
             // A field may have the name of its topic.
             input.name = self.from.alias.clone().unwrap_or_default();
@@ -252,6 +257,8 @@ impl Declaration {
         self.from = plan.root.sources().next().cloned().unwrap_or_default();
         self.has_periodic_watermarks = plan.root.scans().any(|scan| scan.has_periodic_watermarks);
         self.declares_disorder |= (plan.root.scans()).any(|scan| scan.watermark_column.is_some());
+        let is_declared = plan.root.scans().any(|it| it.is_changelog_declared);
+        self.wording.appended = Vec::from_iter(is_declared.then_some(0));
         if self.take_flat(&plan).is_none() {
             plan.root.bind_names();
             self.tree = Some(Arc::new(plan));

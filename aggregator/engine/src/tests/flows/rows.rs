@@ -94,10 +94,14 @@ fn the_key_of_a_table_is_found_however_it_is_encoded() {
         assert_eq!(look_up(&format, "s.uid = u.key", key), found, "{format}");
     }
     let of_two = br#"{"tenant":"a","id":7}"#;
-    assert_eq!(
-        look_up(", key_format: json", "s.uid = u.key.id", of_two),
-        found
-    );
+    for format in [", key_format: json", ""] {
+        for on in [
+            "s.uid = u.key.id",
+            "s.uid = u._key.id and u.key.tenant = 'a'",
+        ] {
+            assert_eq!(look_up(format, on, of_two), found, "{format}, {on}");
+        }
+    }
 }
 
 #[test]
@@ -171,6 +175,33 @@ fn any_join_decodes_a_key_that_it_compares_with_a_value() {
             let rows = rig.advance(100).join("");
             assert!(rows.contains(expected), "{sql}, {key:?}: {rows}");
         }
+    }
+}
+
+#[test]
+fn a_record_without_a_key_is_a_row_of_a_table_that_is_looked_up_by_a_column() {
+    let mut rig = Rig::new(
+        "from: { topic: s }\ntime: record\nselect: [u.name]\n\
+         join: [{ table: users, as: u, type: left, on: s.uid = u.id }]",
+    );
+    rig.put(1, 1, None, Some("{'id':7,'name':'Ada'}"));
+    rig.put(1, 2, None, Some("{'id':8,'name':'Bob'}"));
+    rig.send(0, 10, "{'uid':7}");
+    assert_eq!(rig.advance(100), ["10 {name:Ada}"]);
+}
+
+#[test]
+fn the_fields_of_a_key_need_no_key_format() {
+    for query in [
+        "sql: SELECT _key.id AS id FROM s WHERE _key.tenant = 'a'",
+        "sql: SELECT _key.id AS id, count(*) AS n FROM s GROUP BY _key.id",
+        "from: { topic: s }\nselect: { id: _key.id }",
+    ] {
+        let mut rig = Rig::new(query);
+        let key = br#"{"tenant":"a","id":7}"#;
+        rig.add(0, BatchBuilder::new().record(1, Some(key), Some(b"{}")));
+        let rows = rig.advance(100).join("");
+        assert!(rows.contains("id:7"), "{query}: {rows}");
     }
 }
 

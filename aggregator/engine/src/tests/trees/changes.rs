@@ -254,6 +254,7 @@ fn a_key_keeps_its_row_under_a_new_schema_id() {
         for (id, text) in (1..).zip(texts) {
             let references = Vec::new();
             let text = SchemaText {
+                is_of_other_records: false,
                 versions: Vec::new(),
                 schema_type,
                 text,

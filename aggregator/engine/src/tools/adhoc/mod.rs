@@ -29,7 +29,9 @@ use serde_json::json;
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
-use crate::engine::health::{hidden_field, missing_outer_name, misused_bound, unexpected_field};
+use crate::engine::health::{
+    ambiguous_time, hidden_field, missing_outer_name, misused_bound, unexpected_field,
+};
 pub use crate::engine::runs::external_sort::SpillStore;
 use crate::parser::{AdHocJob, AdHocStatement};
 pub use crate::parser::{Environment, FileTables, Inspection, Samples, ScanBounds, with_tumble};
@@ -242,8 +244,8 @@ impl AdHoc {
 }
 
 /// Fails if the records contradict the plan: a subquery's topics lack an unqualified name, an
-/// aggregate reads a window bound that is no field, or an ORDER BY that takes only a time has found
-/// none in most records of its topic.
+/// aggregate reads a window bound that is no field, readings have two times, or an ORDER BY that
+/// takes only a time has found none in most records of its topic.
 fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String> {
     let observed = &counters.observed;
     if let Some(warning) =
@@ -251,7 +253,8 @@ fn check_records(plan: &Plan, counters: &CombinerCounters) -> Result<(), String>
     {
         return Err(warning.text);
     }
-    if let Some(error) = unexpected_field(plan, &counters.observed) {
+    if let Some(error) = unexpected_field(plan, observed).or_else(|| ambiguous_time(plan, observed))
+    {
         return Err(error);
     }
     let has_records = counters.observed.decoded.iter().any(|rows| *rows > 0);

@@ -244,21 +244,17 @@ fn infinity_is_a_time_only_among_times() {
 }
 
 #[test]
-fn a_counter_without_an_event_time_warns_if_the_records_have_one() {
-    let warning = "increase and rate went by the timestamps of the Kafka records";
-    for (table, time, is_warned) in [
-        ("", json!("2026-01-01T12:00:00Z"), true),
-        ("", json!(NOON_S), true),
-        ("", json!("soon"), false),
+fn a_counter_without_an_event_time_takes_the_timestamps_unless_that_is_ambiguous() {
+    for (table, time) in [
+        ("", "soon"),
+        ("CREATE TABLE s; ", "2026-01-01T12:00:00Z"),
         (
             "CREATE TABLE s (WATERMARK FOR t AS t); ",
-            json!("2026-01-01T12:00:00Z"),
-            false,
+            "2026-01-01T12:00:00Z",
         ),
     ] {
         let sql = format!("{table}SELECT increase(n) FROM s");
-        let (_, warnings) = answer(&sql, &[json!({ "t": time, "n": 1 })]);
-        let found = warnings.iter().any(|it| it == warning);
-        assert_eq!(found, is_warned, "{sql}, {time}");
+        let (rows, warnings) = answer(&sql, &[json!({ "t": time, "n": 1 })]);
+        assert_eq!((rows.len(), warnings), (1, Vec::new()), "{sql}");
     }
 }

@@ -135,7 +135,12 @@ impl Definition {
             let mut formats = source.key_format.iter().chain([&source.format]);
             formats.any(|it| matches!(it, Format::Avro | Format::Protobuf))
         };
-        match self.job().filter(|job| job.sources().any(has_schemas)) {
+        let decodes_keys =
+            |plan: &Arc<Plan>| (0..plan.inputs().len()).any(|it| plan.decodes_keys(it));
+        let caches = |job: &&Arc<Declaration>| {
+            job.sources().any(has_schemas) || self.plan().is_some_and(decodes_keys)
+        };
+        match self.job().filter(caches) {
             Some(job) => Plan::compile(job).ok(),
             None => self.plan().map(|plan| Plan::clone(plan)),
         }

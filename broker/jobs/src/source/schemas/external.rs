@@ -15,7 +15,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use streamgauge_config::registry::RegistryConfig;
-use streamgauge_engine::schema::{Reference, SchemaText, SchemaType, subject_of_readers};
+use streamgauge_engine::schema::{
+    Reference, SchemaText, SchemaType, is_of_other_records, subject_of_readers,
+};
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::{Client, Proxy};
 
@@ -103,15 +105,28 @@ impl SchemaRegistry for ExternalRegistry {
         subjects: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<SchemaText>, String>> {
         Box::pin(async move {
-            let Some(subject) = self.subject_of_readers(id, subjects).await? else {
-                return Ok(Vec::new());
+            let (subject, is_of_other_records) = self.subject_of_readers(id, subjects).await?;
+            let marked = |it| SchemaText {
+                is_of_other_records,
+                ..it
+            };
+            let subject = match subject {
+                Some(subject) => subject,
+                None if is_of_other_records => {
+                    return Ok(Vec::from_iter(self.schema(id).await?.map(marked)));
+                }
+                None => return Ok(Vec::new()),
             };
             let path = versions(&subject);
             let mut numbers: Vec<i32> = self.ask(&path, None).await?.unwrap_or_default();
             numbers.sort_unstable();
             let mut found = Vec::new();
             for number in numbers.iter().rev().take(SchemaText::VERSIONS_MAX) {
-                found.extend(self.schema_at(format!("{path}/{number}")).await?);
+                found.extend(
+                    self.schema_at(format!("{path}/{number}"))
+                        .await?
+                        .map(marked),
+                );
                 if found.iter().map(SchemaText::bytes).sum::<usize>()
                     > SchemaText::VERSIONS_BYTES_MAX
                 {
@@ -150,21 +165,23 @@ impl ExternalRegistry {
         })
     }
 
+    /// Also returns [`is_of_other_records`].
     async fn subject_of_readers(
         &self,
         id: i32,
         subjects: &[String],
-    ) -> Result<Option<String>, String> {
+    ) -> Result<(Option<String>, bool), String> {
         let in_subject = |it: &String| format!("?subject={}", utf8_percent_encode(it, RESERVED));
         for query in subjects.iter().map(in_subject).chain([String::new()]) {
             let path = format!("/schemas/ids/{id}/versions{query}");
             if let Some(holders) = self.ask::<Vec<Holder>>(&path, None).await? {
                 let holders = Vec::from_iter(holders.iter().map(|it| &*it.subject));
                 let wanted = Vec::from_iter(subjects.iter().map(String::as_str));
-                return Ok(subject_of_readers(&holders, &wanted).map(str::to_owned));
+                let subject = subject_of_readers(&holders, &wanted).map(str::to_owned);
+                return Ok((subject, is_of_other_records(&holders, &wanted)));
             }
         }
-        Ok(None)
+        Ok((None, false))
     }
 
     async fn schema_at(&self, path: String) -> Result<Option<SchemaText>, String> {
@@ -173,6 +190,7 @@ impl ExternalRegistry {
         };
         let name = stored.schema_type.as_deref().unwrap_or("AVRO");
         Ok(Some(SchemaText {
+            is_of_other_records: false,
             versions: Vec::new(),
             schema_type: SchemaType::from_name(name)
                 .ok_or_else(|| format!("its type {name} is unknown"))?,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, TryFutureExt};
-use streamgauge_engine::decode::{Schemas, WriterSchema};
+use streamgauge_engine::decode::Schemas;
 use streamgauge_engine::encode::AvroResults;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::schema::{SchemaText, SchemaType};
@@ -95,12 +95,11 @@ pub async fn fetch(
         schemas.insert_unknown(id);
         return Ok(());
     };
-    let parsed = blocking::run(move || WriterSchema::parse(&text)).await;
-    let parsed = parsed.map_err(|error| failed(error.to_string()))?;
-    if let Err(reason) = &parsed {
+    let schemas = schemas.clone();
+    let added = blocking::run(move || schemas.add(id, &text)).await;
+    if let Err(reason) = added.map_err(|error| failed(error.to_string()))? {
         logging::warn!(id, %reason, "schema cannot be parsed, so its records are unreadable");
     }
-    schemas.insert(id, parsed);
     Ok(())
 }
 

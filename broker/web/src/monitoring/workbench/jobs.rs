@@ -1,5 +1,7 @@
 //! Shows, applies, pauses and deletes the declarations of jobs, and tests alert rules.
 
+use std::sync::Arc;
+
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
@@ -8,6 +10,8 @@ use streamgauge_engine::check::state_warnings;
 use streamgauge_engine::declaration::{Declaration, Documents};
 use streamgauge_operations::changes::{in_apply_order, submit};
 use streamgauge_operations::dependents::Dependents;
+use streamgauge_operations::jobs::Applied;
+use streamgauge_operations::query::{Session, letter_case};
 use streamgauge_operations::receivers;
 use streamgauge_operations::reset::position;
 use streamgauge_operations::topics::StoredTopic;
@@ -111,6 +115,16 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
             return Err(Problem { status, reason }.into());
         }
         let mut planned = jobs::plan(&mut client, declaration, from.as_ref(), force).await?;
+        if planned.outcome() != Applied::Unchanged && !force {
+            let mut session =
+                Session::new(call.client().await?, Some(Arc::clone(&call.broker.schemas)));
+            if let Some((_, reason)) = letter_case::refusals(&mut session, &[declaration])
+                .await
+                .pop()
+            {
+                return Err(Problem::bad_request(reason).into());
+            }
+        }
         if let Some(consequence) = &mut planned.consequence {
             if let Ok(dependents) = Dependents::of(&mut client, topic).await {
                 let notes = dependents.on_change(declaration, &declarations, planned.hands_over);

@@ -181,7 +181,7 @@ impl Compiler<'_> {
                 number: field.number().into(),
                 rivals: rivals.map(|rival| rival.number().into()).collect(),
                 implicit: (!field.supports_presence()).then(|| wire_type(&field.kind())),
-                default: declared_default(&field),
+                default: declared_default(&field, &self.as_declared(field.kind(), *child)),
                 target: self.of_field(&field, *child),
             })
         });
@@ -210,8 +210,16 @@ impl Compiler<'_> {
         Target { node, shape }
     }
 
+    /// As in Flink, an integer column takes the number of an enum's constant.
+    fn as_declared(&self, kind: Kind, node: usize) -> Kind {
+        match kind {
+            Kind::Enum(_) if self.nodes[node].is_integer => Kind::Int32,
+            other => other,
+        }
+    }
+
     fn single(&self, kind: Kind, node: usize) -> Target {
-        let paths = &self.nodes[node];
+        let (paths, kind) = (&self.nodes[node], self.as_declared(kind, node));
         let shape = match (Scalar::of(kind.clone(), self.versions.first()), kind) {
             // A path such as `created.seconds` looks into a well-known message.
             (_, Kind::Message(message)) if paths.slot.is_none() => self.members(&message, node),

@@ -102,7 +102,7 @@ impl Writer<'_> {
             }
             self.json.push(']');
         } else if occurrences.is_empty() && field.supports_presence() {
-            match declared_default(field) {
+            match declared_default(field, &field.kind()) {
                 Some(default) => default.write_json(&mut self.json)?,
                 None => self.json.push_str("null"),
             }

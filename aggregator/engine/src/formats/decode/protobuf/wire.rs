@@ -255,13 +255,13 @@ fn plain<'a>(kind: &Kind, raw: Raw<'a>) -> Option<Field<'a>> {
 }
 
 /// The default that a field of proto2 declares.
-pub(super) fn declared_default(field: &FieldDescriptor) -> Option<Field<'static>> {
+pub(super) fn declared_default(field: &FieldDescriptor, kind: &Kind) -> Option<Field<'static>> {
     field.field_descriptor_proto().default_value.as_ref()?;
     let mut message = DynamicMessage::new(field.parent_message().clone());
     message.try_set_field(field, field.default_value()).ok()?;
     let encoded = message.encode_to_vec();
     let (_, raw) = Raw::field(&mut Input(&encoded))?;
-    plain(&field.kind(), raw).map(Field::into_owned)
+    plain(kind, raw).map(Field::into_owned)
 }
 
 /// A number without a name is text as well, so that comparisons with names still work.

@@ -14,7 +14,7 @@ use super::{Unread, json_of};
 use crate::formats::decode::change::KeyDecoder;
 use crate::formats::decode::{
     DecodeError, Decoder, Field, PathStep, Projection, RecordInput, Row, Schemas, check_listable,
-    children, text_at, text_or_bytes,
+    children, split_schema_id, text_at, text_or_bytes,
 };
 use crate::formats::format::Format;
 use crate::formats::source::Source;
@@ -32,7 +32,7 @@ pub(crate) struct KeyReader {
 enum Encoding {
     Declared(Box<Decoder>),
     /// JSON, a value with a schema id, a big-endian integer, or else a text.
-    Detected(Box<KeyDecoder>),
+    Detected(Box<KeyDecoder>, Schemas),
 }
 
 impl KeyReader {
@@ -43,8 +43,13 @@ impl KeyReader {
 
     /// For a source without `key_format`.
     pub fn detecting(source: &Source, schemas: &Schemas) -> Option<KeyReader> {
-        let decoder = KeyDecoder::new(source, schemas)?;
-        Some(KeyReader::of(Encoding::Detected(Box::new(decoder))))
+        // The schema decides how a key with its id is read, whatever the format of the values.
+        let with_ids = Source {
+            key_format: Some(Format::Avro),
+            ..source.clone()
+        };
+        let decoder = Box::new(KeyDecoder::new(&with_ids, schemas)?);
+        Some(KeyReader::of(Encoding::Detected(decoder, schemas.clone())))
     }
 
     fn of(encoding: Encoding) -> KeyReader {
@@ -82,7 +87,9 @@ impl KeyReader {
     fn json<'a>(&self, key: &'a [u8]) -> Result<Option<Cow<'a, str>>, Unread> {
         let decoder = match &self.encoding {
             Encoding::Declared(decoder) => decoder,
-            Encoding::Detected(decoder) => return Ok(detected(decoder, key)?.map(Cow::Owned)),
+            Encoding::Detected(decoder, schemas) => {
+                return Ok(detected(decoder, schemas, key)?.map(Cow::Owned));
+            }
         };
         json_of(decoder, key)
             .map(Some)
@@ -119,11 +126,22 @@ impl KeyReader {
 }
 
 /// The JSON of a key whose encoding is not declared, unless it is plain text or bytes.
-fn detected(decoder: &KeyDecoder, key: &[u8]) -> Result<Option<String>, DecodeError> {
+fn detected(
+    decoder: &KeyDecoder,
+    schemas: &Schemas,
+    key: &[u8],
+) -> Result<Option<String>, DecodeError> {
     let is_json = |text: &&str| {
         text.starts_with(['{', '"']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
     };
-    if let Cow::Owned(json) = decoder.identity(key)? {
+    // The first bytes of a long may look like the id of any schema.
+    let is_long = || {
+        key.len() == size_of::<i64>()
+            && split_schema_id(key).is_ok_and(|(id, _)| schemas.is_of_other_records(id))
+    };
+    if let Cow::Owned(json) = decoder.identity(key)?
+        && !is_long()
+    {
         return Ok(String::from_utf8(json).ok());
     }
     let text = str::from_utf8(key).ok();

@@ -65,6 +65,13 @@ impl Rows {
         }
     }
 
+    /// Has keys decoded, also without a `key_format`.
+    pub fn decode_keys(&mut self, source: &Source, schemas: &Schemas) {
+        if self.key.is_none() {
+            self.key = KeyReader::detecting(source, schemas);
+        }
+    }
+
     pub fn unnests(&self) -> bool {
         self.unnest.is_some()
     }
