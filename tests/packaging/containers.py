@@ -83,10 +83,10 @@ def create_network():
     run("mount", "--bind", HOSTS, "/etc/hosts")
 
 
-def register(name, address):
+def register(name, address, *aliases):
     """Without an address, the name no longer resolves."""
     lines = [line for line in HOSTS.read_text().splitlines() if line.split()[1] != name]
-    lines += [f"{address} {name}"] if address else []
+    lines += [" ".join([address, name, *aliases])] if address else []
     # Written in place and without truncating first, because running brokers read the file.
     with HOSTS.open("r+") as hosts:
         hosts.write("".join(f"{line}\n" for line in lines))

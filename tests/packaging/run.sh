@@ -43,6 +43,12 @@ if ! has helm || ! has docker-compose; then
   micromamba create --quiet --yes --prefix "$cache/tools" --override-channels -c conda-forge \
     kubernetes-helm=4 docker-compose=5
 fi
+# Only test_kubernetes.py needs these 650 MB.
+PATH=$PATH:$cache/kubernetes/bin
+if [[ $# = 1 || ${*:2} = *[Kk]ubernetes* ]] && ! has kube-apiserver; then
+  micromamba create --quiet --yes --prefix "$cache/kubernetes" --override-channels -c conda-forge \
+    kubernetes-server=1.34 kubernetes-client=1.34 etcd
+fi
 export PYTHONPATH=$cache/python PYTHONDONTWRITEBYTECODE=1
 python3 -c 'import yaml' 2>/dev/null ||
   python3 -m pip install --quiet --disable-pip-version-check --target "$PYTHONPATH" PyYAML==6.0.2

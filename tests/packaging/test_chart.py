@@ -1,9 +1,7 @@
 """Renders the Helm chart, and runs its pods as the StatefulSet controller and the kubelet would."""
 
-import http.server
 import json
 import signal
-import threading
 from pathlib import Path
 
 import yaml
@@ -12,7 +10,6 @@ from containers import (
     PACKAGING,
     WORK,
     ContainerTest,
-    create_network,
     http_status,
     image,
     register,
@@ -32,41 +29,6 @@ def render(*options, release="demo"):
 
 def settings(objects):
     return yaml.safe_load(objects["ConfigMap", "demo-streamgauge"]["data"]["streamgauge.yaml"])
-
-
-class ApiServer(http.server.BaseHTTPRequestHandler):
-    """Serves Helm the kinds that the chart uses, and the StatefulSet in `server.live`."""
-
-    KINDS = {
-        "v1": {"services": "Service", "configmaps": "ConfigMap"},
-        "apps/v1": {"statefulsets": "StatefulSet"},
-        "policy/v1": {"poddisruptionbudgets": "PodDisruptionBudget"},
-        "networking.k8s.io/v1": {"networkpolicies": "NetworkPolicy"},
-    }
-
-    def do_GET(self):
-        documents = {
-            "/version": {"major": "1", "minor": "34", "gitVersion": "v1.34.0"},
-            "/api": {"versions": ["v1"]},
-            "/apis": {"groups": []},
-            "/apis/apps/v1/namespaces/shop/statefulsets/demo-streamgauge": self.server.live,
-        }
-        for api, kinds in self.KINDS.items():
-            resources = [{"name": it, "kind": kinds[it], "namespaced": True} for it in kinds]
-            group = api.rpartition("/")[0]
-            path = f"/apis/{api}" if group else f"/api/{api}"
-            documents[path] = {"groupVersion": api, "resources": resources}
-            if group:
-                versions = [{"groupVersion": api, "version": "v1"}]
-                documents["/apis"]["groups"].append({"name": group, "versions": versions})
-        document = documents.get(self.path.partition("?")[0])
-        self.send_response(200 if document else 404)
-        self.send_header("Content-Type", "application/json")
-        self.end_headers()
-        self.wfile.write(json.dumps(document).encode() if document else b"")
-
-    def log_message(self, *_):
-        pass
 
 
 class Chart(ContainerTest):
@@ -92,11 +54,26 @@ class Chart(ContainerTest):
             self.volumes[ordinal] = self.volume()
         sources = {"data": self.volumes[ordinal], "config": self.volume()}
         sources["secrets"] = WORK / "secrets"
+        volumes = self.spec["template"]["spec"]["volumes"]
+        sources |= {it["name"]: self.volume() for it in volumes if "emptyDir" in it}
         for file, text in self.objects["ConfigMap", "demo-streamgauge"]["data"].items():
             Path(sources["config"], file).write_text(text)
         mounts = {it["mountPath"]: sources[it["name"]] for it in self.container["volumeMounts"]}
-        host = f"{name}.{self.spec['serviceName']}.shop.svc.cluster.local"
-        return self.start(host, self.container["command"], env, mounts, read_only=True)
+        domain = f"{self.spec['serviceName']}.shop.svc.cluster.local"
+        host = f"{name}.{domain}"
+        pod = self.start(host, self.container["command"], env, mounts, read_only=True)
+        register(host, pod.address, domain)
+        self.addCleanup(register, host, None)
+        return pod
+
+    def start_stuck_pod(self, ordinal):
+        """Starts a pod that has an address, and never answers."""
+        command = self.container["command"]
+        self.container["command"] = ["sh", "-c", "echo started && exec sleep infinity"]
+        pod = self.start_pod(ordinal)
+        self.container["command"] = command
+        pod.wait_until("it has started", pod.stdout)
+        return pod
 
     def passes(self, pod, probe):
         request = self.container[probe]["httpGet"]
@@ -178,17 +155,15 @@ class Chart(ContainerTest):
 
     def test_a_pod_waits_for_added_brokers_too_but_not_in_vain(self):
         self.apply("--set=replicas=5")
-        # Pod 4 never starts.
         pods = self.start_cluster(4)
+        self.start_stuck_pod(4)
         hook = self.delete(pods[3], is_patient=False)
         self.assert_waits(pods[3], hook, 4)
         register(READY_SERVICE, None)
         self.assert_stops(pods[3], hook, "all running brokers are being deleted")
 
         register(READY_SERVICE, pods[0].address)
-        self.container["command"] = ["sh", "-c", "echo started && exec sleep infinity"]
-        stuck = self.start_pod(3)
-        stuck.wait_until("it has started", stuck.stdout)
+        stuck = self.start_stuck_pod(3)
         self.assertEqual(self.delete(stuck, is_patient=False).wait(DEADLINE_SECONDS), 0)
         self.assertIn("this broker is not ready, and a majority is", stuck.log())
 
@@ -196,6 +171,18 @@ class Chart(ContainerTest):
             pod.stop(signal.SIGKILL)
         self.assertEqual(self.delete(stuck, is_patient=False).wait(DEADLINE_SECONDS), 0)
         self.assertIn("no broker is ready", stuck.log())
+
+    def test_scaling_down_does_not_wait_for_a_pod_that_never_started(self):
+        # The kubelet does not refresh the volumes of a terminating pod, so they still say 5.
+        self.apply("--set=replicas=5")
+        pods = self.start_cluster(4)
+        self.assert_stops(pods[3], self.delete(pods[3]))
+
+    def test_commands_in_a_pod_can_write_temporary_files(self):
+        self.apply("--set=replicas=1,founders=1")
+        [pod] = self.start_cluster(1)
+        pod.exec("streamgauge", "import", "orders", "-", stdin='{"shop":"elm"}\n')
+        self.assert_records(pod.address, ['{"shop":"elm"}'])
 
     def test_a_cluster_forms_survives_a_rolling_update_and_grows(self):
         self.assertEqual(self.container["image"], image()[0])
@@ -259,27 +246,17 @@ class Chart(ContainerTest):
         closed = render("--set-json=networkPolicy.clients=[]")["NetworkPolicy", "demo-streamgauge"]
         self.assertEqual(len(closed["spec"]["ingress"]), 1)
 
-    def test_pods_without_the_hook_are_upgraded_only_if_that_risks_no_majority(self):
-        create_network()
-        server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), ApiServer)
-        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
-        self.addCleanup(server.server_close)
-        self.addCleanup(server.shutdown)
-        server.live = self.objects["StatefulSet", "demo-streamgauge"]
-
-        def upgrade(status, *options):
-            server.live["status"] = status
-            api = [f"--kube-apiserver=http://127.0.0.1:{server.server_port}"]
-            api += ["--kubeconfig=/dev/null", "--disable-openapi-validation"]
-            render("--is-upgrade", "--dry-run=server", *api, *options)
-
-        upgrade({"readyReplicas": 3})
-        del self.container["lifecycle"]
-        with self.assertRaisesRegex(AssertionError, "only 3 of 4 brokers are ready"):
-            upgrade({"readyReplicas": 3})
-        upgrade({"readyReplicas": 3}, "--set=skipUpgradeCheck=true")
-        upgrade({"readyReplicas": 4})
-        upgrade({})
+    def test_the_memory_limit_is_the_request_unless_it_is_set(self):
+        for option, limits in [
+            ("resources=null", {"memory": "1Gi"}),
+            ("resources.limits.cpu=2", {"cpu": 2, "memory": "1Gi"}),
+            ("resources.requests.memory=4Gi", {"memory": "4Gi"}),
+            ("resources.limits.memory=512Mi", {"memory": "512Mi"}),
+        ]:
+            self.apply(f"--set={option}")
+            self.assertEqual(self.container["resources"]["limits"], limits)
+        # Without a request, Kubernetes takes the limit.
+        self.assertNotIn("memory", self.container["resources"]["requests"])
 
     def test_nested_settings_override_flat_ones(self):
         flat = {"num.partitions": 2, "log.retention": {"ms": 1}, "log.segment.bytes": 2**30}

@@ -7,7 +7,6 @@ image:
 imagePullSecrets: []
 
 # The number of brokers. Before you lower it, reassign the partitions of the last brokers.
-# Change it here, not with `kubectl scale`: a stopping broker waits for this many pods.
 replicas: 3
 # The number of brokers that found the cluster and vote on its metadata. It can never change.
 founders: 3
@@ -45,6 +44,7 @@ serviceAccount:
 
 # Each broker has a volume claim. A broker that loses it copies its replicas from the others.
 storage:
+  # docs/operations/containers.md has the steps that raise it.
   size: 10Gi
   # Defaults to the cluster's default storage class.
   className: ""
@@ -58,8 +58,10 @@ networkPolicy:
     - podSelector: {}
 
 clusterDomain: cluster.local
+# The broker sizes its budgets by the memory limit. That defaults to the memory request, or to 1Gi,
+# and the request defaults to the limit.
 resources:
-  requests: { cpu: 250m, memory: 256Mi }
+  requests: { cpu: 250m }
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

@@ -5,6 +5,9 @@
 #
 # A rolling update of parallel pods ignores both the disruption budget and the pods below the one
 # that it deletes. It does wait for the deleted pod, so this hook pauses the whole update.
+#
+# The hook finds the pods in DNS. An argument with their number would restart all brokers on scaling,
+# and the kubelet does not refresh a file once the pod is terminating.
 set -u
 domain=$1 ready_service=$2 founders=$3 patience_seconds=$4
 prefix=${POD_NAME%-*} own=${POD_NAME##*-}
@@ -27,9 +30,13 @@ export -f request_readyz
 
 # Prints the ordinal and the HTTP status of each pod. A pod that does not answer has no status.
 probe_pods() {
-  local ordinal
-  for ((ordinal = 0; ordinal < replicas; ordinal++)); do
+  local ordinal listed
+  listed=$(getent ahosts "$domain" | grep -c STREAM)
+  # The range leaves room for pods without an address, which DNS does not list.
+  for ((ordinal = 0; ordinal < founders + listed || ordinal <= own; ordinal++)); do
     {
+      # A founder always counts. Any other pod that is not listed may have been removed by scaling.
+      ((ordinal < founders)) || getent ahosts "$prefix-$ordinal.$domain" >/dev/null || exit
       # shellcheck disable=SC2016 # The inner shell expands $1.
       read -r _ status _ < <(timeout 3 bash -c 'request_readyz "$1"' - "$prefix-$ordinal.$domain")
       echo "$ordinal $status"
@@ -64,10 +71,6 @@ survey() {
 
 reported='' useful_at=$SECONDS
 while true; do
-  # The number is not an argument, because scaling must not change the pod template.
-  read -r replicas </etc/streamgauge/config/replicas || replicas=$founders
-  # No majority needs a broker that scaling has removed.
-  if ((own >= replicas)); then exit; fi
   survey
   if [ ${#missing[@]} = 0 ]; then exit; fi
 

@@ -100,3 +100,25 @@ nested setting overrides the flat one of a values file.
   {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Kubernetes rejects a changed claim template too, but names neither the field nor a remedy. */}}
+{{- define "streamgauge.checkStorage" -}}
+{{- $name := include "streamgauge.name" . -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+  {{- $size := (first .spec.volumeClaimTemplates).spec.resources.requests.storage -}}
+  {{- /* The API server rewrites a size such as 0.5Ti, so only equal units are compared. */ -}}
+  {{- $wanted := toString $.Values.storage.size -}}
+  {{- $isSameUnit := eq (trimAll "0123456789" $size) (trimAll "0123456789" $wanted) -}}
+  {{- if and $isSameUnit (ne $size $wanted) -}}
+    {{- $remedy := print "resize the claims, and run `kubectl delete statefulset " $name -}}
+    {{- fail (printf "the volumes have %s; first %s --cascade=orphan`" $size $remedy) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Without a memory limit, the broker would size its budgets by the node. */}}
+{{- define "streamgauge.resources" -}}
+{{- $resources := .Values.resources | default dict | deepCopy -}}
+{{- $memory := get ($resources.requests | default dict) "memory" | default "1Gi" -}}
+{{- merge $resources (dict "limits" (dict "memory" $memory)) | toJson -}}
+{{- end -}}

@@ -7,6 +7,7 @@
 {{- if and .Release.IsUpgrade (not .Values.skipUpgradeCheck) }}
   {{- include "streamgauge.checkUpgrade" . }}
 {{- end }}
+{{- if .Release.IsUpgrade }}{{ include "streamgauge.checkStorage" . }}{{ end }}
 {{- $scheme := include "streamgauge.scheme" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -107,18 +108,20 @@ spec:
             httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 2
             timeoutSeconds: 2
-          resources: {{ toJson .Values.resources }}
+          resources: {{ include "streamgauge.resources" . }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/streamgauge }
+            - { name: tmp, mountPath: /tmp }
             - { name: config, mountPath: /etc/streamgauge/config }
             {{- if .Values.secretName }}
             - { name: secrets, mountPath: /etc/streamgauge/secrets }
             {{- end }}
       volumes:
+        - { name: tmp, emptyDir: {} }
         - name: config
           configMap: { name: {{ $name }} }
         {{- with .Values.secretName }}
