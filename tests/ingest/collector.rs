@@ -119,7 +119,7 @@ fn check(exporter: &str, settings: impl Fn(&Broker, &str) -> Value) {
         command
             .args(configs)
             .current_dir(&directory)
-            .env("HOSTNAME", "web-1");
+            .env("OTEL_RESOURCE_ATTRIBUTES", "host.name=web-1");
         let child = spawn_logged(command, &path("collector.log"));
         let is_up = poll(TIME_MAX, || TcpStream::connect(&input).ok()).is_some();
         assert!(

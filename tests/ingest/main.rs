@@ -2,6 +2,7 @@
 
 mod cluster;
 mod collector;
+mod drills;
 mod files;
 #[allow(dead_code, reason = "the suite `alerts` uses the rest")]
 #[path = "../alerts/hook.rs"]

@@ -407,16 +407,15 @@ fn unknown_names_are_ignored_but_a_malformed_request_stores_nothing() {
 }
 
 #[test]
-fn the_example_turns_spans_into_rates_and_an_alert() {
-    let Some(broker) = start("otlp-example") else {
+fn the_starter_turns_spans_into_rates() {
+    let Some(broker) = start_with(
+        "otlp-example",
+        &["streamgauge.ingest.otlp.traces.topic=otlp_spans"],
+    ) else {
         return;
     };
     let (bootstrap, examples) = (broker.bootstrap(), Path::new(HERE).join("../../examples"));
-    cli(&bootstrap, "topic create spans");
-    let mut apply = command(
-        &bootstrap,
-        "apply -f service-health.yaml dashboards/services.yaml",
-    );
+    let mut apply = command(&bootstrap, "apply -f starters/opentelemetry");
     apply.current_dir(&examples);
     run(apply, TIME_MAX).expect_success("apply");
     let spans = fs::read(examples.join("data/otlp-spans.jsonl")).unwrap();
@@ -425,23 +424,18 @@ fn the_example_turns_spans_into_rates_and_an_alert() {
     assert_eq!(answer, (200, json!({})));
 
     let columns = ["service", "requests", "per_second", "error_rate"];
-    let mut results = flat(&broker, "service-health", 2);
+    let mut results = flat(&broker, "otel-services", 2);
     results.sort_by_key(|result| result["service"].to_string());
     let rows = results.iter().map(|row| columns.map(|name| &row[name]));
     let expected = json!([["checkout", 6, 0.1, 0.5], ["search", 3, 0.05, 0]]);
     assert_eq!(json!(rows.collect::<Vec<_>>()), expected);
     let p99_ms = results[0]["p99_ms"].as_f64().unwrap();
     assert!((p99_ms / 2400.0 - 1.0).abs() < 0.02, "{p99_ms}");
-    let alert = flat(&broker, "service-alerts", 1).remove(0).to_string();
-    assert!(
-        alert.contains("3 of 6 requests to checkout failed"),
-        "{alert}"
-    );
     let dashboard = || {
         send(
             broker.http_address(),
             "GET",
-            "/api/dashboards/services",
+            "/api/dashboards/opentelemetry",
             &[],
             b"",
         )

@@ -55,7 +55,9 @@ fn each_starter_is_written_once_passes_its_tests_and_applies_without_a_warning()
         let folder = directory.path().join(name);
         let written = files(&folder);
         assert_eq!(written, files(&original.join(name)));
-        let tests = written.keys().filter(|it| it.starts_with("tests/"));
+        let tests = written
+            .keys()
+            .filter(|it| it.starts_with("tests/") && it.ends_with(".yaml"));
         let test = Vec::from_iter(
             ["test", "--strict"]
                 .into_iter()

@@ -80,6 +80,12 @@ pub fn debezium() -> Option<Command> {
     Some(java_with(&maven("debezium", &pom, &[])?))
 }
 
+/// The directory with OpenTelemetry's Java agent.
+pub fn java_agent() -> Option<PathBuf> {
+    let pom = Path::new(env!("CARGO_MANIFEST_DIR")).join("ingest/drills/services/pom.xml");
+    maven("java-agent", &pom, &[])
+}
+
 fn java_with(jars: &Path) -> Command {
     let class_path = jars.join("*");
     let level = std::env::var("STREAMGAUGE_TEST_JAVA_LOG");

@@ -26,10 +26,10 @@ pub static STARTERS: [Starter; 4] = [
     Starter {
         name: "opentelemetry",
         description: "Hosts; rate, errors and latency by service and route; error logs",
-        sender: "HOSTNAME=$(hostname) otelcol-contrib --config opentelemetry/settings/collector.yaml",
+        sender: "otelcol-contrib --config opentelemetry/settings/collector.yaml",
         files: files!("opentelemetry": "topics.yaml", "services.yaml", "hosts.yaml", "logs.yaml",
             "dashboard.yaml", "tests/services.yaml", "tests/hosts.yaml", "tests/logs.yaml",
-            "settings/receivers.yaml", "settings/collector.yaml"),
+            "tests/steady.jsonl", "settings/receivers.yaml", "settings/collector.yaml"),
     },
     Starter {
         name: "prometheus",
@@ -41,9 +41,10 @@ pub static STARTERS: [Starter; 4] = [
     Starter {
         name: "nginx",
         description: "Traffic, errors and top paths of an access log",
-        sender: "sh nginx/settings/send.sh /var/log/nginx/access.log",
+        sender: "sudo cp nginx/settings/rsyslog.conf /etc/rsyslog.d/streamgauge.conf && \
+                 sudo systemctl restart rsyslog  # needs the package rsyslog-kafka",
         files: files!("nginx": "topics.yaml", "traffic.yaml", "dashboard.yaml", "tests/traffic.yaml",
-            "settings/receivers.yaml", "settings/send.sh"),
+            "tests/steady.log", "settings/receivers.yaml", "settings/rsyslog.conf"),
     },
     Starter {
         name: "shop",

@@ -12,3 +12,10 @@ charts:
   - { topic: otel-hosts, column: cpu_ratio, unit: ratio, title: CPU in use }
   - { topic: otel-hosts, column: memory_ratio, unit: ratio, title: Memory in use }
   - { topic: otel-filesystems, column: used_ratio, unit: ratio, title: Disk space in use }
+  - { topic: otel-disks, column: busy_ratio, unit: ratio, title: Disk time in use }
+  - { topic: otel-disks, column: read_bytes_per_second, unit: bytes, title: Disk reads per second }
+  - { topic: otel-disks, column: written_bytes_per_second, unit: bytes,
+      title: Disk writes per second }
+  - { topic: otel-network, column: received_bytes_per_second, unit: bytes,
+      title: Received per second }
+  - { topic: otel-network, column: sent_bytes_per_second, unit: bytes, title: Sent per second }

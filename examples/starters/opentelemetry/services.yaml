@@ -22,7 +22,11 @@ topic: otel-routes
 description: The same for each route.
 from: { topic: otlp_spans, format: otlp }
 time: { field: time, max_out_of_orderness: 15s }
-where: kind in ('server', 'consumer')
+# Scanners ask for endless paths that match no route, and Flask names such a span after its path.
+where: >
+  kind in ('server', 'consumer') and (attributes ->> 'http.route' is not null or
+    coalesce(attributes ->> 'http.response.status_code', attributes ->> 'http.status_code', '')
+    not like '4%')
 distinct: { by: [trace_id, span_id], within: 10m }
 group_by: [service, route: name]                    # such as GET /orders/{id}
 window: { tumbling: 1m }
@@ -48,3 +52,26 @@ rules:
     labels: { severity: ticket }
     annotations:
       summary: "The p99 latency of {{ $labels.route }} of {{ $labels.service }} is {{ $value }} ms"
+---
+topic: otel-activity
+description: The minutes with requests in each service's last half hour, and those since the last one.
+from: { topic: otel-services }
+time: record
+group_by: [service]
+window: { hopping: 30m, every: 1m }
+aggregate:
+  active_minutes: count(*)
+  silent_minutes: floor((epoch(window_end) - max(epoch(_timestamp))) / 60)
+---
+topic: otel-activity-alerts
+from: { topic: otel-activity }
+rules:
+  # A service that is down sends no spans of errors. Only one that had requests in every minute
+  # pages, so a quiet night does not. A traced health check gives any service this page.
+  - alert: ServiceSilent
+    expr: silent_minutes >= 5 and active_minutes >= 25
+    recover: silent_minutes < 5
+    no_data: keep
+    labels: { severity: page }
+    annotations:
+      summary: "{{ $labels.service }} has stopped sending spans"

@@ -99,7 +99,7 @@ fn the_alerts_on_a_shops_records_fire_for_their_incidents_alone() {
         "error-budget",
         "http-services",
         "declined-payments",
-        "hosts",
+        "starters/prometheus/hosts",
         "orders-last-week",
     ] {
         on(&broker, "apply -f -", &example(name, &[]));

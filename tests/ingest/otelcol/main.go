@@ -1,5 +1,6 @@
 // An OpenTelemetry Collector with the components of the starter folder's configuration, and the
-// exporters that the test adds. It has no resource detectors, so it contacts no other host.
+// exporters that the test adds. That configuration detects only the host's name, so the Collector
+// contacts no other host.
 package main
 
 import (
@@ -7,7 +8,7 @@ import (
 
 	"github.com/open-telemetry/opentelemetry-collector-contrib/exporter/fileexporter"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/exporter/kafkaexporter"
-	"github.com/open-telemetry/opentelemetry-collector-contrib/processor/resourceprocessor"
+	"github.com/open-telemetry/opentelemetry-collector-contrib/processor/resourcedetectionprocessor"
 	"github.com/open-telemetry/opentelemetry-collector-contrib/receiver/hostmetricsreceiver"
 	"go.opentelemetry.io/collector/component"
 	"go.opentelemetry.io/collector/confmap"
@@ -33,7 +34,7 @@ func factories() (otelcol.Factories, error) {
 		Receivers: must(otelcol.MakeFactoryMap(
 			otlpreceiver.NewFactory(), hostmetricsreceiver.NewFactory())),
 		Processors: must(otelcol.MakeFactoryMap(
-			batchprocessor.NewFactory(), resourceprocessor.NewFactory())),
+			batchprocessor.NewFactory(), resourcedetectionprocessor.NewFactory())),
 		Exporters: must(otelcol.MakeFactoryMap(
 			otlpexporter.NewFactory(), otlphttpexporter.NewFactory(),
 			kafkaexporter.NewFactory(), fileexporter.NewFactory())),

@@ -1,4 +1,4 @@
-//! `examples/hosts.yaml` beside a Prometheus with the same samples, and over a real node exporter.
+//! The starter's `hosts.yaml` beside a Prometheus with the same samples, and over a node exporter.
 
 mod samples;
 
@@ -16,7 +16,7 @@ use streamgauge_tests::process::{poll, run, run_with_input, spawn_logged};
 use crate::server::Prometheus;
 use samples::{DEAD, FILLING, Host, MINUTE_MS, Sample, open_metrics, write};
 
-const EXAMPLE: &str = include_str!("../../../examples/hosts.yaml");
+const EXAMPLE: &str = include_str!("../../../examples/starters/prometheus/hosts.yaml");
 const TIME_MAX: Duration = Duration::from_secs(180);
 const MINUTES: i64 = 50;
 

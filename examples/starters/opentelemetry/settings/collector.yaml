@@ -7,13 +7,20 @@ receivers:
       http: { endpoint: "localhost:4318" }
   host_metrics:
     collection_interval: 15s
-    scrapers: { cpu: {}, memory: {}, filesystem: {} }
+    scrapers:
+      cpu: {}
+      memory: { metrics: { system.memory.utilization: { enabled: true } } }
+      filesystem: {}
+      disk: {}
+      network: { metrics: { system.network.connections: { enabled: false } } }
 
 processors:
   batch: {}
-  resource:
-    attributes:
-      - { action: insert, key: host.name, value: "${env:HOSTNAME:-localhost}" }
+  # Adds host.name where it is missing. OTEL_RESOURCE_ATTRIBUTES=host.name=NAME chooses another.
+  resource_detection:
+    detectors: [env, system]
+    system: { hostname_sources: [os] }
+    override: false
 
 exporters:
   otlp_http:
@@ -25,6 +32,9 @@ exporters:
 
 service:
   pipelines:
-    traces: { receivers: [otlp], processors: [resource, batch], exporters: [otlp_http] }
-    metrics: { receivers: [otlp, host_metrics], processors: [resource, batch], exporters: [otlp_http] }
-    logs: { receivers: [otlp], processors: [resource, batch], exporters: [otlp_http] }
+    traces: { receivers: [otlp], processors: [resource_detection, batch], exporters: [otlp_http] }
+    logs: { receivers: [otlp], processors: [resource_detection, batch], exporters: [otlp_http] }
+    metrics:
+      receivers: [otlp, host_metrics]
+      processors: [resource_detection, batch]
+      exporters: [otlp_http]
