@@ -6,9 +6,14 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 
 import { audit, everyView } from './accessibility.mjs';
+import { actions } from './actions.mjs';
+import { charts } from './charts.mjs';
 import { dashboards } from './dashboards.mjs';
 import { figures } from './figures.mjs';
 import { incident } from './incident.mjs';
+import { outage } from './outage.mjs';
+import { records } from './records.mjs';
+import { signIn } from './sign-in.mjs';
 import { starters } from './starters.mjs';
 import { alerts, freshness } from './on-call.mjs';
 import { workbench } from './workbench.mjs';
@@ -81,7 +86,33 @@ const isFiring = (wanted) => document.querySelector('.alerts-now')?.dataset.firi
  */
 const says = ([selector, pattern]) => [...document.querySelectorAll(selector)].some((node) => pattern.test(node.textContent));
 
+/**
+ * What a scenario needs. `expect` removes the complaints that it has provoked, since the browser logs
+ * each refused request.
+ */
+const kit = {
+  ...{ address, open, shoot, check, until, looksWell, isAccessible },
+  sees: (page, selector, pattern) =>
+    until(page, says, [selector, pattern], 30_000).catch(async () => {
+      throw new Error(`${selector} lacks ${pattern}: ${await page.locator(selector).allTextContents()}`);
+    }),
+  button: (page, name) => page.getByRole('button', { name, exact: true }),
+  expect: (pattern) => complaints.splice(0, Infinity, ...complaints.filter((words) => !pattern.test(words))),
+  async request(method, path, body, headers = { 'content-type': 'application/json' }) {
+    const response = await fetch(address + path, { method, headers, body: typeof body === 'object' ? JSON.stringify(body) : body });
+    const text = await response.text();
+    check(response.ok, `${method} ${path}: ${text}`);
+    return JSON.parse(text);
+  },
+};
+
 const checks = {
+  actions: (scenario) => actions(kit, scenario),
+  charts: () => charts(kit),
+  outage: (scenario) => outage(kit, scenario),
+  records: () => records(kit),
+  signIn: () => signIn(kit),
+
   async demo() {
     const laptop = await open([1440, 900]);
     await until(laptop, chartsDrawn, 4);

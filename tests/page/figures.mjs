@@ -138,8 +138,8 @@ async function typedRange({ page, sees, go }) {
 
 async function severalValues({ page, sees, button }) {
   await button('Choose several values of service').click();
-  await page.getByLabel('cart').check();
-  await page.getByLabel('=1+1').check();
+  await page.getByRole('checkbox', { name: 'cart' }).check();
+  await page.getByRole('checkbox', { name: '=1+1' }).check();
   await button('Show').click();
   await page.reload();
   await sees('.bars', /^((cart|=1\+1,"é")7,500){2}$/);

@@ -1,6 +1,8 @@
 //! The page in a real browser: Chromium, driven by Playwright. `browser.mjs` has what a visitor
 //! does.
 
+mod actions;
+mod charts;
 mod dashboards;
 mod figures;
 #[allow(dead_code, reason = "the suite `alerts` uses the rest")]
@@ -8,6 +10,9 @@ mod figures;
 mod hook;
 mod incident;
 mod on_call;
+mod outage;
+mod records;
+mod sign_in;
 mod starters;
 
 use std::io::{BufRead, BufReader};
@@ -31,6 +36,7 @@ use streamgauge_tests::process::{run, run_with_input, spawn, wait};
 use streamgauge_tests::wire::Wire;
 
 const TIME_MAX: Duration = Duration::from_secs(240);
+const ANY_PORT: &str = "http.listeners=127.0.0.1:0";
 const TOPICS: usize = 1_000;
 const GROUPS: usize = 10_000;
 /// Commits that wait for their sync at the same time.
@@ -302,6 +308,15 @@ fn commit(wire: &mut Wire, group: usize) {
         (code == 0).then_some(())
     });
     assert!(is_done.is_some(), "group {group} cannot commit");
+}
+
+/// Runs scenarios of `browser.mjs`. `None` if the test is skipped.
+fn browser() -> Option<impl Fn(&str, SocketAddr)> {
+    if only_streamgauge("the page") {
+        return None;
+    }
+    let (browser, modules) = (chromium()?, node_modules()?);
+    Some(move |what: &str, address| visit(what, &format!("http://{address}/"), &browser, &modules))
 }
 
 /// Lets the browser do what `browser.mjs` has under this name. Screenshots stay in the target

@@ -137,7 +137,7 @@ export async function freshness({ address, open, check, until, says, shoot }) {
   await page.getByLabel('Search records').fill('birch');
   await button('Fields').click();
   await page.reload();
-  await sees('aside ul', /^archive[\d.]+\/(s|min|h)$/);
+  await sees('aside ul', /^archive[\d.]+\sk?B · [\d.]+\/(s|min|h)$/);
   await sees('.pane', /sold_at/);
   await sees('.panes [aria-pressed=true]', /^Fields$/);
   await button('Records').click();
@@ -146,5 +146,7 @@ export async function freshness({ address, open, check, until, says, shoot }) {
   await page.getByLabel('Offset or time').fill('0');
   await button('Go').click();
   await page.reload();
+  await sees('.sought', /^No record was found with this text from offset 0/);
+  await page.getByLabel('Search records').fill('');
   await sees('.sought', /^1 record from offset 0 in partition 0/);
 }

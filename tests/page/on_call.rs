@@ -9,12 +9,10 @@ use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, only_streamgauge};
 use streamgauge_tests::fetch::{chromium, node_modules};
 
 use super::dashboards::on;
-use super::visit;
+use super::{ANY_PORT, visit};
 
 /// One more pair of changes than the history has room for.
 const FLAPS: i64 = 5_001;
-
-const ANY_PORT: &str = "http.listeners=127.0.0.1:0";
 
 const ROUTES: &str = "\
 topics: [events]

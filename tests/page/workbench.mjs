@@ -82,7 +82,7 @@ async function query(page) {
   await editor.pressSequentially(' GROUP BY s');
   await sees(page, '.completions [aria-selected]', /^shop/);
   await look(page, 'completion');
-  await editor.press('Enter');
+  await editor.press('Tab');
   const typed = await editor.inputValue();
   kit.check(typed.endsWith('FROM orders GROUP BY shop'), `completion made: ${typed}`);
   await editor.press('Control+Enter');
@@ -142,8 +142,9 @@ async function saveWithAlert(page) {
 
 async function changeJob(page) {
   await page.locator('.actions').getByText('Pause').click();
+  await sees(page, '.form [data-warn]', /^This stops rule \S+ of revenue-alerts\.$/);
+  await button(page, 'Pause the job').click();
   await sees(page, '.answer', /The job is paused/);
-  await sees(page, '.done', /^This stops rule \S+ of revenue-alerts\.$/);
   await button(page, 'Resume').click();
   await sees(page, '.actions', /Pause/);
 

@@ -52,6 +52,7 @@ fn each_question_needs_its_rights() {
         ("/metrics", "describe --cluster"),
         ("/api/groups?topic=counts", ""),
         ("/api/brokers", ""),
+        ("/api/partitions", ""),
         ("/api/topics/counts/results", "read --topic counts"),
         ("/api/topics/counts/lookup?column.who=1", ""),
         ("/api/v1/query?query=counts_n", ""),
@@ -428,6 +429,58 @@ fn the_workbench_needs_the_rights_of_kafkas_apis() {
             .iter()
             .all(|it| it.contains("User:alice") && !it.contains("secret"))
     );
+}
+
+#[test]
+fn a_whole_record_and_the_changes_of_topics_and_groups_need_their_rights() {
+    let secured = Secured::start("http-changes", &[]);
+    secured.sh("echo secret | as admin produce orders --partition 0");
+    secured.sh("as admin group reset-offsets g --topic orders --to earliest");
+    secured.sh("as admin acl add alice describe-configs --topic orders");
+    let token = secured.token("first", json!({ "sub": "alice" }));
+    let login = format!("Authorization: Bearer {token}");
+    let ask = |request: &str, body: &str| {
+        let (method, path) = request.split_once(' ').unwrap();
+        let address = secured.broker.http_address();
+        send(address, method, path, &[&login], body.as_bytes())
+    };
+    let may = |permission: &str| {
+        let (_, answer) = ask("GET /api/permissions?topic=orders&group=g", "");
+        answer.body.contains(&format!("\"{permission}\":true"))
+    };
+    for (request, body, right, permission) in [
+        (
+            "GET /api/topics/orders/record?partition=0&offset=0",
+            "",
+            "read --topic orders",
+            None,
+        ),
+        (
+            "POST /api/topics/orders/configs",
+            r#"{"configs":{"retention.ms":null}}"#,
+            "alter-configs --topic orders",
+            Some("alter_topic"),
+        ),
+        (
+            "DELETE /api/groups/g",
+            "",
+            "delete --group g",
+            Some("delete_group"),
+        ),
+        (
+            "DELETE /api/topics/orders",
+            "",
+            "delete --topic orders",
+            Some("delete_topic"),
+        ),
+    ] {
+        assert_eq!(ask(request, body).0, 403, "{request}");
+        assert!(!permission.is_some_and(may), "{request}");
+        secured.sh(&format!("as admin acl add alice {right}"));
+        assert!(permission.is_none_or(may), "{request}");
+        let (status, answer) = ask(request, body);
+        assert_eq!(status, 200, "{request}: {}", answer.body);
+    }
 }
 
 #[test]

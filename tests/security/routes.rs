@@ -30,7 +30,10 @@ const MORE_CHANGES: [&str; 10] = [
     "PUT /subjects/S/new",
 ];
 
-const READS_BY_POST: [&str; 10] = [
+/// A session is no change either: viewers sign in and out too.
+const READS_BY_POST: [&str; 12] = [
+    "POST /api/session",
+    "DELETE /api/session",
     "POST /api/queries",
     "POST /api/queries/validate",
     "POST /api/queries/declaration",

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset, TopicPartition};
+use streamgauge_client::{
+    Client, ClientError, Consumer, ConsumerOptions, StartOffset, TopicPartition,
+};
 use streamgauge_engine::plan::read_timestamp;
 use streamgauge_protocol::error::ErrorCode;
 
@@ -33,6 +35,19 @@ pub struct Moved {
 enum GroupType {
     Consumer,
     Share,
+}
+
+impl GroupType {
+    async fn has_members(&self, client: &mut Client, group: &str) -> Result<bool, ClientError> {
+        let described = match self {
+            GroupType::Share => client.describe_share_group(group).await?,
+            GroupType::Consumer => match client.describe_group(group).await {
+                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
+                described => Some(described?),
+            },
+        };
+        Ok(described.is_some_and(|it| !it.members.is_empty()))
+    }
 }
 
 impl Reset<'_> {
@@ -89,17 +104,22 @@ impl Reset<'_> {
             }
             offsets.push((partition, offset));
         }
-        if !self.dry_run {
+        let has_members = || {
+            OperationError::Refused(format!(
+                "group {group} has members; help: stop its consumers first"
+            ))
+        };
+        if self.dry_run {
+            if group_type.has_members(consumer.client(), group).await? {
+                return Err(has_members());
+            }
+        } else {
             let set = match group_type {
                 GroupType::Consumer => consumer.client().set_offsets(group, &offsets).await,
                 GroupType::Share => consumer.client().set_share_offsets(group, &offsets).await,
             };
             set.map_err(|error| match error.code() {
-                Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => {
-                    OperationError::Refused(format!(
-                        "group {group} has members; help: stop its consumers first"
-                    ))
-                }
+                Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => has_members(),
                 _ => error.into(),
             })?;
         }

@@ -6,4 +6,5 @@ pub mod monitoring;
 
 pub mod metrics;
 
+mod availability;
 mod freshness;

@@ -23,11 +23,11 @@ use streamgauge_protocol::batch::{BatchHeader, TimestampType};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use streamgauge_replica::shard::tiers;
 use streamgauge_replica::shard::view::PartitionKey;
-use streamgauge_storage::log::{LogReader, ReadSlices};
+use streamgauge_storage::log::LogReader;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::Broker;
+use super::{Broker, records};
 
 /// How long another broker may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -324,19 +324,21 @@ impl Broker {
 pub struct RecordTimes(Mutex<HashMap<(PartitionKey, i64), i64>>);
 
 impl RecordTimes {
-    /// The time of the first record from `offset` on and below `end`. Records of one batch count as
-    /// equally old. That of a record in the remote store is known only after [`Self::download`].
+    /// The time of the first record from `offset` on and below `end`. That of a record in the
+    /// remote store is known only after [`Self::download`]. Blocks.
     fn find(&self, partition: &PartitionHandle, offset: i64, end: i64) -> Option<i64> {
         let view = partition.view();
         let (reader, offset) = (view.reader(), offset.max(view.log_start_offset()));
         // A read returns its first batch whole, so a limit of one byte is enough.
         let look = |reader: &LogReader| reader.read(offset, 1, end, true);
-        if let Some(Ok(read)) = reader.without_waiting(look) {
-            return first_time(&read);
+        if let Some(Ok(read)) = reader.without_waiting(look)
+            && let Some(time_ms) = time_in_header(&read.slices, offset)
+        {
+            return Some(time_ms);
         }
         let key = (view.key(), offset);
         let known = self.with(|times| times.get(&key).copied());
-        known.or_else(|| self.keep(key, &look(reader).ok()?))
+        known.or_else(|| Some(self.keep(key, first_time(&look(reader).ok()?.slices, offset)?)))
     }
 
     /// Like [`Self::find`], for a record in the remote store. The download outlives the deadline.
@@ -361,18 +363,19 @@ impl RecordTimes {
         };
         let wait_max = deadline.saturating_duration_since(Instant::now());
         let found = partition.tiers().read_checked(wanted, wait_max).await;
-        self.keep((view.key(), offset), &found.ok()?.read)
+        let batches = found.ok()?.read.slices;
+        let time_ms = blocking::run(move || first_time(&batches, offset)).await;
+        Some(self.keep((view.key(), offset), time_ms.ok()??))
     }
 
-    fn keep(&self, key: (PartitionKey, i64), read: &ReadSlices) -> Option<i64> {
-        let time_ms = first_time(read)?;
+    fn keep(&self, key: (PartitionKey, i64), time_ms: i64) -> i64 {
         self.with(|times| {
             if times.len() >= TIMES_MAX {
                 times.clear();
             }
             times.insert(key, time_ms);
         });
-        Some(time_ms)
+        time_ms
     }
 
     fn with<T>(&self, look: impl FnOnce(&mut HashMap<(PartitionKey, i64), i64>) -> T) -> T {
@@ -380,21 +383,50 @@ impl RecordTimes {
     }
 }
 
-fn first_time(read: &ReadSlices) -> Option<i64> {
-    let header = BatchHeader::parse(read.slices.first()?).ok()?;
-    Some(match header.timestamp_type() {
-        // After compaction, the base may be another time; see `has_delete_horizon`. An emptied
-        // batch has none.
-        TimestampType::CreateTime if !header.has_delete_horizon() && header.records_count > 0 => {
-            header.base_timestamp
+/// The time of the first record from `offset` on in the first batch, which it may decompress.
+fn first_time(batches: &[Bytes], offset: i64) -> Option<i64> {
+    time_in_header(batches, offset).or_else(|| {
+        let header = BatchHeader::parse(batches.first()?).ok()?;
+        let offsets = offset..header.next_offset();
+        for piece in records::pieces(batches, &offsets) {
+            if let Some(record) = records::within(&piece.ok()?, &offsets).next() {
+                return Some(record.timestamp);
+            }
         }
-        TimestampType::CreateTime | TimestampType::LogAppendTime => header.max_timestamp,
+        // Compaction has removed the rest of the batch.
+        Some(header.max_timestamp)
     })
+}
+
+/// `None` if only the records have the time.
+fn time_in_header(batches: &[Bytes], offset: i64) -> Option<i64> {
+    let header = BatchHeader::parse(batches.first()?).ok()?;
+    match header.timestamp_type() {
+        TimestampType::LogAppendTime => Some(header.max_timestamp),
+        TimestampType::CreateTime if header.records_count == 0 => Some(header.max_timestamp),
+        // After compaction, the base may be another time; see `has_delete_horizon`.
+        TimestampType::CreateTime => (offset <= header.base_offset && !header.has_delete_horizon())
+            .then_some(header.base_timestamp),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_protocol::batch::BatchBuilder;
+
     use super::*;
+
+    #[test]
+    fn an_offset_inside_a_batch_has_the_time_of_its_own_record() {
+        let mut batch = BatchBuilder::new().base_offset(100);
+        for minute in 1..=1_000 {
+            batch = batch.record(minute * 60_000, None, Some(b"v"));
+        }
+        let batches = [batch.build().unwrap()];
+        let minutes =
+            [0, 100, 101, 1_080].map(|offset| first_time(&batches, offset).unwrap() / 60_000);
+        assert_eq!(minutes, [1, 1, 2, 981]);
+    }
 
     fn lag(committed: i64, end: Option<(i64, Option<i64>)>) -> PartitionLag {
         PartitionLag {

@@ -26,8 +26,10 @@ pub mod produce;
 pub mod records;
 pub mod share_store;
 pub mod tail;
+pub mod text_search;
 mod unread_records;
 pub mod verify;
+pub mod web_sessions;
 
 use std::sync::Arc;
 
@@ -58,6 +60,7 @@ use flows::Flows;
 use lag::RecordTimes;
 use lag_history::LagHistory;
 use tail::Tails;
+use web_sessions::WebSessions;
 
 /// Everything that a request may need. Shared by all connections.
 pub struct Broker {
@@ -92,6 +95,7 @@ pub struct Broker {
     pub flows: Flows,
     pub lag_history: LagHistory,
     pub tails: Tails,
+    pub web_sessions: WebSessions,
     /// The metrics that clients push to this broker.
     pub telemetry: Telemetry,
     /// The threads that own this broker's partitions.

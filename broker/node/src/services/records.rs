@@ -16,8 +16,8 @@ const TEXT_BYTES_MAX: usize = 4 * 1024;
 /// How much is shown of bytes that are no text.
 const BINARY_BYTES_MAX: usize = 48;
 /// The longest value that is decoded by its schema, and the longest JSON of such a value.
-const ENCODED_BYTES_MAX: usize = 16 << 10;
-const DECODED_BYTES_MAX: usize = 256 << 10;
+pub(super) const ENCODED_BYTES_MAX: usize = 16 << 10;
+pub(super) const DECODED_BYTES_MAX: usize = 256 << 10;
 const HEADERS_MAX: usize = 20;
 const READ_BYTES_MAX: usize = 1 << 20;
 

@@ -4,21 +4,24 @@
 //! come meanwhile is searched first. So a search for a rare text reaches further back the longer it
 //! is watched, and no question takes long. A search that nobody asks for is forgotten.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
+use streamgauge_engine::decode::Schemas;
 use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::schemas::SchemaRegistry;
 use streamgauge_protocol::batch::{ReadError, RecordRef};
 use streamgauge_replica::shard::handle::PartitionHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::records::{self, ShownRecord};
+use super::text_search::TextSearch;
 
 /// How many records are shown.
 const SHOWN_MAX: usize = 50;
@@ -31,7 +34,6 @@ const PIECE_BYTES_MAX: usize = 32 << 20;
 const PIECE_LENGTH: i64 = 5_000;
 /// If so many records have come since the last question, the search begins anew at the end.
 const NEWS_MAX: i64 = 50_000;
-const TEXT_BYTES_MAX: usize = 500;
 const SEARCHES_MAX: usize = 64;
 /// A search that nobody has asked for this long is forgotten.
 const REST_MAX: Duration = Duration::from_secs(30);
@@ -81,10 +83,12 @@ impl Tails {
         topic_id: Uuid,
         partitions: &[PartitionHandle],
         text: &str,
+        schemas: Schemas,
+        registry: &dyn SchemaRegistry,
     ) -> Result<Tail, String> {
-        let search = self.search(topic_id, text)?;
+        let search = self.search(topic_id, text, schemas)?;
         let mut search = search.lock().await;
-        let done = go_on(&mut search, partitions).await;
+        let done = go_on(&mut search, partitions, registry).await;
         done.map_err(|error| error.to_string())?;
         Ok(search.tail())
     }
@@ -93,10 +97,8 @@ impl Tails {
         &self,
         topic_id: Uuid,
         text: &str,
+        schemas: Schemas,
     ) -> Result<Arc<tokio::sync::Mutex<Search>>, String> {
-        if text.len() > TEXT_BYTES_MAX {
-            return Err(format!("the text is longer than {TEXT_BYTES_MAX} bytes"));
-        }
         let now = Instant::now();
         let mut searches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         searches.retain(|_, watched| now.duration_since(watched.asked_at) < REST_MAX);
@@ -104,16 +106,23 @@ impl Tails {
         if !searches.contains_key(&key) && searches.len() >= SEARCHES_MAX {
             return Err("too many searches run; try again in half a minute".to_owned());
         }
-        let watched = searches.entry(key).or_insert_with(|| Watched {
-            asked_at: now,
-            search: Arc::new(tokio::sync::Mutex::new(Search::new(text))),
-        });
+        let watched = match searches.entry(key) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(free) => free.insert(Watched {
+                asked_at: now,
+                search: Arc::new(Search::new(TextSearch::new(text, schemas)?).into()),
+            }),
+        };
         watched.asked_at = now;
         Ok(Arc::clone(&watched.search))
     }
 }
 
-async fn go_on(search: &mut Search, partitions: &[PartitionHandle]) -> Result<(), LogError> {
+async fn go_on(
+    search: &mut Search,
+    partitions: &[PartitionHandle],
+    registry: &dyn SchemaRegistry,
+) -> Result<(), LogError> {
     let of = |index: i32| {
         let mut partitions = partitions.iter();
         partitions.find(|partition| partition.view().key().index == index)
@@ -133,14 +142,10 @@ async fn go_on(search: &mut Search, partitions: &[PartitionHandle]) -> Result<()
         let Some(partition) = of(index) else { break };
         let (batches, _) = records::read(partition, offsets.clone(), PIECE_BYTES_MAX).await?;
         bytes += batches.iter().map(Bytes::len).sum::<usize>();
-        let mut looking = Looking::new(index, search.text.clone());
         let range = offsets.clone();
-        // Batches may have to be decompressed.
-        let looked = tokio::task::spawn_blocking(move || {
-            looking.look_at(&batches, &range).map(|()| looking)
-        });
-        let looked = looked.await;
-        let looked = looked.map_err(|error| LogError::Failed(error.to_string()))?;
+        let look = move |text: &TextSearch| Looking::at(index, text, &batches, &range);
+        let looked = search.text.run(registry, look).await;
+        let looked = looked.map_err(LogError::Failed)?;
         let looked = looked.map_err(LogError::of_batch)?;
         search.take(offsets, looked);
     }
@@ -150,7 +155,7 @@ async fn go_on(search: &mut Search, partitions: &[PartitionHandle]) -> Result<()
 /// Decides where to search next, and keeps what was found.
 #[derive(Debug)]
 struct Search {
-    text: Option<Regex>,
+    text: Arc<TextSearch>,
     partitions: BTreeMap<i32, Searched>,
     /// The newest first.
     found: Vec<ShownRecord>,
@@ -168,13 +173,9 @@ struct Searched {
 }
 
 impl Search {
-    fn new(text: &str) -> Search {
-        // The pattern is made of bytes, since records need not be text.
-        let bytes: String = text.bytes().map(|byte| format!("\\x{byte:02x}")).collect();
-        let mut pattern = RegexBuilder::new(&bytes);
-        pattern.unicode(false).case_insensitive(true);
+    fn new(text: TextSearch) -> Search {
         Search {
-            text: pattern.build().ok().filter(|_| !text.is_empty()),
+            text: Arc::new(text),
             partitions: BTreeMap::new(),
             found: Vec::new(),
             searched: 0,
@@ -183,9 +184,9 @@ impl Search {
 
     /// Notes what there is in the log of a partition now.
     fn see(&mut self, partition: i32, log: Range<i64>) {
-        let news_max = match self.text {
-            Some(_) => NEWS_MAX,
-            None => self.piece_length(),
+        let news_max = match self.text.is_empty() {
+            false => NEWS_MAX,
+            true => self.piece_length(),
         };
         let fresh = |log: &Range<i64>| Searched {
             log: log.clone(),
@@ -205,9 +206,9 @@ impl Search {
     }
 
     fn piece_length(&self) -> i64 {
-        match self.text {
-            Some(_) => PIECE_LENGTH,
-            None => SHOWN_MAX as i64,
+        match self.text.is_empty() {
+            false => PIECE_LENGTH,
+            true => SHOWN_MAX as i64,
         }
     }
 
@@ -266,40 +267,36 @@ impl Search {
 #[derive(Debug)]
 struct Looking {
     partition: i32,
-    text: Option<Regex>,
     found: Vec<ShownRecord>,
     oldest_ms: i64,
     records: u64,
 }
 
 impl Looking {
-    fn new(partition: i32, text: Option<Regex>) -> Looking {
-        Looking {
+    fn at(
+        partition: i32,
+        text: &TextSearch,
+        batches: &[Bytes],
+        offsets: &Range<i64>,
+    ) -> Result<Looking, ReadError> {
+        let mut looking = Looking {
             partition,
-            text,
             found: Vec::new(),
             oldest_ms: i64::MAX,
             records: 0,
-        }
-    }
-
-    fn look_at(&mut self, batches: &[Bytes], offsets: &Range<i64>) -> Result<(), ReadError> {
+        };
         for piece in records::pieces(batches, offsets) {
             for record in records::within(&piece?, offsets) {
-                self.look(&record);
+                looking.look(text, &record);
             }
         }
-        Ok(())
+        Ok(looking)
     }
 
-    fn look(&mut self, record: &RecordRef<'_>) {
+    fn look(&mut self, text: &TextSearch, record: &RecordRef<'_>) {
         self.records += 1;
         self.oldest_ms = self.oldest_ms.min(record.timestamp);
-        let has_text = |bytes: Option<&[u8]>| match &self.text {
-            Some(text) => bytes.is_some_and(|bytes| text.is_match(bytes)),
-            None => true,
-        };
-        if has_text(record.value) || has_text(record.key) {
+        if text.matches(record) {
             self.found.push(ShownRecord::new(self.partition, record));
         }
         if self.found.len() >= 2 * SHOWN_MAX {
@@ -330,11 +327,14 @@ mod tests {
                 batch = batch.record(offset, None, Some(value));
             }
             let batches: [Bytes; 1] = [batch.build().unwrap()];
-            let mut looking = Looking::new(partition, search.text.clone());
-            looking.look_at(&batches, &offsets).unwrap();
+            let looking = Looking::at(partition, &search.text, &batches, &offsets).unwrap();
             search.take(offsets, looking);
         }
         (search.tail(), pieces_max)
+    }
+
+    fn search_for(text: &str) -> Search {
+        Search::new(TextSearch::new(text, Schemas::default()).unwrap())
     }
 
     fn times(tail: &Tail) -> Vec<i64> {
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn the_newest_records_of_all_partitions_are_found_without_reading_much() {
-        let mut search = Search::new("");
+        let mut search = search_for("");
         let (tail, pieces) = find(&mut search, &[10_000, 10_010, 30], 100);
         let expected: Vec<i64> = (0..50).map(|at| 10_009 - at).collect();
         let expected = expected[..10].iter().copied();
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn a_search_goes_on_where_it_stopped() {
-        let mut search = Search::new("rARE");
+        let mut search = search_for("rARE");
         let (tail, _) = find(&mut search, &[20_001], 1);
         assert_eq!((times(&tail).len(), times(&tail)[0]), (25, 20_000));
         assert_eq!(tail.searched_since_ms, Some(15_001));

@@ -284,12 +284,26 @@ impl Destination {
         }
     }
 
+    /// Notes the warnings and the changes of an import, and fails as it would. Changes nothing.
+    pub async fn preview(
+        &mut self,
+        client: &mut Client,
+        files: &[&Reader],
+        has_keys: bool,
+    ) -> Result<(), OperationError> {
+        if self.exists {
+            self.prepare(client, files, has_keys, true).await?;
+        }
+        Ok(())
+    }
+
     /// Creates the topic if necessary, and fails if it would reject a record.
     pub(super) async fn prepare(
         &mut self,
         client: &mut Client,
         files: &[&Reader],
         has_keys: bool,
+        is_dry_run: bool,
     ) -> Result<Topic, OperationError> {
         let topic = &self.topic.clone();
         if self.found.has_records
@@ -386,7 +400,9 @@ impl Destination {
                 false => (RETENTION, "-1", "has unlimited retention"),
             };
             let change = [(name.to_owned(), Some(value.to_owned()))];
-            if !is_default || (client.alter_topic_configs(topic, &change, false).await).is_err() {
+            if !is_default
+                || (client.alter_topic_configs(topic, &change, is_dry_run).await).is_err()
+            {
                 return Err(OperationError::Refused(format!(
                     "the retention of topic {topic} would delete the records from before {} on \
                      arrival, so nothing is written; help: keep them with `{}`",
@@ -394,8 +410,9 @@ impl Destination {
                     remedy(RETENTION, -1)
                 )));
             }
+            let when = if is_dry_run { "then" } else { "now" };
             self.changes.push(format!(
-                "topic {topic} now {effect}, since the default would delete these records"
+                "topic {topic} {when} {effect}, since the default would delete these records"
             ));
         }
         Ok(Topic {

@@ -67,7 +67,7 @@ impl Sender {
         key: Option<String>,
     ) -> Result<Sender, OperationError> {
         let topic = destination
-            .prepare(&mut client, files, key.is_some())
+            .prepare(&mut client, files, key.is_some(), false)
             .await?;
         let options = ProducerOptions {
             batch_bytes_max: usize::MAX,

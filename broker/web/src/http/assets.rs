@@ -39,6 +39,7 @@ static ASSETS: &[Asset] = assets![
     "exact.js",
     "finder.js",
     "format.js",
+    "gestures.js",
     "health.js",
     "index.html",
     "live.js",
@@ -46,6 +47,7 @@ static ASSETS: &[Asset] = assets![
     "mark.svg",
     "part.js",
     "request.js",
+    "session.js",
     "spark.js",
     "sql.js",
     "stack.js",
@@ -74,6 +76,7 @@ static ASSETS: &[Asset] = assets![
     "views/groups.js",
     "views/import.js",
     "views/jobs.js",
+    "views/lines.js",
     "views/links.js",
     "views/list.js",
     "views/offsets.js",
@@ -85,6 +88,7 @@ static ASSETS: &[Asset] = assets![
     "views/plot.js",
     "views/query.js",
     "views/range-form.js",
+    "views/record-tools.js",
     "views/records.js",
     "views/rows.js",
     "views/rule.js",
@@ -94,6 +98,7 @@ static ASSETS: &[Asset] = assets![
     "views/source-query.js",
     "views/starters.js",
     "views/topic-partitions.js",
+    "views/topic-settings.js",
     "views/topic-tools.js",
     "views/topics.js",
     "views/values.js",
@@ -111,7 +116,11 @@ static TAG: LazyLock<String> = LazyLock::new(|| {
     format!("\"{:08x}\"", hasher.finalize())
 });
 
-pub(super) fn respond(path: &str, headers: &HeaderMap) -> Response<Body> {
+pub(super) fn exists(path: &str) -> bool {
+    find(path).is_some()
+}
+
+fn find(path: &str) -> Option<&'static Asset> {
     let name = match path.trim_start_matches('/') {
         "" => "index.html",
         name => name,
@@ -119,7 +128,11 @@ pub(super) fn respond(path: &str, headers: &HeaderMap) -> Response<Body> {
     // Vendored files are also served without their folder.
     let is_named =
         |asset: &&Asset| asset.path == name || asset.path.strip_prefix("vendor/") == Some(name);
-    let Some(asset) = ASSETS.iter().find(is_named) else {
+    ASSETS.iter().find(is_named)
+}
+
+pub(super) fn respond(path: &str, headers: &HeaderMap) -> Response<Body> {
+    let Some(asset) = find(path) else {
         return from_answer(Problem::not_found(format!("there is no page {path}")).into());
     };
     let known = headers.get(header::IF_NONE_MATCH);
@@ -129,7 +142,7 @@ pub(super) fn respond(path: &str, headers: &HeaderMap) -> Response<Body> {
         false => (StatusCode::OK, Bytes::from_static(asset.content)),
     };
     let body = Full::new(content).boxed_unsync();
-    let mut response = respond_with(status, content_type(name), body);
+    let mut response = respond_with(status, content_type(asset.path), body);
     if let Ok(tag) = HeaderValue::from_str(&TAG) {
         response.headers_mut().insert(header::ETAG, tag);
     }

@@ -17,8 +17,8 @@ use streamgauge_transport::tls::Stream;
 
 use super::visitor::Visitor;
 use super::{
-    Body, HEAD_BYTES_MAX, Protocol, REQUEST_TIME_MAX, Shared, from_answer, guard, ingest, ready,
-    registry, route, text,
+    Body, HEAD_BYTES_MAX, Protocol, REQUEST_TIME_MAX, Shared, assets, from_answer, guard, ingest,
+    ready, registry, route, session, text,
 };
 use crate::monitoring::Problem;
 
@@ -59,6 +59,7 @@ impl Connection {
     ) -> Response<Body> {
         let visitor = Visitor {
             authorization: request.headers().get(header::AUTHORIZATION).cloned(),
+            session: session::id_in(&self.shared.broker, request.headers()),
             ..self.visitor.clone()
         };
         let (shared, admitted) = (&self.shared, &self.admitted);
@@ -81,11 +82,12 @@ pub(super) async fn serve(connection: &Connection, stream: Stream) {
     let (mut stopping, host) = (connection.shared.stopping.clone(), connection.visitor.host);
     let service = service_fn(move |request: Request<Incoming>| async move {
         let ingest = ingest::Route::of(&request);
+        let challenge = challenge_for(&request);
         let response = match connection.listener {
             Protocol::Http => connection.answer(ingest, request).await,
             Protocol::Grpc => ingest::refuse_http_1(ingest, request).await,
         };
-        Ok::<_, Infallible>(finished(response))
+        Ok::<_, Infallible>(finished(response, challenge))
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
@@ -132,6 +134,21 @@ async fn respond(
         _ => {}
     }
     shared.guard.check(&request)?;
+    match (request.method(), request.uri().path()) {
+        (&Method::POST, "/api/session") => {
+            return session::sign_in(shared, &visitor, request).await;
+        }
+        (&Method::DELETE, "/api/session") => {
+            return session::sign_out(&shared.broker, &visitor).await;
+        }
+        // The files of the page hold no data, and the sign-in form is among them.
+        (&Method::GET | &Method::HEAD, path)
+            if visitor.authorization.is_none() && assets::exists(path) =>
+        {
+            return Ok(assets::respond(path, request.headers()));
+        }
+        _ => {}
+    }
     let caller = visitor.identify(shared).await?;
     let is_anonymous = caller.principal == Principal::anonymous();
     {
@@ -161,15 +178,25 @@ async fn respond(
         None => route(shared, visitor, caller, request).await,
     };
     if is_anonymous && response.status() == StatusCode::FORBIDDEN {
-        // Browsers then ask for a password.
+        // Clients then ask for a password.
         *response.status_mut() = StatusCode::UNAUTHORIZED;
     }
     Ok(response)
 }
 
-fn finished(mut response: Response<Body>) -> Response<Body> {
+/// The page has its own form. A challenge for Basic would open the browser's form over it.
+fn challenge_for(request: &Request<Incoming>) -> HeaderValue {
+    // An `EventSource` cannot set headers.
+    let is_of_page =
+        request.headers().contains_key("x-requested-with") || request.uri().path() == "/api/stream";
+    HeaderValue::from_static(match is_of_page {
+        true => r#"Bearer realm="Streamgauge""#,
+        false => r#"Basic realm="Streamgauge", charset="UTF-8""#,
+    })
+}
+
+fn finished(mut response: Response<Body>, challenge: HeaderValue) -> Response<Body> {
     if response.status() == StatusCode::UNAUTHORIZED {
-        let challenge = HeaderValue::from_static(r#"Basic realm="Streamgauge", charset="UTF-8""#);
         response
             .headers_mut()
             .insert(header::WWW_AUTHENTICATE, challenge);

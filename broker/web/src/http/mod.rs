@@ -13,6 +13,7 @@ mod ingest;
 mod metrics;
 mod registry;
 mod results;
+mod session;
 mod stream;
 mod visitor;
 
@@ -231,6 +232,7 @@ async fn open(
                 host,
                 certified,
                 authorization: None,
+                session: None,
             },
         )),
         Err(reason) => {
@@ -256,6 +258,8 @@ async fn route(
     }
     match path {
         "/metrics" if is_read => metrics::respond(&shared.broker, &caller, request.headers()).await,
+        "/api/session" if is_read => session::describe(&shared.broker, &visitor, &caller)
+            .unwrap_or_else(|problem| from_answer(problem.into())),
         "/api/stream" if is_read => stream::respond(shared, visitor, caller, request.uri().query()),
         _ if path.starts_with("/api/") => from_reply(
             ask(shared, &caller, request)

@@ -88,7 +88,8 @@ pub(super) async fn respond(
         let state = goes_on.then_some((follower, stopping));
         Some((Ok::<_, Infallible>(Frame::data(event)), state))
     });
-    let events = events.take_until(visitor.revoked(Arc::clone(shared), Some(question)));
+    let events =
+        events.take_until(visitor.revoked(Arc::clone(shared), Arc::clone(caller), Some(question)));
     respond_with(
         StatusCode::OK,
         EVENTS,

@@ -54,7 +54,7 @@ pub(super) fn respond(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let streaming = Streaming {
         shared: Arc::clone(shared),
-        caller,
+        caller: Arc::clone(&caller),
         next: watches.len(),
         watches,
         ticks,
@@ -64,7 +64,7 @@ pub(super) fn respond(
         let event = streaming.next_event().await?;
         Some((stream::iter(event), streaming))
     });
-    let events = events.take_until(visitor.revoked(Arc::clone(shared), None));
+    let events = events.take_until(visitor.revoked(Arc::clone(shared), caller, None));
     let body = StreamBody::new(
         events
             .flatten()

@@ -1,5 +1,5 @@
-//! Finds out who sends a request: by a password (Basic), a token (Bearer), or the certificate of
-//! the connection. There are no cookies or sessions; each request proves itself.
+//! Finds out who sends a request: by a password (Basic), a token (Bearer), the certificate of
+//! the connection, or the cookie of a session, in this order.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,11 +9,12 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use streamgauge_security::{Caller, Principal};
+use streamgauge_node::services::Broker;
+use streamgauge_security::{Caller, Policy, Principal};
 use tokio::time::Instant;
 
 use super::Shared;
-use crate::monitoring::{self, Problem, Question};
+use crate::monitoring::{self, Problem, Question, sessions};
 
 /// A stream of events ends at most so long after its visitor has lost the right to it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,49 +25,65 @@ pub(super) struct Visitor {
     pub host: IpAddr,
     pub certified: Option<Principal>,
     pub authorization: Option<HeaderValue>,
+    pub session: Option<String>,
 }
 
 impl Visitor {
     pub async fn identify(&self, shared: &Shared) -> Result<Arc<Caller>, Problem> {
-        let (node, begun) = (&shared.broker.node, Instant::now());
-        let security = &node.config.security;
-        let unknown = |reason| Problem {
-            status: StatusCode::UNAUTHORIZED,
-            reason,
-        };
-        // Where users mean nothing, the header may be meant for a proxy in front of the broker.
-        let knows_users = security.http_login_required
-            || security.authorizer.is_some()
-            || !security.http_viewers.is_empty();
-        let principal = match (&self.authorization, &self.certified) {
-            (Some(header), _) if knows_users => match user_of(shared, self.host, header).await {
-                Ok(user) => Principal::user(&user),
-                Err(reason) => {
-                    shared
-                        .gate
-                        .refuse(node, self.host, reason.clone(), begun)
-                        .await;
-                    return Err(unknown(reason));
-                }
+        let (broker, begun) = (&shared.broker, Instant::now());
+        let has_users = knows_users(broker);
+        let principal = match (&self.authorization, &self.certified, &self.session) {
+            (Some(header), ..) if has_users => match self.user_of(shared, header).await {
+                Ok(user) => Some(Principal::user(&user)),
+                Err(reason) => return Err(self.refuse(shared, reason, begun).await),
             },
-            (_, Some(certified)) => certified.clone(),
-            _ if security.http_login_required => {
-                return Err(unknown(
-                    "log in with a user and a password, or with a token".to_owned(),
-                ));
+            (_, Some(certified), _) => Some(certified.clone()),
+            (.., Some(id)) if has_users => {
+                let user = sessions::user_of(broker, id).await?;
+                user.as_deref().map(Principal::user)
             }
-            _ => Principal::anonymous(),
+            _ => None,
         };
+        if principal.is_none() && broker.node.config.security.http_login_required {
+            let reason = "log in with a user and a password, or with a token";
+            return Err(unknown(reason.to_owned()));
+        }
+        let principal = principal.unwrap_or_else(Principal::anonymous);
         Ok(Caller::new(principal, self.host))
     }
 
-    /// Returns once the visitor would no longer be let in, or get an answer to the question.
-    pub async fn revoked(self, shared: Arc<Shared>, question: Option<Question>) {
+    pub async fn has_password(
+        &self,
+        shared: &Shared,
+        policy: &Policy,
+        user: &str,
+        password: &str,
+    ) -> bool {
+        let checking = shared.gate.has_password(policy, self.host, user, password);
+        !password.is_empty() && checking.await
+    }
+
+    /// Audits a failed login that has `begun` at that time, and delays the response.
+    pub async fn refuse(&self, shared: &Shared, reason: String, begun: Instant) -> Problem {
+        let node = &shared.broker.node;
+        (shared.gate.refuse(node, self.host, reason.clone(), begun)).await;
+        unknown(reason)
+    }
+
+    /// Returns once the visitor is no longer that caller, or would get no answer to the question.
+    pub async fn revoked(
+        self,
+        shared: Arc<Shared>,
+        caller: Arc<Caller>,
+        question: Option<Question>,
+    ) {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
-            let Ok(caller) = self.identify(&shared).await else {
+            // After its session, a visitor may still be admitted as anonymous.
+            let identified = self.identify(&shared).await;
+            if !identified.is_ok_and(|now| now.principal == caller.principal) {
                 return;
-            };
+            }
             if let Some(question) = &question
                 && monitoring::authorize(&shared.broker, &caller, question).is_err()
             {
@@ -74,36 +91,51 @@ impl Visitor {
             }
         }
     }
+
+    async fn user_of(&self, shared: &Shared, header: &HeaderValue) -> Result<String, String> {
+        let malformed = "Authorization must be Basic or Bearer";
+        let (scheme, proof) = header
+            .to_str()
+            .ok()
+            .and_then(|text| text.split_once(' '))
+            .ok_or(malformed)?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            let verified = shared.gate.verify_token(proof.trim()).await;
+            return verified
+                .map(|verified| verified.user)
+                .map_err(|error| error.to_string());
+        }
+        let bytes = BASE64_STANDARD
+            .decode(proof.trim())
+            .ok()
+            .filter(|_| scheme.eq_ignore_ascii_case("basic"));
+        let text = bytes
+            .and_then(|bytes| String::from_utf8(bytes).ok())
+            .ok_or(malformed)?;
+        let (user, password) = text.split_once(':').ok_or(malformed)?;
+        let policy = shared.broker.node.policy();
+        match self.has_password(shared, &policy, user, password).await {
+            true => Ok(user.to_owned()),
+            false => Err(wrong_password(user)),
+        }
+    }
 }
 
-async fn user_of(shared: &Shared, host: IpAddr, header: &HeaderValue) -> Result<String, String> {
-    let malformed = "Authorization must be Basic or Bearer";
-    let (scheme, proof) = header
-        .to_str()
-        .ok()
-        .and_then(|text| text.split_once(' '))
-        .ok_or(malformed)?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        let verified = shared.gate.verify_token(proof.trim()).await;
-        return verified
-            .map(|verified| verified.user)
-            .map_err(|error| error.to_string());
-    }
-    let bytes = BASE64_STANDARD
-        .decode(proof.trim())
-        .ok()
-        .filter(|_| scheme.eq_ignore_ascii_case("basic"));
-    let text = bytes
-        .and_then(|bytes| String::from_utf8(bytes).ok())
-        .ok_or(malformed)?;
-    let (user, password) = text.split_once(':').ok_or(malformed)?;
-    match !password.is_empty()
-        && shared
-            .gate
-            .has_password(&shared.broker.node.policy(), host, user, password)
-            .await
-    {
-        true => Ok(user.to_owned()),
-        false => Err(format!("there is no user {user:?} with this password")),
+/// Where users mean nothing, `Authorization` may be meant for a proxy in front of the broker.
+pub(super) fn knows_users(broker: &Broker) -> bool {
+    let security = &broker.node.config.security;
+    security.http_login_required
+        || security.authorizer.is_some()
+        || !security.http_viewers.is_empty()
+}
+
+pub(super) fn wrong_password(user: &str) -> String {
+    format!("there is no user {user:?} with this password")
+}
+
+fn unknown(reason: String) -> Problem {
+    Problem {
+        status: StatusCode::UNAUTHORIZED,
+        reason,
     }
 }

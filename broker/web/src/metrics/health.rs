@@ -1,10 +1,7 @@
 //! The broker itself: threads, requests, memory and disk, and the cluster if this broker is its
 //! controller.
 
-use std::sync::Arc;
-
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_cluster::controller::image::Topic;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_replica::topics;
@@ -12,6 +9,7 @@ use streamgauge_replica::topics;
 use super::families as f;
 use super::process::{self, Disk, Process};
 use super::text::Text;
+use crate::availability::{all_topics, live_leader};
 
 /// Kafka's numbers of a broker's state (`BrokerState`).
 const RUNNING: i32 = 3;
@@ -28,10 +26,7 @@ struct Cluster {
 
 impl Cluster {
     fn read(node: &Node) -> Cluster {
-        let topics = node.controller.read(|image| {
-            let topics = image.topics().cloned();
-            topics.collect::<Vec<Arc<Topic>>>()
-        });
+        let topics = all_topics(node);
         let mut cluster = Cluster {
             topics: topics.len(),
             ..Cluster::default()
@@ -39,7 +34,7 @@ impl Cluster {
         for topic in topics {
             cluster.partitions += topic.partitions.len();
             for (index, replicas) in (0..).zip(&topic.partitions) {
-                match node.leadership(topic.topic_id, index) {
+                match live_leader(node, &topic, index) {
                     None => cluster.without_leader += 1,
                     Some(led) if replicas.first() != Some(&led.leader) => {
                         cluster.not_led_by_preferred += 1;

@@ -9,6 +9,7 @@ use streamgauge_replica::topics::TopicHandle;
 
 use super::families::{self as f, Family};
 use super::text::{Text, Value};
+use crate::availability::all_topics;
 
 /// A metric, and how its values are read.
 type Column<T> = (&'static Family, fn(&T) -> Value);
@@ -75,11 +76,7 @@ impl Topics {
             traffic,
             offline_replicas: 0,
         };
-        let declared = node.controller.read(|image| {
-            let topics = image.topics().cloned();
-            topics.collect::<Vec<Arc<Topic>>>()
-        });
-        for topic in declared {
+        for topic in all_topics(node) {
             if let Some(handle) = node.topics.by_id(topic.topic_id) {
                 seen.add(node.id(), &topic, &handle);
             }

@@ -11,11 +11,11 @@ use hyper::{Method, StatusCode};
 use streamgauge_engine::catalogue;
 use streamgauge_node::services::Broker;
 use streamgauge_replica::topics::ALERT_STATE_TOPIC;
-use streamgauge_security::Operation::{Alter, Describe, Read};
+use streamgauge_security::Operation::{Alter, Create, Delete, Describe, Read};
 use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
 
 use super::workbench::Route;
-use super::{Problem, Question};
+use super::{Answer, Problem, Question, json};
 
 /// The routes that check a draft, and store nothing.
 const PREVIEWS: [[&str; 3]; 2] = [
@@ -62,6 +62,38 @@ pub(crate) fn check_may_change(broker: &Broker, caller: &Caller) -> Result<(), P
         return Err(forbidden(reason.to_owned()));
     }
     Ok(())
+}
+
+/// True if no permission limits the caller's changes.
+pub(crate) fn may_change_all(broker: &Broker, caller: &Arc<Caller>) -> bool {
+    check_may_change(broker, caller).is_ok() && rights_to_see(broker, caller).are_unlimited()
+}
+
+/// `GET /api/permissions?topic=&group=`: the changes that the caller may make, so that the page
+/// offers no others. The route of each change checks again.
+pub(super) fn permissions(
+    broker: &Broker,
+    caller: &Arc<Caller>,
+    question: &Question,
+) -> Result<Answer, Problem> {
+    let (rights, policy) = (rights_to_see(broker, caller), broker.node.policy());
+    let may_change = check_may_change(broker, caller).is_ok();
+    let may = |operation, resource| may_change && rights.allow(operation, resource);
+    let [topic, group] = ["topic", "group"].map(|it| question.parameter(it).unwrap_or_default());
+    let (topic, group) = (Resource::Topic(topic), Resource::Group(group));
+    // The name of a new topic is not known yet. Each prefix matches itself.
+    let mut names = policy.acls.iter().map(|acl| Resource::Topic(&acl.name));
+    let may_create =
+        may(Create, Resource::Cluster) || may(Create, topic) || names.any(|name| may(Create, name));
+    json(&serde_json::json!({
+        "alter_cluster": may(Alter, Resource::Cluster),
+        "create_topics": may_create,
+        "write_topic": may(Operation::Write, topic),
+        "alter_topic": may(Operation::AlterConfigs, topic),
+        "delete_topic": may(Delete, topic) || may(Delete, Resource::Cluster),
+        "reset_group": may(Read, group),
+        "delete_group": may(Delete, group),
+    }))
 }
 
 fn forbidden(reason: String) -> Problem {
@@ -129,6 +161,8 @@ pub fn authorize(
         // A sender must not need the right to change ACLs. Clients cannot produce to this topic.
         _ if question.posts_alerts() => need(Operation::Write, Resource::Topic(ALERT_STATE_TOPIC)),
         _ if is_change(question) => need(Alter, Resource::Cluster),
+        // `/readyz` tells anybody about the majority.
+        ["api", "permissions" | "quorum"] => Ok(()),
         // These lists leave out what the caller may not see.
         ["api", "topics" | "derived" | "jobs"] => Ok(()),
         ["api", "topics", topic] => need(Describe, Resource::Topic(topic)),
@@ -136,8 +170,8 @@ pub fn authorize(
             "api",
             "topics",
             topic,
-            "tail" | "bounds" | "lookup" | "schema" | "results" | "extent" | "incomplete" | "chart"
-            | "panel",
+            "tail" | "record" | "bounds" | "lookup" | "schema" | "results" | "extent"
+            | "incomplete" | "chart" | "panel",
             ..,
         ] => need(Read, Resource::Topic(topic)),
         // These show records of the source.
@@ -167,7 +201,7 @@ pub fn authorize(
         ["metrics"]
         | [
             "api",
-            "summary" | "brokers" | "groups" | "dashboards" | "links",
+            "summary" | "brokers" | "partitions" | "groups" | "dashboards" | "links",
             ..,
         ] => need(Describe, Resource::Cluster),
         // Alerts and queries draw on any derived topic.

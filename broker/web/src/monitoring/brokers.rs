@@ -8,7 +8,8 @@ use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_process::meters::history::Sample;
 
-use super::{Answer, Problem, Question, Scope, ask_others, json};
+use super::partial::gather;
+use super::{Answer, Problem, Question, Scope, json};
 use crate::metrics::Topics;
 use crate::metrics::process::{Disk, Process};
 
@@ -63,16 +64,9 @@ pub(super) async fn brokers(broker: &Arc<Broker>, question: &Question) -> Result
     if question.scope == Scope::Broker {
         return json(&own);
     }
-    let (others, silent) = ask_others(broker, question).await;
-    let mut reports = vec![own];
-    let mut missing = silent;
-    for (other, answer) in others {
-        match serde_json::from_slice(&answer.body) {
-            Ok(report) if answer.status.is_success() => reports.push(report),
-            _ => missing.push(other),
-        }
-    }
-    reports.extend(missing.into_iter().map(|id| Report {
+    let (mut reports, silent) = gather::<Report>(broker, question).await;
+    reports.push(own);
+    reports.extend(silent.into_iter().map(|id| Report {
         id,
         host: host(broker, id),
         ..Report::default()

@@ -13,8 +13,10 @@ use streamgauge_node::services::lag_history::{GroupEntry, consumers_of};
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::messages::{DescribeGroupsRequest, GroupId};
+use streamgauge_replica::topics::GROUP_METADATA_TOPIC;
 
 use super::listing::{Listed, Wanted};
+use super::partial::{gather, missing_for, partial};
 use super::{Answer, Problem, Question, Scope, ask_others, json};
 
 /// The time over which the trend of a lag is measured.
@@ -57,61 +59,25 @@ struct ReadPartition {
     members: usize,
 }
 
-/// The groups that read one topic.
-#[derive(Debug, Serialize, Deserialize)]
-struct Consumers {
-    #[serde(flatten)]
-    groups: Listed<GroupEntry>,
-    /// The brokers whose groups are missing.
-    silent: Vec<i32>,
-}
-
 /// `GET /api/groups?topic=&filter=&limit=`: those first that are the furthest behind.
 pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
     let wanted = Wanted::of(question)?;
-    if let Some(topic) = question.parameter("topic").filter(|it| !it.is_empty()) {
-        return json(&consumers(broker, question, &wanted, topic).await);
-    }
-    let groups = broker.lag_history.entries();
-    let here = wanted.take(groups.iter().collect(), |group| &group.line.name);
-    let mut listed = here.map(GroupEntry::clone);
-    if question.scope == Scope::Cluster {
-        let (answers, _) = ask_others(broker, question).await;
-        for (_, answer) in answers {
-            let there = serde_json::from_slice(&answer.body);
-            listed.add(there.unwrap_or_default());
-        }
-        listed
-            .items
-            .sort_by(|one, other| one.order().cmp(&other.order()));
-        wanted.cut(&mut listed);
-    }
-    json(&listed)
-}
-
-async fn consumers(
-    broker: &Broker,
-    question: &Question,
-    wanted: &Wanted,
-    topic: &str,
-) -> Consumers {
     let order = |one: &GroupEntry, other: &GroupEntry| one.order().cmp(&other.order());
-    let mut here = consumers_of(broker, topic);
-    here.sort_by(order);
-    let mut groups = wanted.take(here, |group| &group.line.name);
-    let (answers, mut silent) = match question.scope {
-        Scope::Cluster => ask_others(broker, question).await,
-        Scope::Broker => Default::default(),
-    };
-    for (other, answer) in answers {
-        match serde_json::from_slice::<Consumers>(&answer.body) {
-            Ok(there) => groups.add(there.groups),
-            Err(_) => silent.push(other),
+    let here = match question.parameter("topic").filter(|it| !it.is_empty()) {
+        Some(topic) => {
+            let mut consumers = consumers_of(broker, topic);
+            consumers.sort_by(order);
+            Arc::new(consumers)
         }
-    }
-    groups.items.sort_by(order);
-    wanted.cut(&mut groups);
-    Consumers { groups, silent }
+        None => broker.lag_history.entries(),
+    };
+    let here = wanted.take(here.iter().collect(), |group| &group.line.name);
+    let mut listed = here.map(GroupEntry::clone);
+    let (others, silent) = gather::<Listed<GroupEntry>>(broker, question).await;
+    others.into_iter().for_each(|other| listed.add(other));
+    listed.items.sort_by(order);
+    wanted.cut(&mut listed);
+    partial(&listed, &missing_for(broker, GROUP_METADATA_TOPIC, &silent))
 }
 
 /// `GET /api/groups/GROUP?from=&to=`: a group with its partitions, and its lag in that time.

@@ -4,7 +4,7 @@
 //! Questions come over HTTP, from commands in a Kafka request, and from other brokers. This folder
 //! does not know which: sockets and the rules for browsers are in `http`.
 //!
-//! A question whose answer is spread over the brokers is passed on to them with [`ask_others`].
+//! A question whose answer is spread over the brokers is passed on to them with `partial::gather`.
 //! Each then answers for itself alone ([`Scope::Broker`]).
 
 mod access;
@@ -24,13 +24,17 @@ mod listing;
 mod lookup;
 mod marks;
 pub(crate) mod memory;
+mod outage;
 mod panel;
+mod partial;
 mod preload;
 mod prometheus;
 mod question;
+mod record;
 mod reply;
 pub mod results;
 mod schemas;
+pub(crate) mod sessions;
 mod silences;
 mod source_query;
 mod summary;
@@ -44,7 +48,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use access::authorize;
-pub(crate) use access::{check_may_change, is_viewer};
+pub(crate) use access::{check_may_change, is_viewer, may_change_all};
 use bytes::Bytes;
 pub use dashboards::check_dashboard;
 use futures_util::future::join_all;
@@ -56,8 +60,8 @@ pub(crate) use reply::Reply;
 pub use reply::json;
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_node::services::Broker;
+use streamgauge_security::Caller;
 use streamgauge_security::audit::Event;
-use streamgauge_security::{Caller, Rights};
 
 /// How long another broker may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -142,7 +146,7 @@ pub(crate) async fn reply(
         // data, like records.
         audit(broker, caller, question, &question.body);
     }
-    match route(broker, &access::rights_to_see(broker, caller), question).await {
+    match route(broker, caller, question).await {
         Reply::Whole(answer) => admitted.hold(answer, is_change).map(Reply::Whole),
         streamed => Ok(streamed),
     }
@@ -160,7 +164,8 @@ fn audit(broker: &Broker, caller: &Caller, question: &Question, body: &[u8]) {
 
 /// Each question but those of the `workbench` has one line here, its rights in `access`, and a
 /// case in `tests/queries/route_memory`.
-async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Reply {
+async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) -> Reply {
+    let rights = &access::rights_to_see(broker, caller);
     let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
     let answered = match (question.method.as_str(), path.as_slice()) {
         ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
@@ -194,6 +199,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
             links::promote(broker, question, topic).await
         }
         ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
+        ("GET", ["api", "quorum"]) => outage::quorum(broker),
+        ("GET", ["api", "partitions"]) => outage::partitions(broker, question).await,
+        ("GET", ["api", "permissions"]) => access::permissions(broker, caller, question),
         ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
         ("GET", ["api", "brokers", id, "assignment"]) => assignment::describe(broker, id),
         ("GET", ["api", "jobs", topic]) => jobs::describe(broker, rights, topic).await,
@@ -204,12 +212,15 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
         ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
         ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "tail"]) => tail::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "record"]) => record::whole(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "bounds"]) => bounds::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "lookup"]) => lookup::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "schema"]) => {
             schemas::of_record(broker, question, topic).await
         }
-        ("GET", ["api", "topics", topic, "window"]) => window::find(broker, question, topic).await,
+        ("GET", ["api", "topics", topic, "window"]) => {
+            window::find(broker, caller, question, topic).await
+        }
         ("GET", ["api", "topics", topic, "window", "queries"]) => {
             source_query::write(broker, question, topic).await
         }
@@ -249,6 +260,9 @@ async fn route(broker: &Arc<Broker>, rights: &Rights, question: &Question) -> Re
 /// Answers another broker for this broker alone.
 pub async fn serve(broker: &Arc<Broker>, question: &[u8]) -> Bytes {
     let answer = match Question::decode(question) {
+        Ok(question) if question.path == [sessions::PATH] => {
+            sessions::serve(broker, &question).unwrap_or_else(Answer::from)
+        }
         // The other broker has checked the rights of its caller.
         Ok(question) => answer(broker, &Caller::broker(), &question).await,
         Err(problem) => problem.into(),

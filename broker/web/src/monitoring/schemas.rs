@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_engine::decode::{DecodeError, split_schema_id};
-use streamgauge_jobs::cluster::JobCluster;
-use streamgauge_jobs::{BrokerCluster, schemas};
+use streamgauge_jobs::schemas;
 use streamgauge_node::services::Broker;
-use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_node::services::records::ShownRecord;
 
-use super::{Answer, Problem, Question, json, topics};
+use super::{Answer, Problem, Question, json, record};
 
 /// The registry has so long for all records of an answer. Other brokers wait twice as long.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -55,41 +54,13 @@ pub(super) async fn of_record(
 ) -> Result<Answer, Problem> {
     let is_of_key = question.parameter("part") == Some("key");
     let subject = format!("{topic}-{}", if is_of_key { "key" } else { "value" });
-    let topic = topics::find(broker, topic)?;
-    let partition = question
-        .number("partition")?
-        .and_then(|number| number.try_into().ok());
-    let partition = partition.filter(|index| (0..topic.partition_count()).contains(index));
-    let (Some(partition), Some(offset)) = (partition, question.number("offset")?) else {
-        return Err(Problem::bad_request(
-            "partition and offset must name a record",
-        ));
-    };
-    let reader = BrokerCluster::new(Arc::clone(&broker.node)).reader(topic.topic_id, partition);
-    let chunk = reader.read(offset, 1).await;
-    let chunk = chunk.map_err(|error| Problem::unavailable(error.to_string()))?;
-    // The batch may have to be decompressed.
-    let found = tokio::task::spawn_blocking(move || {
-        let offsets = offset..offset.saturating_add(1);
-        let batch = match records::pieces(&chunk.slices, &offsets).next()? {
-            Ok(batch) => batch,
-            Err(error) => return Some(Err(Problem::unavailable(error.to_string()))),
-        };
-        let record = records::within(&batch, &offsets).next()?;
+    let id = record::read(broker, question, topic, move |record| {
         let part = if is_of_key { record.key } else { record.value };
-        Some(Ok(
-            split_schema_id(part.unwrap_or_default()).map(|(id, _)| id)
-        ))
+        split_schema_id(part.unwrap_or_default()).map(|(id, _)| id)
     });
-    match found.await.ok().flatten().transpose()? {
-        Some(Ok(id)) => {
-            let subjects = std::slice::from_ref(&subject);
-            let found = schemas::find(&*broker.schemas, id, subjects).await;
-            json(&found.map_err(Problem::unavailable)?)
-        }
-        Some(Err(_)) => json(&()),
-        None => Err(Problem::not_found(format!(
-            "no committed record has offset {offset}"
-        ))),
-    }
+    let Ok(id) = id.await? else {
+        return json(&());
+    };
+    let found = schemas::find(&*broker.schemas, id, std::slice::from_ref(&subject)).await;
+    json(&found.map_err(Problem::unavailable)?)
 }

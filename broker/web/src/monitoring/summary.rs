@@ -8,7 +8,8 @@ use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_process::meters::history::{SAMPLE_INTERVAL_MS, SAMPLES_MAX, Sample};
 
-use super::{Answer, Problem, Question, Scope, ask_others, json};
+use super::partial::{gather, partial};
+use super::{Answer, Problem, Question, Scope, json};
 use crate::freshness::Freshness;
 
 /// Maximum number of jobs in an answer.
@@ -61,10 +62,9 @@ pub(super) async fn summary(broker: &Arc<Broker>, question: &Question) -> Result
     if question.scope == Scope::Broker {
         return json(&own);
     }
-    let (others, _) = ask_others(broker, question).await;
-    let others = others.iter();
-    let others = others.filter_map(|(_, answer)| serde_json::from_slice(&answer.body).ok());
-    json(&sum_up(std::iter::once(own).chain(others).collect()))
+    let (mut parts, silent) = gather(broker, question).await;
+    parts.push(own);
+    partial(&sum_up(parts), &silent)
 }
 
 fn part(broker: &Broker) -> Part {

@@ -10,8 +10,10 @@ use streamgauge_replica::topics::{TopicHandle, is_internal};
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::listing::Wanted;
+use super::partial::{Silent, gather, missing_for, partial};
 use super::question::Scope;
-use super::{Answer, Problem, Question, ask_others, json};
+use super::{Answer, Problem, Question, json};
+use crate::availability::Trouble;
 
 /// What a broker knows of a topic whose partitions it leads, or some of them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -19,6 +21,9 @@ struct Led {
     /// Records a second; `None` if the flow is not known yet.
     per_second: Option<f64>,
     bytes: u64,
+    /// The offsets between the starts and the ends.
+    #[serde(default)]
+    offsets: i64,
     /// By partition, if they were requested. Only brokers exchange this.
     #[serde(default, skip_serializing_if = "HashMap::is_empty")]
     states: HashMap<i32, LedPartition>,
@@ -27,6 +32,7 @@ struct Led {
 impl Led {
     fn add(&mut self, other: Led) {
         self.bytes += other.bytes;
+        self.offsets += other.offsets;
         self.states.extend(other.states);
         self.per_second = match (self.per_second, other.per_second) {
             (Some(one), Some(two)) => Some(one + two),
@@ -41,8 +47,12 @@ struct TopicLine {
     name: String,
     partitions: i32,
     replicas: usize,
+    /// These three are `None` while a partition is missing.
     per_second: Option<f64>,
-    bytes: u64,
+    bytes: Option<u64>,
+    offsets: Option<i64>,
+    offline: usize,
+    under_replicated: usize,
     /// -1 if records are kept whatever their age.
     retention_ms: i64,
     is_compacted: bool,
@@ -102,7 +112,7 @@ pub(super) async fn list(
     if question.scope == Scope::Broker {
         return json(&here);
     }
-    add_others(broker, question, &mut here).await;
+    let silent = add_others(broker, question, &mut here).await;
     let mut topics = broker.node.topics.all();
     topics.retain(|topic| wanted.names_internal_topics() || !topic.is_internal());
     topics.retain(|topic| rights.allow(Operation::Describe, Resource::Topic(&topic.name)));
@@ -115,7 +125,13 @@ pub(super) async fn list(
         by_flow.then_with(|| one.name.cmp(&other.name))
     });
     let listed = wanted.take(topics, |topic| &topic.name);
-    json(&listed.map(|topic| line(broker, &topic, &here)))
+    let mut all_missing = Silent::new();
+    let listed = listed.map(|topic| {
+        let missing = missing_for(broker, &topic.name, &silent);
+        all_missing.extend(&missing);
+        line(broker, &topic, &here, &missing)
+    });
+    partial(&listed, &all_missing)
 }
 
 /// `GET /api/topics/TOPIC?partitions=`: with the state of that many partitions.
@@ -134,8 +150,9 @@ pub(super) async fn describe(
         return json(&here);
     }
     let topic = find(broker, name)?;
-    add_others(broker, question, &mut here).await;
-    let mut line = line(broker, &topic, &here);
+    let silent = add_others(broker, question, &mut here).await;
+    let missing = missing_for(broker, name, &silent);
+    let mut line = line(broker, &topic, &here, &missing);
     let mut states = here.remove(name).unwrap_or_default().states;
     line.partition_states = broker.node.controller.read(|image| {
         let assigned = (0..count?).zip(&image.topic_by_id(topic.topic_id)?.partitions);
@@ -146,7 +163,7 @@ pub(super) async fn describe(
         });
         Some(lines.collect())
     });
-    json(&line)
+    partial(&line, &missing)
 }
 
 /// The states of the first `count` partitions that this broker leads.
@@ -171,14 +188,19 @@ pub(super) fn find(broker: &Broker, name: &str) -> Result<Arc<TopicHandle>, Prob
     topic.ok_or_else(|| Problem::not_found(format!("topic '{name}' does not exist")))
 }
 
-fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> TopicLine {
-    let led = led.get(&*topic.name);
+fn line(
+    broker: &Broker,
+    topic: &TopicHandle,
+    led: &HashMap<String, Led>,
+    missing: &Silent,
+) -> TopicLine {
+    let led = led.get(&*topic.name).filter(|_| missing.is_empty());
     let derived = broker.derived(&topic.name);
     let config = topic.config();
-    let declared = broker.node.controller.read(|image| {
-        let topic = image.topic_by_id(topic.topic_id)?;
-        Some(topic.replication_factor())
-    });
+    let declared =
+        (broker.node.controller).read(|image| image.topic_by_id(topic.topic_id).cloned());
+    let trouble = declared.as_ref().map(|it| Trouble::of(&broker.node, it));
+    let trouble = trouble.unwrap_or_default();
     // The link applies the retention of a mirror, so the log's config has none.
     let retention_of_mirror = broker.node.controller.read(|image| {
         image.mirror_link(topic.topic_id)?;
@@ -198,9 +220,12 @@ fn line(broker: &Broker, topic: &TopicHandle, led: &HashMap<String, Led>) -> Top
         backup,
         name: topic.name.to_string(),
         partitions: topic.partition_count(),
-        replicas: declared.unwrap_or_default(),
+        replicas: declared.map_or(0, |it| it.replication_factor()),
         per_second: led.and_then(|led| led.per_second),
-        bytes: led.map_or(0, |led| led.bytes),
+        bytes: led.map(|led| led.bytes),
+        offsets: led.map(|led| led.offsets),
+        offline: trouble.offline.len(),
+        under_replicated: trouble.under_replicated.len(),
         partition_states: None,
         retention_ms: match config.cleanup_policy.delete {
             true => retention_of_mirror.unwrap_or(config.retention_ms),
@@ -234,12 +259,15 @@ fn led_here(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> HashMap<String
         let sizes = partitions
             .iter()
             .map(|partition| partition.view().reader().size_of_both_tiers());
+        let offsets = (partitions.iter().map(|partition| partition.view()))
+            .map(|view| view.high_watermark() - view.log_start_offset());
         let per_second = flows
             .as_ref()
             .map(|flows| flows.get(&topic.topic_id).copied().unwrap_or_default());
         let led = Led {
             per_second,
             bytes: sizes.sum(),
+            offsets: offsets.sum(),
             states: HashMap::new(),
         };
         found.insert(topic.name.to_string(), led);
@@ -247,12 +275,14 @@ fn led_here(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> HashMap<String
     found
 }
 
-async fn add_others(broker: &Broker, question: &Question, here: &mut HashMap<String, Led>) {
-    let (answers, _) = ask_others(broker, question).await;
-    for (_, answer) in answers {
-        let there: HashMap<String, Led> = serde_json::from_slice(&answer.body).unwrap_or_default();
-        for (name, led) in there {
-            here.entry(name).or_default().add(led);
-        }
+async fn add_others(
+    broker: &Broker,
+    question: &Question,
+    here: &mut HashMap<String, Led>,
+) -> Silent {
+    let (others, silent) = gather::<HashMap<String, Led>>(broker, question).await;
+    for (name, led) in others.into_iter().flatten() {
+        here.entry(name).or_default().add(led);
     }
+    silent
 }

@@ -1,7 +1,8 @@
 //! The source records behind a result: those of its group whose event time lies in its window.
 //!
-//! Event times mostly follow the order of records. So the place where a window begins is found by
-//! halving the log, and the search ends where the job would have closed the window.
+//! The query engine finds the stretches of the log with such times. The job's own plan then reads
+//! them, so that each record counts as it does for the job. Without the engine's answer, the whole
+//! log is searched, up to a limit.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,27 +11,31 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use streamgauge_engine::plan::{EventTime, Plan, Reading, Scratch, Split};
+use streamgauge_engine::source_query::{SourceQuery, source_queries};
+use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
-use streamgauge_jobs::overview;
+use streamgauge_jobs::reader::PartitionReader;
 use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
+use streamgauge_jobs::{BrokerCluster, overview};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::plans::Derived;
 use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_process::blocking;
 use streamgauge_protocol::batch::{ReadError, RecordRef};
-use streamgauge_replica::shard::handle::PartitionHandle;
+use streamgauge_security::Caller;
 
-use super::{Answer, Problem, Question, Scope, ask_others, json, schemas, source_query, topics};
+use super::partial::{Silent, missing_for, partial};
+use super::workbench::{Stretches, locate};
+use super::{Answer, Problem, Question, Scope, schemas, source_query, topics};
+use crate::availability::Trouble;
 
 /// How many records are shown.
 const SHOWN_MAX: usize = 40;
 /// How much of each partition is searched, and read at a time.
 const SEARCHED_BYTES_MAX: usize = 64 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
-/// How much is looked at to learn the event time at some place of the log. With a few records, a
-/// late one could mislead.
-const PROBE_BYTES: usize = 32 << 10;
-/// Fewer offsets than this are not halved again.
-const HALVED_MIN: i64 = 500;
+/// A record is rarely written this long before its event time.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// The most schemas that are asked for in one chunk.
 const LOOKUPS_MAX: usize = 100;
@@ -48,8 +53,7 @@ pub struct WindowRecords {
     pub records: Vec<ShownRecord>,
 }
 
-/// The answer of one broker, or of all.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 struct Found {
     #[serde(flatten)]
     window: WindowRecords,
@@ -61,9 +65,14 @@ struct Found {
 /// is that of the window. The group is a JSON object of its columns.
 pub(super) async fn find(
     broker: &Arc<Broker>,
+    caller: &Arc<Caller>,
     question: &Question,
     topic: &str,
 ) -> Result<Answer, Problem> {
+    // A broker of 0.1.6 would add this answer to its own, and count records twice.
+    if question.scope == Scope::Broker {
+        return Err(Problem::unavailable("ask an upgraded broker"));
+    }
     let derived = broker.derived(topic);
     let derived = derived.filter(|derived| !derived.has_alerts());
     let derived =
@@ -92,55 +101,62 @@ pub(super) async fn find(
     }
     let wanted = Arc::new(wanted);
     let source = topics::find(broker, &wanted.derived.plan.source.topic)?;
-    let mut partitions = source.handles();
-    partitions.retain(|partition| partition.view().is_serving());
-    let mut found = Found::default();
-    (found.window.start_ms, found.window.end_ms) = (wanted.times.start, wanted.times.end);
-    found.window.is_complete = true;
-    for partition in &partitions {
-        let more = search(partition, &wanted, &*broker.schemas).await;
-        add(
-            &mut found,
-            more.map_err(|error| Problem::unavailable(error.to_string()))?,
-        );
+    let missing = missing_for(broker, &source.name, &Silent::new());
+    let stretches = match missing.is_empty() {
+        true => stretches(broker, caller, question, topic, &wanted).await,
+        false => None,
+    };
+    let offline = (broker.node.controller).read(|image| image.topic(&source.name).cloned());
+    let offline = offline.map_or_else(Vec::new, |it| Trouble::of(&broker.node, &it).offline);
+    let cluster = BrokerCluster::new(Arc::clone(&broker.node));
+    let mut searched = Searched::new(Arc::clone(&wanted), 0);
+    searched.found.is_complete = offline.is_empty();
+    for partition in (0..source.partition_count()).filter(|it| !offline.contains(it)) {
+        let reader = cluster.reader(source.topic_id, partition);
+        let searching = async {
+            let passes = match &stretches {
+                Some(located) => Vec::from_iter(located.get(&partition).cloned()),
+                None => whole_log(&reader, wanted.times.start).await?,
+            };
+            (searched.partition, searched.newest_ms) = (partition, None);
+            search(searched, &reader, passes, &*broker.schemas).await
+        };
+        searched = (searching.await).map_err(|error| Problem::unavailable(error.to_string()))?;
     }
-    schemas::show_as_json(
-        broker,
-        &wanted.derived.plan.source.topic,
-        &mut found.window.records,
-    )
-    .await;
-    let are_all_here = i32::try_from(partitions.len()) == Ok(source.partition_count());
-    if question.scope == Scope::Cluster && !are_all_here {
-        let (answers, silent) = ask_others(broker, question).await;
-        found.window.is_complete &= silent.is_empty();
-        for (_, answer) in answers {
-            match serde_json::from_slice(&answer.body) {
-                Ok(more) => add(&mut found, more),
-                Err(_) => found.window.is_complete = false,
-            }
-        }
-    }
-    json(&found)
+    let (mut window, timestamps) = (searched.found, searched.timestamps);
+    (window.start_ms, window.end_ms) = (wanted.times.start, wanted.times.end);
+    schemas::show_as_json(broker, &source.name, &mut window.records).await;
+    partial(&Found { window, timestamps }, &missing)
 }
 
-fn add(found: &mut Found, more: Found) {
-    found.timestamps = match (found.window.count, more.window.count) {
-        (_, 0) => found.timestamps,
-        (0, _) => more.timestamps,
-        _ => found
-            .timestamps
-            .zip(more.timestamps)
-            .map(|(one, other)| hull(one, other)),
-    };
-    let (found, more) = (&mut found.window, more.window);
-    found.count += more.count;
-    found.is_complete &= more.is_complete;
-    found.records.extend(more.records);
-    found
-        .records
-        .sort_by_key(|record| (record.time_ms, record.partition, record.offset));
-    found.records.truncate(SHOWN_MAX);
+/// Where the window's records of all groups are. `None` if no query finds them.
+async fn stretches(
+    broker: &Arc<Broker>,
+    caller: &Arc<Caller>,
+    question: &Question,
+    topic: &str,
+    wanted: &Wanted,
+) -> Option<Stretches> {
+    let (job, times) = (broker.declaration(topic)?, wanted.times.clone());
+    let column = wanted.derived.plan.results.columns.first()?.name.clone();
+    let queries = blocking::run(move || source_queries(&job, &column, &[], times)).await;
+    // With a note, the query may have other records than the job.
+    let is_exact = |query: &SourceQuery| query.filter.is_none() && query.notes.is_empty();
+    let query = queries.ok()?.ok()?.into_iter().find(is_exact)?;
+    locate(broker, caller, question, query).await
+}
+
+/// The part in which the window most likely is comes first.
+async fn whole_log(
+    reader: &PartitionReader,
+    start_ms: i64,
+) -> Result<Vec<Vec<Range<i64>>>, LogError> {
+    let likely = reader
+        .offset_at(start_ms.saturating_sub(CLOCK_SKEW_MS).max(0))
+        .await?;
+    let log = reader.positions().await?;
+    let parts = [likely..log.stable_offset, log.start_offset..likely];
+    Ok(parts.map(|part| vec![part]).into())
 }
 
 fn hull(one: [i64; 2], other: [i64; 2]) -> [i64; 2] {
@@ -184,31 +200,34 @@ fn wanted(question: &Question, derived: Arc<Derived>) -> Result<Wanted, Problem>
     })
 }
 
+/// Each pass has its ranges in the order of their offsets.
 async fn search(
-    partition: &PartitionHandle,
-    wanted: &Arc<Wanted>,
+    mut searched: Searched,
+    reader: &PartitionReader,
+    passes: Vec<Vec<Range<i64>>>,
     registry: &dyn SchemaRegistry,
-) -> Result<Found, LogError> {
-    let view = partition.view();
-    let index = view.key().index;
-    let end = view.last_stable_offset();
-    let mut next = begin(partition, wanted, registry).await?;
-    let mut searched = Searched::new(Arc::clone(wanted), index);
+) -> Result<Searched, LogError> {
     let mut bytes = 0;
-    while next < end && !searched.is_past_window() && bytes < SEARCHED_BYTES_MAX {
-        let (batches, read_to) = records::read(partition, next..end, CHUNK_BYTES).await?;
-        if read_to <= next {
-            break;
+    for ranges in passes {
+        let (mut next, end) = (0, ranges.last().map_or(0, |last| last.end));
+        for range in ranges {
+            // A chunk may have covered several ranges.
+            next = next.max(range.start);
+            while next < range.end && !searched.is_past_window() {
+                let chunk = reader.read(next, CHUNK_BYTES).await?;
+                let read_to = chunk.read_to(next);
+                // A replica here may also lag behind the leader that the query has read.
+                if bytes >= SEARCHED_BYTES_MAX || read_to <= next {
+                    searched.found.is_complete = false;
+                    return Ok(searched);
+                }
+                bytes += chunk.slices.iter().map(Bytes::len).sum::<usize>();
+                searched = look(searched, chunk.slices, next..end, registry).await?;
+                next = read_to;
+            }
         }
-        bytes += batches.iter().map(Bytes::len).sum::<usize>();
-        searched = look(searched, batches, next..end, registry).await?;
-        next = read_to;
     }
-    searched.found.is_complete = next >= end || searched.is_past_window();
-    Ok(Found {
-        window: searched.found,
-        timestamps: searched.timestamps,
-    })
+    Ok(searched)
 }
 
 /// Decompresses and decodes on a thread that may take its time.
@@ -239,38 +258,14 @@ async fn look(
     ))
 }
 
-/// An offset shortly before the first record of the window.
-async fn begin(
-    partition: &PartitionHandle,
-    wanted: &Arc<Wanted>,
-    registry: &dyn SchemaRegistry,
-) -> Result<i64, LogError> {
-    let view = partition.view();
-    let (mut from, mut to) = (view.log_start_offset(), view.last_stable_offset());
-    let bound_ms = wanted.disorder_ms.max(1_000);
-    while to - from > HALVED_MIN {
-        let middle = from + (to - from) / 2;
-        let (batches, read_to) = records::read(partition, middle..to, PROBE_BYTES).await?;
-        let probe = Searched::new(Arc::clone(wanted), view.key().index);
-        let probe = look(probe, batches, middle..to, registry).await?;
-        // Where no record has a time, the window may have begun before.
-        let is_before = |newest_ms| newest_ms < wanted.times.start.saturating_sub(bound_ms);
-        if probe.newest_ms.is_some_and(is_before) && read_to > middle {
-            from = read_to;
-        } else {
-            to = middle;
-        }
-    }
-    Ok(from)
-}
-
-/// What was seen of a partition.
+/// What was seen so far.
 struct Searched {
     wanted: Arc<Wanted>,
+    /// The one that is being read.
     partition: i32,
     found: WindowRecords,
     timestamps: Option<[i64; 2]>,
-    /// The latest event time.
+    /// The latest event time in that partition.
     newest_ms: Option<i64>,
     /// The bytes of the group, once a record of it was found.
     group: Option<Vec<u8>>,
@@ -289,12 +284,13 @@ impl Searched {
     }
 
     /// True if the partition's own watermark has passed the window, and the time for which late
-    /// records still count.
+    /// records still count. By default, they count at any time.
     fn is_past_window(&self) -> bool {
         let plan = &self.wanted.derived.plan;
         let patience_ms = (self.wanted.disorder_ms).saturating_add(plan.allowed_lateness_ms);
         let newest_ms = self.newest_ms.unwrap_or(i64::MIN);
-        newest_ms.saturating_sub(patience_ms) >= self.wanted.times.end
+        !plan.keeps_closed_windows()
+            && newest_ms.saturating_sub(patience_ms) >= self.wanted.times.end
     }
 
     /// Stops at a record whose schema must be fetched, and returns its offset and the id.
@@ -359,11 +355,15 @@ impl Searched {
             self.found.count += 1;
             let own = [row.timestamp; 2];
             self.timestamps = Some(hull(self.timestamps.unwrap_or(own), own));
-            if self.found.records.len() < SHOWN_MAX {
-                self.found.records.push(ShownRecord {
+            let shown = &mut self.found.records;
+            let place = shown.partition_point(|it| it.time_ms <= event_time);
+            if place < SHOWN_MAX {
+                let record = ShownRecord {
                     time_ms: event_time,
                     ..ShownRecord::new(self.partition, row)
-                });
+                };
+                shown.insert(place, record);
+                shown.truncate(SHOWN_MAX);
             }
         }
         None
@@ -448,8 +448,8 @@ mod tests {
             .iter()
             .map(|found| found.offset)
             .collect();
-        assert_eq!((searched.found.count, &*found), (3, &[101, 104, 106][..]));
-        assert_eq!(searched.found.records[1].time_ms, minute + 59_999);
+        assert_eq!((searched.found.count, &*found), (3, &[101, 106, 104][..]));
+        assert_eq!(searched.found.records[2].time_ms, minute + 59_999);
         assert_eq!(searched.newest_ms, Some(minute + 60_000));
         assert!(!searched.is_past_window());
         searched.newest_ms = Some(minute + 65_000);

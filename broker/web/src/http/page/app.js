@@ -1,12 +1,13 @@
 // The frame: sections, time, connection, keys. Views are one file each.
 
-import { flag, h, icon, s, text } from './dom.js';
+import { content, flag, h, icon, s, text } from './dom.js';
 import { forgetColours } from './colours.js';
 import { repaint } from './chart.js';
-import { api, connection, now, onConnection, pause, refresh, retry, watch } from './live.js';
+import { api, connection, now, onConnection, pause, QUORUM, refresh, retry, watch } from './live.js';
 import { duration, period, second } from './format.js';
 import { RANGES, fillInputs, link, place, range, set, setRange, zoom } from './state.js';
 import { durationText } from './times.js';
+import { account, beginSession } from './session.js';
 import { finder, keysHelp } from './finder.js';
 import { overview } from './views/overview.js';
 import { jobs } from './views/jobs.js';
@@ -30,6 +31,8 @@ const names = {
   query: 'Query',
   links: 'Links',
 };
+
+await beginSession();
 
 // ---- the bar on top
 
@@ -80,6 +83,7 @@ const bar = h(
       { class: 'plain', onclick: switchTheme, title: 'Light or dark  T', 'aria-label': 'Light or dark' },
       icon('theme'),
     ),
+    account,
   ),
 );
 const notice = h('div', { class: 'notice', role: 'status', hidden: true });
@@ -150,21 +154,21 @@ function tick() {
 }
 setInterval(tick, 250);
 
-onConnection(({ lost, since }) => {
+let hasMajority = true;
+
+/** Says in every view that the page is out of date, or that the cluster is down. */
+function announce() {
+  const { lost, since } = connection();
   document.documentElement.toggleAttribute('data-stale', !!lost);
-  notice.hidden = !lost;
-  if (lost)
-    notice.replaceChildren(
-      icon('pending'),
-      h(
-        'p',
-        {},
-        h('b', {}, 'No connection to the broker'),
-        ` for ${duration(Date.now() - lost.since)}. This is how things stood at ${second(since)}.`,
-      ),
-      h('button', { onclick: retry }, 'Try now'),
-    );
-});
+  notice.hidden = !lost && hasMajority;
+  const [problem, effect] = lost
+    ? ['No connection to the broker', ` for ${duration(Date.now() - lost.since)}. This is how things stood at ${second(since)}.`]
+    : ['The majority of the cluster is lost.', ' This broker cannot write to replicated topics or change anything.'];
+  const action = lost ? h('button', { onclick: retry }, 'Try now') : h('a', { class: 'button', href: link('brokers') }, 'Brokers');
+  content(notice, [notice.hidden, effect], () => (notice.hidden ? [] : [icon('pending'), h('p', {}, h('b', {}, problem), effect), action]));
+}
+onConnection(announce);
+watch(QUORUM, ({ data }) => data && ((hasMajority = data.has_majority), announce()));
 
 watch(api(['alerts']), ({ data }) => {
   if (!data) return;

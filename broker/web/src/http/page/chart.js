@@ -6,6 +6,7 @@ import { h } from './dom.js';
 import { axis, day, duration, isSameDay, minute, moment, second, unrounded } from './format.js';
 import { stacked } from './stack.js';
 import { isMajor } from './losses.js';
+import { gestures } from './gestures.js';
 
 const rem = () => parseFloat(getComputedStyle(document.documentElement).fontSize);
 /** Lines grow with the type, or they vanish on a wall. */
@@ -29,27 +30,29 @@ function timeLabels(times, clock) {
   const isMidnight = (time) => !isSameDay(time - 1, time);
   const hasDate = times.some(isMidnight);
   return times.map((time, i) => {
-    if (isMidnight(time)) return day(time);
+    if (isMidnight(time)) return day(time).replace(/,? (?=\d{4}$)/, '\n');
     return i || hasDate ? clock(time) : moment(time, clock).replace(/, (?=[^,]*$)/, '\n');
   });
 }
 
 /**
- * Options: format(value), onZoom(from, to), onHover(time | null), onPick(time, group index).
+ * Options: format(value), onZoom(from, to), onHover(time | null), onPick(time, group index),
+ * tip(time, group index), which gives the content of the tooltip at the cursor.
  * With `zero: false` the axis fits the values, and with `stack` the groups are stacked areas.
  * Then `draw(data, from, to)` with data as `results` gives it: starts, open, groups, threshold, band, firing.
  * If the groups have `previous`, these values of an earlier period are drawn dashed.
  */
 export function windowChart(
   place,
-  { format, onZoom, onHover = (_start, _time) => {}, onPick, smooth = false, zero = true, stack = false },
+  { format, onZoom, onHover = (_start, _time) => {}, onPick, tip, smooth = false, zero = true, stack = false },
 ) {
   let plot = null;
   let shape = '';
   let data = null;
   let range = [0, 1];
   let focus = null;
-  let held = false;
+  let hand = null;
+  const tooltip = h('div', { class: 'tooltip', hidden: true, 'aria-hidden': 'true' });
   const column = h('div', { class: 'window-column', hidden: true });
 
   const strokeOf = (i) => () => {
@@ -75,16 +78,17 @@ export function windowChart(
         cursor: {
           y: false,
           points: { show: false },
-          drag: { x: true, y: false, setScale: false, dist: 6 },
+          // Its own selection would also run in each chart that shares the cursor.
+          drag: { x: false, y: false, setScale: false },
           sync: { key: 'time', setSeries: false, scales: ['x', null] },
-          bind: { dblclick: () => () => onZoom(null) },
+          bind: { dblclick: () => null },
         },
         scales: { x: { time: true, range: () => range }, y: { range: (_, min, max) => yRange(min, max) } },
         axes: [
           {
             stroke: () => colour('quiet'),
             font: font(small),
-            size: (_, labels) => small * (labels?.[0]?.includes('\n') ? 3.4 : 2),
+            size: (_, labels) => small * (labels?.some((it) => it.includes('\n')) ? 3.4 : 2),
             gap: small * 0.4,
             space: small * 7,
             grid: { show: false },
@@ -123,31 +127,20 @@ export function windowChart(
           drawAxes: [drawUnder],
           draw: [drawOver],
           setCursor: [(u) => hover(u.cursor.left >= 0 ? u.posToVal(u.cursor.left, 'x') * 1000 : null)],
-          setSelect: [
-            (u) => {
-              if (u.select.width < 6) return;
-              const from = u.posToVal(u.select.left, 'x') * 1000;
-              const to = u.posToVal(u.select.left + u.select.width, 'x') * 1000;
-              u.setSelect({ left: 0, width: 0, top: 0, height: 0 }, false);
-              onZoom(from, to);
-            },
-          ],
         },
       },
       columns(),
       place,
     );
-    plot.over.append(column);
-    let down = 0;
-    plot.over.addEventListener('mousedown', (e) => {
-      down = e.clientX;
-      held = true;
-      addEventListener('mouseup', () => (held = false), { once: true });
-    });
-    plot.over.addEventListener('click', (e) => {
-      if (Math.abs(e.clientX - down) > 5 || !onPick) return;
-      const start = windowAt(plot.posToVal(e.offsetX, 'x') * 1000);
-      if (start != null) onPick(start, nearest(start, plot.posToVal(e.offsetY, 'y')));
+    plot.over.append(column, tooltip);
+    const timeAt = (x) => plot.posToVal(x, 'x') * 1000;
+    hand = gestures(plot.over, {
+      onSelect: (left, right) => onZoom(timeAt(left), timeAt(right)),
+      onReset: () => onZoom(null),
+      onPick(x, y) {
+        const start = windowAt(timeAt(x));
+        if (start != null && plot.over.isConnected) onPick?.(start, nearest(start, plot.posToVal(y, 'y')));
+      },
     });
   }
 
@@ -177,6 +170,14 @@ export function windowChart(
       column.style.width = `${Math.max(1, plot.valToPos(endOf(start) / 1000, 'x') - left)}px`;
     }
     onHover(smooth ? t : start, t);
+    tooltip.hidden = start == null || !tip || !plot.over.matches(':hover');
+    if (tooltip.hidden) return;
+    const { left, top } = plot.cursor;
+    tooltip.replaceChildren(...tip(start, nearest(start, plot.posToVal(top, 'y'))));
+    // It stands on the side of the cursor that has more room.
+    const { clientWidth, clientHeight } = plot.over;
+    tooltip.style.left = `${left > clientWidth / 2 ? left - tooltip.offsetWidth - rem() : left + rem()}px`;
+    tooltip.style.top = `${Math.max(0, Math.min(top, clientHeight - tooltip.offsetHeight))}px`;
   }
 
   /** What is beyond its limit is drawn stronger, also for those who do not see its colour. */
@@ -185,7 +186,8 @@ export function windowChart(
     data.groups.forEach((group, i) => {
       const value = group.values.at(-1);
       const over = limit && !group.isUnjudged && (limit.op === '>' ? value > limit.value : value < limit.value);
-      plot.series[i + 1].width = (over ? 2.8 : 1.5) * unit();
+      // The outlines of narrow steps would cover their areas.
+      plot.series[i + 1].width = stack && narrow(plot) ? 0 : (over ? 2.8 : 1.5) * unit();
     });
   }
 
@@ -260,7 +262,7 @@ export function windowChart(
   /** @param {uPlot} u */
   function drawAreas(u) {
     data.groups.forEach(({ values, bases }, i) => {
-      u.ctx.fillStyle = faded(strokeOf(i)(), focus != null && focus !== i ? 0.08 : 0.35);
+      u.ctx.fillStyle = faded(strokeOf(i)(), focus != null && focus !== i ? 0.08 : narrow(u) ? 0.8 : 0.35);
       data.starts.forEach((start, n) => {
         if (values[n] == null) return;
         const [x, y] = [px(u, start), py(u, values[n])];
@@ -391,12 +393,12 @@ export function windowChart(
 
   const chart = {
     draw(next, from, to) {
-      if (held) return; // time does not run away under a hand that selects
+      if (hand?.isHeld()) return; // time does not run away under a hand that selects
       data = stack ? { ...next, groups: stacked(next.groups) } : next;
       // A rule tests each group, so its marks would mislead beside their sum.
       if (stack && data.groups.length > 1) data.threshold = data.band = null;
       range = [from / 1000, to / 1000];
-      const now = `${data.groups.map((g) => g.name)}|${format}`;
+      const now = `${data.groups.map((g) => g.name)}|${format}|${rem()}`;
       if (!plot || now !== shape) ((shape = now), build());
       stress();
       plot.setData(columns());

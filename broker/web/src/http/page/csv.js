@@ -1,6 +1,6 @@
 // CSV downloads: RFC 4180 in UTF-8, with the byte order mark by which spreadsheets recognize that.
 
-import { h, icon } from './dom.js';
+import { download, h, icon } from './dom.js';
 import { Numeral, textOf } from './exact.js';
 
 /** @typedef {import('./exact.js').Value | number | undefined} Cell */
@@ -15,12 +15,7 @@ const FORMULA = /^(?:[\t\r\n]|[\s\p{C}]*[=+\-@＝＋－＠])/u;
  * @returns {HTMLElement}
  */
 export function csvButton(name, rows, label) {
-  function onclick() {
-    const href = URL.createObjectURL(new Blob([csv(rows())], { type: 'text/csv' }));
-    h('a', { href, download: `${name}.csv` }).click();
-    // Some browsers read the blob only after the user has confirmed the download.
-    setTimeout(() => URL.revokeObjectURL(href), 60_000);
-  }
+  const onclick = () => download(`${name}.csv`, new Blob([csv(rows())], { type: 'text/csv' }));
   const title = `Download ${name} as CSV`;
   const props = { class: 'plain download', title, 'aria-label': title, onclick };
   return h('button', props, icon('download'), label && ` ${label}`);

@@ -16,24 +16,70 @@ import { h, text, withHelp } from './dom.js';
  * @param {string} options.action The label of the main button.
  * @param {() => Promise<boolean>} options.submit Resolves to true if the dialog can close.
  * @param {HTMLElement} [options.extra] A further button, at the left of the footer.
+ * @param {?string} [options.dismissal] The label of Cancel. With null, only the action closes it.
+ * @param {() => boolean} [options.hasChanges] While this is true, leaving needs a confirmation.
  * @param {boolean} [options.isWide]
  * @param {boolean} [options.destroys] Focuses Cancel, so that a stray Enter destroys nothing.
  * @returns {Form}
  */
-export function openForm({ title, content, action, submit, extra, isWide, destroys }) {
+export function openForm({ title, content, action, submit, extra, dismissal = 'Cancel', hasChanges, isWide, destroys }) {
   const closing = new AbortController();
+  const { signal } = closing;
   const refusal = h('p', { class: 'refusal', role: 'alert', 'data-warn': true });
   const refuse = (/** @type {string} */ reason) => refusal.replaceChildren(...withHelp(reason));
-  const main = h('button', { class: destroys ? 'main danger' : 'main' }, action);
-  const close = () => dialog.close();
-  const cancel = h(
-    'button',
-    { type: 'button', class: 'plain', autofocus: destroys, onclick: close },
-    'Cancel',
-  );
+  // The first click may turn the button into a confirmation, which the second must not give.
+  const onclick = (/** @type {MouseEvent} */ event) => event.detail > 1 && event.preventDefault();
+  const main = h('button', { class: destroys ? 'main danger' : 'main', onclick }, action);
+  const cancel = dismissal && h('button', { type: 'button', autofocus: destroys, onclick: () => leave() }, dismissal);
   const footer = h('footer', {}, extra, h('span', {}), cancel, main);
   const form = h('form', { onsubmit }, h('h2', {}, title), content, refusal, footer);
-  const dialog = h('dialog', { class: isWide ? 'form wide' : 'form', 'aria-label': title }, form);
+  const dialog = h('dialog', { class: isWide ? 'form wide' : 'form', 'aria-label': title, onkeydown, oncancel }, form);
+  const isUnsaved = () => dialog.open && !!hasChanges?.();
+  let isAsking = false;
+
+  function close() {
+    closing.abort();
+    dialog.close();
+  }
+
+  /** @param {() => void} [then] Runs if the user leaves. */
+  function leave(then) {
+    if (!dismissal || isAsking) return;
+    if (!isUnsaved()) return close();
+    isAsking = true;
+    openForm({
+      title: 'Discard the changes?',
+      content: [h('p', {}, 'They are not saved.')],
+      action: 'Discard',
+      dismissal: 'Keep editing',
+      destroys: true,
+      submit: async () => (close(), then?.(), true),
+    }).closed.addEventListener('abort', () => (isAsking = false));
+  }
+
+  /** @param {Event} event */
+  function oncancel(event) {
+    event.preventDefault();
+    leave();
+  }
+
+  /** @param {KeyboardEvent} event */
+  function onkeydown(event) {
+    if (event.defaultPrevented || event.isComposing) return;
+    // Browsers do not let a second `cancel` event be prevented.
+    if (event.key === 'Escape') oncancel(event);
+    const isHeld = event.key === 'Enter' && event.repeat;
+    if (isHeld && !(event.target instanceof HTMLTextAreaElement)) event.preventDefault();
+  }
+
+  /** @param {HashChangeEvent} event */
+  function onNavigation(event) {
+    if (!isUnsaved()) return dismissal && close();
+    // The navigation is undone before a view sees it, and repeated if the user confirms it.
+    event.stopImmediatePropagation();
+    history.pushState(null, '', event.oldURL);
+    leave(() => history.back());
+  }
 
   /** @param {Event} event */
   async function onsubmit(event) {
@@ -51,15 +97,20 @@ export function openForm({ title, content, action, submit, extra, isWide, destro
   }
 
   dialog.addEventListener('close', () => (closing.abort(), dialog.remove()));
-  addEventListener('hashchange', close, { signal: closing.signal });
+  addEventListener('hashchange', onNavigation, { signal, capture: true });
+  addEventListener('beforeunload', (event) => isUnsaved() && event.preventDefault(), { signal });
   document.body.append(dialog);
   dialog.showModal();
-  return {
-    label: (label) => text(main, label),
-    refuse,
-    closed: closing.signal,
-  };
+  return { label: (label) => text(main, label), refuse, closed: signal };
 }
+
+/**
+ * Notes of the broker as a warning, or nothing without any.
+ * @param {string[]} notes
+ * @returns {HTMLElement | string}
+ */
+export const consequences = (notes) =>
+  notes.length ? h('p', { 'data-warn': true }, notes.map((note) => `${note[0].toUpperCase()}${note.slice(1)}.`).join(' ')) : '';
 
 /**
  * @param {string} label

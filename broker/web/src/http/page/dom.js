@@ -65,6 +65,17 @@ export const live = (node, update) => Object.assign(node, { update });
 export const flag = (node, name, yes, value = 'true') =>
   yes ? node.setAttribute(name, value) : node.removeAttribute(name);
 
+/**
+ * @param {string} name
+ * @param {Blob} blob
+ */
+export function download(name, blob) {
+  const href = URL.createObjectURL(blob);
+  h('a', { href, download: name }).click();
+  // Some browsers read the blob only after the user has confirmed the download.
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
 const paths = {
   firing: ['M8 1.8 15 14H1Z'],
   pending: ['M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2Z', 'M8 2a6 6 0 0 1 0 12Z'],

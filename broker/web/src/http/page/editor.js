@@ -139,6 +139,8 @@ function completions({ area, type }, copy, id, complete) {
   /** @type {Completion} */
   let offer = { start: 0, end: 0, options: [] };
   let chosen = 0;
+  /** Enter takes an option only if the user has asked for the list, or has moved in it. */
+  let isWanted = false;
 
   function close() {
     list.hidden = true;
@@ -161,6 +163,7 @@ function completions({ area, type }, copy, id, complete) {
     list.replaceChildren(...rows);
     list.hidden = false;
     choose(0);
+    isWanted = isAsked;
     const frame = copy.getBoundingClientRect();
     const word = boxOf(copy, offer.start) ?? frame;
     const left = Math.min(word.left - frame.left, frame.width - list.offsetWidth);
@@ -170,6 +173,7 @@ function completions({ area, type }, copy, id, complete) {
 
   /** @param {number} index */
   function choose(index) {
+    isWanted = true;
     chosen = (index + offer.options.length) % offer.options.length;
     [...list.children].forEach((row, i) => flag(row, 'aria-selected', i === chosen));
     area.setAttribute('aria-activedescendant', `${id}-${chosen}`);
@@ -199,6 +203,7 @@ function completions({ area, type }, copy, id, complete) {
     else if (ctrlKey || metaKey || /^(Arrow(Left|Right)|Home|End|Page)/.test(key)) return close();
     else if (key === 'ArrowDown') choose(chosen + 1);
     else if (key === 'ArrowUp') choose(chosen - 1);
+    else if (key === 'Enter' && !isWanted) return close();
     else if ((key === 'Enter' || key === 'Tab') && !shiftKey) accept(chosen);
     else if (key === 'Escape') close();
     else return;

@@ -1,13 +1,15 @@
 // What the page knows of the broker: `watch` a question, and get its answer now and whenever it changes.
 //
 // All that the tab shows comes over one event stream, because browsers allow only six connections to a server.
-// The stream is closed while the tab is hidden or paused. When the tab shows something else, it is opened anew.
+// The stream is closed while the tab is hidden. When the tab shows something else, it is opened anew.
 
 const GATHER_MS = 30; // changes that come together make one new stream
 const RETRY_MS = 1000;
 const LOST_MS = 1500; // shorter breaks are not worth a word
 const SILENCE_MS = 25_000; // the broker says something every ten seconds
 const WATCHED_MAX = 60;
+/** Also a paused page follows this, and so learns of an outage. */
+export const QUORUM = '/api/quorum';
 
 const watchers = new Set();
 const listeners = new Set();
@@ -22,6 +24,7 @@ let ahead = null;
 let heardAt = Date.now();
 let lost = null;
 let paused = false;
+let isSuspended = false;
 /** The broker's time at which what is shown was true, while nothing new comes. */
 let stoppedAt = null;
 
@@ -107,8 +110,13 @@ export class Refusal extends Error {
  * @returns {Promise<any>}
  */
 async function call(method, question, body, { signal, parse = JSON.parse } = {}) {
-  const json = body === undefined ? {} : { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
-  const response = await fetch(question.slice(1), { method, signal, ...(body instanceof Blob ? { body } : json) });
+  const isJson = body !== undefined && !(body instanceof Blob);
+  // With this header, a 401 does not open the browser's own login form.
+  const headers = { 'x-requested-with': 'fetch', ...(isJson && { 'content-type': 'application/json' }) };
+  const request = { method, signal, headers, body: isJson ? JSON.stringify(body) : body };
+  const response = await fetch(question.slice(1), request).catch((error) => {
+    throw signal?.aborted ? error : new Error('no connection to the broker');
+  });
   if (response.ok) return parse((await response.text()) || '{}');
   const { error, errors = [] } = await response.json().catch(() => ({}));
   throw new Refusal(error ?? `the broker answers with status ${response.status}`, errors, response.status);
@@ -125,9 +133,16 @@ export const get = (question) => call('GET', question);
  */
 export const post = (question, body, options) => call('POST', question, body, options);
 
-/** What the reader changes, such as a silence. */
-export async function send(method, question, body) {
-  const answer = await call(method, question, body);
+/**
+ * What the reader changes, such as a silence.
+ * @param {string} method
+ * @param {string} question
+ * @param {unknown} [body]
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<any>}
+ */
+export async function send(method, question, body, signal) {
+  const answer = await call(method, question, body, { signal });
   renew();
   return answer;
 }
@@ -144,17 +159,16 @@ function open(delay = GATHER_MS) {
     const questions = new Set([...watchers].map((watcher) => watcher.wanted).filter(Boolean));
     for (const known of answers.keys()) if (!questions.has(known)) answers.delete(known);
     const missing = [...questions].filter((question) => !answers.has(question));
-    if (document.hidden || (paused && !missing.length)) return close();
-    const isSame = questions.size === asked.length && asked.every((question) => questions.has(question));
-    if (stream && isSame) return;
+    if (document.hidden || isSuspended) return close();
     // Those without an answer come first.
-    connect([...new Set([...missing, ...questions])].slice(0, WATCHED_MAX));
+    const wanted = new Set([QUORUM, ...missing, ...(paused ? [] : questions)]);
+    const isSame = wanted.size === asked.length && asked.every((question) => wanted.has(question));
+    if (!stream || !isSame) connect([...wanted].slice(0, WATCHED_MAX));
   }, delay);
 }
 
 function connect(questions) {
   close();
-  if (!questions.length) return;
   asked = questions;
   const source = new EventSource(`api/stream?${questions.map((q) => `watch=${encodeURIComponent(q)}`).join('&')}`);
   stream = source;
@@ -164,6 +178,7 @@ function connect(questions) {
     close();
     open(RETRY_MS);
     setTimeout(lose, LOST_MS);
+    dispatchEvent(new Event('streamend'));
   };
 }
 
@@ -178,23 +193,23 @@ function hear({ time_ms, watch: number, status, body }) {
   // The message that took the least time on its way shows the broker's clock best.
   ahead = Math.max(ahead ?? -Infinity, time_ms - heardAt);
   const question = asked[number];
-  if (question && !(paused && answers.has(question))) {
+  if (question && (!paused || !answers.has(question) || question === QUORUM)) {
     const isReady = status === 200;
-    answers.set(question, isReady ? { state: 'ready', data: body } : { state: 'error', error: { message: body.error } });
+    answers.set(question, isReady ? { state: 'ready', data: body } : { state: 'error', error: { message: body.error, status } });
   }
   const wasLost = lost;
   lost = null;
   if (!isHeld()) stoppedAt = null;
   if (wasLost) tell();
   for (const watcher of watchers) if (watcher.wanted === question) deliver(watcher);
-  if (paused && asked.every((other) => answers.has(other))) close();
+  if (paused && asked.every((other) => answers.has(other))) open();
 }
 
 /** Stops the page's time at that of the last message. */
 const hold = () => (stoppedAt ??= Math.min(now(), heardAt + (ahead ?? 0) + 1000));
 
 function lose() {
-  const isLost = !isHeld() && Date.now() - heardAt >= LOST_MS && watchers.size > 0;
+  const isLost = !document.hidden && !isSuspended && Date.now() - heardAt >= LOST_MS;
   if (!isLost || lost) return;
   hold();
   lost = { since: heardAt };
@@ -209,6 +224,17 @@ export function pause(yes) {
   tell();
   refresh();
   open();
+}
+
+/**
+ * Opens no stream until the work has ended, since the broker would refuse each one.
+ * @param {Promise<unknown>} work
+ */
+export async function suspendFor(work) {
+  isSuspended = true;
+  await work;
+  isSuspended = false;
+  retry();
 }
 
 export function retry() {
@@ -227,12 +253,12 @@ document.addEventListener('visibilitychange', () => {
 });
 
 setInterval(() => {
-  if (isHeld()) return;
+  if (document.hidden) return;
   if (lost) return tell();
   if (stream && Date.now() - heardAt > SILENCE_MS) {
     lose();
     return retry();
   }
   // Time goes on also where nothing has changed.
-  watchers.forEach(deliver);
+  if (!paused) watchers.forEach(deliver);
 }, 1000);

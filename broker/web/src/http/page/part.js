@@ -1,6 +1,7 @@
 // One part of the page: loading, ready, failed. Each fails by itself and keeps what it showed.
 
 import { content, h, icon, text, withHelp } from './dom.js';
+import { brokerNames } from './format.js';
 import { renew } from './live.js';
 
 /** `make(node)` runs once with the first data and returns what to call with all later data. */
@@ -8,9 +9,11 @@ export function part(on, question, make, { rows = 3, className = '' } = {}) {
   const node = h('div', { class: `part ${className}`, 'aria-busy': 'true' }, skeleton(rows));
   let update = null;
   let problem = null;
+  const gap = h('p', { class: 'incomplete', role: 'status' });
   on(question, ({ state, data, error }) => {
     const isBusy = state === 'loading' || state === 'waiting';
     node.setAttribute('aria-busy', isBusy);
+    node.toggleAttribute('data-failed', state === 'error');
     if (isBusy) return;
     if (state === 'error') {
       if (!problem) {
@@ -34,9 +37,19 @@ export function part(on, question, make, { rows = 3, className = '' } = {}) {
       update = make(node);
     }
     update(data);
+    if (!data.silent?.length) return gap.remove();
+    content(gap, data.silent, incomplete);
+    if (!gap.parentNode) node.prepend(gap);
   });
   return node;
 }
+
+/**
+ * The page's one way to say that a response lacks the part of some brokers.
+ * @param {number[]} silent
+ * @returns {(Node | string)[]}
+ */
+export const incomplete = (silent) => [icon('pending'), ` Incomplete: no answer from ${brokerNames(silent)}.`];
 
 /** Grey lines where text will be: the page does not jump when it comes. */
 export const skeleton = (rows) =>

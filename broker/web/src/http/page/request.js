@@ -19,15 +19,19 @@ const REPEAT_PAUSE_FACTOR = 10;
  */
 export function fetched(address, show) {
   const node = h('div', { class: 'part' }, skeleton(3));
+  let shown = '';
   async function reload() {
     try {
-      node.replaceChildren(...show(await get(address)));
+      const response = await get(address);
+      // An unchanged part keeps its focus and its selection.
+      if (JSON.stringify(response) !== shown) node.replaceChildren(...show(response));
+      shown = JSON.stringify(response);
     } catch (error) {
-      const reason = h('p', {}, withHelp(`Not available: ${reasonOf(error)}.`));
+      const reason = `Not available: ${reasonOf(error)}.`;
       const retry = h('button', { onclick: reload }, 'Try again');
-      node.replaceChildren(
-        h('div', { class: 'problem', role: 'status' }, icon('pending'), reason, retry),
-      );
+      const problem = h('div', { class: 'problem', role: 'status' }, icon('pending'), h('p', {}, withHelp(reason)), retry);
+      if (reason !== shown) node.replaceChildren(problem);
+      shown = reason;
     }
   }
   reload();

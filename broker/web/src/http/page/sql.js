@@ -166,17 +166,19 @@ export function complete(sql, caret, { topics, fields, isAsked }) {
 
   const of = (/** @type {string} */ kind, /** @type {string[]} */ texts) =>
     texts.map((text) => ({ text, kind }));
+  // After the name or the alias of a table, the fields are offered with it.
+  const tables = all.filter((_, i) => precedesTopic(all[i - 1]) || precedesTopic(all[i - (/^as$/i.test(all[i - 1]?.text ?? '') ? 3 : 2)]));
+  const table = tables.find(({ text }) => word?.text.startsWith(`${text}.`));
   const known = isTopic
     ? of('topic', topics.map(identifier))
     : [
-        ...fields,
+        ...fields.map(({ text, kind }) => ({ text: table ? `${table.text}.${text}` : text, kind })),
         ...of('metadata', METADATA),
         ...of('function', FUNCTIONS),
         ...of('keyword', KEYWORDS),
       ];
   const folded = (/** @type {string} */ text) => unquoted(text).toLowerCase();
   const typed = folded(sql.slice(start, caret));
-  // After a complete word, Enter starts a new line.
   const isComplete = (/** @type {Option} */ { text, kind }) =>
     text === word?.text || (kind === 'keyword' && folded(text) === typed);
   if (!isAsked && known.some(isComplete)) return { start, end, options: [] };

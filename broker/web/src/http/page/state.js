@@ -92,6 +92,15 @@ export function link(view, name, changes = {}) {
   return kept.size ? `${path}?${kept}` : path;
 }
 
+/**
+ * Shows the list of a section, after the thing that was open in it has been deleted.
+ * @param {string} view
+ */
+export function leaveDeleted(view) {
+  history.replaceState(null, '', link(view));
+  dispatchEvent(new Event('viewreset'));
+}
+
 /** Changes parameters and leaves the rest; null removes one. */
 export function set(changes, replace = true) {
   const { params } = place();

@@ -1,4 +1,8 @@
 //! `POST /api/topics/TOPIC/import`: imports the file in the body, as `streamgauge import` does.
+//! It stops when the client disconnects, and the same request then writes the rest.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use serde_json::json;
 use streamgauge_cluster::controller::decide::check_topic_name;
@@ -26,6 +30,9 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
     let _turn = turn
         .map_err(|_| Problem::unavailable("other files are being imported; help: retry later"))?;
     let mut destination = Destination::look_up(call.client().await?, topic).await?;
+    if let Some(existing) = call.broker.node.topics.by_name(topic) {
+        existing.check_writable().map_err(Problem::bad_request)?;
+    }
     let mut memory = BUDGET.nothing();
     let reserved = memory.try_grow_to(UPLOAD_MEMORY_BYTES);
     reserved.map_err(|it| Problem::unavailable(it.to_string()))?;
@@ -53,8 +60,16 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
         .map_err(|error| Problem::bad_request(format!("{name}: {error}")))?;
 
     let (mut report, mut imported) = (file.report.clone(), file.report.rows - pending.known);
-    if question.parameter("dry_run") != Some("true") {
-        let files = Vec::from_iter((!pending.is_empty()).then_some(&file));
+    let files = Vec::from_iter((!pending.is_empty()).then_some(&file));
+    if question.parameter("dry_run") == Some("true") {
+        let mut client = call.client().await?;
+        (destination.preview(&mut client, &files, key.is_some())).await?;
+    } else {
+        let cancel = Arc::clone(&call.cancel);
+        let is_cancelled = move || cancel.load(Ordering::Relaxed);
+        if is_cancelled() {
+            return Err(Problem::bad_request("the import was cancelled").into());
+        }
         let mut sender = Sender::new(call.client().await?, &mut destination, &files, key).await?;
         let mut client = call.client().await?;
         let late = LateRecords::before(&mut client, topic).await;
@@ -62,7 +77,7 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
         audit(&call.broker, &call.caller, question, &[]);
         let sending = move || {
             sender
-                .send(&mut file, pending, || false)
+                .send(&mut file, pending, is_cancelled)
                 .map(|it| (it, file.report))
         };
         (imported, report) = blocking(sending).await??;

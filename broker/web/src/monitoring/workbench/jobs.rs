@@ -6,7 +6,6 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use streamgauge_config::AGGREGATION_PAUSED;
-use streamgauge_engine::check::state_warnings;
 use streamgauge_engine::declaration::{Declaration, Documents};
 use streamgauge_operations::changes::{in_apply_order, submit};
 use streamgauge_operations::dependents::Dependents;
@@ -21,6 +20,7 @@ use streamgauge_results::topic::drawn_columns;
 use super::super::{Answer, Problem, json};
 use super::call::{Call, Failure, absolute};
 use super::changes::errors_of;
+use super::warnings::Checker;
 
 /// The default period of a test.
 const WEEK_MS: i64 = 7 * 86_400_000;
@@ -104,6 +104,7 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
     let (mut client, mut jobs, mut changes) = (call.client().await?, Vec::new(), Vec::new());
     let declarations = parse(declaration).await?;
     let unheard = receivers::warnings(call.client().await?, &declarations).await;
+    let checker = Checker::new(call, &mut client, &declarations).await;
     for declaration in in_apply_order(&declarations) {
         let topic = &declaration.topic;
         // This route refuses every plain topic, whatever `force` says.
@@ -132,9 +133,7 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
             }
             consequence.extend(planned.effects.iter().map(|note| format!("; {note}")));
         }
-        let of_state = state_warnings(declaration)
-            .into_iter()
-            .map(|it| it.to_string());
+        let own = checker.warnings(declaration).await.into_iter();
         let of_rules = unheard
             .iter()
             .filter(|it| it.0 == *topic)
@@ -143,7 +142,7 @@ pub(super) async fn apply(call: &Call) -> Result<Answer, Failure> {
             "topic": topic,
             "done": planned.outcome().as_str(),
             "consequence": planned.consequence,
-            "warnings": Vec::from_iter(of_state.chain(of_rules)),
+            "warnings": Vec::from_iter(own.chain(of_rules)),
         }));
         changes.push(planned.change);
     }

@@ -3,13 +3,18 @@
 //! Each runs the operation of a command, with a Kafka client inside this broker that has the
 //! caller's identity. So it needs the same rights as the command.
 
+mod groups;
 mod import;
 mod jobs;
-mod queries;
+mod locate;
+mod records;
 mod starters;
 mod topics;
 
 mod changes;
+mod warnings;
+
+mod queries;
 
 mod call;
 
@@ -23,6 +28,7 @@ use super::memory::{Admitted, retry_in_turn};
 use super::{Answer, Problem, Question, access};
 pub(super) use call::errors_as_json;
 use call::{Call, Failure};
+pub(super) use locate::{Stretches, locate};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -44,7 +50,10 @@ pub(super) enum Route {
     CreateTopic,
     Produce,
     Import,
+    AlterTopic,
+    DeleteTopic,
     ResetOffsets,
+    DeleteGroup,
 }
 
 impl Route {
@@ -71,6 +80,9 @@ impl Route {
                 ("POST", ["topics", _, "records"]) => Route::Produce,
                 ("POST", ["topics", _, "import"]) => Route::Import,
                 ("POST", ["groups", _, "offsets"]) => Route::ResetOffsets,
+                ("POST", ["topics", _, "configs"]) => Route::AlterTopic,
+                ("DELETE", ["topics", _]) => Route::DeleteTopic,
+                ("DELETE", ["groups", _]) => Route::DeleteGroup,
                 _ => return None,
             },
         )
@@ -108,7 +120,7 @@ impl Route {
             Route::TestAlerts => jobs::test_alerts(call).await,
             Route::Fields => queries::fields(call).await,
             Route::Configs => topics::configs(call).await,
-            Route::Records => topics::records(call).await,
+            Route::Records => records::page(call).await,
             Route::Declaration => jobs::declaration(call).await,
             Route::Starters => starters::list(),
             Route::Starter => starters::describe(call).await,
@@ -120,7 +132,10 @@ impl Route {
             Route::CreateTopic => topics::create(call).await,
             Route::Produce => topics::produce(call).await,
             Route::Import => import::import(call).await,
-            Route::ResetOffsets => topics::reset_offsets(call).await,
+            Route::AlterTopic => topics::alter(call).await,
+            Route::DeleteTopic => topics::delete(call).await,
+            Route::ResetOffsets => groups::reset_offsets(call).await,
+            Route::DeleteGroup => groups::delete(call).await,
         }
     }
 }

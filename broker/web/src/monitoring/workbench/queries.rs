@@ -71,7 +71,7 @@ struct Windows<'w> {
     groups: Vec<&'w str>,
 }
 
-async fn session(call: &Call, time_zone: Option<&str>) -> Result<Session, Failure> {
+pub(super) async fn session(call: &Call, time_zone: Option<&str>) -> Result<Session, Failure> {
     let mut session = Session::new(call.client().await?, Some(Arc::clone(&call.broker.schemas)));
     session.note_brokers_registry();
     time_zone.map_or(Ok(()), |name| session.set_time_zone(name))?;
@@ -84,11 +84,17 @@ async fn session(call: &Call, time_zone: Option<&str>) -> Result<Session, Failur
 }
 
 fn options(call: &Call, statement: &Statement) -> QueryOptions {
-    let limits = &call.broker.node.config.query;
     QueryOptions {
         from_ms: statement.from.map(absolute),
         to_ms: statement.to.map(absolute),
         format: statement.format.clone(),
+        ..limits(call)
+    }
+}
+
+pub(super) fn limits(call: &Call) -> QueryOptions {
+    let limits = &call.broker.node.config.query;
+    QueryOptions {
         bytes_max: limits.scan_bytes_max,
         time_max: Some(limits.time_max),
         rows_max: limits.rows_max,

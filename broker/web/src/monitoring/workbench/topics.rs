@@ -1,26 +1,22 @@
-//! The configs and records of a topic, new topics, and the offsets of groups.
+//! Creates, alters and deletes topics, and writes a record.
 
-use std::ops::ControlFlow;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
+use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use streamgauge_client::admin::NewTopic;
-use streamgauge_client::{
-    ClientError, Consumer, ConsumerOptions, Fetched, Producer, ProducerOptions, ProducerRecord,
-    StartOffset, TopicPartition,
-};
+use streamgauge_client::{Producer, ProducerOptions, ProducerRecord};
 use streamgauge_cluster::controller::decide::check_topic_name;
-use streamgauge_node::services::records::ShownRecord;
-use streamgauge_operations::offsets::{self, Reset};
+use streamgauge_config::{BrokerLayers, inherited_value, topic_definition};
+use streamgauge_node::services::Broker;
+use streamgauge_operations::dependents::Dependents;
+use streamgauge_operations::topics::{StoredTopic, losses};
 use streamgauge_process::clock;
+use streamgauge_protocol::batch::Header;
 
-use super::super::{Answer, Problem, audit, json, schemas};
+use super::super::{Answer, Problem, audit, json};
 use super::call::{Call, Failure, OPERATION_TIME_MAX};
-
-const RECORDS_MAX: usize = 100;
-/// The most fetches for them. Aborted transactions can fill some.
-const FETCHES_MAX: usize = 50;
 
 /// `GET /api/topics/TOPIC/configs`
 pub(super) async fn configs(call: &Call) -> Result<Answer, Failure> {
@@ -35,96 +31,42 @@ pub(super) async fn configs(call: &Call) -> Result<Answer, Failure> {
     Ok(json(&json!({ "configs": Vec::from_iter(configs) }))?)
 }
 
-/// `GET /api/topics/TOPIC/records?partition=&offset=` or `?time=`: the first records from there on.
-pub(super) async fn records(call: &Call) -> Result<Answer, Failure> {
-    let (topic, question) = (call.name(), &call.question);
-    let start = match (
-        question.number("offset")?,
-        question.time("time", clock::now_ms())?,
-    ) {
-        (Some(offset @ 0..), None) => StartOffset::At(offset),
-        (None, Some(time)) => StartOffset::Time(time),
-        _ => return Err(Problem::bad_request("give either an offset or a time").into()),
-    };
-    let (only, mut client) = (question.number("partition")?, call.client().await?);
-    let mut partitions = Vec::from_iter(client.describe_topic(topic).await?.partitions.into_keys());
-    partitions.retain(|it| only.is_none_or(|only| only == i64::from(*it)));
-    if partitions.is_empty() {
-        return Err(Problem::not_found(format!("topic '{topic}' has no such partition")).into());
-    }
-    let options = ConsumerOptions {
-        partition_bytes_max: 256 << 10,
-        reset: Some(StartOffset::Earliest),
-        reads_committed: true,
-        ..ConsumerOptions::default()
-    };
-    let (mut consumer, mut shown) = (Consumer::new(client, options), Vec::new());
-    for index in partitions {
-        let partition = TopicPartition::new(topic, index);
-        shown.extend(first_records(&mut consumer, partition, start).await?);
-        if only.is_none() {
-            shown.sort_by_key(|record| record.time_ms);
-        }
-        shown.truncate(RECORDS_MAX);
-    }
-    schemas::show_as_json(&call.broker, topic, &mut shown).await;
-    Ok(json(&json!({ "records": shown }))?)
-}
-
-async fn first_records(
-    consumer: &mut Consumer,
-    partition: TopicPartition,
-    start: StartOffset,
-) -> Result<Vec<ShownRecord>, Failure> {
-    let (end, mut shown) = (consumer.end_offset(&partition).await?, Vec::new());
-    consumer.unassign_all();
-    consumer.assign(partition.clone(), start).await?;
-    for _ in 0..FETCHES_MAX {
-        if shown.len() >= RECORDS_MAX || consumer.position(&partition) >= Some(end) {
-            break;
-        }
-        for fetched in consumer.poll_batches(Duration::ZERO).await? {
-            let more = tokio::task::spawn_blocking(move || show(&fetched)).await;
-            shown.extend(more.map_err(|error| Problem::unavailable(error.to_string()))??);
-        }
-    }
-    Ok(shown)
-}
-
-fn show(fetched: &Fetched) -> Result<Vec<ShownRecord>, ClientError> {
-    let mut shown = Vec::new();
-    let _ = fetched.visit(|_, record| {
-        shown.push(ShownRecord::new(fetched.partition.partition, record));
-        Ok(match shown.len() < RECORDS_MAX {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
-        })
-    })?;
-    Ok(shown)
-}
-
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Record {
     key: Option<String>,
     value: String,
+    #[serde(default)]
+    headers: Vec<(String, Option<String>)>,
 }
 
 /// `POST /api/topics/TOPIC/records`
 pub(super) async fn produce(call: &Call) -> Result<Answer, Failure> {
     call.check_ingest()?;
-    let (Record { key, value }, mut client) = (call.body()?, call.client().await?);
+    let (
+        Record {
+            key,
+            value,
+            headers,
+        },
+        mut client,
+    ) = (call.body()?, call.client().await?);
     // A producer would wait for an unknown topic.
     client.describe_topic(call.name()).await?;
     let options = ProducerOptions {
         delivery_timeout: OPERATION_TIME_MAX,
         ..ProducerOptions::default()
     };
+    let headers = Vec::from_iter(headers.iter().map(|(key, value)| Header {
+        key,
+        value: value.as_deref().map(str::as_bytes),
+    }));
     let record = ProducerRecord {
         topic: call.name(),
         timestamp: clock::now_ms(),
         key: key.as_deref().map(str::as_bytes),
         value: Some(value.as_bytes()),
+        headers: &headers,
         ..ProducerRecord::default()
     };
     let mut producer = Producer::new(client, options);
@@ -142,7 +84,7 @@ struct ToCreate {
     partitions: Option<i32>,
     replication_factor: Option<i16>,
     #[serde(default)]
-    configs: std::collections::BTreeMap<String, String>,
+    configs: BTreeMap<String, String>,
 }
 
 /// `POST /api/topics`
@@ -168,33 +110,64 @@ pub(super) async fn create(call: &Call) -> Result<Answer, Failure> {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ToReset {
-    to: String,
-    #[serde(default)]
-    topics: Vec<String>,
+struct ToAlter {
+    /// `None` restores the default.
+    configs: BTreeMap<String, Option<String>>,
     #[serde(default)]
     dry_run: bool,
 }
 
-/// `POST /api/groups/GROUP/offsets`
-pub(super) async fn reset_offsets(call: &Call) -> Result<Answer, Failure> {
-    let ToReset {
-        to,
-        topics,
-        dry_run,
-    } = call.body()?;
-    let to =
-        offsets::position(&to).map_err(|reason| Problem::bad_request(format!("to {reason}")))?;
-    let reset = Reset {
-        group: call.name(),
-        to,
-        topics: &topics,
-        partition: None,
-        dry_run,
-    };
-    let partitions = reset.run(call.client().await?).await?;
+/// `POST /api/topics/TOPIC/configs`
+pub(super) async fn alter(call: &Call) -> Result<Answer, Failure> {
+    let ToAlter { configs, dry_run } = call.body()?;
+    let (topic, mut client) = (call.name(), call.client().await?);
+    let before = StoredTopic::find(&mut client, topic).await?;
+    let before = before.unwrap_or_default().in_force;
+    let mut after = before.clone();
+    for (name, value) in &configs {
+        let value = value.clone().or_else(|| default_of(&call.broker, name));
+        after.extend(value.map(|value| (name.clone(), value)));
+    }
+    let changes = Vec::from_iter(configs);
+    client.alter_topic_configs(topic, &changes, dry_run).await?;
     if !dry_run {
         call.audit();
     }
-    Ok(json(&json!({ "partitions": partitions }))?)
+    Ok(json(&json!({ "losses": losses(&before, &after) }))?)
+}
+
+fn default_of(broker: &Broker, name: &str) -> Option<String> {
+    let (node, definition) = (&broker.node, topic_definition(name)?);
+    node.controller.read(|image| {
+        let layers = BrokerLayers::new(image, node.id(), &node.config.settings);
+        Some(inherited_value(definition, &layers).ok()?.to_string())
+    })
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ToDelete {
+    dry_run: bool,
+}
+
+/// `DELETE /api/topics/TOPIC`
+pub(super) async fn delete(call: &Call) -> Result<Answer, Failure> {
+    let ToDelete { dry_run } = match call.check_no_body() {
+        Ok(()) => ToDelete { dry_run: false },
+        Err(_) => call.body()?,
+    };
+    let (topic, mut client) = (call.name(), call.client().await?);
+    client.describe_topic(topic).await?;
+    // That route protects the results that no source can give again.
+    if call.broker.declaration(topic).is_some() {
+        let reason = format!("topic '{topic}' has the results of a job; help: delete the job");
+        let status = StatusCode::CONFLICT;
+        return Err(Problem { status, reason }.into());
+    }
+    let on_stop = Dependents::of(&mut client, topic).await?.on_stop();
+    if !dry_run {
+        client.delete_topic(topic).await?;
+        call.audit();
+    }
+    Ok(json(&json!({ "on_stop": on_stop }))?)
 }

@@ -4,6 +4,7 @@
 import { content, h, text } from '../dom.js';
 import { duration, plural } from '../format.js';
 import { api, now, send } from '../live.js';
+import { offered } from '../session.js';
 import { place, set } from '../state.js';
 
 /**
@@ -45,7 +46,7 @@ export function withDetails(row) {
   );
   const receivers = h('span', { class: 'receivers' });
   const problem = h('span', { 'data-warn': true, role: 'status', hidden: true });
-  const dismiss = h('button', { class: 'plain', title: 'End this alert, unless its data says that it fires' }, 'Dismiss');
+  const dismiss = offered('alter_cluster', h('button', { class: 'plain', title: 'End this alert, unless its data says that it fires' }, 'Dismiss'));
   row.append(h('p', { class: 'details' }, summary, runbook, source, receivers, dismiss, problem));
   const { update } = row;
   row.update = (a) => {

@@ -16,6 +16,7 @@ import {
 } from '../format.js';
 import { api, now, refresh, send } from '../live.js';
 import { command, part } from '../part.js';
+import { offered } from '../session.js';
 import { link, range, span } from '../state.js';
 import { alertFilter, withDetails } from './alert-details.js';
 import { alertLanes } from './alert-lanes.js';
@@ -115,7 +116,7 @@ export function alertRow() {
   const value = h('b', {});
   const limit = h('span', {});
   const since = h('span', { class: 'since' });
-  const button = h('button', { onclick: () => openSilence(matchersOf(row.alert)) }, 'Silence');
+  const button = offered('alter_cluster', h('button', { onclick: () => openSilence(matchersOf(row.alert)) }, 'Silence'));
   const what = h('a', {}, name, severity, whose);
   const row = h(
     'li',
@@ -201,9 +202,9 @@ function receivers(node) {
 /** Somebody who is told of alerts, and whether the messages arrive. */
 function receiver(r) {
   const state = h('span', {});
-  // What came of the last test; the broker's own news replace it.
+  // What came of the last test. A failure that the broker reports comes first.
   let said = null;
-  const test = h('button', { onclick: tryIt }, 'Send a test');
+  const test = offered('alter_cluster', h('button', { onclick: tryIt }, 'Send a test'));
   async function tryIt() {
     test.disabled = true;
     said = { words: 'sending a test…' };
@@ -219,11 +220,12 @@ function receiver(r) {
   }
   const row = h('li', {}, h('b', {}, r.name), h('span', { class: 'quiet' }, r.kind), state, test);
   return live(row, (item) => {
+    if (!test.disabled && item.error !== row.receiver?.error) said = null;
     row.receiver = item;
     const waiting = item.waiting ? `${plural(item.waiting, 'message')} waiting: ` : '';
     const last = item.sent ? `last at ${second(item.sent)}` : 'nothing sent yet';
-    flag(state, 'data-warn', said ? said.isWrong : item.error);
-    text(state, said?.words ?? (item.error ? waiting + item.error : last));
+    flag(state, 'data-warn', item.error || said?.isWrong);
+    text(state, item.error && !test.disabled ? waiting + item.error : (said?.words ?? last));
   });
 }
 

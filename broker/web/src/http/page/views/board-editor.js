@@ -23,8 +23,10 @@ export function openBoardEditor(opened) {
   let board = opened;
   /** False from typing in the YAML until the broker has accepted it. */
   let isUnderstood = true;
-  /** The text for which the user has seen that it replaces another one, or is about to be lost. */
-  let [mayReplace, mayDiscard] = ['', original];
+  /** The text for which the user has seen that it replaces another one. */
+  let mayReplace = '';
+  /** The position of the chart that is being dragged. */
+  let dragged = -1;
 
   const editor = codeEditor({
     label: 'Dashboard in YAML',
@@ -63,15 +65,10 @@ export function openBoardEditor(opened) {
     content: [body],
     extra: h('div', {}, opened.declaration && remove, copy),
     submit: save,
+    hasChanges: () => area.value !== original,
   });
   const dialog = body.closest('dialog');
   dialog.classList.add('full');
-  dialog.addEventListener('cancel', (/** @type {Event} */ event) => {
-    if ([original, mayDiscard].includes(area.value)) return;
-    event.preventDefault();
-    mayDiscard = area.value;
-    form.refuse('The changes are not saved. Press Escape again to discard them.');
-  });
   form.closed.addEventListener('abort', () => (check.stop(), grid.stop()));
   write(original);
   if (!board.charts.length) edit(0);
@@ -126,6 +123,11 @@ export function openBoardEditor(opened) {
     ];
     panel.inert = true;
     const node = h('div', { class: 'framed' }, h('div', { class: 'controls' }, controls), panel);
+    node.draggable = true;
+    node.addEventListener('dragstart', () => (dragged = isUnderstood ? at() : -1));
+    node.addEventListener('dragend', () => (dragged = -1));
+    node.addEventListener('dragover', (/** @type {Event} */ event) => dragged >= 0 && event.preventDefault());
+    node.addEventListener('drop', (/** @type {Event} */ event) => (event.preventDefault(), move(dragged, at() - dragged)));
     return node;
   }
 
@@ -147,11 +149,11 @@ export function openBoardEditor(opened) {
 
   /**
    * @param {number} at
-   * @param {-1 | 1} by
+   * @param {number} by
    */
   function move(at, by) {
     const charts = entries();
-    if (at < 0 || !charts[at + by]) return;
+    if (at < 0 || !by || !charts[at + by]) return;
     charts.splice(at + by, 0, ...charts.splice(at, 1));
     arrange(charts, at + by, by < 0 ? 0 : 1, `Moved to position ${at + by + 1} of ${charts.length}.`);
   }
@@ -227,7 +229,7 @@ export function openBoardEditor(opened) {
         form.label('Replace it');
         return false;
       }
-      showBoard((await send('POST', api(['dashboards']), { declaration })).name);
+      showBoard((await send('POST', api(['dashboards']), { declaration }, form.closed)).name);
       return true;
     } catch (error) {
       report(error);

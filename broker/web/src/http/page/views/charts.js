@@ -3,9 +3,11 @@
 import { content, h, text } from '../dom.js';
 import { api, get, refresh } from '../live.js';
 import { command, nothing, part } from '../part.js';
+import { offered } from '../session.js';
 import { declareRange, link, place, set } from '../state.js';
 import { freeName } from './apply.js';
 import { openBoardEditor } from './board-editor.js';
+import { takeChoice } from './dashboard.js';
 import { panelGrid } from './grid.js';
 import { importFile } from './import.js';
 import { starterOffers } from './starters.js';
@@ -30,9 +32,10 @@ function allTopics(context) {
   const asSet = () => drawn.slice(0, CHARTS_MAX).map((chart, i) => ({ ...chart, column: grid.node.children[i].column() }));
   const below = h(
     'p',
-    { class: 'below' },
-    h('button', { class: 'plain', onclick: () => create(asSet()) }, 'Make a dashboard of these'),
-    h('button', { class: 'plain', onclick: () => create([]) }, 'New dashboard'),
+    { class: 'below actions' },
+    offered('alter_cluster', h('button', { onclick: () => create(asSet()) }, 'Make a dashboard of these')),
+    offered('alter_cluster', h('button', { onclick: () => create([]) }, 'New dashboard')),
+    wallButton(),
   );
   return part(
     context.on,
@@ -49,6 +52,8 @@ function allTopics(context) {
     { rows: 4, className: 'chart-part' },
   );
 }
+
+const wallButton = () => h('button', { title: 'Escape ends it  W', onclick: () => set({ wall: 1 }, false) }, 'Wall display');
 
 async function create(charts) {
   // Saving reports it if the dashboards cannot be read.
@@ -69,9 +74,9 @@ function dashboard(context, name) {
     api(['dashboards', name]),
     (node) => {
       let shown = null;
-      const edit = h('button', { class: 'plain', onclick: () => openBoardEditor(shown) }, 'Change');
+      const edit = offered('alter_cluster', h('button', { onclick: () => openBoardEditor(shown) }, 'Change'));
       node.append(
-        h('div', { class: 'board-head' }, title, variables.node, about, edit),
+        h('div', { class: 'board-head' }, title, variables.node, about, h('div', { class: 'actions' }, wallButton(), edit)),
         grid.node,
         command(`streamgauge dashboard show ${name}`),
       );
@@ -80,7 +85,7 @@ function dashboard(context, name) {
         shown = board;
         declareRange(board.range);
         // The bar and the charts follow the new range.
-        if (isNew) set({});
+        if (isNew) set(board.range && takeChoice(name) ? { range: null, from: null, to: null } : {});
         text(title, board.title ?? name);
         text(about, board.description ?? '');
         variables.update(board.variables);
@@ -99,7 +104,7 @@ const firstSteps = () =>
     h(
       'p',
       { class: 'actions' },
-      h('button', { onclick: () => importFile('') }, 'Import a file'),
+      offered('create_topics', h('button', { onclick: () => importFile('') }, 'Import a file')),
       h('a', { href: link('query') }, 'Write a query'),
     ),
     h('p', { class: 'quiet' }, 'Or watch a simulated shop first:'),

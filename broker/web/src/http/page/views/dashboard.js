@@ -5,11 +5,25 @@ import { api } from '../live.js';
 import { part } from '../part.js';
 import { place, set } from '../state.js';
 
+/** The dashboard that the user has just chosen or saved. */
+let opened = null;
+
+/**
+ * True once after the user has chosen or saved this dashboard, as opposed to following a link to it.
+ * @param {string} board
+ */
+export function takeChoice(board) {
+  const isChosen = opened === board;
+  opened = null;
+  return isChosen;
+}
+
 /**
  * Variables keep their values, since dashboards often share them.
  * @param {?string} board Null for the charts of all topics.
  */
 export function showBoard(board) {
+  opened = board;
   const columns = [...place().params.keys()].filter((key) => key.startsWith('column.'));
   set({ board, ...Object.fromEntries(columns.map((key) => [key, null])) }, false);
 }

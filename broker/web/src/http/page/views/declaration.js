@@ -1,11 +1,12 @@
 // A job's declaration and alert rules, and the actions that change the job.
 
-import { openForm, reasonOf } from '../dialog.js';
+import { consequences, openForm, reasonOf } from '../dialog.js';
 import { h, text } from '../dom.js';
 import { api, get, Refusal, send } from '../live.js';
 import { command, quoted } from '../part.js';
-import { fetched } from '../request.js';
-import { link } from '../state.js';
+import { fetched, repeat } from '../request.js';
+import { offered } from '../session.js';
+import { leaveDeleted, link } from '../state.js';
 import { openApplication } from './apply.js';
 import { addAlert } from './rule.js';
 
@@ -18,6 +19,8 @@ import { addAlert } from './rule.js';
  * @property {string[]} on_stop The jobs and rules that a pause or a deletion stops, in words.
  */
 
+const RELOAD_DELAY_MS = 2000;
+
 /** The job that was saved from a query, until its view has said so. */
 let saved = '';
 
@@ -28,16 +31,20 @@ export function announceSaved(job) {
 
 /**
  * @param {string} job
+ * @param {{ onLeave: Function }} context
  * @returns {{ actions: HTMLElement, status: HTMLElement, node: HTMLElement, reload: () => void }}
  */
-export function jobControls(job) {
+export function jobControls(job, { onLeave }) {
   const actions = h('div', { class: 'actions' });
   const status = h('p', { class: 'done', role: 'status' });
-  const pause = h('button', { onclick: togglePause });
+  const resource = { topic: job };
+  const pause = offered('alter_topic', h('button', { onclick: () => withDeclared(togglePause) }), resource);
   const address = api(['jobs', job, 'declaration']);
   const { node, reload } = fetched(address, show);
-  let isPaused = false;
-  let onStop = '';
+  const left = new AbortController();
+  onLeave(() => left.abort());
+  // Somebody else may change the job or its rules, which its status does not show.
+  setTimeout(() => repeat(reload, left.signal), RELOAD_DELAY_MS);
 
   /**
    * @param {Declared} declared
@@ -46,19 +53,13 @@ export function jobControls(job) {
   function show(declared) {
     const hasColumns = declared.columns.length > 0;
     const alert = () => addAlert(job, declared, () => done('The alert was added.'));
-    isPaused = declared.is_paused;
-    onStop = sentences(declared.on_stop);
-    text(pause, isPaused ? 'Resume' : 'Pause');
+    text(pause, declared.is_paused ? 'Resume' : 'Pause');
     const hadFocus = document.activeElement === pause;
     actions.replaceChildren(
-      h(
-        'button',
-        { class: saved === job ? 'main' : null, hidden: !hasColumns, onclick: alert },
-        'Add an alert',
-      ),
-      h('button', { onclick: () => change().catch(refuse) }, 'Change'),
+      offered('create_topics', h('button', { class: saved === job ? 'main' : null, hidden: !hasColumns, onclick: alert }, 'Add an alert')),
+      offered('alter_topic', h('button', { onclick: () => withDeclared(change) }, 'Change'), resource),
       pause,
-      h('button', { onclick: () => confirmDeletion(job, declared) }, 'Delete'),
+      offered('delete_topic', h('button', { onclick: () => withDeclared((it) => confirmDeletion(job, it)) }, 'Delete'), resource),
     );
     if (hadFocus) pause.focus();
     if (saved === job) text(status, 'The query is saved. This job keeps its results current.');
@@ -77,27 +78,46 @@ export function jobControls(job) {
     return reload();
   }
 
-  /** @param {unknown} error */
-  function refuse(error) {
-    status.classList.add('trouble');
-    text(status, reasonOf(error));
+  let isActing = false;
+
+  /**
+   * Acts on the job as it is now. A second click meanwhile does nothing.
+   * @param {(declared: Declared) => unknown} act
+   */
+  async function withDeclared(act) {
+    if (isActing) return;
+    isActing = true;
+    try {
+      await act(await get(address));
+    } catch (error) {
+      status.classList.add('trouble');
+      text(status, reasonOf(error));
+    }
+    isActing = false;
   }
 
-  function togglePause() {
-    const words = isPaused ? '' : onStop;
-    send('POST', api(['jobs', job, isPaused ? 'resume' : 'pause']), {}).then(
-      () => done(words),
-      refuse,
-    );
+  /** @param {Declared} declared */
+  async function togglePause({ on_stop: notes }) {
+    const verb = pause.textContent.toLowerCase();
+    const submit = async () => (await send('POST', api(['jobs', job, verb]), {}), await done(''), true);
+    if (verb === 'resume') return submit();
+    const effect = 'The job keeps its state, and continues where it stopped when you resume it.';
+    openForm({
+      title: `Pause ${job}?`,
+      content: [h('p', {}, effect), consequences(notes), blindness(notes), command(`streamgauge job pause ${quoted(job)}`)],
+      action: 'Pause the job',
+      submit,
+    });
   }
 
-  async function change() {
-    // Somebody else may have changed the job since the view was opened.
-    const { declaration } = await get(address);
-    const onApplied = () => done('The change was applied.');
-    openApplication({ title: `Change ${job}`, action: 'Dry run', isNew: false, onApplied }).declare(
-      declaration,
-    );
+  /** @param {Declared} declared */
+  function change({ declaration }) {
+    /** @param {import('./apply.js').Applied[]} jobs */
+    function onApplied(jobs) {
+      if (jobs.some(({ topic }) => topic === job)) done('The change was applied.');
+      else location.hash = link('jobs', jobs[0].topic);
+    }
+    openApplication({ title: `Change ${job}`, action: 'Dry run', edited: { topic: job, declaration }, onApplied });
   }
 
   return { actions, status, node, reload };
@@ -105,8 +125,10 @@ export function jobControls(job) {
 
 const source = (/** @type {string} */ yaml) => h('pre', { class: 'source' }, yaml.trimEnd());
 
-const sentences = (/** @type {string[]} */ notes) =>
-  notes.map((note) => `${note[0].toUpperCase()}${note.slice(1)}.`).join(' ');
+/** @param {string[]} notes What stops with the job. */
+const blindness = (notes) =>
+  notes.some((note) => note.startsWith('this stops rule')) &&
+  h('p', {}, 'A rule whose source job has stopped raises RuleBlind, and its firing alerts do not resolve.');
 
 /**
  * @param {string} job
@@ -114,7 +136,7 @@ const sentences = (/** @type {string[]} */ notes) =>
  */
 function confirmDeletion(job, { on_stop: notes }) {
   let force = false;
-  const loss = h('p', { 'data-warn': true, hidden: true, role: 'alert' });
+  const loss = h('div', { role: 'alert' });
   const form = openForm({
     title: `Delete ${job}?`,
     content: [
@@ -123,7 +145,8 @@ function confirmDeletion(job, { on_stop: notes }) {
         {},
         `This deletes the job, its state, and the topic ${job} with all of its records. It cannot be undone.`,
       ),
-      notes.length > 0 && h('p', { 'data-warn': true }, sentences(notes)),
+      consequences(notes),
+      blindness(notes),
       loss,
       command(`streamgauge job delete ${quoted(job)}`),
     ],
@@ -134,13 +157,12 @@ function confirmDeletion(job, { on_stop: notes }) {
         await send('DELETE', api(['jobs', job]), { force });
       } catch (error) {
         if (!(error instanceof Refusal) || error.status !== 409 || force) throw error;
-        text(loss, sentences([error.message.split('; help: ')[0]]));
-        [force, loss.hidden] = [true, false];
+        loss.replaceChildren(consequences([error.message.split('; help: ')[0]]));
+        force = true;
         form.label('Delete them for good');
         return false;
       }
-      history.replaceState(null, '', link('jobs'));
-      dispatchEvent(new Event('viewreset'));
+      leaveDeleted('jobs');
       return true;
     },
   });

@@ -8,6 +8,7 @@ import { topicPanel } from './panel.js';
 
 /** So many charts fit on a wall, below its figures. If there are more, they take turns. */
 const WALL_MAX = 4;
+const WALL_FIGURES_IN_ROW = 4;
 const TURN_MS = 15_000;
 
 /**
@@ -42,6 +43,9 @@ export function panelGrid({ isBoard, onEnd, frame }) {
     // The last turn repeats some charts, so that the wall is always full.
     const first = Math.min(shown * WALL_MAX, others.length - WALL_MAX);
     others.forEach((panel, i) => (panel.hidden = isWall && (i < first || i >= first + WALL_MAX)));
+    // The figures take the height that they need, and the other charts share the rest.
+    const figureRows = Math.ceil((panels.size - others.length) / WALL_FIGURES_IN_ROW);
+    node.style.setProperty('--wall-rows', `${'auto '.repeat(figureRows)}minmax(0, 1fr)`);
   }
 
   /** @param {Panel} panel */

@@ -1,10 +1,11 @@
 // Imports a file into a topic. A dry run shows the decisions before anything is written.
 
-import { labelled, openForm, reasonOf } from '../dialog.js';
+import { consequences, labelled, openForm, reasonOf } from '../dialog.js';
 import { h, withHelp } from '../dom.js';
 import { plural } from '../format.js';
 import { api, post, send } from '../live.js';
 import { command, quoted } from '../part.js';
+import { may } from '../session.js';
 import { link } from '../state.js';
 
 /**
@@ -20,6 +21,7 @@ import { link } from '../state.js';
  */
 
 const FILE_MIB_MAX = 16;
+const CANCEL_NOTE = 'Cancel stops a running import. The rows written until then stay, and a second import adds the rest.';
 
 /**
  * Opens the form for a file that is dropped anywhere on the page.
@@ -29,12 +31,16 @@ export function acceptDrops(shownTopic) {
   addEventListener('dragover', (event) => {
     if (event.dataTransfer?.types.includes('Files')) event.preventDefault();
   });
-  addEventListener('drop', (event) => {
+  addEventListener('drop', async (event) => {
     const files = event.dataTransfer?.files;
     const isOnPicker = event.target instanceof HTMLInputElement && event.target.type === 'file';
     if (!files?.length || isOnPicker) return;
     event.preventDefault();
-    importFile(shownTopic(), files);
+    // The browser empties the event's own list when the event ends.
+    const kept = new DataTransfer();
+    for (const file of files) kept.items.add(file);
+    const topic = shownTopic();
+    if (await may(topic ? 'write_topic' : 'create_topics', { topic })) importFile(topic, kept.files);
   });
 }
 
@@ -75,7 +81,7 @@ export function importFile(shownTopic, dropped) {
     forget();
     form.refuse('');
     if (!picker.files.length) return;
-    const name = picker.files[0].name.split('.')[0].replace(/[^\w-]+/g, '_');
+    const name = picker.files[0].name.split('.')[0].replace(/[^\w-]+/g, '_').replace(/^_+|_+$/g, '') || 'imported';
     if ([proposed, ''].includes(topic.value)) topic.value = proposed = name;
     check().catch((error) => form.refuse(reasonOf(error)));
   }
@@ -98,7 +104,7 @@ export function importFile(shownTopic, dropped) {
     }
     const report = await post(route(true), file, { signal: form.closed });
     if (checked !== version) return false;
-    outcome.prepend(...decisions(report));
+    outcome.prepend(...decisions(report), h('p', { class: 'quiet' }, CANCEL_NOTE));
     form.label(`Import ${plural(report.imported, 'record')}`);
     step = write;
     return false;
@@ -109,8 +115,9 @@ export function importFile(shownTopic, dropped) {
     // After a failure, a new check counts the rows that are still missing.
     forget();
     form.label('Importing…');
+    outcome.replaceChildren(h('p', { class: 'quiet' }, CANCEL_NOTE));
     /** @type {Report} */
-    const report = await send('POST', route(false), picker.files[0]).finally(forget);
+    const report = await send('POST', route(false), picker.files[0], form.closed).finally(forget);
     const done = [`Imported ${plural(report.imported, 'record')} into ${name}`, ...report.changes];
     outcome.replaceChildren(h('p', {}, `${done.join('; ')}.`), ...warnings(report));
     form.label('Open the topic');
@@ -141,7 +148,7 @@ const warnings = (report) =>
 
 /**
  * @param {Report} report
- * @returns {HTMLElement[]}
+ * @returns {(HTMLElement | string)[]}
  */
 function decisions(report) {
   /** @type {(tag: string, cells: string[]) => HTMLElement} */
@@ -153,6 +160,7 @@ function decisions(report) {
   return [
     h('p', {}, `${report.summary}. ${report.event_time}${skipped}`),
     ...warnings(report),
+    consequences(report.changes),
     h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Columns' }, h('table', { class: 'facts' }, head, h('tbody', {}, rows))),
     h('pre', { class: 'scroll', tabindex: 0, role: 'region', 'aria-label': 'Records' }, report.records.join('\n')),
   ];

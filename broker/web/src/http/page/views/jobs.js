@@ -43,7 +43,7 @@ function detail(name, context) {
   const verdict = h('p', { class: 'job-verdict', 'aria-live': 'off' });
   const warnings = h('ul', { class: 'warnings' });
   const chart = h('div', {});
-  const controls = jobControls(name);
+  const controls = jobControls(name, context);
   let seen = null;
   /** A new state or version may come from a change that somebody else has made. */
   function follow({ state, version }) {
@@ -52,6 +52,13 @@ function detail(name, context) {
     if (!chart.firstChild || version !== seen?.version) showChart(name, context, chart).catch(() => (seen = null));
     seen = { state, version };
   }
+  // The last verdict on a job that is gone, or that cannot be reached, must not look current.
+  context.on(api(['jobs', name]), ({ state, error }) => {
+    controls.actions.hidden = error?.status === 404;
+    if (state !== 'error') return;
+    content(verdict, error.message, (reason) => [h('b', {}, controls.actions.hidden ? 'not found' : 'unknown'), ...withCode(`: ${reason}`)]);
+    flag(verdict, 'data-warn', true);
+  });
   const make = (node) => {
     const update = job(node, what, warnings);
     return (data) => {
@@ -97,7 +104,8 @@ function job(node, what, warnings) {
       description ? `${description} ` : '',
       'From ',
       ...topics.flatMap((topic, i) => [i ? ' and ' : '', h('a', { href: link('topics', topic) }, topic)]),
-      '.',
+      '. ',
+      h('a', { href: link('topics', data.topic) }, 'Show its results'),
     ]);
     answer.replaceChildren(...explain(job));
     flag(answer, 'data-warn', job.blindness);

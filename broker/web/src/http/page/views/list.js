@@ -35,10 +35,10 @@ export function listAndDetail(
   const content = h('div', { class: 'detail' });
   let open = name;
 
-  function draw({ total, found, items }) {
-    text(count, number(total));
+  function draw({ total, found, items, silent = [] }) {
+    text(count, total || !silent.length ? number(total) : '');
     text(none, total ? (found ? '' : 'No name has this text.') : emptyText);
-    none.hidden = !!found;
+    none.hidden = !!found || silent.length > 0;
     order = steady(order, items.map(nameOf));
     const byName = new Map(items.map((item) => [nameOf(item), item]));
     keyed(

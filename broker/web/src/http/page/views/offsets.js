@@ -29,8 +29,10 @@ export function resetOffsets(group, topics) {
   ]);
   const offset = h('input', { inputmode: 'numeric', pattern: '[0-9]+', required: true });
   const time = h('input', { type: 'datetime-local', step: 1, required: true });
+  const partition = h('input', { type: 'number', min: 0, placeholder: 'All' });
   const controls = [
     labelled('Topic', topic),
+    labelled('Partition', partition),
     labelled('Reset to', target),
     labelled('Offset', offset),
     labelled('Local time', time),
@@ -46,6 +48,7 @@ export function resetOffsets(group, topics) {
   function reset() {
     for (const [name, input] of Object.entries({ offset, time }))
       input.disabled = input.parentElement.hidden = target.value !== name;
+    partition.disabled = partition.parentElement.hidden = !topic.value && topics.length > 1;
     isReviewed = false;
     preview.replaceChildren();
     form.label('Dry run');
@@ -54,7 +57,9 @@ export function resetOffsets(group, topics) {
   function request() {
     const instant = time.value && new Date(time.value).toISOString();
     const to = { offset: offset.value, time: instant }[target.value] ?? target.value;
-    return { to, topics: topic.value ? [topic.value] : undefined };
+    // Without topics, the broker would leave out the partitions that have no committed offset.
+    const only = !partition.disabled && partition.value ? partition.valueAsNumber : undefined;
+    return { to, topics: topic.value ? [topic.value] : topics, partition: only };
   }
 
   async function submit() {
@@ -66,7 +71,8 @@ export function resetOffsets(group, topics) {
     }
     const { partitions } = await post(address, { ...body, dry_run: true });
     if (JSON.stringify(body) !== JSON.stringify(request())) return false;
-    const only = topic.value && ` --topic ${quoted(topic.value)}`;
+    const named = body.topics.map((name) => ` --topic ${quoted(name)}`).join('');
+    const only = body.partition == null ? named : `${named} --partition ${body.partition}`;
     preview.replaceChildren(
       ...describe(partitions),
       command(`streamgauge group reset-offsets ${quoted(group)} --to ${body.to}${only}`),
@@ -91,6 +97,7 @@ function describe(moves) {
     total(-1) && `read ${plural(total(-1), 'offset')} again`,
     total(1) && `skip ${plural(total(1), 'offset')}`,
   ].filter(Boolean);
+  const fresh = moves.filter(({ committed }) => committed == null).length;
   const cells = (/** @type {string} */ tag, /** @type {string[]} */ texts) =>
     h(
       'tr',
@@ -117,6 +124,7 @@ function describe(moves) {
           ? `The group would ${effects.join(' and ')}.`
           : 'No committed offset would move.',
       ),
+      fresh > 0 && ` ${plural(fresh, 'partition')} would get a first offset.`,
     ),
     h('section', { class: 'scroll', tabindex: 0, 'aria-label': 'Offsets' }, table),
   ];

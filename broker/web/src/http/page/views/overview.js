@@ -3,10 +3,10 @@
 import { content, h, keyed, text } from '../dom.js';
 import { duration, moment, number, plural } from '../format.js';
 import { TROUBLED_JOBS, warningOf, withCode } from '../health.js';
-import { api } from '../live.js';
+import { api, QUORUM } from '../live.js';
 import { part } from '../part.js';
 import { spark } from '../spark.js';
-import { link } from '../state.js';
+import { link, parameter } from '../state.js';
 import { alertRow, BUILT_IN, isLoud, keyOf, LINK_ALERTS } from './alerts.js';
 import { charts } from './charts.js';
 import { choice } from './dashboard.js';
@@ -17,7 +17,7 @@ export function overview(main, context) {
     h('h1', { class: 'unseen' }, 'Overview'),
     h(
       'section',
-      { class: 'strip', 'aria-label': 'Now' },
+      { class: parameter('board') ? 'strip compact' : 'strip', 'aria-label': 'Now' },
       part(on, api(['alerts']), (node) => alertsNow(node, on), { className: 'alerts-now' }),
       part(on, api(['summary']), flow, { className: 'figure', rows: 2 }),
       part(on, api(['summary']), freshness, { className: 'figure', rows: 2 }),
@@ -41,6 +41,8 @@ function alertsNow(node, on) {
   let alerts = null;
   /** @type {?import('../health.js').JobSummary[]} Null until the broker has answered. */
   let jobs = null;
+  let hasMajority = true;
+  on(QUORUM, ({ data }) => ((hasMajority = data?.has_majority ?? hasMajority), draw()));
   on(TROUBLED_JOBS, ({ state, data }) => {
     jobs = data?.items ?? (state === 'error' ? [] : jobs);
     draw();
@@ -61,9 +63,9 @@ function alertsNow(node, on) {
     const idle = alerts.unevaluated ?? [];
     const unseen = `${plural(idle.length, 'rule is', 'rules are')} not evaluated`;
     const otherwise = marked.length ? headline(marked) : idle.length ? unseen : failing.length ? unheard : calm;
-    text(title, loud.length ? firing : otherwise);
+    text(title, loud.length ? firing : hasMajority ? otherwise : 'No rule is evaluated');
     node.dataset.firing = loud.length > 0;
-    node.dataset.troubled = marked.length + idle.length + failing.length > 0;
+    node.dataset.troubled = marked.length + idle.length + failing.length > 0 || !hasMajority;
     trouble.hidden = !marked.length;
     content(trouble, marked.map(problemOf), () => troubleLine(marked));
     undelivered.hidden = !failing.length;
@@ -88,7 +90,7 @@ function alertsNow(node, on) {
             : watching;
     text(rest, more + quiet);
     // The lines about jobs and receivers take its room.
-    rest.hidden = marked.length + failing.length > 0 && loud.length > 1;
+    rest.hidden = !hasMajority || marked.length + failing.length > 0 && loud.length > 1;
   }
 
   return (data) => {
@@ -153,11 +155,12 @@ function flow(node) {
   const { value, unit, note } = figure(node, 'Records in');
   const line = spark(200, 34);
   note.before(line);
-  return ({ records_in, records_line, results }) => {
-    text(value, number(Math.round(records_in)));
+  return ({ records_in, records_line, results, silent }) => {
+    const known = Math.round(records_in);
+    text(value, !silent.length ? number(known) : known ? `≥\u00a0${number(known)}` : '–');
     text(unit, 'a second');
     line.update(records_line);
-    text(note, `${plural(Math.round(results * 10) / 10, 'result')} a second out`);
+    text(note, silent.length ? '' : `${plural(Math.round(results * 10) / 10, 'result')} a second out`);
   };
 }
 
@@ -166,14 +169,14 @@ function freshness(node) {
   const { value, unit, note } = figure(node, 'Freshness');
   const line = spark(200, 34);
   note.before(line);
-  return ({ jobs, behind_line }) => {
+  return ({ jobs, behind_line, silent }) => {
     const [worst] = jobs;
     text(value, worst ? roughly(worst.behind) : '–');
     // The first job is quiet only if no job gets records.
     text(unit, !worst ? '' : worst.is_quiet ? 'quiet' : 'behind');
     line.update(behind_line);
-    content(note, worst?.topic ?? '', (topic) =>
-      topic ? h('a', { class: 'why', href: link('jobs', topic) }, topic) : 'no job runs',
+    content(note, [worst?.topic, silent], ([topic]) =>
+      topic ? h('a', { class: 'why', href: link('jobs', topic) }, topic) : silent.length ? '' : 'no job has results yet',
     );
   };
 }

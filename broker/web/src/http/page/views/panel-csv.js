@@ -1,5 +1,6 @@
 // The values of a panel as rows of a download: unrounded, without units, and with their caveats.
 
+import { denoised } from '../format.js';
 import { caveats } from './values.js';
 
 /** @typedef {import('../csv.js').Cell} Cell */
@@ -76,8 +77,8 @@ function rows(values, data, more) {
       // Labels have no types, and a negative number must not be escaped as a formula.
       ...Object.values(labels).map((it) => (/^-\d/.test(it) && `${+it}` === it ? +it : it)),
       column,
-      value,
-      ...(isCompared ? [earlier] : []),
+      denoised(value),
+      ...(isCompared ? [denoised(earlier)] : []),
       [...(isOpen ? ['so far'] : []), ...notes].join(' · ') || null,
     ]),
   ];

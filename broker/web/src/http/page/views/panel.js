@@ -4,13 +4,14 @@ import { seriesToken } from '../colours.js';
 import { windowChart } from '../chart.js';
 import { csvButton } from '../csv.js';
 import { content, flag, h, icon, keyed, live, text } from '../dom.js';
-import { against, duration, moment, number, period, short, unrounded } from '../format.js';
+import { against, denoised, duration, moment, period, plural, short, unrounded } from '../format.js';
 import { isTroubled, markOf, TROUBLED_JOBS } from '../health.js';
-import { api, get, now, refresh, watch } from '../live.js';
+import { api, get, refresh, watch } from '../live.js';
 import { part } from '../part.js';
 import { link, parameter, place, range, set, span, timeParameters, zoom } from '../state.js';
 import { change, formatOf } from '../units.js';
 import { firedAt, ruleLine, ruleParameters } from './alert-rule.js';
+import { linesOf, perWindow, withRest } from './lines.js';
 import { hasValues, outsideNotice } from './outside.js';
 import { lineRows, summaryRows } from './panel-csv.js';
 import { caveats, values } from './values.js';
@@ -20,6 +21,9 @@ const BEHIND_MS_MAX = 30_000;
 /** Longer column names would not fit beside the title, so they become a list. */
 const TABS_CHARACTERS_MAX = 30;
 const TREND_POINTS = 60;
+/** From this range on, a line has fewer points, or its noise would hide its course. */
+const LONG_RANGE_MS = 43_200_000;
+const LONG_RANGE_POINTS = 150;
 
 /**
  * The chart of a topic for its own view, or that of its job.
@@ -56,6 +60,8 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   const hasChoice = isPlain && columnKey && !options.title && !unit;
   let isSeen = isAlone;
   let last = null;
+  /** The lines as the broker has them, and those of all groups together. */
+  let [exact, total] = [null, null];
   /** The jobs in trouble, and as many others as the list has room for. */
   let jobs = [];
 
@@ -89,10 +95,11 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     return last.periods.get(start) ?? [last.window && !last.merged ? end - last.window : start, end];
   }
 
-  function question() {
+  function question(by = options.by) {
     if (!isSeen) return null;
-    const { compare_ms, largest, reduce, by } = options;
-    const points = type === 'figure' ? TREND_POINTS : null;
+    const { compare_ms, largest, reduce } = options;
+    const { from, to } = range();
+    const points = type === 'figure' ? TREND_POINTS : type === 'line' && to - from >= LONG_RANGE_MS ? LONG_RANGE_POINTS : null;
     const single = { type, match: match(), top: largest, compare: compare_ms, reduce, points, ...span(), ...(isAlone && ruleParameters()) };
     const repeated = [
       ...(isPlain ? columns() : declared).map((name) => ['column', name]),
@@ -131,7 +138,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   const title = h('a', { title: topic.description }, options.title ?? topic.topic);
   const fit = h('button', { onclick: () => set({ zero: hasZero() ? 'false' : null }) }, 'Fit axis');
   const download = csvButton(options.title ?? topic.topic, () =>
-    type === 'line' ? lineRows(last, bounds, range().from) : summaryRows(last),
+    type === 'line' ? lineRows(exact, bounds, range().from) : summaryRows(last),
   );
   download.disabled = true;
   const tools = h('span', { class: 'panel-tools' }, behind, isAlone && fit, download);
@@ -180,7 +187,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     const isSlow = mark || (isKnown && !isFine && late > BEHIND_MS_MAX && !last.is_quiet);
     // A figure names its time, and has no room for more unless something is wrong.
     const isTold = isKnown && (isSlow || type !== 'figure');
-    text(behind, mark || (!isTold ? '' : last.is_quiet ? 'quiet' : `${duration(late)} behind`));
+    text(behind, mark || (!isTold ? '' : last.is_quiet ? 'no new records' : `${duration(late)} behind`));
     flag(behind, 'data-slow', isSlow);
   }
 
@@ -196,8 +203,13 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     on(question, ({ state }) => (download.disabled = state !== 'ready'));
     const draw = type === 'line' ? lines(node) : values(node, { chart: options, linkTo });
     if (type !== 'line') node.append(outside.node);
+    // The broker refuses a total of a column that has none, such as a percentile.
+    if (stack) on(() => (exact?.more && !match() ? question([]) : null), ({ data }) => (total = data && linesOf(data)));
     return (data) => {
-      last = type === 'line' ? linesOf(data) : data;
+      const hadMore = !!exact?.more;
+      exact = type === 'line' ? linesOf(data) : null;
+      last = exact ? perWindow(exact.more && total ? withRest(exact, total) : exact) : data;
+      if (stack && hadMore !== !!exact?.more) queueMicrotask(refresh);
       draw(last);
       const isEmpty = type === 'line' ? !hasValues(last, range().from) : !data.summary.groups.length && !data.lacks_groups;
       outside.update(isEmpty, { match: match(), groups: groupParameters() });
@@ -223,6 +235,9 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     node.toggleAttribute('data-detailed', !!compare || declared.length > 1);
     const slots = [];
     let hovered = null;
+    /** The name of the only line that is drawn. */
+    let isolated = null;
+    const drawnGroups = () => (last.groups.some((g) => g.name === isolated) ? last.groups.filter((g) => g.name === isolated) : last.groups);
     let chart = null;
     let formats = new Map();
     let drawn = '';
@@ -241,7 +256,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     const open = (group, start) => {
       const at = start ?? fired() ?? last.starts.at(-1);
       // The job's view has the groups of which a total is made.
-      if (last.is_combined) location.hash = linkTo(group.labels, group.column);
+      if (last.is_combined || group.isRest) location.hash = linkTo(group.labels, group.column);
       else if (topic.is_table) location.hash = link('topics', topic.topic);
       else if (at != null) openWindow(topic, group, bounds(at), { start: at, length: bounds(at)[1] - at, merged: group.merged }, write);
     };
@@ -249,7 +264,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     function keys(e) {
       const by = { ArrowLeft: -1, ArrowRight: 1 }[e.key];
       if (by) hovered = chart.step(by);
-      else if (e.key === 'Enter' && last.groups.length) open(last.groups[0], hovered);
+      else if (e.key === 'Enter' && last.groups.length) open(drawnGroups()[0], hovered);
       else return;
       e.preventDefault();
     }
@@ -262,6 +277,32 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
         slots[free < 0 ? slots.length : free] = name;
       }
       for (const group of groups) group.slot = slots.indexOf(group.name);
+    }
+
+    function paint() {
+      const { from, to } = range();
+      const groups = drawnGroups();
+      // A baseline belongs to one line.
+      const group = groups.indexOf(last.groups[last.band?.group]);
+      chart.draw({ ...last, groups, band: group < 0 ? null : { ...last.band, group } }, from, to);
+    }
+
+    function isolate(name) {
+      isolated = isolated === name ? null : name;
+      paint();
+      chart.focus(null);
+      legend();
+    }
+
+    /** The values of a step, with the line nearest to the cursor in bold. */
+    function tip(start, nearest) {
+      const at = starts().indexOf(start);
+      const rows = drawnGroups().map((g, i) => {
+        const value = [...g.values, ...g.open][at];
+        return value != null && h(i === nearest ? 'b' : 'span', {}, swatch(g), h('span', {}, g.name), h('span', {}, write(g.column, value)));
+      });
+      const [from, to] = bounds(start);
+      return [h('small', {}, topic.is_table ? moment(to) : period(from, to)), ...rows.filter(Boolean)];
     }
 
     function legend() {
@@ -285,39 +326,45 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
         (g) => {
           const row = h(
             'li',
-            { onpointerenter: () => chart.focus(row.group.i), onpointerleave: () => chart.focus(null) },
+            { onpointerenter: () => chart.focus(isolated == null ? row.group.i : null), onpointerleave: () => chart.focus(null) },
             h(
               'button',
               {
-                title: last.is_combined ? 'The groups of this value' : topic.is_table ? 'All rows' : 'The records behind this value',
+                title: last.is_combined || g.isRest ? 'The groups of this value' : topic.is_table ? 'All rows' : 'The records behind this value',
                 onclick: () => open(row.group, hovered ?? row.group.start),
               },
-              h('i', { class: 'swatch', style: { background: `var(--${seriesToken(g.slot)})` } }),
-              h('span', { class: 'name', title: g.name }, g.name || 'all'),
+              h('span', { class: 'name', title: g.name }, g.name),
               h('span', { class: 'value' }),
               compare && h('small', {}),
             ),
+            h('button', { class: 'isolate', title: 'Show only this line', 'aria-label': `Show only ${g.name}`, onclick: () => isolate(g.name) }, swatch(g)),
           );
           return live(row, (item) => {
             row.group = item;
             const format = formats.get(item.column);
             const limit = item.isUnjudged ? null : last.threshold;
             text(row.querySelector('.value'), against(format, item.value, limit?.value, ...neighbours(item.value)))
-              .title = unrounded(format, item.value);
+              .title = unrounded(format, denoised(item.value));
             if (compare) text(row.querySelector('small'), change(item.value, item.earlier, format));
             const isOver =
               limit && item.value != null && (limit.op === '>' ? item.value > limit.value : item.value < limit.value);
             flag(row, 'data-over', isOver);
+            flag(row, 'data-left-out', !drawnGroups().some(({ name }) => name === item.name));
+            row.lastChild.ariaPressed = String(isolated === item.name);
           });
         },
       );
+      // On a wall, the rows may be too low to be buttons.
+      list.parentNode.inert = document.documentElement.hasAttribute('data-wall');
+      node.style.setProperty('--rows', last.groups.length);
       more.hidden = !last.more;
       more.href = link('topics', topic.topic);
-      text(more, `${number(last.more)} smaller${isAlone ? ' groups' : ''}`);
+      text(more, plural(last.more, 'smaller group'));
       const isCompared = last.groups.some((g) => g.previous?.some((value) => value != null));
       const comparison = compare && (isCompared ? `dashed: ${compare} earlier` : `no values of ${compare} earlier`);
-      const stacking = stack && (last.more ? 'stacked, without the smaller groups' : 'stacked');
-      text(notes, [stacking, comparison, ...caveats(last)].filter(Boolean).join(' · '));
+      const stacking = stack && (last.more && !last.groups.at(-1).isRest ? 'stacked, without the smaller groups' : 'stacked');
+      const averaging = last.window && last.groups.some((g) => g.merged === 'sum') && `mean per ${duration(last.window)}`;
+      text(notes, [averaging, stacking, comparison, ...caveats(last)].filter(Boolean).join(' · '));
     }
 
     stops.push(() => chart?.destroy());
@@ -336,11 +383,11 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
           stack,
           onZoom: zoom,
           onHover: (start) => ((hovered = start), last && legend()),
-          onPick: (start, i) => last.groups[i] && open(last.groups[i], start),
+          onPick: (start, i) => drawnGroups()[i] && open(drawnGroups()[i], start),
+          tip,
         });
       }
-      const { from, to } = range();
-      chart.draw(data, from, to);
+      paint();
       resolution = hasZero() ? 0 : spread(data.groups.flatMap((g) => g.values)) / 100;
       legend();
       const at = starts().indexOf(fired());
@@ -371,33 +418,9 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
   return panel;
 }
 
+const swatch = ({ slot }) => h('i', { class: 'swatch', style: { background: `var(--${seriesToken(slot)})` } });
+
 /** The distance between the lowest and the highest value. Negative without any. */
 const spread = (values) =>
   values.reduce((max, it) => Math.max(max, it ?? max), -Infinity) -
   values.reduce((min, it) => Math.min(min, it ?? min), Infinity);
-
-/** A panel as one chart, with a line for each group and column. Rules mark the first column. */
-function linesOf(data) {
-  const { series } = data;
-  const open = [...new Set(series.flatMap((each) => each.open))].sort((a, b) => a - b);
-  const line = (each, i) => {
-    const group = each.groups[i];
-    // The filter above an alert's chart names its only group.
-    const isNamed = Object.keys(group.labels).length > 0 && !(data.rule && each.groups.length === 1);
-    const names = series.length === 1 ? [group.name] : isNamed ? [group.name, each.column] : [each.column];
-    return {
-      ...group,
-      name: names.join(' · '),
-      column: each.column,
-      merged: each.merged,
-      open: open.map((start) => group.open[each.open.indexOf(start)] ?? null),
-      previous: each.previous[i],
-      isUnjudged: each !== series[0],
-    };
-  };
-  const groups = series[0].groups.flatMap((_, i) => series.map((each) => line(each, i)));
-  // A fixed range may end in the future.
-  const firing = data.firing?.map((span) => ({ ...span, to: Math.min(span.to, Math.max(span.from, now())) }));
-  const periods = series.flatMap((each) => [...each.starts, ...each.open].map((start, i) => [start, each.periods?.[i]]));
-  return { ...series[0], ...data, open, groups, firing, periods: new Map(periods) };
-}

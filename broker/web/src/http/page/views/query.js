@@ -7,6 +7,7 @@ import { duration, period } from '../format.js';
 import { api, post } from '../live.js';
 import { command, quoted } from '../part.js';
 import { debounced } from '../request.js';
+import { offered } from '../session.js';
 import { complete, firstQuery, highlight, recordsWith, sourcesOf, usesOf, withWindow } from '../sql.js';
 import { link, place, range, set } from '../state.js';
 import { catalog } from './fields.js';
@@ -70,7 +71,7 @@ export function query(main, { onLeave }) {
   });
   const all = h('button', { onclick: () => set({ read: null }) }, 'All records');
   const recent = h('button', { onclick: () => set({ read: 'range' }) });
-  const save = h('button', { onclick: openSave }, 'Save as job');
+  const save = offered('create_topics', h('button', { onclick: openSave }, 'Save as job'));
   const offer = h('div', {});
   const inTerminal = h('div', {});
   const periods = h(

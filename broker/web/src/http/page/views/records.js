@@ -2,6 +2,7 @@
 
 import { h, keyed } from '../dom.js';
 import { isSameDay, moment } from '../format.js';
+import { recordTools } from './record-tools.js';
 
 const TOKEN = /("(?:[^"\\]|\\.)*")(\s*:)?|([{}[\],])/g;
 
@@ -59,7 +60,7 @@ function keyText(key) {
   const parsed = parse(key);
   if (!parsed) return key;
   const columns = Object.entries(parsed).filter(([name]) => !/^window_(start|end)$/.test(name));
-  return columns.map(([, value]) => value).join(' · ') || h('small', {}, 'all');
+  return columns.map(([, value]) => (value && typeof value === 'object' ? JSON.stringify(value) : value)).join(' · ') || h('small', {}, 'all');
 }
 
 /** A JSON object, or nothing. Numbers stay as they are written: an id may be longer than a number can be here. */
@@ -74,16 +75,23 @@ function parse(text) {
 }
 
 /** All of a record: its value to the letter, and its headers. */
-const whole = ({ value, headers = [] }) =>
-  h(
+function whole(record, topic) {
+  const { value, headers = [] } = record;
+  const shown = h('div', {}, value == null ? h('small', {}, 'deleted') : json(value));
+  return h(
     'div',
     {},
-    value == null ? h('small', {}, 'deleted') : json(value),
+    shown,
     headers.map(([name, text]) => h('div', { class: 'json' }, h('span', { class: 'key' }, `${name}: `), text ?? 'null')),
+    topic && value != null && recordTools(topic, record, (all) => shown.replaceChildren(h('code', { class: 'json' }, all))),
   );
+}
 
-/** One line for each record, so that the eye can run down a column; a click unfolds one. */
-export function recordTable(records) {
+/**
+ * One line for each record, so that the eye can run down a column; a click unfolds one. With its
+ * `topic`, a record can be read whole.
+ */
+export function recordTable(records, topic) {
   const body = h('tbody', {});
   const table = h(
     'table',
@@ -111,13 +119,13 @@ export function recordTable(records) {
       (r) => `${r.partition}:${r.offset}:${r.value}`,
       (r) => {
         const value = h('td', {}, summary(r));
-        const fold = () => value.replaceChildren(row.toggleAttribute('data-unfolded') ? whole(r) : summary(r));
+        const fold = () => value.replaceChildren(row.toggleAttribute('data-unfolded') ? whole(r, topic) : summary(r));
         const row = h(
           'tr',
           {
             tabindex: 0,
-            onclick: () => getSelection().isCollapsed && fold(),
-            onkeydown: (e) => e.key === 'Enter' && fold(),
+            onclick: (e) => !e.target.closest('button') && getSelection().isCollapsed && fold(),
+            onkeydown: (e) => e.key === 'Enter' && e.target === row && fold(),
           },
           h('td', { 'data-dated': !isSameDay(r.time_ms, Date.now()) }, moment(r.time_ms)),
           h('td', { class: 'n' }, String(r.partition)),

@@ -3,7 +3,7 @@
 import { labelled, reasonOf, select } from '../dialog.js';
 import { h, withHelp } from '../dom.js';
 import { against, day, duration, moment, number, numbersIn, plural, yaml } from '../format.js';
-import { api, post } from '../live.js';
+import { api, get, post } from '../live.js';
 import { debounced, repeat } from '../request.js';
 import { identifier } from '../sql.js';
 import { range } from '../state.js';
@@ -31,7 +31,7 @@ const EPISODES_SHOWN = 5;
 
 /**
  * @param {string} job
- * @param {{ columns: string[], alerts: { topic: string }[] }} declared
+ * @param {{ columns: string[], alerts: { topic: string, declaration: string }[] }} declared
  * @param {() => void} onApplied
  */
 export function addAlert(job, { columns, alerts }, onApplied) {
@@ -42,11 +42,15 @@ export function addAlert(job, { columns, alerts }, onApplied) {
   const column = select(columns.map((name) => [name, name]));
   const comparison = select(COMPARISONS);
   const threshold = h('input', { type: 'number', step: 'any', required: true, autofocus: true });
+  const receivers = select([['', 'By the routes']]);
+  get(api(['alerts'])).then(offerReceivers, () => {});
   const controls = [
     labelled('Column', column),
     labelled('Comparison', comparison),
     labelled('Threshold', threshold),
+    labelled('Notify', receivers),
   ];
+  let proposedName = '';
   const past = h('div', { class: 'notes backtest', role: 'status' });
   const backtest = debounced(test, (error) =>
     past.replaceChildren(h('p', { 'data-warn': true }, withHelp(`No backtest: ${reasonOf(error)}`))),
@@ -54,31 +58,35 @@ export function addAlert(job, { columns, alerts }, onApplied) {
   const dialog = openApplication({
     title: `Add an alert on ${job}`,
     action: 'Add the alert',
-    isNew: true,
     above: [h('div', { class: 'fields', oninput: declare }, controls)],
-    below: [
-      past,
-      h(
-        'p',
-        { class: 'quiet' },
-        'To notify a receiver, add a line such as ',
-        h('code', {}, 'notify: [ops]'),
-      ),
-    ],
+    below: [past],
     onEdit: retest,
     onApplied,
   });
 
-  function declare() {
+  /** @param {{ receivers: { name: string }[] }} listed */
+  function offerReceivers(listed) {
+    receivers.append(...listed.receivers.map(({ name }) => h('option', { value: name }, name)));
+  }
+
+  /**
+   * Writes the controls into the text, and keeps the lines that the user has added to it.
+   * @param {Event} [event]
+   */
+  function declare(event) {
     const words = [job, column.value, comparison.value.startsWith('>') ? 'high' : 'low'];
-    const lines = [
-      `topic: ${yaml(topic)}`,
-      `from: { topic: ${yaml(job)} }`,
-      'rules:',
-      `  - alert: ${camelCase(words.join(' '))}`,
-      `    expr: ${scalar(`${identifier(column.value)} ${comparison.value} ${threshold.value || '…'}`)}`,
-    ];
-    dialog.declare(`${lines.join('\n')}\n`);
+    // Rules of one name and labels would be one alert to a receiver.
+    const taken = alerts.flatMap(({ declaration }) => declaration.match(/(?<=\balert: *["']?)\w+/g) ?? []);
+    const name = freeName(camelCase(words.join(' ')), taken, '');
+    const condition = scalar(`${identifier(column.value)} ${comparison.value} ${threshold.value || '…'}`);
+    let text = dialog.declaration() || `topic: ${yaml(topic)}\nfrom: { topic: ${yaml(job)} }\nrules:\n  - alert: \n    expr: \n`;
+    text = text.replace(new RegExp(`(?<=- alert: )${proposedName}$`, 'm'), name).replace(/(?<=^ +expr: ).*/m, () => condition);
+    proposedName = name;
+    if (event?.target === receivers) {
+      const notify = receivers.value && `\n    notify: [${yaml(receivers.value)}]`;
+      text = text.replace(/\n +notify: \[.*/, '').replace(/^ +expr: .*/m, (line) => line + notify);
+    }
+    dialog.declare(text);
     if (threshold.value) return retest();
     backtest.stop();
     past.replaceChildren(

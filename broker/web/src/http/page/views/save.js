@@ -44,7 +44,6 @@ export function saveAsJob(query, { taken, windows, addWindow }) {
   const dialog = openApplication({
     title: 'Save as job',
     action: 'Create the job',
-    isNew: true,
     above: [labelled('Name of the job and of its result topic', name)],
     below: [notes],
     onApplied([job]) {

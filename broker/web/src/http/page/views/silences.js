@@ -5,6 +5,7 @@ import { h, icon, keyed, live, text } from '../dom.js';
 import { duration, minute, moment, number } from '../format.js';
 import { api, now, send } from '../live.js';
 import { part } from '../part.js';
+import { offered } from '../session.js';
 import { parameter, set } from '../state.js';
 import { openSilence } from './silence-form.js';
 
@@ -26,7 +27,7 @@ const STATES = ['active', 'pending', 'expired'];
  * @returns {HTMLElement}
  */
 export function silences({ on }) {
-  const create = h('button', { onclick: () => openSilence() }, 'New silence');
+  const create = offered('alter_cluster', h('button', { onclick: () => openSilence() }, 'New silence'));
   return h(
     'section',
     { class: 'silences' },
@@ -77,7 +78,7 @@ function row({ id, conditions, by, comment }) {
   const refusal = h('p', { role: 'alert', 'data-warn': true });
   const onclick = () =>
     send('DELETE', api(['silences', String(id)])).catch((error) => text(refusal, reasonOf(error)));
-  const end = h('button', { onclick });
+  const end = offered('alter_cluster', h('button', { onclick }));
   const about = [`Silence ${id}${by ? ` by ${by}` : ''}`, comment].filter(Boolean).join(': ');
   const node = h(
     'li',

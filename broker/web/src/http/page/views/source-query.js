@@ -2,7 +2,6 @@
 
 import { reasonOf } from '../dialog.js';
 import { h } from '../dom.js';
-import { get } from '../live.js';
 import { link } from '../state.js';
 
 /** @typedef {{ filter: ?string, sql: string, format: ?string, notes: string[] }} SourceQuery */
@@ -12,16 +11,16 @@ const RANGE_UNIT_MS = 10_000;
 const DROPPED_NOTE = 'The query also lists any records that the job dropped as late or unreadable.';
 
 /**
- * @param {string} question The request for the queries.
+ * @param {Promise<{ queries: SourceQuery[], reason: ?string }>} written
  * @param {Promise<?[number, number]>} timestamps The least and the greatest Kafka timestamp of the
  *   window's records, if they are known. The query then reads only that part of the topic.
  * @returns {HTMLElement}
  */
-export function queryOffer(question, timestamps) {
+export function queryOffer(written, timestamps) {
   const node = h('section', { class: 'query-offer', 'aria-label': 'Query', 'aria-busy': 'true' });
   /** @param {string} reason */
   const refuse = (reason) => node.append(h('p', { class: 'quiet' }, `No query gives these records: ${reason}.`));
-  Promise.all([get(question), timestamps])
+  Promise.all([written, timestamps])
     .then(([{ queries, reason }, bounds]) => (reason ? refuse(reason) : node.append(...offer(queries, bounds))))
     .catch((error) => refuse(reasonOf(error)))
     .finally(() => node.removeAttribute('aria-busy'));

@@ -5,6 +5,7 @@ import { h } from '../dom.js';
 import { api, get, post, send } from '../live.js';
 import { command } from '../part.js';
 import { fetched } from '../request.js';
+import { offered } from '../session.js';
 import { link } from '../state.js';
 
 /**
@@ -20,7 +21,7 @@ import { link } from '../state.js';
 export function starterOffers() {
   /** @param {{ name: string, description: string }} starter */
   const offer = ({ name, description }) =>
-    h('li', {}, h('button', { onclick: () => open(name) }, name), h('span', { class: 'quiet' }, description));
+    h('li', {}, offered('create_topics', h('button', { onclick: () => open(name) }, name)), h('span', { class: 'quiet' }, description));
   return fetched(api(['starters']), ({ items }) => [h('ul', { class: 'starters' }, items.map(offer))]).node;
 }
 

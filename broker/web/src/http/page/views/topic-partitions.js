@@ -83,9 +83,7 @@ export function consumerTable(topic, { on }) {
   /** @type {(data: { items: Group[], total: number, silent: number[] }) => Listing} */
   const read = ({ items, total, silent }) => {
     const who = total ? plural(total, 'group has', 'groups have') : 'No group has';
-    const answer = silent.length
-      ? `Groups may be missing: no answer from broker ${silent.join(', ')}.`
-      : `${who} offsets in this topic.`;
+    const answer = silent.length ? '' : `${who} offsets in this topic.`;
     return { answer, rows: items.map(row), total };
   };
   const heads = ['Group', 'Type', 'Members', 'Lag', 'Time lag'];

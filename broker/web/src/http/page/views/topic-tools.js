@@ -1,21 +1,18 @@
-// What one can do with a topic besides watching it: create it, write to it, seek in it, and see its
-// settings.
+// What one can do with a topic besides watching it: create it, write to it, seek in it, and
+// delete it.
 
-import { labelled, openForm } from '../dialog.js';
+import { consequences, labelled, openForm, reasonOf } from '../dialog.js';
 import { h } from '../dom.js';
 import { moment, plural } from '../format.js';
 import { api, send } from '../live.js';
 import { command, quoted } from '../part.js';
 import { fetched } from '../request.js';
-import { link } from '../state.js';
+import { leaveDeleted, link } from '../state.js';
 import { localTime } from '../times.js';
 import { recordTable } from './records.js';
 
-/** @typedef {{ partition?: number | string, offset?: number | string, time?: number }} Position */
+/** @typedef {{ partition?: number | string, offset?: number | string, time?: number, cursor?: ?string, filter?: string }} Position */
 /** @typedef {{ partition: number, offset: number, time_ms: number }} StoredRecord */
-
-/** The broker returns at most this many records from a position. */
-const RECORDS_MAX = 100;
 
 export function createTopic() {
   const name = h('input', { required: true, spellcheck: 'false', autocapitalize: 'off' });
@@ -54,11 +51,13 @@ export function createTopic() {
 export function sendRecord(topic, onSent) {
   const key = h('input', { placeholder: 'None', spellcheck: 'false' });
   const value = h('textarea', { rows: 5, required: true, autofocus: true, spellcheck: 'false' });
+  const headers = h('textarea', { rows: 2, placeholder: 'name: value', spellcheck: 'false' });
   openForm({
     title: `Send a record to ${topic}`,
     content: [
       labelled('Key', key),
       labelled('Value', value),
+      labelled('Headers', headers),
       h(
         'p',
         { class: 'quiet' },
@@ -66,10 +65,12 @@ export function sendRecord(topic, onSent) {
       ),
     ],
     action: 'Send',
+    hasChanges: () => !!value.value,
     async submit() {
       await send('POST', api(['topics', topic, 'records']), {
         key: key.value || undefined,
         value: value.value,
+        headers: headersOf(headers.value),
       });
       onSent();
       return true;
@@ -78,41 +79,42 @@ export function sendRecord(topic, onSent) {
 }
 
 /**
- * @param {string} topic
- * @returns {HTMLElement}
+ * @param {string} typed A header on each line.
+ * @returns {string[][]}
  */
-export function settingsTable(topic) {
-  /** @param {{ configs: { name: string, value: ?string, is_own: boolean }[] }} response */
-  function show({ configs }) {
-    const own = configs.filter(({ is_own }) => is_own);
-    const rows = [...own, ...configs.filter(({ is_own }) => !is_own)].map(
-      ({ name, value, is_own }) =>
-        h(
-          'tr',
-          { class: is_own ? null : 'quiet' },
-          h('td', {}, name),
-          h('td', {}, h('code', {}, value ?? '')),
-          h('td', {}, is_own ? 'topic' : 'default'),
-        ),
-    );
-    const head = h(
-      'tr',
-      {},
-      ['Setting', 'Value', 'Set by'].map((name) => h('th', {}, name)),
-    );
-    return [
-      h(
-        'section',
-        { class: 'scroll', tabindex: 0, 'aria-label': 'Settings' },
-        h('table', { class: 'facts settings' }, h('thead', {}, head), h('tbody', {}, rows)),
-      ),
-    ];
-  }
-  return h(
-    'div',
-    {},
-    fetched(api(['topics', topic, 'configs']), show).node,
-    command(`streamgauge topic describe ${quoted(topic)}`),
+function headersOf(typed) {
+  return typed.split('\n').filter((line) => line.trim()).map((line) => {
+    const [, name, value] = line.match(/^\s*([^:]+?)\s*: ?(.*)$/) ?? [];
+    if (!name) throw new Error(`The header '${line}' lacks a colon after its name.`);
+    return [name, value];
+  });
+}
+
+/** @param {string} topic */
+export function deleteTopic(topic) {
+  const address = api(['topics', topic]);
+  const name = h('input', { required: true, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
+  const effects = h('div', { class: 'notes', role: 'status' });
+  const form = openForm({
+    title: `Delete ${topic}?`,
+    content: [
+      h('p', {}, 'This deletes the topic with all of its records. It cannot be undone.'),
+      effects,
+      labelled('Type its name to confirm', name),
+      command(`streamgauge topic delete ${quoted(topic)}`),
+    ],
+    action: 'Delete the topic',
+    destroys: true,
+    async submit() {
+      if (name.value.trim() !== topic) throw new Error('That is not the name of the topic.');
+      await send('DELETE', address);
+      leaveDeleted('topics');
+      return true;
+    },
+  });
+  send('DELETE', address, { dry_run: true }).then(
+    ({ on_stop }) => effects.replaceChildren(consequences(on_stop)),
+    (error) => form.refuse(reasonOf(error)),
   );
 }
 
@@ -157,26 +159,22 @@ export function seekForm(onSeek) {
  * @returns {HTMLElement}
  */
 export function recordsFrom(topic, position, onSeek) {
-  const { partition, offset, time } = position;
+  const { partition, offset, time, cursor, filter } = position;
   const isOfOne = partition !== '' && partition != null;
   const start = `${time == null ? `offset ${offset}` : moment(time)}${isOfOne ? ` in partition ${partition}` : ''}`;
   const back = h('button', { onclick: () => onSeek(null) }, 'Back to the newest');
 
-  /** @param {{ records: StoredRecord[] }} response */
-  function show({ records }) {
-    const last = records.at(-1);
-    if (!last) return [h('p', { class: 'quiet' }, `There are no records from ${start} on.`)];
-    const isFull = records.length >= RECORDS_MAX;
-    const count = `${isFull ? 'The first ' : ''}${plural(records.length, 'record')}`;
-    const next = () => onSeek({ partition, offset: last.offset + 1 });
+  /** @param {{ records: StoredRecord[], next: ?string, is_complete: boolean }} response */
+  function show({ records, next, is_complete }) {
+    const which = `${filter ? 'with this text ' : ''}from ${start} on`;
+    const cut = is_complete ? '' : h('p', { class: 'incomplete' }, 'Incomplete: the search has ended at its limit, and the rest of the topic may have more such records.');
+    if (!records.length) return [cut, h('p', { class: 'quiet' }, `No record was found ${which}.`)];
+    const count = `${cursor ? 'The next ' : next ? 'The first ' : ''}${plural(records.length, 'record')}`;
+    const onclick = () => onSeek({ partition, offset, time, cursor: next });
     return [
-      h(
-        'p',
-        { class: 'quiet' },
-        `${count} from ${start} on, oldest first. `,
-        isOfOne && h('button', { class: 'plain', onclick: next }, 'Next'),
-      ),
-      h('section', { class: 'scroll tail', tabindex: 0, 'aria-label': 'Records' }, recordTable(records)),
+      cut,
+      h('p', { class: 'quiet' }, `${count} ${which}, oldest first. `, next && h('button', { onclick }, 'Next')),
+      h('section', { class: 'scroll tail', tabindex: 0, 'aria-label': 'Records' }, recordTable(records, topic)),
     ];
   }
 

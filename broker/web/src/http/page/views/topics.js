@@ -2,8 +2,10 @@
 
 import { content, h, text } from '../dom.js';
 import { bytes, duration, moment, number, plural, rate } from '../format.js';
-import { api, renew } from '../live.js';
+import { api, now, renew } from '../live.js';
 import { command, part, quoted } from '../part.js';
+import { debounced } from '../request.js';
+import { offered } from '../session.js';
 import { firstQuery } from '../sql.js';
 import { boundTo, link, onAddress, parameter, set } from '../state.js';
 import { fieldTable } from './fields.js';
@@ -13,18 +15,22 @@ import { showChart } from './panel.js';
 import { recordTable } from './records.js';
 import { currentRows } from './rows.js';
 import { consumerTable, partitionTable } from './topic-partitions.js';
-import { createTopic, recordsFrom, seekForm, sendRecord, settingsTable } from './topic-tools.js';
+import { settingsTable } from './topic-settings.js';
+import { createTopic, deleteTopic, recordsFrom, seekForm, sendRecord } from './topic-tools.js';
 
+/** The broker lists so many of the newest records. */
+const TAIL_LENGTH = 50;
 /** The parameters of the address that name a position in the topic. */
-const NEWEST = { partition: null, offset: null, time: null };
+const NEWEST = { partition: null, offset: null, time: null, cursor: null };
 
 export function topics(main, context) {
   listAndDetail(main, context, {
     view: 'topics',
     title: 'Topics',
     emptyText: 'No topic yet. Drop a file here, or create one with Kafka’s tools or with: streamgauge topic create orders',
-    figure: (t) => rate(t.per_second),
-    action: h('button', { onclick: createTopic }, 'New topic'),
+    figure: (t) => (t.offline ? 'offline' : t.under_replicated ? 'under-replicated' : t.bytes == null ? 'unknown' : `${bytes(t.bytes)} · ${rate(t.per_second)}`),
+    warn: (t) => t.offline + t.under_replicated > 0 || t.bytes == null,
+    action: offered('create_topics', h('button', { onclick: createTopic }, 'New topic')),
     detail: (node, name) => node.append(...detail(name, context)),
   });
 }
@@ -57,8 +63,9 @@ function detail(name, context) {
     'div',
     { class: 'actions' },
     h('a', { class: 'button', href: link('query', '', { sql: firstQuery(name) }) }, 'Query this topic'),
-    h('button', { onclick: () => sendRecord(name, () => set({ tab: null, ...NEWEST })) }, 'Send a record'),
-    h('button', { onclick: () => importFile(name) }, 'Import a file'),
+    offered('write_topic', h('button', { onclick: () => sendRecord(name, () => set({ tab: null, ...NEWEST })) }, 'Send a record'), { topic: name }),
+    offered('write_topic', h('button', { onclick: () => importFile(name) }, 'Import a file'), { topic: name }),
+    offered('delete_topic', h('button', { onclick: () => deleteTopic(name) }, 'Delete'), { topic: name }),
   );
   return [
     h('header', { class: 'head' }, h('h1', {}, name), actions),
@@ -81,16 +88,20 @@ function records(name, context) {
     type: 'search',
     placeholder: 'Show only records with this text',
     'aria-label': 'Search records',
-    ...boundTo('search', NEWEST),
+    ...boundTo('search', { cursor: null }),
   });
   const sought = h('div', {});
   const filter = () => parameter('search');
   const question = () => (position() ? null : api(['topics', name, 'tail'], { filter: filter() }));
-  const newest = part(context.on, question, (node) => tail(node, filter), { rows: 8 });
+  const newest = part(context.on, question, (node) => tail(node, name, filter), { rows: 8 });
   // The same position may have new records.
   const seek = (wanted) => ((sought.made = null), set({ ...NEWEST, ...wanted }));
+  const show = async () => content(sought, position(), (at) => (at ? recordsFrom(name, at, seek) : []));
+  // Each page may search much of the topic, so it waits for a pause in the typing.
+  const typing = debounced(show, reportError);
   onAddress(context, () => {
-    content(sought, position(), (at) => (at ? recordsFrom(name, at, seek) : []));
+    if (document.activeElement === search && position()) typing.start();
+    else show();
     newest.hidden = !!position();
   });
   const tools = h('div', { class: 'tail-head' }, search, seekForm(seek));
@@ -99,9 +110,10 @@ function records(name, context) {
 
 /** @returns {?import('./topic-tools.js').Position} The position that the address names. */
 function position() {
-  const [partition, offset, time] = Object.keys(NEWEST).map(parameter);
-  if (offset) return { partition: partition || 0, offset };
-  return new Date(Number(time)).getTime() > 0 ? { partition, time: Number(time) } : null;
+  const [partition, offset, time, cursor] = Object.keys(NEWEST).map(parameter);
+  const others = { cursor, filter: parameter('search') };
+  if (offset) return { partition: partition || 0, offset, ...others };
+  return new Date(Number(time)).getTime() > 0 ? { partition, time: Number(time), ...others } : null;
 }
 
 function head(node, chart, rows, context) {
@@ -112,8 +124,10 @@ function head(node, chart, rows, context) {
   return (t) => {
     text(description, t.description ?? '');
     const values = {
-      records: rate(t.per_second),
-      partitions: t.partitions,
+      // Compaction and transaction markers leave offsets without a record.
+      [t.is_compacted ? 'offsets' : 'records']: number(t.offsets),
+      rate: rate(t.per_second),
+      partitions: t.offline ? `${t.offline} of ${t.partitions} offline` : t.partitions,
       replicas: t.replicas,
       size: bytes(t.bytes),
       retention: kept(t),
@@ -152,9 +166,9 @@ function kept({ retention_ms, is_compacted }) {
 }
 
 /** Holds still while the reader has scrolled down or selected something; says what came meanwhile. */
-function tail(node, filterOf) {
+function tail(node, topic, filterOf) {
   const note = h('p', { class: 'quiet' });
-  const table = recordTable([]);
+  const table = recordTable([], topic);
   const scroller = h('section', { class: 'scroll tail', tabindex: 0, 'aria-label': 'Newest records' }, table);
   const fresh = h('button', { class: 'fresh', hidden: true, onclick: () => ((scroller.scrollTop = 0), renew()) });
   node.append(note, fresh, scroller);
@@ -179,11 +193,12 @@ function tail(node, filterOf) {
   };
 }
 
-function explain({ records, searched, searched_since_ms: since }, filter) {
+function explain({ records, searched, searched_since_ms: since, silent }, filter) {
+  if (silent.length && !records.length) return '';
   if (!filter) {
-    const span = records.length ? records[0].time_ms - records.at(-1).time_ms : Infinity;
     if (!records.length) return 'There are no records here.';
-    return span < 1000 ? 'Records arrive too fast to list: these are the newest of each second.' : '';
+    const isFlood = records.length >= TAIL_LENGTH && now() - records.at(-1).time_ms < 2000;
+    return isFlood ? 'Records arrive too fast to list: these are the newest of each second.' : '';
   }
   const among = `among the newest ${plural(searched, 'record')}`;
   const going = since ? `, back to ${moment(since)}; still searching` : '';

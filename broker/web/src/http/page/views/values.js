@@ -1,7 +1,7 @@
 // Charts with one value for each group and column: figures, tables and bars.
 
 import { content, h, keyed, live, s, text } from '../dom.js';
-import { isSameDay, minute, moment, number, period, unrounded } from '../format.js';
+import { denoised, isSameDay, minute, moment, period, plural, unrounded } from '../format.js';
 import { change, formatOf } from '../units.js';
 import { lossNotes } from '../losses.js';
 
@@ -73,10 +73,12 @@ export function values(node, view) {
     const { summary } = data;
     body.hidden = !summary.groups.length;
     draw(data);
+    // A wall shrinks the rows until all fit.
+    node.style.setProperty('--rows', String(type === 'bars' ? summary.groups.length * summary.columns.length : summary.groups.length + 1));
     const isCompared = summary.groups.some(({ previous }) => previous.some((it) => it != null));
     const comparison = isCompared ? `against ${compare} earlier` : `no values of ${compare} earlier`;
     const notes = summary.groups.length
-      ? [when(summary, view.chart), compare && comparison, summary.more && `${number(summary.more)} smaller`]
+      ? [when(summary, view.chart), compare && comparison, summary.more && plural(summary.more, 'smaller group')]
       : [!data.lacks_groups && 'No results in this time range'];
     text(caption, [...notes, ...caveats(data)].filter(Boolean).join(' · '));
   };
@@ -128,8 +130,7 @@ function when({ columns, is_open, is_partial }, chart) {
   const words = columns.map(({ merged, from, to }) => {
     if (from == null || to == null) return 'current rows';
     const isCoarse = to - from >= 300_000 || (from % 60_000 === 0 && to % 60_000 === 0);
-    const end = isSameDay(from, to) ? minute(to) : moment(to, minute);
-    const times = isCoarse ? `${moment(from, minute)} – ${end}` : period(from, to);
+    const times = isCoarse && isSameDay(from, to) ? `${moment(from, minute)} – ${minute(to)}` : period(from, to);
     if (is_open) return `since ${moment(from, minute)}, so far`;
     const isCut = is_partial && merged !== 'last';
     return `${WORDS[merged]}, ${times}${isCut ? ' (nothing older)' : ''}`;
@@ -162,13 +163,13 @@ function cellsOf({ columns, groups }, { chart, linkTo }) {
     columns.map(({ column }, at) => {
       const [value, previous] = [group.values[at], group.previous[at]];
       const hasLabels = Object.keys(group.labels).length > 0;
-      const names = [...(hasLabels ? [group.name] : []), ...(columns.length > 1 ? [column] : [])];
+      const names = [...(hasLabels ? [group.name || '(empty)'] : []), ...(columns.length > 1 ? [column] : [])];
       return {
         key: JSON.stringify([group.labels, column]),
         name: names.join(' · '),
         href: linkTo(group.labels, column),
         value: formats[at](value),
-        exact: unrounded(formats[at], value),
+        exact: unrounded(formats[at], denoised(value)),
         change: change(value, previous, formats[at]),
         previous: previous == null ? '' : formats[at](previous),
         group,
@@ -190,7 +191,9 @@ function figures(body, view) {
   body.append(list, trend);
   const make = () => {
     const [name, value, delta] = [h('a', { class: 'quiet' }), h('strong', {}), h('span', {})];
-    return live(h('li', {}, name, h('p', {}, value, delta)), (/** @type {Cell} */ cell) => {
+    const link = h('a', {}, value);
+    return live(h('li', {}, name, h('p', {}, link, delta)), (/** @type {Cell} */ cell) => {
+      link.href = cell.href;
       Object.assign(text(name, cell.name), { href: cell.href, hidden: !cell.name });
       text(value, cell.value).title = cell.exact;
       text(delta, cell.change).title = cell.previous && `from ${cell.previous}`;

@@ -2,8 +2,9 @@
 
 import { h, withHelp } from '../dom.js';
 import { period, plural } from '../format.js';
-import { api, get } from '../live.js';
-import { command, nothing, quoted } from '../part.js';
+import { api, get, post } from '../live.js';
+import { command, incomplete, nothing, quoted } from '../part.js';
+import { outcome, parseResult } from './outcome.js';
 import { recordTable } from './records.js';
 import { queryOffer } from './source-query.js';
 
@@ -45,16 +46,18 @@ export async function openWindow(topic, group, bounds, step, write) {
   const own = [first?.window_start, result?.window_end].map(Date.parse);
   const [start, end] = own.every(Number.isFinite) ? own : bounds;
   const asked = { start, end, key: group.key };
+  const queries = get(api(['topics', topic.topic, 'window', 'queries'], { ...asked, column: group.column }));
   const found = get(api(['topics', topic.topic, 'window'], asked));
   const timestamps = found.then((answer) => (answer.is_complete ? answer.timestamps : null)).catch(() => null);
   made.before(
     h('p', { class: 'lead' }, h('b', {}, name), `, ${period(start, end)}`),
     h('dl', { class: 'figures' }, isOfOne && result ? figures(topic, result, write) : []),
-    queryOffer(api(['topics', topic.topic, 'window', 'queries'], { ...asked, column: group.column }), timestamps),
+    queryOffer(queries, timestamps),
   );
   made.after(command(inTerminal(topic, group, start, end)));
   found
-    .then((answer) => made.replaceChildren(...records(answer)))
+    .then(records, (error) => queried(queries, error))
+    .then((nodes) => made.replaceChildren(...nodes))
     .catch((error) => made.replaceChildren(nothing(withHelp(`The records cannot be listed here: ${error.message}.`))))
     .finally(() => made.removeAttribute('aria-busy'));
 }
@@ -89,11 +92,21 @@ function figures(topic, result, write) {
   return shown.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, textOf(name, value))));
 }
 
-function records({ count, is_complete, records }) {
-  if (!count) return [nothing(is_complete ? 'The source topic has no record of this group and window.' : 'None was found in the part of the topic that was searched.')];
+/** The rows of the value's query, for a job whose records pass a step such as `distinct` first. */
+async function queried(queries, refusal) {
+  const query = refusal.status === 400 && (await queries).queries.at(-1);
+  if (!query) throw refusal;
+  const shown = outcome();
+  shown.show(await post(api(['queries']), { sql: query.sql, format: query.format }, { parse: parseResult }), 'All records', () => null);
+  return [shown.node];
+}
+
+function records({ count, is_complete, records, silent }) {
+  const gap = silent.length ? h('p', { class: 'incomplete' }, incomplete(silent)) : '';
+  if (!count) return [gap, nothing(is_complete ? 'The source topic has no record of this group and window.' : 'None was found in the part of the topic that was searched.')];
   const parts = [
     is_complete ? '' : ', or more',
     count > records.length ? `, here the first ${records.length}` : '',
   ];
-  return [h('h3', {}, `Computed from ${plural(count, 'record')}`, h('small', {}, parts.join(''))), recordTable(records)];
+  return [gap, h('h3', {}, `Computed from ${plural(count, 'record')}`, h('small', {}, parts.join(''))), recordTable(records)];
 }

@@ -1,0 +1,99 @@
+// Turns the response of the route `panel` into the lines of a chart.
+
+import { now } from '../live.js';
+
+/** @typedef {(?number)[]} Values */
+/** @typedef {{ name: string, labels: Record<string, string>, values: Values, open: Values }} Group */
+/** @typedef {Group & { column: string, merged: ?string, previous?: Values, isUnjudged: boolean, isRest?: boolean }} Line */
+
+/**
+ * @typedef {object} Series One column.
+ * @property {string} column
+ * @property {?string} merged
+ * @property {number[]} starts
+ * @property {number[]} open
+ * @property {Group[]} groups
+ * @property {Values[]} previous
+ * @property {number[][]} [periods]
+ * @property {number} step
+ * @property {?number} window
+ * @property {?number} watermark
+ * @property {number} more
+ */
+
+/** @typedef {{ series: Series[], rule?: object, firing?: { from: number, to: number }[] }} Panel */
+/** @typedef {Omit<Series, 'groups' | 'periods'> & Panel & { groups: Line[], periods: Map<number, number[] | undefined> }} Lines */
+
+/**
+ * A panel as one chart, with a line for each group and column. Rules mark the first column.
+ * @param {Panel} data
+ * @returns {Lines}
+ */
+export function linesOf(data) {
+  const { series } = data;
+  const open = [...new Set(series.flatMap((each) => each.open))].sort((a, b) => a - b);
+  /** @type {(each: Series, i: number) => Line} */
+  const line = (each, i) => {
+    const group = each.groups[i];
+    const hasLabels = Object.keys(group.labels).length > 0;
+    const name = group.name || (hasLabels ? '(empty)' : 'all');
+    // The filter above an alert's chart names its only group.
+    const isNamed = hasLabels && !(data.rule && each.groups.length === 1);
+    const names = series.length === 1 ? [name] : isNamed ? [name, each.column] : [each.column];
+    return {
+      ...group,
+      name: names.join(' · '),
+      column: each.column,
+      merged: each.merged,
+      open: open.map((start) => group.open[each.open.indexOf(start)] ?? null),
+      previous: each.previous[i],
+      isUnjudged: each !== series[0],
+    };
+  };
+  const groups = series[0].groups.flatMap((_, i) => series.map((each) => line(each, i)));
+  // A fixed range may end in the future.
+  const firing = data.firing?.map((span) => ({ ...span, to: Math.min(span.to, Math.max(span.from, now())) }));
+  const periods = series.flatMap((each) =>
+    [...each.starts, ...each.open].map((start, i) => /** @type {const} */ ([start, each.periods?.[i]])),
+  );
+  return { ...series[0], ...data, open, groups, firing, periods: new Map(periods) };
+}
+
+/**
+ * Adds a line for the groups that a stack leaves out, so that its top is the total.
+ * @param {Lines} lines Of one column.
+ * @param {Lines} all The same with all groups combined.
+ * @returns {Lines}
+ */
+export function withRest(lines, all) {
+  const [total] = all.groups;
+  if (!total || all.step !== lines.step || lines.series.length > 1) return lines;
+  /** @type {(key: 'values' | 'open', starts: 'starts' | 'open') => Values} */
+  const rest = (key, starts) =>
+    lines[starts].map((start, i) => {
+      const whole = total[key][all[starts].indexOf(start)];
+      return whole == null ? null : lines.groups.reduce((left, group) => left - (group[key][i] ?? 0), whole);
+    });
+  const line = { ...total, name: 'others', values: rest('values', 'starts'), open: rest('open', 'open'), previous: undefined, isRest: true };
+  return { ...lines, groups: [...lines.groups, line] };
+}
+
+/**
+ * On a long range, a step has the sum of several windows. This divides it by their number, so that
+ * a line has the same unit at every range.
+ * @param {Lines} lines
+ * @returns {Lines}
+ */
+export function perWindow(lines) {
+  const { window, step, watermark } = lines;
+  if (!window) return lines;
+  const whole = step / window;
+  const begun = (/** @type {number} */ start) => Math.max(1, Math.min(whole, Math.floor(((watermark ?? now()) - start) / window)));
+  const closed = (/** @type {?number} */ value) => value && value / whole;
+  const groups = lines.groups.map((line) => {
+    if (line.merged !== 'sum') return line;
+    const open = line.open.map((value, i) => value && value / begun(lines.open[i]));
+    return { ...line, values: line.values.map(closed), open, previous: line.previous?.map(closed) };
+  });
+  return { ...lines, groups };
+}

@@ -1,0 +1,118 @@
+//! `/api/session`: signs a browser in and out, and tells it who its user is.
+//!
+//! Scripts cannot read the session's cookie, and other sites cannot send it. It has no `Path`, so
+//! it applies to the folder of this route, also below the prefix of a proxy.
+
+use std::cell::LazyCell;
+use std::sync::Arc;
+
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::{Request, Response};
+use serde::Deserialize;
+use serde_json::json;
+use streamgauge_node::services::Broker;
+use streamgauge_node::services::web_sessions::AGE_MAX;
+use streamgauge_security::{Caller, Principal};
+use tokio::time::{Instant, timeout};
+
+use super::visitor::{Visitor, knows_users, wrong_password};
+use super::{Body, REQUEST_TIME_MAX, Shared, from_answer};
+use crate::monitoring::{self, Problem, may_change_all, sessions};
+
+/// The body is read before the sender is known, so it must be small.
+const BODY_BYTES_MAX: usize = 8 << 10;
+
+#[derive(Deserialize)]
+struct SignIn {
+    user: String,
+    password: String,
+}
+
+/// The id of the session that a request names.
+pub(super) fn id_in(broker: &Broker, headers: &HeaderMap) -> Option<String> {
+    let lines = headers.get_all(header::COOKIE).into_iter();
+    let cookies = lines.flat_map(|line| line.to_str().unwrap_or_default().split(';'));
+    let mut cookies = cookies.filter_map(|cookie| cookie.trim().split_once('='));
+    let own = LazyCell::new(|| cookie_name(broker));
+    let (_, id) = cookies.find(|(name, _)| *name == *own)?;
+    Some(id.to_owned())
+}
+
+/// All ports of a host share their cookies, so each cluster has its own name.
+fn cookie_name(broker: &Broker) -> String {
+    let controller = &broker.node.controller;
+    let cluster = controller.read(|image| crc32fast::hash(image.cluster_id().as_bytes()));
+    format!("streamgauge-{cluster:08x}")
+}
+
+/// `GET`
+pub(super) fn describe(
+    broker: &Broker,
+    visitor: &Visitor,
+    caller: &Arc<Caller>,
+) -> Result<Response<Body>, Problem> {
+    let is_known = caller.principal != Principal::anonymous();
+    let has_other_proof = visitor.authorization.is_some() || visitor.certified.is_some();
+    let described = json!({
+        "user": is_known.then_some(&*caller.principal.name),
+        "can_sign_in": !is_known && knows_users(broker),
+        "can_sign_out": is_known && !has_other_proof,
+        "may_change_all": may_change_all(broker, caller),
+    });
+    monitoring::json(&described).map(from_answer)
+}
+
+/// `POST`
+pub(super) async fn sign_in(
+    shared: &Shared,
+    visitor: &Visitor,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Problem> {
+    let (broker, (head, body)) = (&shared.broker, request.into_parts());
+    if !knows_users(broker) {
+        return Err(Problem::bad_request("this port has no logins"));
+    }
+    let reading = Limited::new(body, BODY_BYTES_MAX).collect();
+    let body = timeout(REQUEST_TIME_MAX, reading).await.ok();
+    let body = body.and_then(|body| serde_json::from_slice(&body.ok()?.to_bytes()).ok());
+    // The parser's error could quote the password.
+    let SignIn { user, password } =
+        body.ok_or_else(|| Problem::bad_request("the body must have a user and a password"))?;
+    let (policy, begun) = (broker.node.policy(), Instant::now());
+    if !(visitor.has_password(shared, &policy, &user, &password)).await {
+        return Err(visitor.refuse(shared, wrong_password(&user), begun).await);
+    }
+    let caller = Caller::new(Principal::user(&user), visitor.host);
+    shared.gate.admit(&broker.node, &caller, "HTTP");
+    let id = sessions::begin(broker, &user, &policy);
+    // The origin also tells of TLS that a proxy has ended.
+    let origin = head.headers.get(header::ORIGIN);
+    let has_tls = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+    let secure = if has_tls { "; Secure" } else { "" };
+    with_cookie(
+        broker,
+        &format!("{id}; Max-Age={}{secure}", AGE_MAX.as_secs()),
+    )
+}
+
+/// `DELETE`
+pub(super) async fn sign_out(
+    broker: &Broker,
+    visitor: &Visitor,
+) -> Result<Response<Body>, Problem> {
+    if let Some(id) = &visitor.session {
+        sessions::end(broker, id).await?;
+    }
+    with_cookie(broker, "; Max-Age=0")
+}
+
+fn with_cookie(broker: &Broker, value: &str) -> Result<Response<Body>, Problem> {
+    let cookie = format!("{}={value}; HttpOnly; SameSite=Strict", cookie_name(broker));
+    let cookie =
+        HeaderValue::try_from(cookie).map_err(|it| Problem::unavailable(it.to_string()))?;
+    let mut response = from_answer(monitoring::json(&json!({}))?);
+    response.headers_mut().insert(header::SET_COOKIE, cookie);
+    Ok(response)
+}

@@ -1,0 +1,67 @@
+//! Responses that are made of parts from several brokers. Each names the brokers whose part is
+//! missing in `silent`, so that no reader takes an outage for zero or for an empty list.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use streamgauge_node::services::Broker;
+
+use super::{Answer, Problem, Question, Scope, ask_others, json};
+use crate::availability::live_leader;
+
+/// Broker ids.
+pub(super) type Silent = BTreeSet<i32>;
+
+/// The parts of the other brokers, and the brokers that gave none or an error. A broker that
+/// answers for itself alone asks nobody.
+pub(super) async fn gather<T: DeserializeOwned>(
+    broker: &Broker,
+    question: &Question,
+) -> (Vec<T>, Silent) {
+    let (answers, silent) = match question.scope {
+        Scope::Cluster => ask_others(broker, question).await,
+        Scope::Broker => Default::default(),
+    };
+    let (mut parts, mut silent) = (Vec::new(), Silent::from_iter(silent));
+    for (other, answer) in answers {
+        match serde_json::from_slice(&answer.body) {
+            Ok(part) if answer.status.is_success() => parts.push(part),
+            _ => drop(silent.insert(other)),
+        }
+    }
+    (parts, silent)
+}
+
+/// The brokers for want of which a partition of the topic is missing. A silent broker is not among
+/// them once others lead all its partitions.
+pub(super) fn missing_for(broker: &Broker, topic: &str, silent: &Silent) -> Silent {
+    let (node, mut missing) = (&broker.node, Silent::new());
+    let Some(topic) = node.controller.read(|image| image.topic(topic).cloned()) else {
+        return missing;
+    };
+    for (index, replicas) in (0..).zip(&topic.partitions) {
+        let needed = match live_leader(node, &topic, index) {
+            Some(led) => vec![led.leader],
+            // All replicas answer during an election, but none has the partition's part.
+            None if replicas.iter().all(|id| !silent.contains(id)) => {
+                missing.extend(replicas);
+                continue;
+            }
+            None => replicas.clone(),
+        };
+        missing.extend(needed.into_iter().filter(|id| silent.contains(id)));
+    }
+    missing
+}
+
+/// Responds with the members of an object, and `silent`.
+pub(super) fn partial(value: &impl Serialize, silent: &Silent) -> Result<Answer, Problem> {
+    #[derive(Serialize)]
+    struct Partial<'p, T> {
+        #[serde(flatten)]
+        value: &'p T,
+        silent: &'p Silent,
+    }
+    json(&Partial { value, silent })
+}

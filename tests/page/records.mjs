@@ -1,0 +1,29 @@
+// From a chart's value to its records, and through a topic by time and text. `records.rs` has the data.
+
+const START = Date.parse('2026-01-01T12:00Z');
+
+export async function records({ address, open, sees, shoot, button, expect, isAccessible }) {
+  const range = `from=${START - 60_000}&to=${START + 60_000}`;
+  const page = await open([1280, 800], { locale: 'en-US' }, `#/jobs/sales?${range}`);
+  await page.getByRole('button', { name: /^amber/ }).click();
+  await sees(page, '.drawer h3', /^Computed from 61 records/);
+  await page.getByRole('link', { name: 'Query these records' }).click();
+  await button(page, 'Run').click();
+  await sees(page, '.outcome', /^61 rows/);
+
+  // The job counts 120, since the late record is a duplicate.
+  await page.goto(`${address}#/jobs/unique?${range}`);
+  await page.getByRole('button', { name: /^all/ }).click();
+  await sees(page, '.drawer', /removes duplicates.*121 rows/);
+  await isAccessible(page, 'the rows behind a value');
+  await shoot(page, 'window-distinct');
+  expect(/status of 400/);
+
+  await page.goto(`${address}#/topics/orders?time=${START}`);
+  await page.getByLabel('Search records').fill('BIRCH');
+  await sees(page, '.sought', /The first 100 records with this text(?!.*amber)/);
+  await button(page, 'Next').click();
+  await sees(page, '.sought', /The next 100 records with this text/);
+  await sees(page, '.sought tbody tr:first-child td:nth-child(3)', /^201$/);
+  await shoot(page, 'search-from-time');
+}

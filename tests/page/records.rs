@@ -1,0 +1,192 @@
+//! The records behind a value, from a time on, and with a text: over the API, and in the browser
+//! (`records.mjs`).
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+use streamgauge_tests::broker::{Broker, NO_DISK_ALERT};
+use streamgauge_tests::http::{get_json, send};
+use streamgauge_tests::process::poll;
+
+use super::dashboards::on;
+use super::{ANY_PORT, TIME_MAX, browser};
+
+/// 2026-01-01T12:00:00Z.
+const START_MS: i64 = 1_767_268_800_000;
+const MINUTES: i64 = 40;
+
+const JOBS: &str = "\
+topic: sales
+from: { topic: orders }
+time: { field: at, idle_timeout: 1s }
+group_by: [shop]
+window: { tumbling: 1m }
+aggregate: { orders: count(*) }
+---
+topic: unique
+from: { topic: orders }
+time: { field: at, idle_timeout: 1s }
+distinct: { by: [at], within: 1h }
+window: { tumbling: 1m }
+aggregate: { orders: count(*) }
+";
+
+fn start(name: &str) -> Broker {
+    Broker::start_with(name, &["num.partitions=1", ANY_PORT, NO_DISK_ALERT])
+}
+
+fn post(address: SocketAddr, path: &str, content_type: &str, body: &str) -> Value {
+    let header = format!("Content-Type: {content_type}");
+    let (status, answer) = send(address, "POST", path, &[&header], body.as_bytes());
+    assert_eq!(status, 200, "{}", answer.body);
+    answer.body.parse().expect("JSON")
+}
+
+/// Two orders a second in one request, and then a late one for the first minute.
+fn with_orders(name: &str) -> Broker {
+    let broker = start(name);
+    let address = broker.http_address();
+    let order = |half: i64| {
+        let shop = ["amber", "birch"][half as usize % 2];
+        format!("{}\n", json!({ "at": START_MS + half * 500, "shop": shop }))
+    };
+    let awaits = |orders: i64| {
+        let path = format!(
+            "/api/topics/sales/results?shop=amber&to={}",
+            START_MS + 60_000
+        );
+        let has = || get_json(address, &path)["results"][0]["orders"] == orders;
+        assert!(poll(TIME_MAX, || has().then_some(())).is_some());
+    };
+    on(&broker, "topic create orders", "").expect_success("topic create");
+    let orders = String::from_iter((0..MINUTES * 120).map(order));
+    post(address, "/topics/orders", "application/x-ndjson", &orders);
+    on(&broker, "apply -f -", JOBS).expect_success("apply");
+    awaits(60);
+    // The padding keeps the late record out of the chunk that has its window.
+    let padding =
+        json!({ "at": START_MS + MINUTES * 60_000, "shop": "cedar", "pad": "x".repeat(700_000) });
+    for body in [padding.to_string(), padding.to_string(), order(2)] {
+        post(address, "/topics/orders", "application/x-ndjson", &body);
+    }
+    awaits(61);
+    broker
+}
+
+#[test]
+fn the_records_behind_each_value_number_its_count() {
+    let broker = with_orders("page-window-records");
+    let address = broker.http_address();
+    let results = get_json(address, "/api/topics/sales/results?shop=amber&order=oldest");
+    let results = results["results"].as_array().expect("results");
+    assert!(results.len() as i64 >= MINUTES - 1);
+    for (minute, result) in (0..).zip(results) {
+        let start = START_MS + minute * 60_000;
+        let path = format!("/api/topics/sales/window?start={start}&key=%22amber%22");
+        let found = get_json(address, &path);
+        let found = [&found["count"], &found["is_complete"]];
+        assert_eq!(found, [&result["orders"], &json!(true)], "minute {minute}");
+    }
+}
+
+#[test]
+fn a_late_record_is_found_behind_more_than_the_search_limit() {
+    let broker = with_orders("page-window-limit");
+    let address = broker.http_address();
+    let padding =
+        json!({ "at": START_MS + MINUTES * 60_000, "shop": "cedar", "pad": "x".repeat(900_000) });
+    let late = json!({ "at": START_MS, "shop": "amber" });
+    for body in std::iter::repeat_n(padding, 80).chain([late]) {
+        post(
+            address,
+            "/topics/orders",
+            "application/x-ndjson",
+            &body.to_string(),
+        );
+    }
+    let found = get_json(
+        address,
+        &format!("/api/topics/sales/window?start={START_MS}&key=%22amber%22"),
+    );
+    assert_eq!(
+        [&found["count"], &found["is_complete"]],
+        [&json!(62), &json!(true)]
+    );
+}
+
+#[test]
+fn pages_from_a_time_on_have_each_record_once_and_in_order() {
+    let broker = start("page-time-lookup");
+    on(&broker, "topic create t --partitions 3", "").expect_success("topic create");
+    // Newer records come first, three share each timestamp, and every tenth is a tombstone.
+    let lines = (600..900_i64).chain(0..600).map(|n| {
+        let value = (n % 10 != 0).then(|| format!("{} {n}", ["Even", "Odd"][n as usize % 2]));
+        let record = json!({ "key": n.to_string(), "value": value, "timestamp": START_MS + n / 3 });
+        format!("{record}\n")
+    });
+    on(
+        &broker,
+        "produce t --format json",
+        &String::from_iter(lines),
+    )
+    .expect_success("produce");
+    for (filter, step) in [("", 1), ("odd", 2)] {
+        let (mut keys, mut cursor) = (Vec::<i64>::new(), Some(String::new()));
+        while let Some(next) = cursor {
+            let path = format!(
+                "/api/topics/t/records?time={}&filter={filter}&cursor={next}",
+                START_MS + 101
+            );
+            let page = get_json(broker.http_address(), &path);
+            let records = page["records"].as_array().expect("records").iter();
+            keys.extend(records.map(|it| it["key"].as_str().unwrap().parse::<i64>().unwrap()));
+            cursor = page["next"].as_str().map(str::to_owned);
+        }
+        assert!(keys.is_sorted_by_key(|n| n / 3), "{keys:?}");
+        keys.sort_unstable();
+        assert_eq!(keys, Vec::from_iter((303..900).step_by(step)));
+    }
+}
+
+#[test]
+fn a_search_sees_the_values_of_avro() {
+    let broker = start("page-search-avro");
+    let address = broker.http_address();
+    let schema = json!({ "type": "record", "name": "r", "fields": [
+        { "name": "state", "type": { "type": "enum", "name": "s", "symbols": ["OPEN", "PAID"] } },
+        { "name": "n", "type": "int" },
+    ] });
+    let body = json!({ "schema": schema.to_string() }).to_string();
+    let id = post(
+        address,
+        "/subjects/t-value/versions",
+        "application/json",
+        &body,
+    );
+    assert_eq!(id["id"], 1);
+    // After the id come the symbol's position and the number, both doubled.
+    on(
+        &broker,
+        "produce t --lines",
+        "\0\0\0\0\x01\x02\x54\n\0\0\0\0\x01\0\x22\n",
+    )
+    .expect_success("produce");
+    for route in ["tail?", "records?offset=0&"] {
+        for (text, offset) in [("paid", 0), ("42", 0), ("17", 1)] {
+            let found = get_json(address, &format!("/api/topics/t/{route}filter={text}"));
+            let offsets = found["records"].as_array().expect("records").iter();
+            assert_eq!(
+                Vec::from_iter(offsets.map(|it| &it["offset"])),
+                [offset],
+                "{route}{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_value_and_a_search_lead_to_their_records() {
+    let Some(visit) = browser() else { return };
+    let broker = with_orders("page-records");
+    visit("records", broker.http_address());
+}
