@@ -44,7 +44,7 @@ function timeLabels(times, clock) {
  */
 export function windowChart(
   place,
-  { format, onZoom, onHover = (_start, _time) => {}, onPick, tip, smooth = false, zero = true, stack = false },
+  { format, onZoom, onHover = (_start, _time) => {}, onPick, tip = null, smooth = false, zero = true, stack = false },
 ) {
   let plot = null;
   let shape = '';
