@@ -42,45 +42,51 @@ fn post(address: SocketAddr, path: &str, content_type: &str, body: &str) -> Valu
     answer.body.parse().expect("JSON")
 }
 
-/// Two orders a second in one request, and then a late one for the first minute.
+fn order(half_seconds: i64) -> String {
+    let shop = ["amber", "birch"][half_seconds as usize % 2];
+    let order = json!({ "at": START_MS + half_seconds * 500, "shop": shop });
+    format!("{order}\n")
+}
+
+fn await_first_count(address: SocketAddr, orders: i64) {
+    let path = format!(
+        "/api/topics/sales/results?shop=amber&to={}",
+        START_MS + 60_000
+    );
+    let has = || get_json(address, &path)["results"][0]["orders"] == orders;
+    assert!(poll(TIME_MAX, || has().then_some(())).is_some());
+}
+
+/// Two orders a second, in one request.
 fn with_orders(name: &str) -> Broker {
     let broker = start(name);
     let address = broker.http_address();
-    let order = |half: i64| {
-        let shop = ["amber", "birch"][half as usize % 2];
-        format!("{}\n", json!({ "at": START_MS + half * 500, "shop": shop }))
-    };
-    let awaits = |orders: i64| {
-        let path = format!(
-            "/api/topics/sales/results?shop=amber&to={}",
-            START_MS + 60_000
-        );
-        let has = || get_json(address, &path)["results"][0]["orders"] == orders;
-        assert!(poll(TIME_MAX, || has().then_some(())).is_some());
-    };
     on(&broker, "topic create orders", "").expect_success("topic create");
     let orders = String::from_iter((0..MINUTES * 120).map(order));
     post(address, "/topics/orders", "application/x-ndjson", &orders);
     on(&broker, "apply -f -", JOBS).expect_success("apply");
-    awaits(60);
-    // The padding keeps the late record out of the chunk that has its window.
-    let padding =
-        json!({ "at": START_MS + MINUTES * 60_000, "shop": "cedar", "pad": "x".repeat(700_000) });
-    for body in [padding.to_string(), padding.to_string(), order(2)] {
-        post(address, "/topics/orders", "application/x-ndjson", &body);
-    }
-    awaits(61);
+    await_first_count(address, 60);
     broker
 }
 
-#[test]
-fn the_records_behind_each_value_number_its_count() {
-    let broker = with_orders("page-window-records");
-    let address = broker.http_address();
-    let results = get_json(address, "/api/topics/sales/results?shop=amber&order=oldest");
-    let results = results["results"].as_array().expect("results");
-    assert!(results.len() as i64 >= MINUTES - 1);
-    for (minute, result) in (0..).zip(results) {
+/// An order for the first minute, after so many large records.
+fn send_late_order(address: SocketAddr, paddings: usize) {
+    let at = START_MS + MINUTES * 60_000;
+    let padding = json!({ "at": at, "shop": "cedar", "pad": "x".repeat(900_000) });
+    for body in std::iter::repeat_n(padding.to_string(), paddings).chain([order(2)]) {
+        post(address, "/topics/orders", "application/x-ndjson", &body);
+    }
+    await_first_count(address, 61);
+}
+
+/// Compares the records behind each value with its count.
+fn assert_counts(address: SocketAddr) {
+    let results = poll(TIME_MAX, || {
+        let listed = get_json(address, "/api/topics/sales/results?shop=amber&order=oldest");
+        let results = listed["results"].as_array()?.clone();
+        (results.len() as i64 >= MINUTES - 1).then_some(results)
+    });
+    for (minute, result) in (0..).zip(results.expect("a result for each minute")) {
         let start = START_MS + minute * 60_000;
         let path = format!("/api/topics/sales/window?start={start}&key=%22amber%22");
         let found = get_json(address, &path);
@@ -90,27 +96,22 @@ fn the_records_behind_each_value_number_its_count() {
 }
 
 #[test]
+fn the_records_behind_each_value_number_its_count() {
+    let broker = with_orders("page-window-records");
+    assert_counts(broker.http_address());
+    send_late_order(broker.http_address(), 2);
+    assert_counts(broker.http_address());
+}
+
+#[test]
 fn a_late_record_is_found_behind_more_than_the_search_limit() {
     let broker = with_orders("page-window-limit");
-    let address = broker.http_address();
-    let padding =
-        json!({ "at": START_MS + MINUTES * 60_000, "shop": "cedar", "pad": "x".repeat(900_000) });
-    let late = json!({ "at": START_MS, "shop": "amber" });
-    for body in std::iter::repeat_n(padding, 80).chain([late]) {
-        post(
-            address,
-            "/topics/orders",
-            "application/x-ndjson",
-            &body.to_string(),
-        );
-    }
-    let found = get_json(
-        address,
-        &format!("/api/topics/sales/window?start={START_MS}&key=%22amber%22"),
-    );
+    send_late_order(broker.http_address(), 80);
+    let path = format!("/api/topics/sales/window?start={START_MS}&key=%22amber%22");
+    let found = get_json(broker.http_address(), &path);
     assert_eq!(
         [&found["count"], &found["is_complete"]],
-        [&json!(62), &json!(true)]
+        [&json!(61), &json!(true)]
     );
 }
 
@@ -188,5 +189,6 @@ fn a_search_sees_the_values_of_avro() {
 fn a_value_and_a_search_lead_to_their_records() {
     let Some(visit) = browser() else { return };
     let broker = with_orders("page-records");
+    send_late_order(broker.http_address(), 2);
     visit("records", broker.http_address());
 }
