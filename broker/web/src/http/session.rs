@@ -86,6 +86,10 @@ pub(super) async fn sign_in(
     }
     let caller = Caller::new(Principal::user(&user), visitor.host);
     shared.gate.admit(&broker.node, &caller, "HTTP");
+    // The new cookie replaces the old one, which no sign-out could then end.
+    if let Some(id) = &visitor.session {
+        drop(sessions::end(broker, id).await);
+    }
     let id = sessions::begin(broker, &user, &policy);
     // The origin also tells of TLS that a proxy has ended.
     let origin = head.headers.get(header::ORIGIN);

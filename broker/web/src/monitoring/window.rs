@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,8 @@ use super::workbench::{Stretches, locate};
 use super::{Answer, Problem, Question, Scope, schemas, source_query, topics};
 use crate::availability::Trouble;
 
+/// No further partition is searched after this time.
+const TIME_MAX: Duration = Duration::from_secs(30);
 /// How many records are shown.
 const SHOWN_MAX: usize = 40;
 /// How much of each partition is searched, and read at a time.
@@ -102,6 +105,7 @@ pub(super) async fn find(
     let wanted = Arc::new(wanted);
     let source = topics::find(broker, &wanted.derived.plan.source.topic)?;
     let missing = missing_for(broker, &source.name, &Silent::new());
+    let deadline = Instant::now() + TIME_MAX;
     let stretches = match missing.is_empty() {
         true => stretches(broker, caller, question, topic, &wanted).await,
         false => None,
@@ -112,6 +116,10 @@ pub(super) async fn find(
     let mut searched = Searched::new(Arc::clone(&wanted), 0);
     searched.found.is_complete = offline.is_empty();
     for partition in (0..source.partition_count()).filter(|it| !offline.contains(it)) {
+        if Instant::now() > deadline {
+            searched.found.is_complete = false;
+            break;
+        }
         let reader = cluster.reader(source.topic_id, partition);
         let searching = async {
             let passes = match &stretches {

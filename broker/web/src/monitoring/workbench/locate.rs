@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Deserialize;
 use streamgauge_engine::source_query::SourceQuery;
@@ -16,6 +17,7 @@ use super::Cancel;
 use super::call::Call;
 use super::queries::{limits, session};
 
+const TIME_MAX: Duration = Duration::from_secs(20);
 /// The query returns a row for so many offsets.
 const STRETCH_OFFSETS: i64 = 32;
 
@@ -57,6 +59,7 @@ pub(in crate::monitoring) async fn locate(
             format: records.format,
             // The limit on memory bounds them.
             rows_max: usize::MAX,
+            time_max: Some(TIME_MAX.min(call.broker.node.config.query.time_max)),
             ..limits(&call)
         };
         let mut query = Query::start(&mut session, &sql, options).await.ok()?;

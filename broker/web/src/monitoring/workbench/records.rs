@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -168,7 +169,9 @@ impl Search<'_> {
             if !wanted.is_by_time && last.is_some_and(|last| position > Some(last.offset)) {
                 break;
             }
-            if !is_first && (bytes >= self.bytes_max || Instant::now() > deadline) {
+            if self.call.cancel.load(Ordering::Relaxed)
+                || !is_first && (bytes >= self.bytes_max || Instant::now() > deadline)
+            {
                 return Ok(false);
             }
             is_first = false;
