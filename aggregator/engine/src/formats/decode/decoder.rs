@@ -340,7 +340,10 @@ impl Decoder {
             }
             (WriterSchema::Protobuf(file, versions), SchemaType::Protobuf) => {
                 return Ok(Reader::Protobuf(protobuf::Reader::new(
-                    file, versions, nodes,
+                    file,
+                    versions,
+                    nodes,
+                    self.typed.integer_slots(),
                 )));
             }
             (WriterSchema::Avro(_), _) => Fault::IsAvro.text(),

@@ -545,8 +545,6 @@ struct Node {
     is_shared: bool,
     /// True if a value that is not of its declared type makes the record unreadable.
     is_required: bool,
-    /// True if the declared type is an integer, so that an enum gives its number.
-    is_integer: bool,
     /// See [`Projection::note_time`].
     is_only_time: bool,
     /// See [`Projection::note_time_settings`].

@@ -33,15 +33,16 @@ impl TypedSlots {
         for (slot, _) in typed.iter().filter(|it| it.1 == DeclaredType::String) {
             projection.keep_json(*slot);
         }
-        for node in &mut projection.nodes {
-            let declared = typed.iter().find(|it| Some(it.0) == node.slot);
-            node.is_integer = matches!(declared, Some((_, DeclaredType::Integer { .. })));
-        }
         TypedSlots(typed)
     }
 
     pub fn type_of(&self, slot: usize) -> Option<&DeclaredType> {
         self.0.iter().find(|it| it.0 == slot).map(|it| &it.1)
+    }
+
+    pub fn integer_slots(&self) -> Vec<usize> {
+        let is_integer = |it: &&(_, DeclaredType)| matches!(it.1, DeclaredType::Integer { .. });
+        self.0.iter().filter(is_integer).map(|it| it.0).collect()
     }
 
     #[inline]

@@ -34,6 +34,8 @@ const MESSAGES_MAX: usize = 64;
 pub(super) struct Reader {
     file: FileDescriptor,
     versions: Arc<[FileDescriptor]>,
+    /// The slots whose declared type is an integer.
+    integers: Vec<usize>,
     /// The messages so far, each with its encoded positions.
     messages: Vec<(Box<[u8]>, Target)>,
     /// For each node, how often the current record has had it. A message may come in several
@@ -74,8 +76,14 @@ struct Member {
 }
 
 impl Reader {
-    pub fn new(file: FileDescriptor, versions: Arc<[FileDescriptor]>, nodes: &[Node]) -> Reader {
+    pub fn new(
+        file: FileDescriptor,
+        versions: Arc<[FileDescriptor]>,
+        nodes: &[Node],
+        integers: Vec<usize>,
+    ) -> Reader {
         Reader {
+            integers,
             file,
             versions,
             messages: Vec::new(),
@@ -113,6 +121,7 @@ impl Reader {
             shape: Compiler {
                 nodes,
                 versions: &self.versions,
+                integers: &self.integers,
             }
             .members(&message, ROOT),
         };
@@ -164,6 +173,7 @@ fn in_version(message: &MessageDescriptor, version: &FileDescriptor) -> Option<M
 struct Compiler<'c> {
     nodes: &'c [Node],
     versions: &'c [FileDescriptor],
+    integers: &'c [usize],
 }
 
 impl Compiler<'_> {
@@ -212,9 +222,9 @@ impl Compiler<'_> {
 
     /// As in Flink, an integer column takes the number of an enum's constant.
     fn as_declared(&self, kind: Kind, node: usize) -> Kind {
-        match kind {
-            Kind::Enum(_) if self.nodes[node].is_integer => Kind::Int32,
-            other => other,
+        match (kind, self.nodes[node].slot) {
+            (Kind::Enum(_), Some(slot)) if self.integers.contains(&slot) => Kind::Int32,
+            (other, _) => other,
         }
     }
 
