@@ -26,7 +26,7 @@ use super::new_records::NewRecordReaders;
 use super::receivers::Receivers;
 use super::records::Place;
 use super::state::Event;
-use super::topics::{AlertTopic, alert_topics, history_to_ms, reset_at_ms};
+use super::topics::{AlertTopic, alert_topics, history_to_ms, repeated_to_ms};
 
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Bounds the records of one read after decompression. The rest is read again.
@@ -296,14 +296,14 @@ impl Reader {
                     Poll::Pending => continue,
                 }
             }
-            let reset_at_ms = controller.read(|image| reset_at_ms(image, &source.topic));
+            let repeated_to_ms = controller.read(|image| repeated_to_ms(image, &source.topic));
             {
                 let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
                 for (_, change) in &changes {
                     if std::mem::take(&mut source.is_cut) {
                         history.note_missing_until(change);
                     }
-                    let may_repeat = Some(change.window_start.milliseconds()) < reset_at_ms;
+                    let may_repeat = Some(change.window_start.milliseconds()) <= repeated_to_ms;
                     if !(may_repeat && history.has_event(&source.topic, change)) {
                         history.note(&source.topic, &Arc::new(change.clone()));
                     }

@@ -54,12 +54,12 @@ pub(crate) fn history_to_ms(image: &Image, topic: &str) -> Option<i64> {
     all.filter_map(|version| version.history_to_ms()).max()
 }
 
-/// The time of the last reset before an alert topic. Its rules see the earlier rows a second time.
-pub(crate) fn reset_at_ms(image: &Image, topic: &str) -> Option<i64> {
+/// The event time up to which a reset shows the rules of an alert topic its rows a second time.
+pub(crate) fn repeated_to_ms(image: &Image, topic: &str) -> Option<i64> {
     let versions = versions(image, topic);
     let resets = versions.iter().filter(|it| it.has_recomputed);
     (resets.flat_map(|it| it.all()))
-        .filter_map(|version| version.history_to_ms())
+        .filter_map(|version| version.past_to_ms())
         .max()
 }
 

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_engine::plan::StoredKey;
 use streamgauge_protocol::batch::{BatchBuilder, RecordRef};
 use tokio::sync::Notify;
 
@@ -21,30 +20,24 @@ use crate::merge::output::producer_id;
 use crate::partitions::log::JobLog;
 use crate::spec::{JobContext, JobSpec};
 
-/// The most revisions that one pass over the topic repeats.
-const REVISIONS_MAX: usize = if cfg!(test) { 3 } else { 8192 };
+/// One pass over the topic repeats the revisions at so many offsets of a partition.
+const PASS_OFFSETS: i64 = if cfg!(test) { 3 } else { 16_384 };
 /// Revisions gather for this long, since each pass reads the topic from the oldest of them on.
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timestamp of a result and its [group](StoredKey::group).
-type Identity = (i64, String);
+/// The timestamp and the key of a result.
+type Identity = (i64, Bytes);
+/// The last record that the job's tasks have written for each result; `None` for a tombstone.
+type Revisions = BTreeMap<Identity, Option<Record>>;
 
 /// See the top of this file.
 pub(super) struct Copies<'v> {
     job: &'v JobContext,
     spec: &'v JobSpec,
     /// Each partition, with the offset up to which its revisions have been repeated.
-    logs: Vec<(Arc<dyn JobLog>, i64)>,
+    logs: Vec<(Arc<dyn JobLog>, Option<i64>)>,
     /// No later result has a copy.
     moved_to_ms: i64,
-}
-
-/// The last record that the job's tasks have written for a window.
-struct Revision {
-    partition: usize,
-    key: Bytes,
-    /// `None` for a tombstone.
-    record: Option<Record>,
 }
 
 impl<'v> Copies<'v> {
@@ -54,7 +47,7 @@ impl<'v> Copies<'v> {
         let Some(moved_to_ms) = gaps.moved_to_ms(spec.version.number) else {
             return Ok(None);
         };
-        let logs = (0..spec.derived.partitions).map(|it| Ok((result_log(job, spec, it)?, 0)));
+        let logs = (0..spec.derived.partitions).map(|it| Ok((result_log(job, spec, it)?, None)));
         Ok(Some(Copies {
             job,
             spec,
@@ -77,37 +70,59 @@ impl<'v> Copies<'v> {
     /// Repeats the revisions that the topic has now.
     pub async fn update(&mut self) -> Result<(), JobError> {
         for partition in 0..self.logs.len() {
-            let (log, mut from) = self.logs[partition].clone();
+            let (log, read_to) = self.logs[partition].clone();
             log.catch_up().await?;
             let end = log.stable_offset();
+            let mut from = match read_to {
+                Some(offset) => offset,
+                None => self.first_revision(&*log, end).await?,
+            };
             while from < end {
-                let (mut revised, mut next) = (BTreeMap::new(), end);
-                visit_records(&*log, from..end, |writer, record| {
+                let (mut revised, next) = (Revisions::new(), end.min(from + PASS_OFFSETS));
+                visit_records(&*log, from..next, |writer, record| {
                     let identity = self.identity(record).filter(|_| self.is_task(writer));
-                    match identity.filter(|_| record.offset < next) {
-                        Some(_) if revised.len() == REVISIONS_MAX => next = record.offset,
-                        Some(identity) => drop(revised.insert(identity, None)),
-                        None => {}
-                    }
+                    revised.extend(identity.map(|it| (it, None)));
                 })
                 .await?;
-                self.repeat(partition, from, revised).await?;
+                // A log takes our batch for a duplicate if a deposed broker's had its sequences.
+                while self.repeat(partition, from, &mut revised).await? {}
                 from = next;
             }
-            self.logs[partition].1 = end;
+            self.logs[partition].1 = Some(end);
         }
         Ok(())
     }
 
-    /// Gives the copies of these windows their last record in a partition, from an offset on.
+    /// An offset before which the version's results were in the order of time, and so were copied
+    /// by the reset itself. Those with the last timestamp may have been revised since.
+    async fn first_revision(&self, log: &dyn JobLog, end: i64) -> Result<i64, JobError> {
+        let (mut newest_ms, mut first, mut is_in_order) = (i64::MIN, end, true);
+        visit_records(log, 0..end, |writer, record| {
+            if self.is_task(writer) && record.timestamp <= self.moved_to_ms && is_in_order {
+                is_in_order = record.timestamp >= newest_ms;
+                if record.timestamp > newest_ms {
+                    (newest_ms, first) = (record.timestamp, record.offset);
+                }
+            } else if writer == self.producer_id() {
+                // The reset has ended, so any later result in the range is a revision.
+                is_in_order = false;
+                first = first.min(record.offset);
+            }
+        })
+        .await?;
+        Ok(first)
+    }
+
+    /// Gives the copies of these results their last record in a partition, from an offset on.
+    /// Returns true if that has taken a write.
     async fn repeat(
         &self,
         partition: usize,
         from: i64,
-        mut revised: BTreeMap<Identity, Option<Revision>>,
-    ) -> Result<(), JobError> {
+        revised: &mut Revisions,
+    ) -> Result<bool, JobError> {
         let Some(&(oldest_ms, _)) = revised.keys().next() else {
-            return Ok(());
+            return Ok(false);
         };
         // The sequences come first. If another broker appends after them, the logs refuse ours.
         let mut sequences = Vec::new();
@@ -120,49 +135,44 @@ impl<'v> Copies<'v> {
         visit_records(own, from..own.stable_offset(), |writer, record| {
             let identity = self.identity(record).filter(|_| self.is_task(writer));
             if let Some(last) = identity.and_then(|it| revised.get_mut(&it)) {
-                *last = Some(Revision {
-                    partition,
-                    key: Bytes::copy_from_slice(record.key.unwrap_or_default()),
-                    record: Record::copy_of(record),
-                });
+                *last = Record::copy_of(record);
             }
         })
         .await?;
-        for (index, ((log, _), sequence)) in self.logs.iter().zip(sequences).enumerate() {
+        let (logs, mut has_written) = (self.logs.iter().zip(sequences).enumerate(), false);
+        for (_, ((log, _), sequence)) in logs.filter(|it| it.0 != partition) {
             log.catch_up().await?;
             let offsets = log.offset_at(oldest_ms.max(0)).await?..log.stable_offset();
             let mut stale = BTreeMap::new();
             visit_records(&**log, offsets, |writer, record| {
-                let identity = self.identity(record);
-                let found = identity.and_then(|it| revised.get_key_value(&it));
-                if let Some((identity, Some(last))) = found
-                    && last.partition != index
-                    && writer == self.producer_id()
-                    && record.key == Some(&last.key)
-                {
-                    match record.value == last.record.as_ref().and_then(Record::value) {
+                let identity = self
+                    .identity(record)
+                    .filter(|_| writer == self.producer_id());
+                if let Some((identity, last)) = identity.and_then(|it| revised.get_key_value(&it)) {
+                    match record.value == last.as_ref().and_then(Record::value) {
                         true => stale.remove(identity),
-                        false => stale.insert(identity, last),
+                        false => stale.insert(identity, last.as_ref()),
                     };
                 }
             })
             .await?;
+            has_written |= !stale.is_empty();
             self.write(&**log, sequence, stale).await?;
         }
-        Ok(())
+        Ok(has_written)
     }
 
     async fn write(
         &self,
         log: &dyn JobLog,
         mut sequence: i32,
-        mut revisions: BTreeMap<&Identity, &Revision>,
+        mut revisions: BTreeMap<&Identity, Option<&Record>>,
     ) -> Result<(), JobError> {
         let (codec, level) = self.job.cluster.compression(&self.spec.name);
         while !revisions.is_empty() {
             let mut batch = BatchBuilder::new().producer(self.producer_id(), 0, sequence);
             while batch.size_in_bytes() < BATCH_BYTES_MAX
-                && let Some(((timestamp, _), Revision { key, record, .. })) = revisions.pop_first()
+                && let Some(((timestamp, key), record)) = revisions.pop_first()
             {
                 match record {
                     Some(record) => record.push(key, &RECOMPUTED, &mut batch),
@@ -179,8 +189,10 @@ impl<'v> Copies<'v> {
 
     /// `None` for a record that has no copy.
     fn identity(&self, record: &RecordRef<'_>) -> Option<Identity> {
-        let key = record.key.filter(|_| record.timestamp <= self.moved_to_ms);
-        Some((record.timestamp, StoredKey::parse(key?)?.group()))
+        let key = record
+            .key
+            .filter(|_| record.timestamp <= self.moved_to_ms)?;
+        Some((record.timestamp, Bytes::copy_from_slice(key)))
     }
 
     fn producer_id(&self) -> i64 {

@@ -57,11 +57,24 @@ impl Steward {
             biased;
             _ = stop.wait_for(|stop| *stop) => {}
             failed = self.report() => failed?,
+            failed = self.keep_copies_current() => failed?,
             () = self.gaps().keep_stored() => {}
         }
         // A paused job must show its marks. If this fails, its next start stores them.
         drop(tokio::time::timeout(LAST_STORE_TIMEOUT, self.gaps().store()).await);
         Ok(())
+    }
+
+    /// Returns only after an error. A reset that is under way writes the copies itself, and a
+    /// version that ends updates them as a part of its step.
+    async fn keep_copies_current(&self) -> Result<(), JobError> {
+        if !self.spec.version.is_replacing_results()
+            && self.spec.duty != Duty::End
+            && let Some(mut copies) = Copies::open(&self.job, &self.spec)?
+        {
+            copies.keep_current().await?;
+        }
+        std::future::pending().await
     }
 
     fn gaps(&self) -> gaps::Gaps<'_> {
@@ -127,12 +140,7 @@ impl Steward {
             // after the next version's.
             Duty::End if self.is_copying() => self.replace().await?,
             Duty::Wait if self.spec.version.is_sweeping() => self.replace().await?,
-            Duty::Run | Duty::Wait => {
-                if let Some(mut copies) = Copies::open(&self.job, &self.spec)? {
-                    copies.keep_current().await?;
-                }
-                std::future::pending().await
-            }
+            Duty::Run | Duty::Wait => std::future::pending().await,
             Duty::NameCut(next) => {
                 return Ok(Step::Cut(self.cut(next, &self.states(|_| true).await?)));
             }
