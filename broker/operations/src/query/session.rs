@@ -207,7 +207,7 @@ impl Session {
             Some(text) => {
                 // The records of a schema that cannot be parsed are reported as unreadable.
                 let schemas = schemas.clone();
-                blocking(move || Ok(drop(schemas.add(id, &text)))).await?;
+                drop(blocking(move || Ok(schemas.add(id, &text))).await?);
             }
             None => schemas.insert_unknown(id),
         }
