@@ -43,7 +43,7 @@ fn a_source_is_bound_if_its_records_replace_each_other_and_the_job_can_take_that
     let (none, table, results) = (
         "{}",
         r#"{"tables":["totals"]}"#,
-        r#"{"results":["minutes"]}"#,
+        r#"{"results":["minutes"],"windows":["minutes"]}"#,
     );
     for (fields, expected) in [
         ("from: { topic: totals }\naggregate: { n: sum(n) }", table),
