@@ -533,6 +533,35 @@ fn a_revision_reaches_the_copy_in_an_old_partition() {
 }
 
 #[test]
+fn the_copies_of_windows_and_sessions_end_as_the_results_over_all_records() {
+    let sessions = "group_by: [k]\nwindow: { session: 700ms }\naggregate: { n: count(*) }";
+    let values = |cluster: &MemoryCluster| {
+        BTreeSet::from_iter(current(cluster, "sums").iter().map(Value::to_string))
+    };
+    for (seed, query) in (1..).zip([sessions, sessions, QUERIES[1], QUERIES[4]]) {
+        let mut world = world(seed, (1, 1), query, AUTO);
+        let (events, cluster) = (events(&mut world.random), &world.cluster);
+        let expected = values(&oracle(query, &events));
+        let part = |at: usize| Vec::from_iter(events.iter().skip(at).step_by(2).cloned());
+        cluster.delete("totals");
+        send(cluster, 0, &part(1));
+        world.live(|_, _, _| async {
+            sleep(Duration::from_secs(5)).await;
+            let reset = Begin::Reset(Position::Latest);
+            assert!(cluster.add_version("sums", declaration(query, AUTO), 3, reset));
+            sleep(Duration::from_secs(5)).await;
+            cluster.recompute("sums", &declaration(query, AUTO));
+            sleep(Duration::from_secs(20)).await;
+            for late in part(0).chunks(20) {
+                send(cluster, 0, late);
+                sleep(Duration::from_secs(10)).await;
+            }
+            assert_eq!(values(cluster), expected, "{seed}: {query}");
+        });
+    }
+}
+
+#[test]
 fn a_missed_record_marks_every_window_that_was_open_to_it() {
     for (lateness, causes) in [(AUTO, &[Loss::Indirect][..]), ("", &[])] {
         let mut world = world(1, (1, 1), SUMS, lateness);
