@@ -15,5 +15,6 @@ pub mod levels;
 pub mod message;
 pub mod regexp;
 pub mod share;
+pub(crate) mod sorting;
 pub mod timestamp;
 pub mod value;

@@ -22,20 +22,28 @@ pub(super) struct Reader {
     /// `None` if the pattern is invalid. The parser refuses such a declaration.
     regex: Option<Arc<Regex>>,
     framing: Option<Framing>,
-    groups: Vec<Column>,
+    /// Each with its number in the pattern.
+    groups: Vec<(Column, Option<usize>)>,
 }
 
 impl Reader {
     pub fn new(LinePattern { pattern, groups }: &LinePattern, projection: &Projection) -> Reader {
+        let regex = shared(pattern);
+        let numbered = |group: Column| {
+            let mut names = regex.iter().flat_map(|it| it.capture_names());
+            let number = names.position(|it| it == Some(&group.name));
+            (group, number)
+        };
+        let groups = Column::all(groups.iter().map(Some), projection).into_iter();
         Reader {
-            regex: shared(pattern),
             framing: Framing::of_pattern(pattern),
-            groups: Column::all(groups.iter().map(Some), projection),
+            groups: groups.map(numbered).collect(),
+            regex,
         }
     }
 
     pub fn names(&self) -> Vec<&str> {
-        self.groups.iter().map(|group| &*group.name).collect()
+        self.groups.iter().map(|(group, _)| &*group.name).collect()
     }
 
     /// Returns the number of bad values, and the reason for one. They are errors unless
@@ -60,7 +68,7 @@ impl Reader {
             }
             Ok(())
         };
-        let read = self.groups.iter().filter(|group| !group.slots.is_empty());
+        let read = self.groups.iter().filter(|it| !it.0.slots.is_empty());
         match self.line(value)? {
             Cow::Borrowed(line) => {
                 self.visit(line, read, |group, text| set(group, field(group, text)))
@@ -99,7 +107,7 @@ impl Reader {
     fn visit<'g, 't>(
         &self,
         line: &'t str,
-        mut groups: impl Iterator<Item = &'g Column>,
+        mut groups: impl Iterator<Item = &'g (Column, Option<usize>)>,
         mut take: impl FnMut(&Column, Option<&'t str>) -> Result<(), &'static str>,
     ) -> Result<(), DecodeError> {
         let search = |line| self.regex.as_ref()?.captures(line);
@@ -111,8 +119,9 @@ impl Reader {
                 false => DecodeError::Unfit(NO_MATCH),
             });
         };
+        let text = |number: Option<usize>| Some(found.get(number?)?.as_str());
         groups
-            .try_for_each(|group| take(group, found.name(&group.name).map(|it| it.as_str())))
+            .try_for_each(|(group, number)| take(group, text(*number)))
             .map_err(DecodeError::Unfit)
     }
 }

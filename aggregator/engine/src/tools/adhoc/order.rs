@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use crate::compiled::plan::Plan;
 use crate::parser::OrderKey;
 use crate::query::expression::value_of;
+use crate::types::sorting;
 use crate::types::value::Value;
 
 /// A sort value. A time comes with the nanoseconds after its millisecond.
@@ -80,26 +81,29 @@ pub(super) fn compare(order: &[OrderKey], one: &[Key<'_>], other: &[Key<'_>]) ->
 /// The positions of rows in their order. Equal rows keep theirs.
 pub(super) fn sorted_positions<'k>(
     order: &[OrderKey],
-    rows: impl Iterator<Item = &'k [Key<'k>]>,
+    count: usize,
+    keys: impl Fn(usize) -> &'k [Key<'k>],
 ) -> Vec<usize> {
-    let rows = Vec::from_iter(rows);
-    // If the first keys are all integers or all times, they are sorted without reading the rows.
-    let has_times = matches!(rows.first(), Some([(Value::Timestamp(_), _), ..]));
-    let is_descending = order.first().is_some_and(|it| it.is_descending);
-    let number = |keys: &&[Key<'_>]| match (&keys.first()?.0, has_times) {
-        (Value::Int(it), false) | (Value::Timestamp(it), true) => {
-            Some(if is_descending { !*it } else { *it })
-        }
-        _ => None,
+    // The first two keys are sorted as numbers, as far as they are all integers or all times.
+    let number = |row: usize, at: usize| {
+        let number = match (keys(0).get(at)?, keys(row).get(at)?) {
+            ((Value::Int(_), _), (Value::Int(it), _)) => *it,
+            // Nanoseconds would have to come before the second key.
+            ((Value::Timestamp(_), _), (Value::Timestamp(it), nanos)) => {
+                (at > 0 || order.len() == 1 || *nanos == 0).then_some(*it)?
+            }
+            _ => return None,
+        };
+        Some(if order[at].is_descending {
+            !number
+        } else {
+            number
+        })
     };
-    let numbers: Option<Vec<i64>> = rows.iter().map(number).collect();
-    let numbers = numbers.unwrap_or_else(|| vec![0; rows.len()]);
-    let mut sorted = Vec::from_iter(numbers.into_iter().zip(0_usize..));
-    sorted.sort_unstable();
-    for ties in sorted.chunk_by_mut(|one, next| one.0 == next.0) {
-        ties.sort_by(|one, other| compare(order, rows[one.1], rows[other.1]));
-    }
-    Vec::from_iter(sorted.into_iter().map(|(_, at)| at))
+    let has_second = (0..count).all(|row| number(row, 1).is_some());
+    let prefix = |row| Some((number(row, 0)?, number(row, 1).filter(|_| has_second)));
+    let by_keys = |one, other| compare(order, keys(one), keys(other));
+    sorting::sorted_positions(count, prefix, by_keys)
 }
 
 /// The value that its JSON reads as. A double becomes its shortest decimal.

@@ -24,6 +24,7 @@ use crate::engine::runs::external_sort::ExternalSort;
 use crate::formats::decode::{Outline, children, compact};
 use crate::parser::{AdHocStatement, OrderKey};
 use crate::query::expression::{unescaped, value_of};
+use crate::types::sorting::permuted;
 use crate::types::timestamp::read_timestamp;
 use crate::types::value::{Value, write_json_string};
 
@@ -314,6 +315,13 @@ impl Rows {
 
     /// Returns the kinds of values that each key has.
     fn sort(&self, rows: &mut Vec<Sorted>) -> Vec<Kinds> {
+        let (positions, kinds) = self.wanted_positions(rows);
+        *rows = permuted(std::mem::take(rows), positions.into_iter());
+        kinds
+    }
+
+    /// The positions of the rows up to the limit, in their order.
+    fn wanted_positions(&self, rows: &mut [Sorted]) -> (Vec<usize>, Vec<Kinds>) {
         let mut kinds = self.external_kinds.clone();
         for (keys, _) in rows.iter() {
             zip(&mut kinds, keys).for_each(|(kinds, key)| kinds.add(key));
@@ -321,10 +329,9 @@ impl Rows {
         for (keys, _) in rows.iter_mut() {
             zip(&kinds, keys).for_each(|(kinds, key)| kinds.resolve(key));
         }
-        let positions = sorted_positions(&self.order, rows.iter().map(|(keys, _)| &keys[..]));
-        let wanted = positions.into_iter().take(self.wanted());
-        *rows = Vec::from_iter(wanted.map(|at| std::mem::take(&mut rows[at])));
-        kinds
+        let mut positions = sorted_positions(&self.order, rows.len(), |at| &rows[at].0);
+        positions.truncate(self.wanted());
+        (positions, kinds)
     }
 
     /// The rows that are new or have changed since the last call. With ORDER BY, all rows if any
@@ -350,7 +357,11 @@ impl Rows {
             self.keep_first(&mut rows);
         }
         self.sort(&mut rows);
-        let rows = Vec::from_iter(rows.iter().skip(self.offset).map(|it| self.row(&it.1)));
+        let rows = Vec::from_iter(
+            rows.iter()
+                .skip(self.offset)
+                .map(|it| self.row(it.1.clone())),
+        );
         self.taken = Some(rows.clone());
         match rows.is_empty() {
             _ if rows == before => Vec::new(),
@@ -371,11 +382,15 @@ impl Rows {
             rows.push(self.sorted(&value));
             self.keep_first(&mut rows);
         }
-        self.sort(&mut rows);
+        let (positions, _) = self.wanted_positions(&mut rows);
         (self.has_changed, self.bytes) = (false, 0);
-        let last = rows.last().filter(|_| rows.len() == self.wanted());
-        self.cutoff = last.map(|(keys, _)| keys.clone());
-        Vec::from_iter(rows.into_iter().skip(self.offset).map(|it| self.row(&it.1)))
+        let last = positions
+            .last()
+            .filter(|_| positions.len() == self.wanted());
+        self.cutoff = last.map(|at| rows[*at].0.clone());
+        // The texts are read in the order in which they lie in memory.
+        let rows = Vec::from_iter(rows.into_iter().map(|(_, text)| self.row(text)));
+        permuted(rows, positions.into_iter().skip(self.offset))
     }
 
     fn drain(&mut self) -> Vec<Row> {
@@ -387,10 +402,10 @@ impl Rows {
             .unwrap_or_default();
         let count = appended.len() + upserts.len();
         let changed = upserts.into_iter().map(|((key, _), value)| match value {
-            Some(value) => self.row(&self.text(&value, None)),
+            Some(value) => self.row(self.text(&value, None).into()),
             None => deletion(&key),
         });
-        let rows = appended.map(|(_, text)| self.row(&text)).chain(changed);
+        let rows = appended.map(|(_, text)| self.row(text)).chain(changed);
         let rows = Vec::from_iter(rows.skip(self.offset).take(self.limit));
         self.offset = self.offset.saturating_sub(count);
         self.limit -= rows.len();
@@ -431,9 +446,9 @@ impl Rows {
         }))
     }
 
-    fn row(&self, text: &str) -> Row {
+    fn row(&self, text: Box<str>) -> Row {
         let mut copy = String::new();
-        let outline = Outline::of_compact(text, 1, &mut copy);
+        let outline = Outline::of_compact(&text, 1, &mut copy);
         let members = || outline.iter().flat_map(|it| it.root().children());
         let find = |name: &str| {
             let found = members().find(|it| it.unescaped_name() == name);
@@ -444,8 +459,15 @@ impl Rows {
             Some(columns) => members().map(|it| it.name()).eq(columns),
             None => self.hidden.is_empty(),
         };
+        let window_start_ms = start.and_then(read_timestamp);
         let json = match outline.as_ref().map(|it| it.root().text()) {
-            Some(json) if has_columns && self.zone.is_none() => json.to_owned(),
+            Some(json) if has_columns && self.zone.is_none() => match json.len() == text.len() {
+                true => {
+                    drop(outline);
+                    text.into()
+                }
+                false => json.to_owned(),
+            },
             _ => match &self.columns {
                 Some(columns) => self.object(columns.iter().map(|it| (it.into(), find(it)))),
                 None => {
@@ -456,7 +478,7 @@ impl Rows {
         };
         Row {
             json,
-            window_start_ms: start.and_then(read_timestamp),
+            window_start_ms,
         }
     }
 

@@ -55,23 +55,20 @@ pub fn timestamp_text(milliseconds: i64) -> String {
     let (hours, minute) = (minutes / 60, minutes % 60);
     let (year, month, day) = date(hours / 24);
     let mut text = *b"0000-00-00T00:00:00.000Z";
-    let mut write = |last: usize, mut number: i64| {
-        for place in text[..=last].iter_mut().rev() {
-            if number == 0 {
-                break;
-            }
-            *place = b'0' + (number % 10) as u8;
-            number /= 10;
-        }
-    };
-    write(3, year);
-    write(6, month);
-    write(9, day);
-    write(12, hours % 24);
-    write(15, minute);
-    write(18, second);
-    write(22, fraction_ms);
-    String::from_utf8_lossy(&text).into_owned()
+    for (at, pair) in [
+        (0, year / 100),
+        (2, year % 100),
+        (5, month),
+        (8, day),
+        (11, hours % 24),
+        (14, minute),
+        (17, second),
+        (20, fraction_ms / 10),
+    ] {
+        (text[at], text[at + 1]) = (b'0' + pair as u8 / 10, b'0' + pair as u8 % 10);
+    }
+    text[22] += (fraction_ms % 10) as u8;
+    str::from_utf8(&text).unwrap_or_default().to_owned()
 }
 
 /// The milliseconds since the epoch that an unambiguous text names. Without a zone it is UTC.

@@ -1,17 +1,22 @@
 //! Collects the rows of a query that ends by their partitions, for the operators that need all.
 
-use std::collections::BTreeMap;
+use foldhash::HashMap;
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+use smallvec::SmallVec;
 
 use super::changes::Head;
+use super::packed_rows::{put_row, rows_in};
 use crate::compiled::tree::{Loaded, Output};
-use crate::windowing::accumulator::Position;
 
 /// The memory of a partition beside its key and its rows.
 const PARTITION_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
-    partitions: BTreeMap<Box<[u8]>, Partition>,
+    partitions: IndexMap<SmallVec<u8, 23>, Partition, RandomState>,
+    /// True if the partitions are in the descending order of their keys.
+    is_sorted: bool,
     key: Vec<u8>,
     bytes: usize,
     /// The number of rows and the bytes of the largest partition so far.
@@ -21,83 +26,82 @@ pub(super) struct Buffer {
 #[derive(Debug, Default)]
 struct Partition {
     /// In the order of their arrival.
-    rows: Vec<Buffered>,
+    rows: Vec<u8>,
+    count: usize,
     /// Those of `rows` that have yet to be removed.
-    retracted: Vec<Buffered>,
-    bytes: usize,
-}
-
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Buffered {
-    pub position: Position,
-    pub columns: Box<[u8]>,
+    retracted: Vec<u8>,
 }
 
 impl Buffer {
     pub fn add(&mut self, key: &[Output], head: Head, row: &Loaded<'_>) -> Result<(), String> {
         Output::encode_key(key, row, head.position, &mut self.key)?;
-        let partition = match self.partitions.get_mut(&*self.key) {
-            Some(partition) => partition,
-            None => {
-                self.bytes += PARTITION_BYTES + self.key.len();
-                (self.partitions.entry(self.key.as_slice().into())).or_default()
-            }
-        };
-        let row = Buffered {
-            position: head.position,
-            columns: row.bytes.into(),
-        };
-        self.bytes -= partition.bytes;
-        partition.bytes += row.bytes();
+        let at = self.partitions.get_index_of(&*self.key).unwrap_or_else(|| {
+            (self.bytes, self.is_sorted) = (self.bytes + PARTITION_BYTES + self.key.len(), false);
+            let key = SmallVec::from(&*self.key);
+            self.partitions.insert_full(key, Partition::default()).0
+        });
+        let partition = &mut self.partitions[at];
+        self.bytes -= partition.bytes();
         match head.is_retraction() {
-            true => partition.retracted.push(row),
-            false => partition.rows.push(row),
+            true => put_row(&mut partition.retracted, (head.position, row.bytes)),
+            false => put_row(&mut partition.rows, (head.position, row.bytes)),
         }
+        partition.count += usize::from(!head.is_retraction());
         if 2 * partition.retracted.len() > partition.rows.len() {
             partition.apply_retractions();
         }
-        self.bytes += partition.bytes;
+        self.bytes += partition.bytes();
         let (rows, bytes) = self.largest;
-        self.largest = (rows.max(partition.rows.len()), bytes.max(partition.bytes));
+        self.largest = (rows.max(partition.count), bytes.max(partition.rows.len()));
         Ok(())
     }
 
-    /// Removes a partition, and returns the rows that are left of it.
-    pub fn pop(&mut self) -> Option<Vec<Buffered>> {
-        let Some((key, mut partition)) = self.partitions.pop_first() else {
-            self.largest = (0, 0);
+    /// Removes the partition with the least key, and returns the [rows](rows_in) that are left of it.
+    pub fn pop(&mut self) -> Option<Vec<u8>> {
+        if !std::mem::replace(&mut self.is_sorted, true) {
+            (self.partitions).sort_unstable_by(|one, _, other, _| other[..].cmp(&one[..]));
+        }
+        let Some((key, mut partition)) = self.partitions.pop() else {
+            *self = Buffer::default();
             return None;
         };
-        self.bytes -= PARTITION_BYTES + key.len() + partition.bytes;
+        self.bytes -= PARTITION_BYTES + key.len() + partition.bytes();
         partition.apply_retractions();
         Some(partition.rows)
     }
 
     /// The memory of all rows, and that of the work on one partition, with so many bytes for each
-    /// row and a copy of its texts.
+    /// row and two copies of its texts.
     pub fn bytes(&self, row_bytes: usize) -> usize {
         let (rows, bytes) = self.largest;
-        self.bytes + rows * row_bytes + bytes
+        self.bytes + rows * row_bytes + 2 * bytes
     }
 }
 
 impl Partition {
+    fn bytes(&self) -> usize {
+        self.rows.capacity() + self.retracted.capacity()
+    }
+
     fn apply_retractions(&mut self) {
-        let mut counts = BTreeMap::<Buffered, usize>::new();
-        for row in std::mem::take(&mut self.retracted) {
+        if self.retracted.is_empty() {
+            return;
+        }
+        let Partition {
+            rows, retracted, ..
+        } = std::mem::take(self);
+        let mut counts = HashMap::<_, usize>::default();
+        for row in rows_in(&retracted) {
             *counts.entry(row).or_default() += 1;
         }
-        self.rows.retain(|row| {
-            let count = counts.get_mut(row).filter(|count| **count > 0);
-            count.map(|count| *count -= 1).is_none()
-        });
-        self.bytes = self.rows.iter().map(Buffered::bytes).sum();
-    }
-}
-
-impl Buffered {
-    /// With the spare room of its collection.
-    fn bytes(&self) -> usize {
-        2 * size_of::<Buffered>() + self.columns.len()
+        for row in rows_in(&rows) {
+            match counts.get_mut(&row).filter(|count| **count > 0) {
+                Some(count) => *count -= 1,
+                None => {
+                    put_row(&mut self.rows, row);
+                    self.count += 1;
+                }
+            }
+        }
     }
 }

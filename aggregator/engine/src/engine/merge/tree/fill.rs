@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::buffer::{Buffer, Buffered};
+use super::buffer::Buffer;
 use super::changes::Head;
+use super::packed_rows::rows_in;
 use super::{Context, Stage};
 use crate::compiled::tree::{Fill, Loaded};
 use crate::query::logical::FillSide;
@@ -23,7 +24,7 @@ pub(super) struct FillStage {
     /// The start of each bucket. `None` before the end of the input.
     buckets: Option<Vec<i64>>,
     /// The groups that have yet to be emitted, and their memory.
-    groups: Vec<Vec<Buffered>>,
+    groups: Vec<Vec<u8>>,
     group_bytes: usize,
     /// The buckets that the current group lacks, and its encoded columns around the bucket.
     gaps: Vec<i64>,
@@ -61,8 +62,8 @@ impl FillStage {
                 (None, _) => {}
             }
         }
-        let rows = self.groups.iter().flatten();
-        let own = BTreeSet::from_iter(rows.filter_map(|row| self.bucket_in(&row.columns, context)));
+        let rows = self.groups.iter().flat_map(|it| rows_in(it));
+        let own = BTreeSet::from_iter(rows.filter_map(|row| self.bucket_in(row.1, context)));
         let (from, to) = (from.or(own.first().copied()), to.or(own.last().copied()));
         let Some((from, to)) = from.zip(to).filter(|(from, to)| from <= to) else {
             return Ok(Vec::new());
@@ -114,16 +115,14 @@ impl FillStage {
     }
 
     /// Emits the rows of a group, and prepares those of its gaps.
-    fn begin_group(&mut self, rows: &[Buffered], context: &mut Context<'_>) {
-        let own = rows
-            .iter()
-            .filter_map(|row| self.bucket_in(&row.columns, context));
+    fn begin_group(&mut self, rows: &[u8], context: &mut Context<'_>) {
+        let own = rows_in(rows).filter_map(|row| self.bucket_in(row.1, context));
         let own = BTreeSet::from_iter(own);
         let buckets = self.buckets.iter().flatten().rev();
         self.gaps = buckets.filter(|it| !own.contains(*it)).copied().collect();
         let mut first = context.loaded();
-        if let Some(row) = rows.first() {
-            first.split(&context.node.slots[0], &row.columns);
+        if let Some((_, columns)) = rows_in(rows).next() {
+            first.split(&context.node.slots[0], columns);
         }
         self.around = Default::default();
         for (slot, blank) in self.fill.blanks.iter().enumerate() {
@@ -134,10 +133,8 @@ impl FillStage {
                 None => out.extend_from_slice(first.encoded(slot)),
             }
         }
-        for row in rows {
-            context
-                .out
-                .push(Head::insert(row.position), &[&row.columns]);
+        for (position, columns) in rows_in(rows) {
+            context.out.push(Head::insert(position), &[columns]);
         }
     }
 }

@@ -29,6 +29,7 @@ mod nearest;
 mod operator;
 mod order;
 mod over;
+mod packed_rows;
 mod prefetch;
 mod pruning;
 mod rank;

@@ -94,6 +94,17 @@ impl Ordered {
         }
     }
 
+    /// A number in the order of the first key, if that is an integer or a time in both rows.
+    pub fn prefix(&self, other: &Ordered) -> Option<i64> {
+        let (key, other) = self.keys.first().zip(other.keys.first())?;
+        match (&key.value, &other.value) {
+            (Value::Int(it), Value::Int(_)) | (Value::Timestamp(it), Value::Timestamp(_)) => {
+                Some(if key.is_descending { !*it } else { *it })
+            }
+            _ => None,
+        }
+    }
+
     /// Breaks ties by partition and offset, as a sort by event time does among equal times.
     pub fn cmp_by_offsets(&self, other: &Ordered) -> Ordering {
         let place = |row: &Ordered| (row.position.partition, row.position.offset);

@@ -188,6 +188,17 @@ impl Partition {
             return;
         }
         let at = self.top.partition_point(|other| **other <= row);
+        // A row that has lost its place for good, and was never shown, gives its memory to this one.
+        let is_full = self.top.len() >= rank.limit && at < self.top.len();
+        if is_full
+            && !rank.takes_retractions
+            && rank.function == RankFunction::RowNumber
+            && let Some(last) = self.top.last_mut().and_then(Arc::get_mut)
+        {
+            self.bytes -= last.bytes();
+            *last = row;
+            return self.top[at..].rotate_right(1);
+        }
         self.top.insert(at, Arc::new(row));
         // Ties can keep any number of rows, so the length decides when to look again.
         if self.top.len() > 2 * rank.limit && self.top.len().is_power_of_two() {

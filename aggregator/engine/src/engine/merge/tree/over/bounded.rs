@@ -7,9 +7,10 @@ use std::sync::Arc;
 use super::frames::{Current, Parts, Row, Sorted};
 use super::{Arguments, Doubts};
 use crate::compiled::tree::{FirstKey, Loaded, Over, OverCall};
-use crate::engine::merge::tree::buffer::{Buffer, Buffered};
+use crate::engine::merge::tree::buffer::Buffer;
 use crate::engine::merge::tree::changes::Head;
 use crate::engine::merge::tree::order::Ordered;
+use crate::engine::merge::tree::packed_rows::rows_in;
 use crate::engine::merge::tree::{Context, Stage};
 use crate::query::logical::{Distribution, Exclusion, Frame, Nth, Offset, RankFunction};
 use crate::types::decimal::Decimal;
@@ -66,15 +67,18 @@ impl BoundedStage {
     }
 
     /// Evaluates the keys and the arguments only now, since a row may have been retracted.
-    fn sort(&self, buffered: &[Buffered], context: &mut Context<'_>) -> Sorted {
-        let (node, mut rows) = (context.node, Vec::<Row>::with_capacity(buffered.len()));
+    fn sort(&self, buffered: &[u8], context: &mut Context<'_>) -> Sorted {
+        let (node, mut rows) = (
+            context.node,
+            Vec::<Row>::with_capacity(rows_in(buffered).count()),
+        );
         let mut loaded = context.loaded();
-        for Buffered { position, columns } in buffered {
+        for (position, columns) in rows_in(buffered) {
             loaded.load(&node.slots[0], columns);
-            match self.read(&loaded, *position, rows.last(), context) {
+            match self.read(&loaded, position, rows.last(), context) {
                 Ok(row) => rows.push(row),
                 Err(reason) => {
-                    let record = context.record(Head::insert(*position), &loaded);
+                    let record = context.record(Head::insert(position), &loaded);
                     context.reporter.unreadable(reason, record);
                 }
             }
@@ -350,8 +354,8 @@ pub(super) fn working_bytes(over: &Over) -> usize {
         } if function.grows() || !only_grows(*frame) => size_of::<Arguments>() + SLIDING_ROW_BYTES,
         _ => size_of::<Arguments>(),
     });
-    // The sort needs half as much again.
-    size_of::<Row>() * 3 / 2 + of_calls.sum::<usize>()
+    // The sort needs as much again, and the positions.
+    2 * size_of::<Row>() + 3 * size_of::<usize>() + of_calls.sum::<usize>()
 }
 
 /// True if no row ever leaves the frame.

@@ -10,6 +10,7 @@ use jiff::{Span, Timestamp};
 use super::Arguments;
 use crate::engine::merge::tree::order::Ordered;
 use crate::query::logical::{Exclusion, Frame, FrameUnit, Offset};
+use crate::types::sorting::{permuted, sorted_positions};
 use crate::types::value::Value;
 use crate::windowing::accumulator::Position;
 
@@ -44,7 +45,13 @@ pub(super) struct Current {
 impl Sorted {
     /// `is_descending` is about the first key.
     pub fn new(mut rows: Vec<Row>, is_descending: bool) -> Sorted {
-        rows.sort_by(|one, other| one.ordered.cmp_by_offsets(&other.ordered));
+        let order = |one: &Row, other: &Row| one.ordered.cmp_by_offsets(&other.ordered);
+        if !rows.is_sorted_by(|one, next| order(one, next).is_le()) {
+            let prefix = |at: usize| rows[at].ordered.prefix(&rows[0].ordered);
+            let by_keys = |one: usize, other: usize| order(&rows[one], &rows[other]);
+            let positions = sorted_positions(rows.len(), prefix, by_keys);
+            rows = permuted(rows, positions.into_iter());
+        }
         let is_start = |at: &usize| *at == 0 || rows[at - 1].ordered.keys != rows[*at].ordered.keys;
         let starts = (0..rows.len()).filter(is_start).chain([rows.len()]);
         let has_key = |row: &Row| row.ordered.first_value().is_some();

@@ -11,8 +11,9 @@
 //! ```
 
 use super::super::changes::{Changes, Head};
+use super::super::packed_rows::put_row;
 use super::super::{Context, Functions};
-use super::{Row, Sequence};
+use super::Sequence;
 use crate::engine::merge::store::{Cell, Lifetime, Timers, put_time, read_time};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned, put_written};
 use crate::windowing::accumulator::Position;
@@ -70,20 +71,6 @@ pub(super) fn key_in(open_key: &[u8]) -> &[u8] {
 
 pub(super) fn sealed_key(key: &[u8], start: i64) -> Vec<u8> {
     [key, &start.to_be_bytes(), &[1]].concat()
-}
-
-pub(super) fn put_row(out: &mut Vec<u8>, (position, columns): Row<'_>) {
-    position.encode(out);
-    put_bytes(out, columns);
-}
-
-/// The rows of a slice. [`Log::decode`] has rejected malformed ones.
-pub(super) fn rows_in(bytes: &[u8]) -> impl Iterator<Item = Row<'_>> {
-    let mut reader = Reader::new("rows of a slice", bytes);
-    std::iter::from_fn(move || {
-        let position = (!reader.is_empty()).then(|| Position::decode(&mut reader))?;
-        Some((position.ok()?, reader.bytes().ok()?))
-    })
 }
 
 fn read_rows(reader: &mut Reader<'_>) -> Result<Vec<u8>, CodecError> {

@@ -20,17 +20,16 @@ use indexmap::IndexMap;
 use smallvec::SmallVec;
 
 use super::changes::{Changes, Head};
+pub(super) use super::packed_rows::Row;
+use super::packed_rows::{put_row, rows_in};
 use super::{Context, Functions, INBOX_BYTES, Stage, State, StateMut};
 use crate::compiled::tree::{Loaded, Node};
 use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
 use crate::query::logical::Firing;
 use crate::types::codec::{CodecError, Reader, put_bytes};
 use crate::windowing::accumulator::Position;
-use log::{Expiry, Log, Slice, put_row, rows_in, sealed_key};
+use log::{Expiry, Log, Slice, sealed_key};
 use muted::Muted;
-
-/// A row with its position.
-pub(super) type Row<'r> = (Position, &'r [u8]);
 
 /// An operator over the rows of one key. It writes its results to the context.
 pub(super) trait Sequence {

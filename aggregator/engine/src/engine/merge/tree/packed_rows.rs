@@ -1,0 +1,26 @@
+//! Rows that lie one after another in one allocation.
+//!
+//! ```text
+//! row   position | columns bytes
+//! ```
+
+use crate::types::codec::{Reader, put_bytes};
+use crate::windowing::accumulator::Position;
+
+/// A row with its position.
+pub(super) type Row<'r> = (Position, &'r [u8]);
+
+#[inline]
+pub(super) fn put_row(out: &mut Vec<u8>, (position, columns): Row<'_>) {
+    position.encode(out);
+    put_bytes(out, columns);
+}
+
+/// Ends before a malformed row, so stored bytes must have been checked.
+pub(super) fn rows_in(bytes: &[u8]) -> impl Iterator<Item = Row<'_>> {
+    let mut reader = Reader::new("packed rows", bytes);
+    std::iter::from_fn(move || {
+        let position = (!reader.is_empty()).then(|| Position::decode(&mut reader))?;
+        Some((position.ok()?, reader.bytes().ok()?))
+    })
+}
