@@ -305,11 +305,13 @@ impl Internal {
     }
 }
 
-/// True if a row of a closed pane can change open windows: the next step of a counter, or the zeros
-/// of a new group. The open panes do not show that.
+/// True if a row of a closed pane can change open windows: the next step of a counter, the zeros of
+/// a new group, or the session that it joins. The open panes do not show that.
 fn revises_later_windows(job: &Plan) -> bool {
     (job.has_floor() || job.allowed_lateness_ms > 0)
-        && (job.forget_after_ms.is_some() || job.functions.iter().any(|it| it.is_counter()))
+        && (job.forget_after_ms.is_some()
+            || job.functions.iter().any(|it| it.is_counter())
+            || job.has_sessions())
 }
 
 fn as_sent(cover: &Cover, combiner_id: i32) -> SourceCover {
