@@ -438,6 +438,27 @@ fn a_field_in_another_letter_case_is_refused_unless_a_record_has_it() {
     store.succeed("apply -f -", &total("P"));
     store.wait_for("4", || store.xs("total"));
     store.succeed("apply -f - --force", &total("Amount"));
+
+    // The job names the columns of CSV, and reads the rows of change events.
+    for (source, settings, records) in [
+        (
+            "csv",
+            "format: { csv: [shop, Op: number] }",
+            "Shop,op\na,1\nb,2\n",
+        ),
+        (
+            "db",
+            "changelog: debezium",
+            r#"{"op":"c","after":{"Op":3}}"#,
+        ),
+    ] {
+        store.succeed(&format!("produce {source}"), records);
+        let of_source = total("Op").replace("orders", &format!("{source}, {settings}"));
+        store.succeed(
+            "apply -f -",
+            &of_source.replace("total", &format!("of_{source}")),
+        );
+    }
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub async fn refusals(session: &mut Session, jobs: &[&Declaration]) -> Vec<(Stri
             continue;
         };
         let sources = plan.inputs().into_iter().map(|(source, _)| source);
-        for (input, source) in sources.enumerate().filter(|it| it.1.unnest.is_empty()) {
+        for (input, source) in sources.enumerate() {
             let (topic, wanted) = (&source.topic, plan.fields(input));
             if !wanted.is_empty() && !sampled.contains_key(topic) {
                 let sample = fields(session, topic, None).await.into_iter();

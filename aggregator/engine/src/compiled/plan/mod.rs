@@ -47,6 +47,7 @@ use super::tree::{Stages, Tree};
 use crate::formats::decode::rows::Rows;
 use crate::formats::decode::{Decoder, Projection, Schemas};
 use crate::formats::encode::{AvroResults, Target};
+use crate::formats::format::Format;
 use crate::formats::source::Source;
 use crate::query::declaration::{Declaration, FORGET_AFTER_MS, Limits, ResultKey};
 use crate::query::expression::Expression;
@@ -329,9 +330,21 @@ impl Plan {
     }
 
     /// The fields that the job reads in the values of an input, each with the names on its path.
+    /// Empty unless the values themselves spell these paths.
     pub fn fields(&self, input: usize) -> Vec<Vec<String>> {
+        let scan = self.tree.as_ref().and_then(|tree| tree.scans.get(input));
+        let has_names = self.inputs().get(input).is_some_and(|(source, _)| {
+            let is_declared = matches!(
+                source.format,
+                Format::Csv(_) | Format::Regex(_) | Format::Plain(_)
+            );
+            !is_declared
+                && source.unnest.is_empty()
+                && scan.is_none_or(|it| !it.has_change_events())
+        });
         let paths = self.decoders().get(input).map(|it| it.projection().paths());
-        Vec::from_iter(paths.into_iter().flatten().map(|it| names_in(it).collect()))
+        let paths = paths.filter(|_| has_names).into_iter().flatten();
+        Vec::from_iter(paths.map(|it| names_in(it).collect()))
     }
 
     /// True if the keys of an input are decoded, and so may need schemas.
