@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use crossbeam_channel::{Receiver, Select, Sender, unbounded};
 use streamgauge_process::clock;
 use streamgauge_process::fatal::Failures;
 use streamgauge_process::heap;
@@ -96,12 +96,11 @@ fn run(
     pools: &Pools,
     outbound: &dyn Outbound,
 ) {
-    let mut next_tick = Instant::now() + TICK;
+    let (mut next_tick, mut waiting) = (Instant::now() + TICK, waiting_for(events));
     while !shard.is_closed() {
-        let first = match events.recv_deadline(next_turn(&shard, next_tick)) {
-            Ok(event) => Some(event),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => return,
+        let ready = waiting.select_deadline(next_turn(&shard, next_tick)).ok();
+        let Ok(first) = ready.map(|it| it.recv(events)).transpose() else {
+            return;
         };
         let begun = Instant::now();
         let now_ms = clock::now_ms();
@@ -125,6 +124,14 @@ fn run(
         }
         own.meters().turns.record(begun.elapsed());
     }
+}
+
+/// Sleeps as soon as the channel is empty. `Receiver::recv` first spins and yields. That is wasted
+/// while a sync is under way, and on a busy machine each yield costs a time slice.
+fn waiting_for<T>(channel: &Receiver<T>) -> Select<'_> {
+    let mut waiting = Select::new();
+    waiting.recv(channel);
+    waiting
 }
 
 /// When the next turn is due if no event comes.
@@ -228,16 +235,19 @@ fn start_pool(name: &str, threads: usize, failures: &Failures) -> std::io::Resul
         std::thread::Builder::new()
             .stack_size(HELPER_STACK_BYTES)
             .name(name.clone())
-            .spawn(move || failures.guard(&name, || queue.iter().for_each(run_job)))?;
+            .spawn(move || failures.guard(&name, || run_jobs(&queue)))?;
     }
     Ok(jobs)
 }
 
-fn run_job(job: Job) {
-    let ended = job.effect.run();
-    if matches!(ended, Event::Synced { of, .. } if of != SyncOf::Checkpoint) {
-        job.shard.meters().syncs.record(job.submitted.elapsed());
+fn run_jobs(queue: &Receiver<Job>) {
+    let mut waiting = waiting_for(queue);
+    while let Ok(job) = waiting.select().recv(queue) {
+        let ended = job.effect.run();
+        if matches!(ended, Event::Synced { of, .. } if of != SyncOf::Checkpoint) {
+            job.shard.meters().syncs.record(job.submitted.elapsed());
+        }
+        job.shard.send(ended);
+        heap::trim();
     }
-    job.shard.send(ended);
-    heap::trim();
 }
