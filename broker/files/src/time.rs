@@ -143,7 +143,8 @@ impl Moment {
 }
 
 fn below_millisecond(cell: &str) -> Option<&str> {
-    let (_, fraction) = cell.split_once(':')?.1.split_once(['.', ','])?;
+    let mut clock = cell.bytes().enumerate().skip_while(|(_, it)| *it != b':');
+    let fraction = &cell[clock.find(|(_, it)| matches!(it, b'.' | b','))?.0 + 1..];
     fraction.get(3..leading_digits(fraction).min(9))
 }
 

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ::parquet::basic::{ConvertedType, Repetition, Type as Physical};
 use ::parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use ::parquet::data_type::{ByteArray, DataType};
+use ::parquet::data_type::{ByteArray, ByteArrayType, DataType};
 use ::parquet::errors::ParquetError;
 use ::parquet::file::reader::{FileReader, RowGroupReader, SerializedFileReader};
 use ::parquet::record::Field;
@@ -165,13 +165,7 @@ fn read_flat(
         write(&field, leaves, json);
         Ok(())
     };
-    let put_bytes = |bytes: ByteArray, json: &mut String| {
-        if column.converted_type() != ConvertedType::UTF8 {
-            return put(Field::convert_byte_array(column, bytes)?, json);
-        }
-        write_json_string(bytes.as_utf8()?, json);
-        Ok(())
-    };
+    let put_bytes = |bytes, json: &mut String| put(Field::convert_byte_array(column, bytes)?, json);
     let batch = Batch {
         rows,
         is_optional: column.max_def_level() > 0,
@@ -190,6 +184,11 @@ fn read_flat(
         }
         ColumnReader::FloatColumnReader(it) => batch.read(it, |it, to| put(Field::Float(it), to)),
         ColumnReader::DoubleColumnReader(it) => batch.read(it, |it, to| put(Field::Double(it), to)),
+        ColumnReader::ByteArrayColumnReader(it)
+            if column.converted_type() == ConvertedType::UTF8 =>
+        {
+            batch.read_strings(it)
+        }
         ColumnReader::ByteArrayColumnReader(it) => batch.read(it, put_bytes),
         ColumnReader::FixedLenByteArrayColumnReader(it) => {
             batch.read(it, |it, to| put_bytes(it.into(), to))
@@ -209,13 +208,50 @@ impl Batch<'_> {
         reader: &mut ColumnReaderImpl<T>,
         write: impl Fn(T::T, &mut String) -> Result<(), ParquetError>,
     ) -> Result<(), ParquetError> {
-        let (mut values, mut levels) = (Vec::new(), Vec::new());
+        let (values, levels) = self.decode(reader)?;
+        self.write(values.into_iter(), &levels, write)
+    }
+
+    /// Validates all strings as one text, which is several times faster.
+    fn read_strings(
+        self,
+        reader: &mut ColumnReaderImpl<ByteArrayType>,
+    ) -> Result<(), ParquetError> {
+        let (values, levels) = self.decode(reader)?;
+        let mut bytes = Vec::with_capacity(values.iter().map(ByteArray::len).sum());
+        values
+            .iter()
+            .for_each(|it| bytes.extend_from_slice(it.data()));
+        let mut rest = str::from_utf8(&bytes)?;
+        self.write(values.iter(), &levels, |value, json| {
+            let own;
+            (own, rest) = (rest.split_at_checked(value.len()))
+                .ok_or_else(|| ParquetError::General("a string is not UTF-8".to_owned()))?;
+            write_json_string(own, json);
+            Ok(())
+        })
+    }
+
+    /// The values that are not NULL, and the definition level of each row.
+    fn decode<T: DataType>(
+        &self,
+        reader: &mut ColumnReaderImpl<T>,
+    ) -> Result<(Vec<T::T>, Vec<i16>), ParquetError> {
+        let (mut values, mut levels) = (Vec::with_capacity(self.rows), Vec::new());
         let wanted_levels = self.is_optional.then_some(&mut levels);
         let (rows, ..) = reader.read_records(self.rows, wanted_levels, None, &mut values)?;
-        let mut values = values.into_iter();
-        for row in 0..rows {
-            let is_present = levels.get(row).is_none_or(|level| *level > 0);
-            match is_present.then(|| values.next()).flatten() {
+        levels.resize(rows, 1);
+        Ok((values, levels))
+    }
+
+    fn write<V>(
+        self,
+        mut values: impl Iterator<Item = V>,
+        levels: &[i16],
+        mut write: impl FnMut(V, &mut String) -> Result<(), ParquetError>,
+    ) -> Result<(), ParquetError> {
+        for level in levels {
+            match (*level > 0).then(|| values.next()).flatten() {
                 Some(value) => write(value, &mut self.texts.json)?,
                 None => self.texts.json.push_str("null"),
             }
