@@ -142,12 +142,12 @@ proptest::proptest! {
 
 #[test]
 fn lists_have_thousands_of_literals() {
-    let subnets = Vec::from_iter((0..3_000).map(|it| format!("'10.{}.{}.0/24'", it / 99, it % 99)));
+    let subnets = Vec::from_iter((0..5_000).map(|it| format!("'10.{}.{}.0/24'", it / 99, it % 99)));
     let subnets = subnets.join(", ");
     for (text, expected) in [
-        (format!("ip_in_subnet('10.30.29.1', {subnets})"), "true"),
-        (format!("ip_in_subnet('10.30.30.1', {subnets})"), "false"),
-        (format!("'10.30.29.0/24' IN ({subnets})"), "true"),
+        (format!("ip_in_subnet('10.50.49.1', {subnets})"), "true"),
+        (format!("ip_in_subnet('10.50.50.1', {subnets})"), "false"),
+        (format!("'10.50.49.0/24' IN ({subnets})"), "true"),
     ] {
         assert_eq!(evaluate(&text, JSON).as_deref(), Ok(expected));
     }
@@ -156,5 +156,5 @@ fn lists_have_thousands_of_literals() {
     assert!(error(format!("n IN ({}1)", "1,".repeat(11_000))).contains("10000 literals"));
     assert!(error(format!("n IN (ARRAY[{}1])", "1,".repeat(500))).contains("400 tokens"));
     assert!(error(format!("n IN (1, '{}')", "x".repeat(5_000))).contains("4096 bytes"));
-    assert!(error(format!("n IN ({subnets}, {subnets})")).contains("65536 bytes"));
+    assert!(error(format!("n IN ({subnets}, {subnets})")).contains("131072 bytes"));
 }

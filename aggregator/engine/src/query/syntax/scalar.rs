@@ -4,6 +4,7 @@ use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token as TokenKind, Tokenizer};
 
 use super::lower::{Mistake, lower};
+use super::token::STATEMENT_BYTES_MAX;
 use super::token::Token;
 use super::{Parser, Refusal};
 use crate::query::declaration::{StateFormat, Text};
@@ -12,8 +13,6 @@ use crate::types::expr::source::{
 };
 use crate::types::expr::{Expr, Position};
 
-/// The longest text of an expression with its lists, which is that of a statement.
-const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The most literals in the lists of an expression. Each takes about 1 KiB while it is planned.
 const LISTED_MAX: usize = 10_000;
 /// Room for a domain name in quotes. The planner copies expressions, and bounds only their nodes.
@@ -69,7 +68,7 @@ fn tokens(
         column,
         ..error
     };
-    check_bytes(text.len(), TEXT_BYTES_MAX).map_err(placed)?;
+    check_bytes(text.len(), STATEMENT_BYTES_MAX).map_err(placed)?;
     let tokens = lex(text, place)?;
     check_bytes(byte_count(&tokens), EXPRESSION_BYTES_MAX).map_err(placed)?;
     Ok(tokens)

@@ -11,7 +11,7 @@ use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
 
 /// The longest statement, in bytes.
-const STATEMENT_BYTES_MAX: usize = 64 * 1024;
+pub(super) const STATEMENT_BYTES_MAX: usize = 128 * 1024;
 
 /// A word, a literal or a sign.
 #[derive(Clone, Debug)]
