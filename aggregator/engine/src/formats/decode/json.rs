@@ -141,37 +141,48 @@ impl<'a, 'p> Scanner<'a, 'p> {
     }
 
     /// The members or elements of the value at `start`; a scalar has none.
-    pub(super) fn children_at(self, start: usize) -> Option<Vec<Child>> {
+    pub(super) fn children_at(mut self, start: usize) -> Option<Vec<Child>> {
         let mut children = Vec::new();
         self.each_child(start, |child| children.push(child))?;
         Some(children)
     }
 
-    pub(super) fn each_child(mut self, start: usize, mut take: impl FnMut(Child)) -> Option<()> {
+    #[inline]
+    pub(super) fn each_child(&mut self, start: usize, mut take: impl FnMut(Child)) -> Option<()> {
         self.at = start;
-        let end = match self.peek() {
-            Some(b'{') => b'}',
-            Some(b'[') => b']',
-            _ => return Some(()),
-        };
-        let mut is_first = true;
+        if !matches!(self.peek(), Some(b'{' | b'[')) {
+            return Some(());
+        }
+        self.with_children(|scanner, name| {
+            let start = scanner.at;
+            scanner.child(None, 0).ok()?;
+            let value = start..scanner.at;
+            take(Child { name, value });
+            Some(())
+        })
+    }
+
+    /// Scans an object or an array. `scan` gets the name of each child, and scans its value.
+    #[inline(always)]
+    fn with_children(
+        &mut self,
+        mut scan: impl FnMut(&mut Self, Range<usize>) -> Option<()>,
+    ) -> Option<()> {
+        let is_object = self.peek()? == b'{';
+        let (closing, mut is_first) = (if is_object { b'}' } else { b']' }, true);
         loop {
             self.at += 1;
             self.skip_space();
-            if std::mem::take(&mut is_first) && self.peek() == Some(end) {
-                return Some(());
+            if !std::mem::take(&mut is_first) || self.peek()? != closing {
+                let name = match is_object {
+                    true => self.member_name().ok()?.between_quotes,
+                    false => 0..0,
+                };
+                scan(self, name)?;
+                self.skip_space();
             }
-            let name = match end {
-                b'}' => self.member_name().ok()?.between_quotes,
-                _ => 0..0,
-            };
-            let start = self.at;
-            self.value(None, 0).ok()?;
-            let value = start..self.at;
-            take(Child { name, value });
-            self.skip_space();
             if self.peek()? != b',' {
-                return (self.peek()? == end).then_some(());
+                return (self.peek()? == closing).then(|| self.at += 1);
             }
         }
     }
@@ -187,16 +198,14 @@ impl<'a, 'p> Scanner<'a, 'p> {
     ) -> Option<()> {
         let (index, start) = (entries.len(), self.at);
         match self.peek()? {
-            b'"' => _ = self.string().ok()?,
-            b'0'..=b'9' => self.number(None).ok()?,
-            opening @ (b'{' | b'[') if levels > 0 && depth < JSON_DEPTH_MAX => {
+            b'{' | b'[' if levels > 0 && depth < JSON_DEPTH_MAX => {
                 let (value, end) = (start..start, index);
                 entries.push(Entry { name, value, end });
-                self.outline_children(opening == b'{', levels - 1, depth + 1, entries)?;
+                self.outline_children(levels - 1, depth + 1, entries)?;
                 (entries[index].value.end, entries[index].end) = (self.at, entries.len());
                 return Some(());
             }
-            _ => self.value(None, depth).ok()?,
+            _ => self.child(None, depth).ok()?,
         }
         let (value, end) = (start..self.at, index + 1);
         entries.push(Entry { name, value, end });
@@ -206,26 +215,23 @@ impl<'a, 'p> Scanner<'a, 'p> {
     #[inline(never)]
     fn outline_children(
         &mut self,
-        is_object: bool,
         levels: usize,
         depth: usize,
         entries: &mut Vec<Entry>,
     ) -> Option<()> {
-        let (closing, first) = (if is_object { b'}' } else { b']' }, entries.len());
-        loop {
-            self.at += 1;
-            self.skip_space();
-            if entries.len() > first || self.peek()? != closing {
-                let name = match is_object {
-                    true => self.member_name().ok()?.between_quotes,
-                    false => 0..0,
-                };
-                self.outline(name, levels, depth, entries)?;
-                self.skip_space();
-            }
-            if self.peek()? != b',' {
-                return (self.peek()? == closing).then(|| self.at += 1);
-            }
+        self.with_children(
+            #[inline(always)]
+            |scanner, name| scanner.outline(name, levels, depth, entries),
+        )
+    }
+
+    /// Like [`Scanner::value`], without a call for the usual values that nobody reads.
+    #[inline(always)]
+    fn child(&mut self, node: Option<&'p Node>, depth: usize) -> Result<(), DecodeError> {
+        match (node, self.peek()) {
+            (None, Some(b'"')) => self.string().map(drop),
+            (None, Some(b'0'..=b'9')) => self.number(None),
+            _ => self.value(node, depth),
         }
     }
 
@@ -286,7 +292,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
                 _ => None,
             };
             let start = self.at;
-            self.value(child, depth + 1)?;
+            self.child(child, depth + 1)?;
             if self.notes.is_some() {
                 self.note(start, child, depth + 1);
             }
@@ -374,7 +380,7 @@ impl<'a, 'p> Scanner<'a, 'p> {
                     .find(|(element, _)| *element == index)?;
                 self.nodes.get(*child)
             });
-            self.value(child, depth + 1)?;
+            self.child(child, depth + 1)?;
             self.skip_space();
             match self.peek() {
                 Some(b',') => self.at += 1,

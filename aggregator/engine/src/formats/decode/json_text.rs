@@ -57,6 +57,16 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// True if [`Source::string`] is this text. Escapes only make a string longer.
+    #[inline]
+    pub fn spells(&self, between_quotes: Range<usize>, text: &str) -> bool {
+        let raw = self.part(between_quotes.clone());
+        match raw.len() >= text.len() && raw.iter().any(|it| *it == b'\\') {
+            true => self.string(between_quotes) == text,
+            false => raw == text.as_bytes(),
+        }
+    }
+
     /// The content of a string, given the bytes between its quotes.
     pub fn string(&self, between_quotes: Range<usize>) -> Cow<'a, str> {
         let raw = self.part_as_text(between_quotes);

@@ -79,10 +79,6 @@ impl<'o, 't> Part<'o, 't> {
         }
     }
 
-    pub(super) fn range(self) -> Range<usize> {
-        self.entry().value.clone()
-    }
-
     #[inline]
     pub fn text(self) -> &'t str {
         (self.outline.text.get(self.entry().value.clone())).unwrap_or_default()

@@ -12,7 +12,7 @@ use std::ops::Range;
 use super::json::Scanner;
 use super::json_text::{Child, Source, check_listable};
 use super::layouts::Notes;
-use super::{Field, Node, Outline, Part, PathStep, Projection, ROOT};
+use super::{Field, Node, PathStep, Projection, ROOT};
 use crate::types::value::Value;
 
 /// The names of a pair's members: those of OpenTelemetry, AWS and Kubernetes.
@@ -101,26 +101,47 @@ fn find<'a, 'n>(
     nodes: impl FnOnce() -> Cow<'n, [Node]>,
 ) -> Option<&'a str> {
     check_listable(json.as_bytes()).ok()?;
-    let outline = Outline::of(json, path.len())?;
-    let root = outline.root();
-    let plain = path
-        .iter()
-        .try_fold(root, |part, step| match (step, part.text().as_bytes()) {
-            (PathStep::Field(name), [b'{', ..]) => {
-                (part.children().filter(|it| it.unescaped_name() == **name)).last()
-            }
-            (PathStep::Element(index), [b'[', ..]) => {
-                part.children().nth((*index as usize).checked_sub(1)?)
-            }
-            _ => None,
-        });
-    if plain.is_some() || path.len() == 1 && root.text().starts_with('{') {
-        return plain.map(Part::text);
+    let source = Source::of_text(json);
+    let mut scanner = Scanner::skipping(source);
+    let start = scanner.skip_prefix();
+    let is_container = matches!(source.bytes.get(start), Some(b'{' | b'['));
+    let mut plain = match path.first().filter(|_| is_container) {
+        Some(step) => child_at(&mut scanner, source, start, step)?,
+        None => Some(scanner.whole(None).ok()?).filter(|_| path.is_empty()),
+    };
+    scanner.finish().ok()?;
+    for step in path.iter().skip(1) {
+        plain = plain.and_then(|it| child_at(&mut scanner, source, it.start, step)?);
     }
-    let (source, nodes) = (Source::of_text(json), nodes());
-    let found = Search::run(source, &nodes, Place::start(ROOT, root.range(), 0));
+    if plain.is_some() || path.len() == 1 && source.bytes.get(start) == Some(&b'{') {
+        return json.get(plain?);
+    }
+    let (root, nodes) = (Scanner::skipping(source).whole(None).ok()?, nodes());
+    let found = Search::run(source, &nodes, Place::start(ROOT, root, 0));
     let mut places = found.into_iter().map(|found| found.place);
     json.get(places.find(|place| place.node == nodes.len() - 1)?.value)
+}
+
+/// The place of the child that a step names in the value at `start`. `None` if that is malformed.
+#[inline]
+fn child_at(
+    scanner: &mut Scanner<'_, '_>,
+    source: Source<'_>,
+    start: usize,
+    step: &PathStep,
+) -> Option<Option<Range<usize>>> {
+    let (is_object, mut count, mut found) = (source.bytes.get(start) == Some(&b'{'), 0, None);
+    scanner.each_child(start, |child| {
+        count += 1;
+        let is_named = match step {
+            PathStep::Field(name) => is_object && source.spells(child.name, name),
+            PathStep::Element(index) => !is_object && count == *index,
+        };
+        if is_named {
+            found = Some(child.value);
+        }
+    })?;
+    Some(found)
 }
 
 struct Found {

@@ -209,7 +209,7 @@ impl Stage for AggregateStage {
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
-        let (aggregate, closed_at) = (Arc::clone(&self.aggregate), context.clock.closed_at);
+        let (aggregate, closed_at) = (&*self.aggregate, context.clock.closed_at);
         self.key.clear();
         for column in &aggregate.aggregation.group_by {
             let encoded = column
@@ -244,7 +244,9 @@ impl Stage for AggregateStage {
                     context.reporter.dropped(head.time(), 1);
                 }
                 let mut after = closed_at.saturating_add(1);
-                while let Some(window) = windows.first_ending_after(&pane, after) {
+                while let Some(windows) = &self.aggregate.windows
+                    && let Some(window) = windows.first_ending_after(&pane, after)
+                {
                     after = window.end();
                     self.change(head, row, Some(window), closed_at);
                 }

@@ -50,11 +50,12 @@ struct Level<'t> {
 }
 
 /// The walk through the lists of one record.
-struct Walk<'o, 't> {
+struct Walk<'t> {
     steps: &'t [Step],
     /// The record, and then the current element of each list.
     levels: Vec<Level<'t>>,
-    members: Vec<Part<'o, 't>>,
+    /// The name and the text of each.
+    members: Vec<(&'t str, &'t str)>,
     /// Memory for the members of a row.
     row: Vec<(&'t str, Cow<'t, str>)>,
     rows: Vec<Vec<u8>>,
@@ -122,7 +123,7 @@ impl Unnest {
     fn walk<'t>(&'t self, record: Part<'_, 't>) -> Result<Vec<Vec<u8>>, Unread> {
         let mut walk = Walk {
             steps: &self.steps,
-            levels: Vec::new(),
+            levels: Vec::with_capacity(self.steps.len() + 1),
             members: Vec::with_capacity(16),
             row: Vec::with_capacity(16),
             rows: Vec::with_capacity(8),
@@ -133,15 +134,17 @@ impl Unnest {
     }
 }
 
-impl<'o, 't> Walk<'o, 't> {
+impl<'t> Walk<'t> {
     /// Makes the rows of an element.
-    fn enter(&mut self, element: Part<'o, 't>) -> Result<(), Unread> {
+    fn enter(&mut self, element: Part<'_, 't>) -> Result<(), Unread> {
         let (depth, first, text) = (self.levels.len(), self.members.len(), element.text());
         let list = self.list_in(element);
         // The list is no member of the rows, also if the object has it twice.
-        let is_kept = |it: &Part<'_, '_>| list.is_none_or(|(list, _)| list.name() != it.name());
+        let list_name = list.map(|(list, _)| list.name());
         let members = text.starts_with('{').then(|| {
-            self.members.extend(element.children().filter(is_kept));
+            let all = element.children().map(|it| (it.name(), it.text()));
+            self.members
+                .extend(all.filter(|it| Some(it.0) != list_name));
             first..self.members.len()
         });
         self.levels.push(Level { text, members });
@@ -171,7 +174,7 @@ impl<'o, 't> Walk<'o, 't> {
 
     /// The member that the next step names. If there is none, a key with dots may stand for this
     /// step and some more; their number is returned too.
-    fn list_in(&self, element: Part<'o, 't>) -> Option<(Part<'o, 't>, usize)> {
+    fn list_in<'o>(&self, element: Part<'o, 't>) -> Option<(Part<'o, 't>, usize)> {
         let mut steps = self.steps.iter().skip(self.levels.len());
         let mut key = Cow::from(&steps.next()?.escaped);
         element.text().starts_with('{').then_some(())?;
@@ -186,7 +189,7 @@ impl<'o, 't> Walk<'o, 't> {
 
     fn members_of(&self, level: &Level<'t>) -> impl Iterator<Item = (&'t str, &'t str)> {
         let members = &self.members[level.members.clone().unwrap_or_default()];
-        members.iter().map(|it| (it.name(), it.text()))
+        members.iter().copied()
     }
 
     fn write_row(&mut self) -> Result<(), Unread> {
@@ -227,7 +230,9 @@ impl<'o, 't> Walk<'o, 't> {
 }
 
 fn keep_last_of_each_name(members: &mut Vec<(&str, Cow<'_, str>)>) {
-    let is_repeated = |at: usize| members[..at].iter().any(|it| it.0 == members[at].0);
+    let is_same =
+        |one: &str, other: &str| one.bytes().next() == other.bytes().next() && one == other;
+    let is_repeated = |at: usize| members[..at].iter().any(|it| is_same(it.0, members[at].0));
     if members.len() <= COMPARED_NAMES_MAX && !(1..members.len()).any(is_repeated) {
         return;
     }
@@ -243,7 +248,10 @@ fn object<'m>(members: impl Iterator<Item = (&'m str, &'m str)>, bytes: usize) -
     let mut json = String::with_capacity(bytes + 2);
     json.push('{');
     for (name, text) in members {
-        json.push_str(if json.len() > 1 { ",\"" } else { "\"" });
+        if json.len() > 1 {
+            json.push(',');
+        }
+        json.push('"');
         json.push_str(name);
         json.push_str("\":");
         json.push_str(text);
