@@ -317,6 +317,14 @@ impl<'a> Row<'a> {
         Row::default()
     }
 
+    /// True if expressions have noted anything that is yet to be reported.
+    #[inline]
+    pub(crate) fn has_bad_values(&self) -> bool {
+        let nulls = [&self.failures.count, &self.unconverted.count];
+        let others = [&self.left_out, &self.estimates, &self.bad_values];
+        nulls.into_iter().chain(others).any(|it| it.get() > 0)
+    }
+
     /// An empty row for other records, which may live shorter or longer. It keeps the memory and
     /// the layouts of this one.
     pub(crate) fn reuse<'b>(mut self) -> Row<'b> {

@@ -26,7 +26,7 @@ use super::hot::{Slot, TOMBSTONE};
 use super::loaded::{Loaded, LoadedCells};
 use super::slices::{Lifetime, Slices};
 use super::{Cell, Store};
-use crate::engine::merge::groups::GroupId;
+use crate::engine::merge::groups::{FETCHED_MAX, GroupId};
 use crate::engine::merge::index::Hash;
 use crate::engine::merge::usage::reserve_for;
 use crate::engine::runs::{End, Expired};
@@ -434,8 +434,15 @@ impl<C: Cell> Cache for Store<C> {
     fn flush(&mut self, out: &mut Flush<'_>) {
         self.adopt_loaded();
         out.copies_values = self.copies_values;
-        while !out.is_full() {
-            let disk = self.disk_mut();
+        for count in 0usize.. {
+            let Some(disk) = self.disk.as_mut().filter(|_| !out.is_full()) else {
+                break;
+            };
+            if count.is_multiple_of(FETCHED_MAX) {
+                let replaced = disk.replaced.iter().map(|(id, _)| *id);
+                let next = disk.added.iter().copied().chain(replaced);
+                self.hot.fetch_slots(next.take(FETCHED_MAX));
+            }
             if let Some(id) = disk.added.pop_front() {
                 let mark = disk.marks[id.index()].get_mut();
                 *mark &= !LISTED;

@@ -101,16 +101,19 @@ impl<C: Cell> Hot<C> {
     /// Reads the slots that expire next, and their places in the table, into the processor's cache.
     pub fn fetch_expiring(&self, time: i64) {
         let ids = self.queue(TimerKind::Expiry).likely_next(time);
-        let slots = Fetched::from_iter(ids.map(|id| self.slot(id)));
-        for slot in &slots {
-            slot.fetch();
-            black_box(slot.cell.bytes());
-        }
-        slots.iter().for_each(|slot| slot.cell.fetch_expiring());
+        let slots = self.fetch_slots(ids);
         let hashes = slots.iter().map(|slot| self.hash(&slot.key));
         for hash in Fetched::from_iter(hashes) {
             self.table.fetch(hash);
         }
+    }
+
+    /// Reads a few slots and their cells into the processor's cache, with overlapping misses.
+    pub fn fetch_slots(&self, ids: impl Iterator<Item = GroupId>) -> Fetched<&Slot<C>> {
+        let slots = Fetched::from_iter(ids.map(|id| self.slot(id)));
+        slots.iter().for_each(|slot| slot.fetch());
+        slots.iter().for_each(|slot| slot.cell.fetch_heap());
+        slots
     }
 
     /// Reads the slots of these hashes into the processor's cache, with overlapping misses. Returns

@@ -52,8 +52,8 @@ pub(super) trait Cell: Debug + Default + Send + 'static {
     /// Reads a cell that spans several lines of the processor's cache into it.
     fn fetch(&self) {}
 
-    /// The same for the part on the heap that expires next.
-    fn fetch_expiring(&self) {}
+    /// The same for the beginning of its part on the heap, which is encoded and expires first.
+    fn fetch_heap(&self) {}
 
     fn encode(&self, out: &mut Vec<u8>);
 

@@ -253,7 +253,10 @@ impl Sequence for Sequences {
 
 impl KeyedSequence for Sequences {
     fn key(&self, _: Head, row: &Loaded<'_>, key: &mut Vec<u8>) -> Result<(), String> {
-        *key = self.pattern.key_of(&row.row, |slot| row.text(slot))?;
+        key.clear();
+        let mut json = String::from_utf8(std::mem::take(key)).unwrap_or_default();
+        write_object(&self.pattern.by, &row.row, |slot| row.text(slot), &mut json)?;
+        *key = json.into_bytes();
         Ok(())
     }
 

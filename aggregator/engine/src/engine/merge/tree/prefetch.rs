@@ -34,6 +34,30 @@ pub(super) fn plain_keys<'k>(
     ranges.into_iter().map(|range| &bytes[range]).collect()
 }
 
+/// Like [`plain_keys`] for keys that are computed. A key with a bad value is left empty, so that
+/// [`take_encoded`] reports it.
+pub(super) fn computed_keys<'k>(
+    inbox: &Changes,
+    context: &Context<'_>,
+    bytes: &'k mut Vec<u8>,
+    write_key: impl Fn(Head, &Loaded<'_>, &mut Vec<u8>) -> Result<(), String>,
+) -> Vec<&'k [u8]> {
+    let (mut row, mut key, mut ranges) = (context.loaded(), Vec::new(), Vec::new());
+    bytes.clear();
+    for (head, columns) in inbox.iter().take(STEP_ROWS) {
+        row.load(&context.node.slots[head.side], columns);
+        if write_key(head, &row, &mut key).is_err() || row.row.has_bad_values() {
+            (row, key) = (context.loaded(), Vec::new());
+        }
+        ranges.push(bytes.len()..bytes.len() + key.len());
+        bytes.extend_from_slice(&key);
+        if bytes.len() > KEYS_BYTES_MAX {
+            break;
+        }
+    }
+    ranges.into_iter().map(|range| &bytes[range]).collect()
+}
+
 /// Like [`Context::feed`], with the [`plain_keys`] of the rows instead of their columns.
 #[inline]
 pub(super) fn feed_keyed(

@@ -293,7 +293,7 @@ impl Cell for Partners {
     }
 
     #[inline]
-    fn fetch_expiring(&self) {
+    fn fetch_heap(&self) {
         for side in &self.sides {
             side.iter()
                 .take(NEAR_END)

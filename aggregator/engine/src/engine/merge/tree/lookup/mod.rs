@@ -8,6 +8,7 @@ mod finder;
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 
 use super::changes::{Changes, Head};
@@ -16,7 +17,7 @@ use super::order::Ordered;
 use super::replay::{Replay, Stateless};
 use super::spool::Spooled;
 use super::stale::Lookups;
-use super::{Context, Functions, STEP_ROWS, Stage, StateMut, state_in};
+use super::{Context, Functions, STEP_ROWS, Stage, StateMut, prefetch, state_in};
 use crate::compiled::flow::{KeyColumns, split_source};
 use crate::compiled::tree::{
     Join, Loaded, Lookup, Node, Output, Rank, Route, Stages, TableOrigin, Upsert, View,
@@ -213,9 +214,19 @@ impl LookupStage {
         if replay.catch_up(&finder, context) {
             return;
         }
+        if let Some(columns) = &self.left_key {
+            let keys = prefetch::plain_keys(slice::from_ref(columns), inbox, &mut self.keys);
+            let times = (inbox.iter().take(keys.len())).map(|(head, _)| At {
+                time: head.time(),
+                exact: None,
+            });
+            table.find_all(&keys, &Vec::from_iter(times));
+            replay.prefetch(&keys);
+        }
         context.feed(inbox, true, |head, row, context| {
             let lacks_time = join.kind.keeps_left() && context.node.lacks_time(0, row.bytes);
-            if !lacks_time && !replay.admit(&finder, (head, row), context) {
+            if !lacks_time && (!replay.admit(&finder, head, context) || context.is_late(head, row))
+            {
                 return Ok(());
             }
             self.keys.clear();

@@ -170,9 +170,8 @@ impl Stage for StreamStage {
     }
 
     fn prefetch(&self, node: &Node, inbox: &Changes) {
-        for partition in prefetch::cells(&self.partitions, &self.over.partition_by, node, inbox) {
-            black_box(partition.calls.first().map(|call| call.running.is_some()));
-        }
+        let partitions = prefetch::cells(&self.partitions, &self.over.partition_by, node, inbox);
+        partitions.into_iter().for_each(Cell::fetch_heap);
     }
 
     fn firing(&self) -> Firing {
@@ -499,6 +498,13 @@ impl Cell for Partition {
                 + call.running.as_ref().map_or(0, Running::heap_bytes)
         });
         size_of_val(&*self.calls) + of_calls.sum::<usize>()
+    }
+
+    #[inline]
+    fn fetch_heap(&self) {
+        for call in &self.calls {
+            black_box((call.running.is_some(), call.rows.len(), call.bytes));
+        }
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

@@ -10,18 +10,24 @@
 //! rest     done to signed | starts: count, each signed | size of the state unsigned | state bytes
 //! ```
 
+use std::hint::black_box;
+
 use super::super::changes::{Changes, Head};
 use super::super::packed_rows::put_row;
 use super::super::{Context, Functions};
 use super::Sequence;
 use crate::engine::merge::store::{Cell, Lifetime, Timers, put_time, read_time};
+use crate::engine::runs::End;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned, put_written};
 use crate::windowing::accumulator::Position;
+use crate::windowing::watermark::WATERMARK_MIN;
 
 /// A slice is sealed at this size. Each flush writes the open slices that have changed.
 const SLICE_BYTES_MIN: usize = if cfg!(test) { 48 } else { 1 << 10 };
 /// Each sealed slice of a key makes its next one larger by this, so that they remain few.
 const SLICE_BYTES_STEP: usize = if cfg!(test) { 1 } else { 32 };
+/// An expiry that is further from the floor is rounded no more than one at this distance.
+const ROUNDED_WITHIN_MS: i64 = 1 << 20;
 
 /// One slice of a key's log.
 #[derive(Debug, Default)]
@@ -60,7 +66,12 @@ struct Open<S> {
 pub(super) struct Expiry;
 
 pub(super) fn open_key(key: &[u8], out: &mut Vec<u8>) {
-    key.clone_into(out);
+    out.clear();
+    put_open_key(key, out);
+}
+
+pub(super) fn put_open_key(key: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(key);
     out.push(0);
 }
 
@@ -160,6 +171,20 @@ impl<S: Cell> Log<S> {
         }
     }
 
+    /// Reads into the processor's cache the places to which the next row is written.
+    #[inline]
+    pub(super) fn fetch_open(&self) {
+        let Slice { rows, results, .. } = &self.slice;
+        black_box((rows.last().copied(), results.last().copied()));
+        black_box(self.open.as_ref().map(|it| (it.done_to, it.starts.len())));
+    }
+
+    /// The same for the operator's state.
+    #[inline]
+    pub(super) fn fetch_state(&self) {
+        self.open.iter().for_each(|it| it.state.fetch_heap());
+    }
+
     pub(super) fn done_to(&self) -> Option<i64> {
         Some(self.open.as_ref()?.done_to)
     }
@@ -225,8 +250,9 @@ impl<S: Cell> Log<S> {
         }
     }
 
-    /// Sets the timers after the operator has taken a row or a timer of this time.
-    pub(super) fn settle(&mut self, operator: &impl Sequence<State = S>, time: i64) {
+    /// Sets the timers after the operator has taken a row or a timer of this time. The log expires
+    /// at the end of a time slice, so that most rows of a busy key move no timer.
+    pub(super) fn settle(&mut self, operator: &impl Sequence<State = S>, time: i64, floor: i64) {
         let Some(open) = &mut self.open else { return };
         open.done_to = open.done_to.max(time);
         let kept_ms = match open.state.timers() {
@@ -238,10 +264,15 @@ impl<S: Cell> Log<S> {
         };
         open.state_bytes = open.state.bytes();
         let last_time = open.done_to.max(self.slice.last_time);
-        self.end = kept_ms.map(|ms| last_time.max(open.done_to.saturating_add(ms)));
+        let end = kept_ms.map(|ms| last_time.max(open.done_to.saturating_add(ms)));
+        let rounded = |time: i64| match floor {
+            WATERMARK_MIN => time,
+            _ => End::new(time, floor.max(time.saturating_sub(ROUNDED_WITHIN_MS))).slice(),
+        };
+        self.end = end.map(rounded);
         self.timers = Timers {
             deadline: operator.deadline(&open.state),
-            expiry: self.end.or(Some(last_time)),
+            expiry: self.end.or_else(|| Some(rounded(last_time))),
         };
     }
 }
@@ -283,6 +314,17 @@ impl<S: Cell> Cell for Log<S> {
         let slice = &self.slice;
         let of_slice = slice.checkpoint.len() + slice.rows.len() + slice.results.len();
         of_slice + self.open.as_deref().map_or(0, of_open)
+    }
+
+    #[inline]
+    fn fetch(&self) {
+        black_box((self.slice.rows.len(), self.slice.last_time, self.end));
+    }
+
+    #[inline]
+    fn fetch_heap(&self) {
+        black_box([&self.slice.rows, &self.slice.results].map(|it| it.first().copied()));
+        black_box(self.done_to());
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 use super::changes::{Changes, Head};
 pub(super) use super::packed_rows::Row;
 use super::packed_rows::{put_row, rows_in};
-use super::{Context, Functions, INBOX_BYTES, Stage, State, StateMut};
+use super::{Context, Functions, INBOX_BYTES, Stage, State, StateMut, prefetch};
 use crate::compiled::tree::{Loaded, Node};
 use crate::engine::merge::store::{AnyStore, Cell, Store, Timers};
 use crate::query::logical::Firing;
@@ -124,7 +124,9 @@ struct Revision<S> {
 pub(super) struct ReplayStage<O: Sequence> {
     operator: O,
     replay: Replay<O::State>,
+    /// Memory for keys.
     key: Vec<u8>,
+    keys: Vec<u8>,
 }
 
 impl<S: Cell> Replay<S> {
@@ -140,19 +142,30 @@ impl<S: Cell> Replay<S> {
         }
     }
 
-    /// Call this before each row. If it returns false, the row is late or must come again.
+    /// Call this before each row. If it returns false, the row must come again.
     pub fn admit(
         &mut self,
         operator: &impl Sequence<State = S>,
-        (head, row): (Head, &Loaded<'_>),
+        head: Head,
         context: &mut Context<'_>,
     ) -> bool {
         let is_same = |(first, _): (Head, _)| first.time() == head.time();
-        if !self.moment.iter().next().is_some_and(is_same) && !self.end_moment(operator, context) {
-            context.is_row_unfinished = true;
-            return false;
-        }
-        !context.is_late(head, row)
+        let is_admitted =
+            self.moment.iter().next().is_some_and(is_same) || self.end_moment(operator, context);
+        context.is_row_unfinished |= !is_admitted;
+        is_admitted
+    }
+
+    /// Reads the open slices of these keys into the processor's cache, with overlapping misses.
+    pub fn prefetch(&self, keys: &[&[u8]]) {
+        let mut bytes = Vec::with_capacity(keys.iter().map(|it| it.len() + 1).sum());
+        keys.iter()
+            .for_each(|key| log::put_open_key(key, &mut bytes));
+        let mut rest = &bytes[..];
+        let open = keys.iter().filter_map(|key| rest.split_off(..=key.len()));
+        let logs = self.logs.prefetch(&Vec::from_iter(open));
+        logs.iter().for_each(|log| log.fetch_open());
+        logs.iter().for_each(|log| log.fetch_state());
     }
 
     pub fn push(&mut self, key: &[u8], head: Head, row: &[u8]) {
@@ -254,7 +267,7 @@ impl<S: Cell> Replay<S> {
             rows.iter().for_each(|row| put_row(&mut slice.rows, *row));
             slice.last_time = time;
             slice.add_results(&mut self.results, Some(context.out));
-            log.settle(operator, time);
+            log.settle(operator, time, context.clock.late_at);
         });
         if let Some((start, sealed)) = sealed {
             (self.logs).update(&sealed_key(key, start), |log| *log = sealed);
@@ -284,7 +297,7 @@ impl<S: Cell> Replay<S> {
                 operator.fire(state, log::key_in(key), context);
             });
             slice.add_results(&mut self.results, Some(context.out));
-            log.settle(operator, deadline);
+            log.settle(operator, deadline, context.clock.late_at);
         });
         true
     }
@@ -347,7 +360,7 @@ impl<S: Cell> Replay<S> {
         match (open, end) {
             (Some(open), _) => self.logs.update(&self.key, |log| {
                 log.reopen(open, state, &starts);
-                log.settle(operator, to);
+                log.settle(operator, to, context.clock.late_at);
             }),
             (None, end) => {
                 if starts.len() > 1 {
@@ -529,6 +542,7 @@ impl<O: KeyedSequence + 'static> ReplayStage<O> {
             operator,
             replay: Replay::new(),
             key: Vec::new(),
+            keys: Vec::new(),
         })
     }
 }
@@ -540,15 +554,35 @@ impl<O: KeyedSequence> Stage for ReplayStage<O> {
         row: &Loaded<'_>,
         context: &mut Context<'_>,
     ) -> Result<(), String> {
-        if self.replay.admit(&self.operator, (head, row), context) {
+        if self.replay.admit(&self.operator, head, context) && !context.is_late(head, row) {
             self.operator.key(head, row, &mut self.key)?;
             self.replay.push(&self.key, head, row.bytes);
         }
         Ok(())
     }
 
-    fn take_run(&mut self, _: &mut Changes, context: &mut Context<'_>) -> bool {
-        self.replay.catch_up(&self.operator, context)
+    fn take_run(&mut self, inbox: &mut Changes, context: &mut Context<'_>) -> bool {
+        if self.replay.catch_up(&self.operator, context) {
+            return true;
+        }
+        let mut bytes = std::mem::take(&mut self.keys);
+        let write_key = |head, row: &Loaded<'_>, key: &mut _| self.operator.key(head, row, key);
+        let keys = prefetch::computed_keys(inbox, context, &mut bytes, write_key);
+        if keys.first().is_none_or(|key| key.is_empty()) {
+            return false;
+        }
+        self.replay.prefetch(&keys);
+        prefetch::feed_keyed(inbox, &keys, context, |key, head, row, context| {
+            if key.is_empty() || head.time() <= context.clock.closed_at {
+                return prefetch::take_encoded(self, head, row, context);
+            }
+            if self.replay.admit(&self.operator, head, context) {
+                self.replay.push(key, head, row);
+            }
+            Ok(())
+        });
+        self.keys = bytes;
+        true
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
