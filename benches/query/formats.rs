@@ -12,11 +12,11 @@ use streamgauge_benches::server::{Peer, Server, settle};
 use streamgauge_benches::variables::number;
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_tests::broker::streamgauge;
-use streamgauge_tests::process::{poll, run};
+use streamgauge_tests::process::run;
 use streamgauge_tests::random::Random;
 
-use crate::ratios::{Row, print};
-use crate::{TIME_MAX, children_cpu_seconds, command};
+use crate::ratios::{Row, print, publish};
+use crate::{TIME_MAX, children_cpu_seconds, command, job_seconds};
 
 const SUM: &str = "SELECT service, sum(ms) AS n FROM requests GROUP BY service";
 const ALL: &str = "SELECT * FROM requests";
@@ -75,8 +75,15 @@ pub fn measure(python: &Path, directory: &Path, records_max: usize, repeats: usi
         }
         settle();
         println!("\n{records} records");
-        print("DuckDB", &mut bench.beside_duckdb());
-        print("the plainer form", &mut bench.beside_plain());
+        for (reference, mut rows) in [
+            ("DuckDB", bench.beside_duckdb()),
+            ("plainer", bench.beside_plain()),
+        ] {
+            print(reference, &mut rows);
+            if records == records_max {
+                publish(reference, &rows);
+            }
+        }
     }
 }
 
@@ -176,17 +183,11 @@ impl Bench<'_> {
     fn job(&self, round: usize, source: &str, fields: &str, sql: &str) -> f64 {
         let topic = format!("job_{round}");
         self.duckdb(sql, "wanted.json");
-        let path = self.directory.join("job.yaml");
         let job = format!("{{ topic: {topic}, from: {{ topic: {source} }}, {fields} }}");
-        fs::write(&path, job).expect("the file can be written");
-        let before = self.server.cpu_seconds();
-        command(&self.server, &["apply", "-f", &path.to_string_lossy()]);
-        let is_done = poll(TIME_MAX, || {
+        let seconds = job_seconds(&self.server, self.directory, &job, || {
             self.own(&["sql", &format!("SELECT * FROM {topic}")], "found.json");
-            self.compare("found.json").ok()
+            self.compare("found.json").is_ok()
         });
-        is_done.expect("the job has DuckDB's rows");
-        let seconds = self.server.cpu_seconds() - before;
         command(&self.server, &["job", "delete", &topic, "--force"]);
         seconds
     }

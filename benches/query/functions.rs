@@ -1,5 +1,5 @@
-//! Compares each family of scalar functions with DuckDB on one thread, and long lists with a list
-//! of one. The worst ratio is printed first.
+//! Compares each family of scalar functions with DuckDB on one thread, in a query, a job and a rule,
+//! and long lists with a list of one. The worst ratio is printed first.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -13,16 +13,15 @@ use streamgauge_benches::variables::number;
 use streamgauge_engine::plan::timestamp_text;
 use streamgauge_tests::random::Random;
 
-use crate::ratios::print;
+use crate::ratios::{Row, print, publish};
 use crate::scans::in_duckdb;
-use crate::{children_cpu_seconds, command};
+use crate::{children_cpu_seconds, command, job_seconds};
 
 const COLUMNS: &str = "t Timestamp, ms Int64, name String, ip String, line String, body String";
 const WORDS: [&str; 8] = [
     "Timeout", "cart", "SELECT", "passwd", "items", "Zürich", "login", "retry",
 ];
-/// As many subnets fit into a statement.
-const LISTED: u32 = 3_000;
+const LISTED: u32 = 5_000;
 
 /// Conditions that both systems read alike.
 const CONDITIONS: [(&str, &str); 18] = [
@@ -91,24 +90,59 @@ pub fn measure(python: &Path, directory: &Path, records: usize, repeats: usize) 
         )
     };
     let row = |line: &str| line.parse::<Value>().expect("JSON");
-    let beside_duckdb = |(name, condition)| {
-        let rounds = (0..repeats).map(|_| {
-            let (seconds, found) = own(condition);
-            let (of_peer, wanted) = in_duckdb(python, &path, COLUMNS, &sql(condition));
-            let compared = rows::compare(found.lines().map(row), wanted.lines().map(row));
-            compared.unwrap_or_else(|error| panic!("{name} against DuckDB: {error}"));
-            (seconds, of_peer)
-        });
-        (name, rounds.unzip())
+    let compare =
+        |found: &str, wanted: &str| rows::compare(found.lines().map(row), wanted.lines().map(row));
+    let duckdb = |condition: &str| in_duckdb(python, &path, COLUMNS, &sql(condition));
+    let job = |fields: Value, query: &str, wanted: &str| {
+        let is_right = || compare(&command(&server, &["sql", query]), wanted).is_ok();
+        job_seconds(&server, directory, &fields.to_string(), is_right)
     };
-    print("DuckDB", &mut CONDITIONS.map(beside_duckdb));
+    // Rules read the results of jobs.
+    let copy = json!({ "topic": "copies", "sql": "SELECT * FROM requests" });
+    job(copy, "SELECT count(*) AS n FROM copies", &duckdb("true").1);
+    let measured = CONDITIONS.map(|(name, condition)| {
+        let rarely = format!("({condition}) AND ms < 50");
+        let alerts = duckdb(&rarely).1;
+        let rounds = (0..repeats).map(|_| {
+            let ((of_query, found), (of_peer, wanted)) = (own(condition), duckdb(condition));
+            compare(&found, &wanted).unwrap_or_else(|error| panic!("{name}: {error}"));
+            let count = json!({ "topic": "found", "sql": sql(condition) });
+            let of_job = job(count, "SELECT n FROM found", &wanted);
+            command(&server, &["job", "delete", "found", "--force"]);
+            let rules = json!([{ "alert": "Found", "expr": rarely }]);
+            let rule = json!({ "topic": "found", "from": { "topic": "copies" }, "rules": rules });
+            let of_rule = job(rule, "SELECT count(*) AS n FROM found", &alerts);
+            command(&server, &["job", "delete", "found", "--force"]);
+            ([of_query, of_job, of_rule], of_peer)
+        });
+        (name, Vec::from_iter(rounds))
+    });
+    for (at, interface) in ["queries", "jobs", "rules"].into_iter().enumerate() {
+        let mut rows = Vec::from_iter(measured.iter().map(|(name, rounds)| -> Row<'_> {
+            (name, rounds.iter().map(|it| (it.0[at], it.1)).unzip())
+        }));
+        let sum = |round: usize| {
+            let each = rows
+                .iter()
+                .map(|(_, (own, peer))| (own[round], peer[round]));
+            each.fold((0.0, 0.0), |sum, it| (sum.0 + it.0, sum.1 + it.1))
+        };
+        let all = format!("all as {interface}");
+        rows.push((&all, (0..repeats).map(sum).unzip()));
+        publish(
+            "DuckDB",
+            &rows[if at == 0 { 0 } else { CONDITIONS.len() }..],
+        );
+        println!("\nAs {interface}");
+        print("DuckDB", &mut rows);
+    }
 
     let list = |count, item: Literal| Vec::from_iter((0..count).map(item)).join(",");
     let lists: [(_, _, Literal); 3] = [
         ("IN, numbers", "ms IN (", |at| (at * 31).to_string()),
         ("IN, texts", "name IN (", |at| format!("'user-{}'", at * 31)),
         ("subnets", "ip_in_subnet(ip, ", |at| {
-            format!("'{}/14'", Ipv4Addr::from_bits(at << 20))
+            format!("'{}/14'", Ipv4Addr::from_bits(at << 19))
         }),
     ];
     let beside_one = |(name, head, item)| {
@@ -118,7 +152,9 @@ pub fn measure(python: &Path, directory: &Path, records: usize, repeats: usize) 
             (0..repeats).map(|_| (seconds(LISTED), seconds(1))).unzip(),
         )
     };
-    print("a list of one", &mut lists.map(beside_one));
+    let mut rows = lists.map(beside_one);
+    publish("one", &rows);
+    print("a list of one", &mut rows);
 }
 
 /// Gives the literal at a position of a list.

@@ -17,9 +17,10 @@ use streamgauge_benches::server::{Peer, Server};
 use streamgauge_benches::variables::{number, selects};
 use streamgauge_tests::broker::{empty_directory, streamgauge};
 use streamgauge_tests::fetch::python_with;
-use streamgauge_tests::process::run;
+use streamgauge_tests::process::{poll, run};
 
 const TIME_MAX: Duration = Duration::from_secs(600);
+const IDLE_TIME: Duration = Duration::from_millis(200);
 
 fn main() {
     let repeats = number("BENCH_REPEATS", 3);
@@ -72,6 +73,22 @@ fn command(server: &Server, arguments: &[&str]) -> String {
         .args(arguments)
         .args(["-b", &server.address().to_string()]);
     run(command, TIME_MAX).expect_success(arguments[0])
+}
+
+/// Applies a job to a backlog, and returns the broker's CPU seconds until its results are right.
+/// They are read only while the broker is idle, so that the figure has no polling in it.
+fn job_seconds(server: &Server, directory: &Path, job: &str, is_right: impl Fn() -> bool) -> f64 {
+    let path = directory.join("job.yaml");
+    fs::write(&path, job).expect("the file can be written");
+    let before = server.cpu_seconds();
+    command(server, &["apply", "-f", &path.to_string_lossy()]);
+    let seconds = poll(TIME_MAX, || {
+        let earlier = server.cpu_seconds();
+        std::thread::sleep(IDLE_TIME);
+        let now = server.cpu_seconds();
+        (now - earlier < 0.015 && is_right()).then_some(now - before)
+    });
+    seconds.unwrap_or_else(|| panic!("the job never has DuckDB's rows: {job}"))
 }
 
 /// The user and system time of the child processes that have ended.

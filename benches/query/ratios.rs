@@ -1,6 +1,6 @@
 //! Prints CPU times beside those of a reference, with the worst ratio first.
 
-use streamgauge_benches::table::{cell, spread};
+use streamgauge_benches::table::{cell, record, spread};
 
 /// A name, and the CPU seconds of each round: Streamgauge's, and those to compare them with.
 pub type Row<'r> = (&'r str, (Vec<f64>, Vec<f64>));
@@ -13,5 +13,13 @@ pub fn print(reference: &str, rows: &mut [Row<'_>]) {
     for row @ (name, (own, other)) in &*rows {
         let [own, other] = [own, other].map(|it| cell(spread(it)));
         println!("| {name} | {own} | {other} | {:.2} |", ratio(row));
+    }
+}
+
+/// Passes the rounds on to `run.py`.
+pub fn publish(reference: &str, rows: &[Row<'_>]) {
+    for (name, (own, other)) in rows {
+        own.iter().for_each(|it| record(name, "streamgauge", *it));
+        other.iter().for_each(|it| record(name, reference, *it));
     }
 }

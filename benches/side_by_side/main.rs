@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use streamgauge_benches::load::{Connection, batch, latencies, produce_request};
 use streamgauge_benches::server::{Column, Peer, Server, settle};
-use streamgauge_benches::table::{Table, cell, spread};
+use streamgauge_benches::table::{Table, cell, record, spread};
 use streamgauge_benches::variables::{number, selects};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, ClientOptions, Consumer, ConsumerOptions, StartOffset};
@@ -169,7 +169,10 @@ fn main() {
         println!("bare system calls, {load}: CPU s/GB {costs}");
     }
     let costs = cell(spread(&bare_records));
-    println!("bare system calls, one synced record: CPU us {costs}");
+    println!("a bare server with two threads, one synced record: CPU us {costs}");
+    for cost in bare_records {
+        record("one 100 B record in flight: broker CPU us", "bare", cost);
+    }
     table.record();
 }
 
