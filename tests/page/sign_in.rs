@@ -89,6 +89,48 @@ fn a_session_works_on_every_broker_and_ends_on_every_broker() {
 }
 
 #[test]
+fn a_session_outlives_its_broker_and_begins_without_a_majority() {
+    let mut cluster = Cluster::start_prepared("page-sessions-outage", &[LOGIN], |_, _| ());
+    let ask = |cluster: &Cluster, id, method, cookie: &str| {
+        send(
+            cluster.http_address(id),
+            method,
+            "/api/session",
+            &[cookie],
+            b"",
+        )
+    };
+    run(&cluster.bootstrap(), "user set ann", "first-secret\n");
+    let [kept, ended] = [(); 2].map(|()| sign_in(cluster.http_address(1), "first-secret"));
+    assert_eq!(ask(&cluster, 2, "DELETE", &ended).0, 200);
+    let (status, answer) = ask(&cluster, 3, "GET", &ended);
+    assert!(
+        status == 401 && answer.head.contains("=; Max-Age=0"),
+        "{}",
+        answer.head
+    );
+
+    cluster.kill(1);
+    assert_eq!([2, 3].map(|id| ask(&cluster, id, "GET", &kept).0), [200; 2]);
+    cluster.kill(2);
+    let during = sign_in(cluster.http_address(3), "first-secret");
+    assert_eq!(
+        [&kept, &during].map(|it| ask(&cluster, 3, "GET", it).0),
+        [200; 2]
+    );
+    assert_eq!(ask(&cluster, 3, "DELETE", &during).0, 200);
+    assert_eq!(ask(&cluster, 3, "GET", &during).0, 401);
+
+    cluster.kill(3);
+    [1, 2, 3].into_iter().for_each(|id| cluster.launch(id));
+    cluster.wait_until_whole();
+    for id in [1, 2, 3] {
+        let statuses = [&kept, &ended, &during].map(|it| ask(&cluster, id, "GET", it).0);
+        assert_eq!(statuses, [200, 401, 401], "broker {id}");
+    }
+}
+
+#[test]
 fn a_stream_ends_with_its_session_also_where_anonymous_clients_are_admitted() {
     let broker = Broker::start_with("page-session-stream", &["http.viewers=User:ann", ANY_PORT]);
     run(&broker.bootstrap(), "user set ann", "first-secret\n");

@@ -188,6 +188,8 @@ fn record_of(piece: Piece, cluster: &Image) -> Option<MetadataRecord> {
         | Piece::Topic(_)
         | Piece::JobVersions { .. }
         | Piece::JobGaps { .. }
+        // A restore would undo the later sign-outs.
+        | Piece::WebSession { .. }
         | Piece::End => return None,
     })
 }

@@ -17,6 +17,7 @@ use super::levels;
 use super::mirrors::MirrorChange;
 use super::reassign;
 use super::record::MetadataRecord;
+use super::web_sessions::SessionChange;
 
 /// A change of the metadata that a broker wants.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -93,6 +94,8 @@ pub enum Command {
         name: String,
         declaration: Option<String>,
     },
+    /// Begins, renews or ends a session of the web UI.
+    WebSession { key: String, change: SessionChange },
 }
 
 /// The most dashboards of a cluster. Every broker keeps all of them in memory.
@@ -235,6 +238,11 @@ pub fn decide(image: &Image, command: Command) -> (Vec<MetadataRecord>, CommandA
             (Vec::new(), CommandAnswer::Cluster { cluster_id })
         }
         Command::RegisterBroker(info) => register(image, info),
+        Command::WebSession { key, change } => {
+            let changes = image.web_sessions().decide(key, change).into_iter();
+            let records = changes.map(|(key, session)| MetadataRecord::WebSession { key, session });
+            (records.collect(), CommandAnswer::Done)
+        }
         Command::SetDashboard { name, declaration } => {
             match check_dashboard(image, &name, &declaration) {
                 Ok(()) => {

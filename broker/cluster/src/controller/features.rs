@@ -19,6 +19,8 @@ pub enum Feature {
     ValueDefaults,
     /// Resets that delete single rows, or stage the rows of a table.
     ReplacedRows,
+    /// The sessions of the web UI in the metadata.
+    WebSessions,
 }
 
 impl Feature {
@@ -29,7 +31,8 @@ impl Feature {
             | Self::AnomalyExtremes
             | Self::RevisedRows
             | Self::ValueDefaults
-            | Self::ReplacedRows => 35,
+            | Self::ReplacedRows
+            | Self::WebSessions => 35,
         }
     }
 }

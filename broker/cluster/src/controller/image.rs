@@ -29,6 +29,7 @@ use super::record::MetadataRecord;
 use super::rejoin::Rejoins;
 use super::store_claim::StoreClaim;
 use super::topic_configs::TopicConfigs;
+use super::web_sessions::{WebSession, WebSessions};
 
 /// A topic as the metadata log declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,6 +163,7 @@ pub struct Image {
     next_producer_id: i64,
     /// By name, in YAML.
     dashboards: BTreeMap<String, Arc<str>>,
+    web_sessions: Arc<WebSessions>,
     policy: Arc<Policy>,
     /// By derived topic.
     owners: BTreeMap<Uuid, Arc<Caller>>,
@@ -218,6 +220,10 @@ pub enum Piece {
     Dashboard {
         name: String,
         declaration: String,
+    },
+    WebSession {
+        key: String,
+        session: WebSession,
     },
     ClientMetrics {
         name: String,
@@ -459,6 +465,9 @@ impl Image {
                     topic.aggregation_producer_id = Some(producer_id);
                 }
             }
+            MetadataRecord::WebSession { key, session } => {
+                Arc::make_mut(&mut self.web_sessions).apply(key, session);
+            }
             MetadataRecord::Dashboard { name, declaration } => match declaration {
                 Some(declaration) => drop(self.dashboards.insert(name, declaration.into())),
                 None => drop(self.dashboards.remove(&name)),
@@ -516,6 +525,7 @@ impl Image {
             group_configs,
             next_producer_id,
             dashboards,
+            web_sessions,
             policy,
             owners,
             job_versions,
@@ -586,6 +596,8 @@ impl Image {
                 name: name.clone(),
                 declaration: declaration.to_string(),
             });
+        let sessions = web_sessions.0.clone().into_iter();
+        let sessions = sessions.map(|(key, session)| Piece::WebSession { key, session });
         std::iter::once(cluster)
             .chain(claim.map(Piece::StoreClaim))
             .chain(brokers)
@@ -594,6 +606,7 @@ impl Image {
             .chain(configs)
             .chain(topics)
             .chain(dashboards)
+            .chain(sessions)
             .chain(subscriptions)
             .chain(groups)
             .chain(owners)
@@ -647,6 +660,9 @@ impl Image {
             }
             Piece::Dashboard { name, declaration } => {
                 self.dashboards.insert(name, declaration.into());
+            }
+            Piece::WebSession { key, session } => {
+                Arc::make_mut(&mut self.web_sessions).apply(key, Some(session));
             }
             Piece::ClientMetrics { name, configs } => {
                 Arc::make_mut(&mut self.client_metrics).insert(name, configs);
@@ -783,6 +799,10 @@ impl Image {
     /// All dashboards in the order of their names.
     pub fn dashboards(&self) -> impl ExactSizeIterator<Item = (&String, &Arc<str>)> {
         self.dashboards.iter()
+    }
+
+    pub fn web_sessions(&self) -> &WebSessions {
+        &self.web_sessions
     }
 
     /// The settings of all subscriptions to client metrics. A change makes it another map.

@@ -37,6 +37,7 @@ pub mod snapshot;
 mod stated_lateness;
 pub mod store_claim;
 pub mod topic_configs;
+pub mod web_sessions;
 pub mod witnesses;
 mod writer;
 

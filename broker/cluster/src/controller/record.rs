@@ -21,6 +21,7 @@ use super::job_gaps::JobGaps;
 use super::mirrors::Mirror;
 use super::store_claim::StoreClaim;
 use super::topic_configs::TopicConfigs;
+use super::web_sessions::WebSession;
 
 /// One change of the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,6 +164,11 @@ pub enum MetadataRecord {
     Dashboard {
         name: String,
         declaration: Option<String>,
+    },
+    /// A session of the web UI, or its end.
+    WebSession {
+        key: String,
+        session: Option<WebSession>,
     },
 }
 

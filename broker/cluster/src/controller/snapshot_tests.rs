@@ -173,6 +173,18 @@ fn change() -> impl Strategy<Value = MetadataRecord> {
         }),
         ("[a-c]", proptest::option::of("[x-z]"))
             .prop_map(|(name, declaration)| Record::Dashboard { name, declaration }),
+        ("[a-c]", proptest::option::of(("[x-z]", 0..9i64))).prop_map(|(key, session)| {
+            let session =
+                session.map(
+                    |(user, used_ms)| crate::controller::web_sessions::WebSession {
+                        seal: key.clone(),
+                        user,
+                        begun_ms: 0,
+                        used_ms,
+                    },
+                );
+            Record::WebSession { key, session }
+        }),
         ("[a-c]", configs())
             .prop_map(|(name, configs)| Record::ClientMetricsConfigs { name, configs }),
         ("[a-c]", configs())

@@ -12,6 +12,9 @@ use std::net::IpAddr;
 
 use std::time::Duration;
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use ring::hmac;
 use tokio::net::TcpStream;
 
 use streamgauge_cluster::cluster::node::Node;
@@ -118,6 +121,19 @@ impl Gate {
                 "ssl.principal.mapping.rules has no rule for {subject}"
             )),
         }
+    }
+
+    /// Signs the user's credentials with a session's token, so a new password changes the result.
+    /// Without the token, it tells nothing about them.
+    pub fn seal(&self, policy: &Policy, user: &str, token: &str) -> String {
+        let plain = self.config.mechanisms.get(&Mechanism::Plain);
+        let configured = plain.into_iter().flat_map(|plain| &plain.users);
+        let own = configured.filter(|(name, _)| *name == user);
+        let passwords = Vec::from_iter(own.map(|(_, password)| password.expose()));
+        let stored = Vec::from_iter(policy.users.get(user).into_iter().flatten());
+        let credentials = serde_json::json!([user, passwords, stored]).to_string();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, token.as_bytes());
+        BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&key, credentials.as_bytes()))
     }
 
     /// Checks a password that was sent as it is. An unknown user takes as long as a wrong password.

@@ -29,13 +29,13 @@ pub mod tail;
 pub mod text_search;
 mod unread_records;
 pub mod verify;
-pub mod web_sessions;
 
 use std::sync::Arc;
 
 use streamgauge_alerting::Notifier;
 use streamgauge_client::Transport;
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_cluster::controller::web_sessions::WebSessions;
 use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
 use streamgauge_engine::decode::Schemas;
@@ -60,7 +60,6 @@ use flows::Flows;
 use lag::RecordTimes;
 use lag_history::LagHistory;
 use tail::Tails;
-use web_sessions::WebSessions;
 
 /// Everything that a request may need. Shared by all connections.
 pub struct Broker {
@@ -95,7 +94,8 @@ pub struct Broker {
     pub flows: Flows,
     pub lag_history: LagHistory,
     pub tails: Tails,
-    pub web_sessions: WebSessions,
+    /// The sessions of the web UI that began here while the metadata could not take them.
+    pub unstored_sessions: std::sync::Mutex<WebSessions>,
     /// The metrics that clients push to this broker.
     pub telemetry: Telemetry,
     /// The threads that own this broker's partitions.

@@ -328,7 +328,7 @@ pub async fn start(
         samples: Arc::new(Semaphore::new(config.query.concurrent_max)),
         transport: crate::api::in_process::transport,
         record_times: Default::default(),
-        web_sessions: Default::default(),
+        unstored_sessions: Default::default(),
     });
     let surroundings = TransactionSurroundings(Arc::downgrade(&broker));
     broker.transactions.connect(Arc::new(surroundings));

@@ -2,6 +2,7 @@
 //! authentication to its route.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hyper::body::Incoming;
@@ -60,16 +61,21 @@ impl Connection {
         let visitor = Visitor {
             authorization: request.headers().get(header::AUTHORIZATION).cloned(),
             session: session::id_in(&self.shared.broker, request.headers()),
+            has_stale_cookie: Arc::default(),
             ..self.visitor.clone()
         };
+        let has_stale_cookie = Arc::clone(&visitor.has_stale_cookie);
         let (shared, admitted) = (&self.shared, &self.admitted);
         let is_registry = is_registry_path(request.uri().path());
         let response = respond(shared, visitor, admitted, ingest.as_ref(), request).await;
-        let response = response.unwrap_or_else(|problem| match &ingest {
+        let mut response = response.unwrap_or_else(|problem| match &ingest {
             Some(route) => route.refusal(problem.into()),
             None if is_registry => from_answer(registry::refusal(problem)),
             None => from_answer(problem.into()),
         });
+        if has_stale_cookie.load(Ordering::Relaxed) {
+            session::clear_cookie(&shared.broker, &mut response);
+        }
         if let Some(route) = ingest {
             let meters = &shared.broker.meters;
             meters.count_ingest(route.name(), response.status().as_u16());

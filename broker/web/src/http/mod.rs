@@ -233,6 +233,7 @@ async fn open(
                 certified,
                 authorization: None,
                 session: None,
+                has_stale_cookie: Arc::default(),
             },
         )),
         Err(reason) => {

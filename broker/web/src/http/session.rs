@@ -12,8 +12,8 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Request, Response};
 use serde::Deserialize;
 use serde_json::json;
+use streamgauge_cluster::controller::web_sessions::AGE_MS_MAX;
 use streamgauge_node::services::Broker;
-use streamgauge_node::services::web_sessions::AGE_MAX;
 use streamgauge_security::{Caller, Principal};
 use tokio::time::{Instant, timeout};
 
@@ -90,15 +90,15 @@ pub(super) async fn sign_in(
     if let Some(id) = &visitor.session {
         drop(sessions::end(broker, id).await);
     }
-    let id = sessions::begin(broker, &user, &policy);
+    let id = sessions::begin(broker, &shared.gate, &user, &policy).await;
     // The origin also tells of TLS that a proxy has ended.
     let origin = head.headers.get(header::ORIGIN);
     let has_tls = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     let secure = if has_tls { "; Secure" } else { "" };
-    with_cookie(
-        broker,
-        &format!("{id}; Max-Age={}{secure}", AGE_MAX.as_secs()),
-    )
+    let mut response = from_answer(monitoring::json(&json!({}))?);
+    let value = format!("{id}; Max-Age={}{secure}", AGE_MS_MAX / 1_000);
+    set_cookie(broker, &mut response, &value);
+    Ok(response)
 }
 
 /// `DELETE`
@@ -109,14 +109,19 @@ pub(super) async fn sign_out(
     if let Some(id) = &visitor.session {
         sessions::end(broker, id).await?;
     }
-    with_cookie(broker, "; Max-Age=0")
+    let mut response = from_answer(monitoring::json(&json!({}))?);
+    clear_cookie(broker, &mut response);
+    Ok(response)
 }
 
-fn with_cookie(broker: &Broker, value: &str) -> Result<Response<Body>, Problem> {
+/// Takes effect only for a route in the folder of the cookie, as `/api/session` and `/api/stream`.
+pub(super) fn clear_cookie(broker: &Broker, response: &mut Response<Body>) {
+    set_cookie(broker, response, "; Max-Age=0");
+}
+
+fn set_cookie(broker: &Broker, response: &mut Response<Body>, value: &str) {
     let cookie = format!("{}={value}; HttpOnly; SameSite=Strict", cookie_name(broker));
-    let cookie =
-        HeaderValue::try_from(cookie).map_err(|it| Problem::unavailable(it.to_string()))?;
-    let mut response = from_answer(monitoring::json(&json!({}))?);
-    response.headers_mut().insert(header::SET_COOKIE, cookie);
-    Ok(response)
+    if let Ok(cookie) = HeaderValue::try_from(cookie) {
+        response.headers_mut().insert(header::SET_COOKIE, cookie);
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -14,7 +15,8 @@ use streamgauge_security::{Caller, Policy, Principal};
 use tokio::time::Instant;
 
 use super::Shared;
-use crate::monitoring::{self, Problem, Question, sessions};
+use crate::monitoring::sessions::{self, Standing};
+use crate::monitoring::{self, Problem, Question};
 
 /// A stream of events ends at most so long after its visitor has lost the right to it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,6 +28,8 @@ pub(super) struct Visitor {
     pub certified: Option<Principal>,
     pub authorization: Option<HeaderValue>,
     pub session: Option<String>,
+    /// Set once that session is known to have ended.
+    pub has_stale_cookie: Arc<AtomicBool>,
 }
 
 impl Visitor {
@@ -38,10 +42,14 @@ impl Visitor {
                 Err(reason) => return Err(self.refuse(shared, reason, begun).await),
             },
             (_, Some(certified), _) => Some(certified.clone()),
-            (.., Some(id)) if has_users => {
-                let user = sessions::user_of(broker, id).await?;
-                user.as_deref().map(Principal::user)
-            }
+            (.., Some(id)) if has_users => match sessions::find(broker, &shared.gate, id).await? {
+                Standing::Valid { user } => Some(Principal::user(&user)),
+                Standing::Unknown => None,
+                Standing::Ended => {
+                    self.has_stale_cookie.store(true, Ordering::Relaxed);
+                    None
+                }
+            },
             _ => None,
         };
         if principal.is_none() && broker.node.config.security.http_login_required {

@@ -260,9 +260,9 @@ async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) 
 /// Answers another broker for this broker alone.
 pub async fn serve(broker: &Arc<Broker>, question: &[u8]) -> Bytes {
     let answer = match Question::decode(question) {
-        Ok(question) if question.path == [sessions::PATH] => {
-            sessions::serve(broker, &question).unwrap_or_else(Answer::from)
-        }
+        Ok(question) if question.path == [sessions::PATH] => sessions::serve(broker, &question)
+            .await
+            .unwrap_or_else(Answer::from),
         // The other broker has checked the rights of its caller.
         Ok(question) => answer(broker, &Caller::broker(), &question).await,
         Err(problem) => problem.into(),
