@@ -4,7 +4,6 @@
 //! come meanwhile is searched first. So a search for a rare text reaches further back the longer it
 //! is watched, and no question takes long. A search that nobody asks for is forgotten.
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -72,8 +71,10 @@ pub struct Tails(Mutex<HashMap<(Uuid, String), Watched>>);
 #[derive(Debug)]
 struct Watched {
     asked_at: Instant,
-    search: Arc<tokio::sync::Mutex<Search>>,
+    search: SharedSearch,
 }
+
+type SharedSearch = Arc<tokio::sync::Mutex<Search>>;
 
 impl Tails {
     /// Searches the given partitions, which are those of a topic that this broker leads. An empty
@@ -86,35 +87,39 @@ impl Tails {
         schemas: Schemas,
         registry: &dyn SchemaRegistry,
     ) -> Result<Tail, String> {
-        let search = self.search(topic_id, text, schemas)?;
+        let key = (topic_id, text.to_owned());
+        let search = match self.watch(&key, None)? {
+            Some(search) => search,
+            None => {
+                let new = Search::new(TextSearch::compile(text, schemas).await?);
+                let new = Arc::new(tokio::sync::Mutex::new(new));
+                self.watch(&key, Some(Arc::clone(&new)))?.unwrap_or(new)
+            }
+        };
         let mut search = search.lock().await;
         let done = go_on(&mut search, partitions, registry).await;
         done.map_err(|error| error.to_string())?;
         Ok(search.tail())
     }
 
-    fn search(
+    /// Returns the search with this key, which `new` becomes if there is none.
+    fn watch(
         &self,
-        topic_id: Uuid,
-        text: &str,
-        schemas: Schemas,
-    ) -> Result<Arc<tokio::sync::Mutex<Search>>, String> {
-        let now = Instant::now();
+        key: &(Uuid, String),
+        new: Option<SharedSearch>,
+    ) -> Result<Option<SharedSearch>, String> {
+        let asked_at = Instant::now();
         let mut searches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        searches.retain(|_, watched| now.duration_since(watched.asked_at) < REST_MAX);
-        let key = (topic_id, text.to_owned());
-        if !searches.contains_key(&key) && searches.len() >= SEARCHES_MAX {
+        searches.retain(|_, watched| asked_at.duration_since(watched.asked_at) < REST_MAX);
+        if let Some(known) = searches.get_mut(key) {
+            known.asked_at = asked_at;
+            return Ok(Some(Arc::clone(&known.search)));
+        }
+        if searches.len() >= SEARCHES_MAX {
             return Err("too many searches run; try again in half a minute".to_owned());
         }
-        let watched = match searches.entry(key) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(free) => free.insert(Watched {
-                asked_at: now,
-                search: Arc::new(Search::new(TextSearch::new(text, schemas)?).into()),
-            }),
-        };
-        watched.asked_at = now;
-        Ok(Arc::clone(&watched.search))
+        searches.extend((new.clone()).map(|search| (key.clone(), Watched { asked_at, search })));
+        Ok(new)
     }
 }
 

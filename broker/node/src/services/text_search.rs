@@ -29,7 +29,14 @@ pub struct TextSearch {
 }
 
 impl TextSearch {
-    pub fn new(text: &str, schemas: Schemas) -> Result<TextSearch, String> {
+    /// The pattern of a long text takes milliseconds, so this uses a blocking thread.
+    pub async fn compile(text: &str, schemas: Schemas) -> Result<TextSearch, String> {
+        let text = text.to_owned();
+        let compiled = blocking::run(move || TextSearch::new(&text, schemas)).await;
+        compiled.map_err(|error| error.to_string())?
+    }
+
+    pub(super) fn new(text: &str, schemas: Schemas) -> Result<TextSearch, String> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!("the text is longer than {TEXT_BYTES_MAX} bytes"));
         }

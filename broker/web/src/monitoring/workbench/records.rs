@@ -58,7 +58,7 @@ pub(super) async fn page(call: &Call) -> Result<Answer, Failure> {
         return Err(Problem::not_found(format!("topic '{topic}' has no such partition")).into());
     }
     let text = question.parameter("filter").unwrap_or_default();
-    let text = TextSearch::new(text, call.broker.shown_schemas.for_topics([topic]));
+    let text = TextSearch::compile(text, call.broker.shown_schemas.for_topics([topic])).await;
     let options = ConsumerOptions {
         partition_bytes_max: FETCH_BYTES_MAX,
         reset: Some(StartOffset::Earliest),
