@@ -54,7 +54,8 @@ fn remedy(example: &str) -> &'static str {
     match example {
         _ if example.ends_with(NOT_FINITE) => "",
         _ if example.contains(Fault::DigitsWithComma.text()) => {
-            "if it is a decimal comma, write replace(x, ',', '.')"
+            "if it is a decimal comma, write replace(x, ',', '.'); if it separates thousands, \
+             replace(x, ',', '')"
         }
         _ if example.contains(Fault::DigitsWithUnit.text()) => {
             "if all have one unit, write regexp_extract(x, '[-0-9.]+', 0)"

@@ -114,7 +114,10 @@ pub(super) fn advice(fault: Fault, form: Form) -> &'static str {
         TimeRange => "check the clock of the sender",
         DivisionByZero => "write the divisor as nullif(divisor, 0)",
         JsonText => "read JSON inside a text with json_value(field, '$.member')",
-        DigitsWithComma => "for a decimal comma, write replace(cast(FIELD as string), ',', '.')",
+        DigitsWithComma => {
+            "for a decimal comma, write replace(cast(FIELD as string), ',', '.'); if it separates \
+             thousands, replace it with ''"
+        }
         DigitsWithUnit => {
             "take the number with regexp_extract(cast(FIELD as string), '[-0-9.]+', 0)"
         }
