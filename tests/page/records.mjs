@@ -2,7 +2,7 @@
 
 const START = Date.parse('2026-01-01T12:00Z');
 
-export async function records({ address, open, sees, shoot, button, expect, isAccessible }) {
+export async function records({ address, open, sees, shoot, button, isAccessible }) {
   const range = `from=${START - 60_000}&to=${START + 60_000}`;
   const page = await open([1280, 800], { locale: 'en-US' }, `#/jobs/sales?${range}`);
   await page.getByRole('button', { name: /^amber/ }).click();
@@ -14,10 +14,12 @@ export async function records({ address, open, sees, shoot, button, expect, isAc
   // The job counts 120, since the late record is a duplicate.
   await page.goto(`${address}#/jobs/unique?${range}`);
   await page.getByRole('button', { name: /^all/ }).click();
-  await sees(page, '.drawer', /removes duplicates.*121 rows/);
+  await sees(page, '.drawer h3', /^Computed from 120 records/);
   await isAccessible(page, 'the rows behind a value');
   await shoot(page, 'window-distinct');
-  expect(/status of 400/);
+  await page.getByRole('link', { name: 'Query these records' }).click();
+  await button(page, 'Run').click();
+  await sees(page, '.outcome', /^120 rows/);
 
   await page.goto(`${address}#/topics/orders?time=${START}`);
   await page.getByLabel('Search records').fill('BIRCH');

@@ -72,7 +72,8 @@ impl ShownRecord {
     }
 }
 
-fn text(bytes: &[u8]) -> String {
+/// Cuts a long text, and writes other bytes in hexadecimal.
+pub fn text(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(TEXT_BYTES_MAX)];
     let (text, is_whole) = match std::str::from_utf8(shown) {
         Ok(text) => (text, shown.len() == bytes.len()),

@@ -35,7 +35,9 @@ pub use local::LocalTable;
 pub use session::Session;
 use streamgauge_client::ClientError;
 use streamgauge_engine::adhoc::skipping::{Choice, LastKey, Skipping};
-use streamgauge_engine::adhoc::{AdHoc, PartitionScan, Row, Run, RunOptions, Step, Watermarks};
+use streamgauge_engine::adhoc::{
+    AdHoc, JobSources, PartitionScan, Row, Run, RunOptions, Step, Watermarks,
+};
 use streamgauge_engine::plan::Plan;
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::memory::{BUDGET, Reservation};
@@ -60,6 +62,7 @@ pub struct QueryOptions {
     pub to_ms: Option<i64>,
     /// The format of all sources, as in a declaration. `None` detects it.
     pub format: Option<String>,
+    pub job_sources: JobSources,
     pub watermarks: Watermarks,
     /// The derived topic, if the statement is to run as that job would.
     pub job: Option<String>,
@@ -79,6 +82,7 @@ impl Default for QueryOptions {
             from_ms: None,
             to_ms: None,
             format: None,
+            job_sources: JobSources::default(),
             watermarks: Watermarks::Held,
             job: None,
             newest: None,

@@ -69,6 +69,7 @@ impl Prepared {
         let statement = blocking(parse).await?;
         let mut settings = Settings {
             job: options.job.clone(),
+            job_sources: options.job_sources.clone(),
             ..Settings::default()
         };
         let local = session.tables.keys().map(String::as_str);

@@ -29,10 +29,4 @@ impl Plan {
     pub fn is_declared_in_yaml(&self) -> bool {
         self.wording.form.has_fields()
     }
-
-    /// True if each result is made of the source records of its group and window.
-    pub fn groups_source_records(&self) -> bool {
-        let is_nested = self.tree.iter().any(|it| it.tagged_partials(0).is_some());
-        self.folding(0).is_some() && !is_nested
-    }
 }

@@ -21,6 +21,8 @@ pub(crate) struct AdHocJob {
     pub decoded_keys: Vec<String>,
     /// The sources whose records are lists of rows.
     pub lists: Vec<String>,
+    /// The sources whose `unnest` and `key_format` apply.
+    pub job_sources: Vec<Source>,
     pub max_out_of_orderness: Option<&'static str>,
 }
 
@@ -97,6 +99,19 @@ impl AdHocJob {
                     reader.mistake(&nowhere, "join.unnest", reason, None);
                 }
             }
+            if let Some(plan) = &mut query.plan {
+                plan.root
+                    .visit_scans(&mut |scan, _| scan.sources.iter_mut().for_each(apply));
+            }
+        }
+        for own in &self.job_sources {
+            let apply = |source: &mut Source| {
+                if source.topic == own.topic {
+                    source.unnest.clone_from(&own.unnest);
+                    source.key_format.clone_from(&own.key_format);
+                }
+            };
+            query.from.iter_mut().for_each(apply);
             if let Some(plan) = &mut query.plan {
                 plan.root
                     .visit_scans(&mut |scan, _| scan.sources.iter_mut().for_each(apply));

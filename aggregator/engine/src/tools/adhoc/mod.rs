@@ -33,6 +33,7 @@ use crate::engine::health::{
     ambiguous_time, hidden_field, missing_outer_name, misused_bound, unexpected_field,
 };
 pub use crate::engine::runs::external_sort::SpillStore;
+use crate::formats::source::Source;
 use crate::parser::{AdHocJob, AdHocStatement};
 pub use crate::parser::{Environment, FileTables, Inspection, Samples, ScanBounds, with_tumble};
 use crate::query::declaration::StoredJob;
@@ -75,7 +76,12 @@ pub struct Settings {
     /// Those of them whose keys have that format too.
     pub decoded_keys: Vec<String>,
     pub max_out_of_orderness: Option<&'static str>,
+    pub job_sources: JobSources,
 }
+
+/// The sources of a job. A query takes their `unnest` and `key_format`, which SQL cannot express.
+#[derive(Clone, Debug, Default)]
+pub struct JobSources(pub(crate) Vec<Source>);
 
 impl AdHoc {
     /// Reads a query that ends, to be run with [`Watermarks::Held`]. It has no current time.
@@ -151,6 +157,7 @@ impl AdHoc {
                 formats: settings.formats.clone(),
                 decoded_keys: settings.decoded_keys.clone(),
                 lists: self.1.clone(),
+                job_sources: settings.job_sources.0.clone(),
                 max_out_of_orderness: settings.max_out_of_orderness,
             };
             return Arc::new(job).declare(&StoredJob::new(&text));

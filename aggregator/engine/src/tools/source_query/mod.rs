@@ -12,9 +12,10 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-use super::adhoc::{AdHoc, Settings};
+use super::adhoc::{AdHoc, JobSources, Settings};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::Declaration;
+use statement::Reader;
 use trace::Selection;
 
 /// A query for some of the records behind a value.
@@ -27,6 +28,26 @@ pub struct SourceQuery {
     pub format: Option<String>,
     /// How the rows differ from the records behind the value.
     pub notes: Vec<String>,
+    /// A [`listing_query`] must be run with these.
+    #[serde(skip)]
+    pub sources: JobSources,
+}
+
+/// The last columns of a [`listing_query`].
+pub const PLACE_COLUMNS: [&str; 5] = [
+    "_its_partition",
+    "_its_offset",
+    "_its_key",
+    "_its_timestamp",
+    "_its_event_time",
+];
+
+/// How the values of a group are given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spelling {
+    Json,
+    /// A string also stands for the value that it spells, as `"7"` for 7.
+    JsonOrText,
 }
 
 /// Returns a query for each filter among the aggregates of `column`, in the order of its
@@ -39,8 +60,30 @@ pub fn source_queries(
     times: Range<i64>,
 ) -> Result<Vec<SourceQuery>, String> {
     let plan = job.logical_plan();
+    let by_filter = by_filter(trace::selections(&plan.root, column, group, times)?);
+    let queries = by_filter.iter().map(|all| {
+        let query = statement::write(job, all, Reader::Editor)?;
+        check(&query, all).map(|()| query)
+    });
+    queries.collect()
+}
+
+/// Returns the last of the [`source_queries`], unordered and with the [`PLACE_COLUMNS`].
+pub fn listing_query(
+    job: &Declaration,
+    column: &str,
+    (group, spelling): (&[(&str, &str)], Spelling),
+    times: Range<i64>,
+) -> Result<SourceQuery, String> {
+    let plan = job.logical_plan();
+    let whole = by_filter(trace::selections(&plan.root, column, group, times)?).pop();
+    statement::write(job, &whole.unwrap_or_default(), Reader::Listing(spelling))
+}
+
+/// The selections without a filter come last.
+fn by_filter(selections: Vec<Selection<'_>>) -> Vec<Vec<Selection<'_>>> {
     let mut by_filter: Vec<Vec<Selection<'_>>> = Vec::new();
-    for selection in trace::selections(&plan.root, column, group, times)? {
+    for selection in selections {
         let is_same = |all: &&mut Vec<Selection<'_>>| all[0].filter == selection.filter;
         match by_filter.iter_mut().find(is_same) {
             None => by_filter.push(vec![selection]),
@@ -50,11 +93,7 @@ pub fn source_queries(
         }
     }
     by_filter.sort_by_key(|all| all[0].filter.is_none());
-    let queries = by_filter.iter().map(|all| {
-        let query = statement::write(job, all)?;
-        check(&query, all).map(|()| query)
-    });
-    queries.collect()
+    by_filter
 }
 
 /// The joined conditions may exceed the limits of one expression.

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::table::{self, Table};
-use super::trace::{Selection, reference};
-use super::{SourceQuery, string};
+use super::trace::{Deduplication, Selection, reference};
+use super::{PLACE_COLUMNS, SourceQuery, Spelling, string};
 use crate::formats::decode::naming::Origin;
 use crate::formats::format::Format;
 use crate::query::declaration::{Clock, Declaration, Text};
@@ -19,11 +19,24 @@ use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
 use crate::types::value::read_number;
 
 const HOUR_MS: i64 = 3_600_000;
+const DUPLICATES_NOTE: &str = "QUALIFY leaves out the duplicates.";
+const RECURRING_NOTE: &str = "QUALIFY leaves out the duplicates. If a key recurs for longer than the \
+    job remembers it, without a pause of that length, the job counts it again and the query does not.";
+
+/// Who runs a query.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reader {
+    /// A person, who has only the text and the format.
+    Editor,
+    /// The broker, which reads the topics as the job does, and needs the place of each record.
+    Listing(Spelling),
+}
 
 /// `selections` are the parts of a union, and have the same filter.
 pub(super) fn write(
     job: &Declaration,
     selections: &[Selection<'_>],
+    reader: Reader,
 ) -> Result<SourceQuery, String> {
     let scans = selections.iter().filter_map(|it| match &it.scan.operator {
         Operator::Scan(scan) => Some((it, &**scan)),
@@ -34,26 +47,40 @@ pub(super) fn write(
         script,
         format,
         names,
-    } = table::declare(scans.iter().map(|it| it.1))?;
+        sources,
+    } = table::declare(scans.iter().map(|it| it.1), reader != Reader::Editor)?;
+    let is_union = names.iter().flatten().count() > 1;
     let (mut parts, mut notes, mut order) = (Vec::new(), Vec::new(), None);
     for ((selection, scan), names) in scans.iter().zip(names) {
+        let mut selection = Selection::clone(selection);
+        if is_union {
+            selection.keep_duplicates();
+        }
+        if let Some(distinct) = &mut selection.distinct {
+            distinct.within_ms = distinct.within_ms.or(job.forget_after_ms);
+        }
         let time = scan.time_in(job);
-        check_uses_of_time(selection, &time)?;
+        check_uses_of_time(&selection, &time)?;
         for name in names {
-            let writer = Writer::new(selection, scan, &name);
-            let conditions = writer.conditions(&time)?.join("\n  AND ");
+            let writer = Writer::new(&selection, scan, &name, reader);
             parts.push(format!(
-                "SELECT *\nFROM {}\nWHERE {conditions}",
-                quoted(&name)
+                "SELECT {}\nFROM {}\n{}",
+                writer.columns(&time)?,
+                quoted(&name),
+                writer.clauses(&time)?
             ));
             let key = selection
                 .order
                 .as_ref()
-                .filter(|it| !it.columns().is_empty());
+                .filter(|it| reader == Reader::Editor && !it.columns().is_empty());
             order = key.map(|it| writer.operand(it)).transpose()?;
         }
         let repeated = repeated_hour(&time, &selection.times);
-        for note in selection.notes.iter().cloned().chain(repeated) {
+        let recurring = selection.distinct.as_ref().map(|it| match it.within_ms {
+            Some(_) => RECURRING_NOTE.to_owned(),
+            None => DUPLICATES_NOTE.to_owned(),
+        });
+        for note in selection.notes.into_iter().chain(recurring).chain(repeated) {
             if !notes.contains(&note) {
                 notes.push(note);
             }
@@ -70,6 +97,7 @@ pub(super) fn write(
         sql,
         format,
         notes,
+        sources,
     })
 }
 
@@ -79,47 +107,105 @@ struct Writer<'w> {
     scan: &'w Scan,
     /// The scan under the table's name.
     table: Relation,
+    reader: Reader,
 }
 
 impl<'w> Writer<'w> {
-    fn new(selection: &'w Selection<'w>, scan: &'w Scan, name: &str) -> Writer<'w> {
+    fn new(selection: &'w Selection<'w>, scan: &'w Scan, name: &str, reader: Reader) -> Writer<'w> {
         let mut table = selection.scan.clone();
         name.clone_into(&mut table.name);
         Writer {
             selection,
             scan,
             table,
+            reader,
         }
     }
 
-    fn conditions(&self, time: &TimeSource) -> Result<Vec<String>, String> {
-        let mut all = Vec::from(self.in_window(time)?);
-        for condition in self.selection.conditions.iter().flat_map(Scalar::conjuncts) {
-            all.push(self.conjunct(&condition)?);
+    fn columns(&self, time: &TimeSource) -> Result<String, String> {
+        if self.reader == Reader::Editor {
+            return Ok("*".to_owned());
         }
-        for (key, json) in &self.selection.group {
-            all.push(self.in_group(key, json)?);
-        }
-        for filter in &self.selection.filters {
-            all.push(self.conjunct(filter)?);
-        }
-        Ok(all)
+        let time_ms = self.time_ms(time)?;
+        let values = ["_partition", "_offset", "_key", "_timestamp", &time_ms];
+        let columns = values.iter().zip(PLACE_COLUMNS);
+        let columns = columns.map(|(value, name)| format!(", {value} AS {name}"));
+        Ok(format!("*{}", String::from_iter(columns)))
     }
 
-    fn in_window(&self, time: &TimeSource) -> Result<[String; 2], String> {
+    /// A record's earlier copy may be in another window or group, so QUALIFY chooses those.
+    fn clauses(&self, time: &TimeSource) -> Result<String, String> {
+        let (selection, times) = (self.selection, &self.selection.times);
+        let later = (selection.distinct.as_ref()).map_or(0, |it| it.later_conditions);
+        let (earlier, later) = (selection.conditions).split_at(selection.conditions.len() - later);
+        let conjuncts = |conditions: &[Scalar]| -> Result<Vec<String>, String> {
+            let all = conditions.iter().flat_map(Scalar::conjuncts);
+            all.map(|it| self.conjunct(&it)).collect()
+        };
+        let start = self.bound(time, ">=", times.start)?;
+        let mut read = vec![self.bound(time, "<", times.end)?];
+        read.extend(conjuncts(earlier)?);
+        let mut chosen = conjuncts(later)?;
+        for (key, json) in &selection.group {
+            chosen.push(self.in_group(key, json)?);
+        }
+        for filter in &selection.filters {
+            chosen.push(self.conjunct(filter)?);
+        }
+        let joined = |parts: &[Vec<String>]| parts.concat().join("\n  AND ");
+        let Some(distinct) = &selection.distinct else {
+            return Ok(format!("WHERE {}", joined(&[vec![start], read, chosen])));
+        };
+        let since = (distinct.within_ms).map(|it| times.start.saturating_sub(it));
+        if let Some(since) = since.filter(|it| *it > 0) {
+            read.insert(0, self.bound(time, ">=", since)?);
+        }
+        let first = vec![self.is_first(distinct, time)?, start];
+        let (read, chosen) = (joined(&[read]), joined(&[first, chosen]));
+        Ok(format!("WHERE {read}\nQUALIFY {chosen}"))
+    }
+
+    fn is_first(&self, distinct: &Deduplication, time: &TimeSource) -> Result<String, String> {
+        let keys = distinct.keys.iter().map(|it| self.operand(it));
+        let (keys, time_ms) = (keys.collect::<Result<Vec<_>, _>>()?, self.time_ms(time)?);
+        let partition = match keys.is_empty() {
+            true => String::new(),
+            false => format!("PARTITION BY {} ", keys.join(", ")),
+        };
+        let previous = format!("LAG({time_ms}) OVER ({partition}ORDER BY {time_ms})");
+        let nullable = keys.iter().filter(|_| distinct.passes_nulls);
+        let mut cases = Vec::from_iter(nullable.map(|key| format!("{key} IS NULL")));
+        cases.push(match distinct.within_ms {
+            Some(ms) => format!("coalesce({time_ms} - {previous} >= {ms}, true)"),
+            None => format!("{previous} IS NULL"),
+        });
+        Ok(format!("({})", cases.join(" OR ")))
+    }
+
+    fn bound(&self, time: &TimeSource, sign: &str, ms: i64) -> Result<String, String> {
+        Ok(match self.time_field(time)? {
+            Some(value) => format!("{value} {sign} TIMESTAMP '{}'", timestamp_text(ms)),
+            None => format!("_timestamp {sign} {ms} -- {}", timestamp_text(ms)),
+        })
+    }
+
+    fn time_ms(&self, time: &TimeSource) -> Result<String, String> {
+        Ok(match self.time_field(time)? {
+            Some(value) => format!("epoch_ms(CAST({value} AS TIMESTAMP))"),
+            None => "_timestamp".to_owned(),
+        })
+    }
+
+    /// `None` if the event time is the record's timestamp.
+    fn time_field(&self, time: &TimeSource) -> Result<Option<String>, String> {
         if time.clock == Some(Clock::Processing) {
             return Err("the job uses processing time, which records do not keep".to_owned());
         }
-        let bounds = [
-            (">=", self.selection.times.start),
-            ("<", self.selection.times.end),
-        ];
         // The `window_time` of another job's result is its timestamp, and no field.
         let field = time.field.as_ref();
         let Some(field) = field.filter(|it| it.text != "window_time" || !self.scan.has_results)
         else {
-            let bound = |(sign, ms)| format!("_timestamp {sign} {ms} -- {}", timestamp_text(ms));
-            return Ok(bounds.map(bound));
+            return Ok(None);
         };
         if TimeReading::new(None, time.format.as_deref(), None)?.lacks_year() {
             return Err(
@@ -128,12 +214,11 @@ impl<'w> Writer<'w> {
         }
         let field = self.operand(field)?;
         let zone = string(time.time_zone.as_deref().unwrap_or("UTC"));
-        let value = match (&time.format, &time.time_zone) {
+        Ok(Some(match (&time.format, &time.time_zone) {
             (Some(format), _) => format!("to_timestamp_ltz({field}, {}, {zone})", string(format)),
             (None, Some(_)) => format!("with_time_zone({field}, {zone})"),
             (None, None) => field,
-        };
-        Ok(bounds.map(|(sign, ms)| format!("{value} {sign} TIMESTAMP '{}'", timestamp_text(ms))))
+        }))
     }
 
     fn in_group(&self, key: &Scalar, json: &str) -> Result<String, String> {
@@ -145,10 +230,15 @@ impl<'w> Writer<'w> {
                 ColumnRef::Of(_, Origin::Path(_))
             );
         let has_spellings = |text| read_number(text).is_some() || read_timestamp(text).is_some();
+        let is_untyped = self.reader == Reader::Listing(Spelling::JsonOrText);
         let key = self.operand(key)?;
         let value = json.parse::<Value>();
         Ok(
             match &value.map_err(|error| format!("a value of the group is no JSON: {error}"))? {
+                Value::String(text) if is_untyped && text.parse::<Value>().is_ok() => {
+                    let spellings = format!("{}, {}", string(json), string(text));
+                    format!("coalesce(json_string({key}), 'null') IN ({spellings})")
+                }
                 Value::Null => format!("{key} IS NULL"),
                 Value::Bool(truth) => format!("{key} = {truth}"),
                 Value::Number(_) if !has_any_type => format!("{key} = {json}"),

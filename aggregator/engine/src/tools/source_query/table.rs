@@ -8,6 +8,7 @@ use crate::formats::decode::naming::Schema;
 use crate::formats::format::{CSV_TYPES, CsvType, FORMATS, Format};
 use crate::formats::source::{BadValues, Source};
 use crate::query::logical::{ChangelogMode, Scan, quoted};
+use crate::tools::adhoc::JobSources;
 use crate::types::declared::DeclaredType;
 
 #[derive(Default)]
@@ -18,9 +19,14 @@ pub(super) struct Table {
     pub format: Option<String>,
     /// For each scan, the table of each of its topics.
     pub names: Vec<Vec<String>>,
+    pub sources: JobSources,
 }
 
-pub(super) fn declare<'s>(scans: impl Iterator<Item = &'s Scan>) -> Result<Table, String> {
+/// `passes_sources` says that the query is run with [`Table::sources`].
+pub(super) fn declare<'s>(
+    scans: impl Iterator<Item = &'s Scan>,
+    passes_sources: bool,
+) -> Result<Table, String> {
     let scans = Vec::from_iter(scans);
     let mut all = Vec::new();
     for scan in &scans {
@@ -29,16 +35,18 @@ pub(super) fn declare<'s>(scans: impl Iterator<Item = &'s Scan>) -> Result<Table
         }
         all.extend(sources(scan));
     }
-    if all.iter().any(|source| !source.unnest.is_empty()) {
-        return Err("the job reads the elements of a list, by from.unnest".to_owned());
-    }
-    if all.iter().any(|source| source.key_format.is_some()) {
-        return Err("the job decodes record keys, and a query has no key_format".to_owned());
-    }
     let format = all.first().map(|source| &source.format);
     let needs_script = scans.iter().any(|scan| scan.schema.is_closed)
         || (all.iter()).any(|it| it.bad_values == BadValues::Null || Some(&it.format) != format);
+    if !passes_sources && all.iter().any(|source| !source.unnest.is_empty()) {
+        return Err("the job reads the elements of a list, by from.unnest".to_owned());
+    }
+    let has_key_columns = scans.iter().any(|scan| scan.schema.is_closed);
+    if (!passes_sources || has_key_columns) && all.iter().any(|it| it.key_format.is_some()) {
+        return Err("the job decodes record keys, and a query has no key_format".to_owned());
+    }
     let mut table = Table {
+        sources: JobSources(all.iter().copied().cloned().collect()),
         format: format.filter(|_| !needs_script).map(format_text),
         ..Table::default()
     };

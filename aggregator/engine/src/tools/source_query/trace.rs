@@ -6,7 +6,8 @@ use crate::formats::decode::naming::{Metadata, Origin};
 use crate::query::declaration::{Text, WindowKind};
 use crate::query::expression::dialect::{standard_aggregate, standard_root};
 use crate::query::logical::{
-    Aggregate, ColumnRef, ColumnSource, Firing, Operator, Over, OverCall, Relation, Scalar,
+    Aggregate, ColumnRef, ColumnSource, Distinct, Firing, Operator, Over, OverCall, Relation,
+    Scalar,
 };
 use crate::types::expr::{Expr, Literal};
 
@@ -40,10 +41,21 @@ pub(super) struct Selection<'p> {
     pub filter: Option<String>,
     /// The rows with the largest values of this come first.
     pub order: Option<Scalar>,
+    /// The job's deduplication, if a query can repeat it.
+    pub distinct: Option<Deduplication>,
     pub notes: Vec<String>,
     /// The columns that the value is computed from.
     columns: Vec<Scalar>,
     level: Level,
+}
+
+#[derive(Clone)]
+pub(super) struct Deduplication {
+    pub keys: Vec<Scalar>,
+    pub within_ms: Option<i64>,
+    pub passes_nulls: bool,
+    /// So many of the last conditions apply after it.
+    pub later_conditions: usize,
 }
 
 /// What lies between a relation and the results.
@@ -77,6 +89,7 @@ pub(super) fn selections<'p>(
         filters: Vec::new(),
         filter: None,
         order: None,
+        distinct: None,
         notes: Vec::new(),
         columns: vec![named(column)],
         level: Level::Results,
@@ -109,9 +122,7 @@ impl<'p> Selection<'p> {
             Operator::Filter(_) | Operator::Rank(_) | Operator::Fill(_) if is_result => {}
             Operator::Filter(condition) => self.conditions.insert(0, condition.clone()),
             Operator::Over(over) if is_result => self.take_arguments(over),
-            Operator::FirstSeen(_) if !is_result => self.note(
-                "The job removes duplicates before it aggregates. The query lists them all.".into(),
-            ),
+            Operator::FirstSeen(distinct) if !is_result => return self.deduplicated(distinct),
             Operator::Windows(_) if self.level == Level::Windows => self.level = Level::Records,
             Operator::Project(_) | Operator::Sort(_) | Operator::FirstSeen(_) => {}
             Operator::Join(_) => {
@@ -134,6 +145,35 @@ impl<'p> Selection<'p> {
     fn note(&mut self, note: String) {
         if !self.notes.contains(&note) {
             self.notes.push(note);
+        }
+    }
+
+    fn deduplicated(mut self, distinct: &Distinct) -> Result<Vec<Selection<'p>>, String> {
+        let input = self.scan.inputs.first().ok_or("the job has no source")?;
+        // The row number is always 1, and the result exists, so a condition on it alone is true.
+        let is_number = |it: &Scalar| {
+            distinct.column.is_some() && self.scan.column(it).name() == distinct.column.as_deref()
+        };
+        let is_true = |it: &Scalar| matches!(&it.columns()[..], [only] if is_number(only));
+        let conditions = self.conditions.iter().flat_map(Scalar::conjuncts);
+        self.conditions = conditions.filter(|it| !is_true(it)).collect();
+        let mut below = self.lowered(input)?;
+        below.keep_duplicates();
+        below.distinct = Some(Deduplication {
+            keys: Vec::from_iter(distinct.by.iter().map(|it| it.expression.clone())),
+            within_ms: distinct.within_ms,
+            passes_nulls: distinct.passes_nulls,
+            later_conditions: below.conditions.len(),
+        });
+        Ok(vec![below])
+    }
+
+    /// Gives up a deduplication that a flat query cannot repeat.
+    pub fn keep_duplicates(&mut self) {
+        if self.distinct.take().is_some() {
+            self.note(
+                "The job removes duplicates before it aggregates. The query lists them all.".into(),
+            );
         }
     }
 
@@ -176,6 +216,7 @@ impl<'p> Selection<'p> {
             self.times = inner_times(aggregate, &self.times)
                 .ok_or("the job aggregates the results of windows that are not tumbling")?;
         }
+        self.keep_duplicates();
         self.level = match aggregate.window {
             Some(_) => Level::Records,
             None => Level::Windows,
@@ -228,6 +269,13 @@ impl<'p> Selection<'p> {
                     it.text
                 )
             })?;
+        }
+        if let Some(distinct) = &mut self.distinct {
+            let keys = distinct.keys.iter().map(|it| lowered(relation, input, it));
+            match Option::<Vec<Scalar>>::from_iter(keys) {
+                Some(keys) => distinct.keys = keys,
+                None => self.keep_duplicates(),
+            }
         }
         self.order = self.order.and_then(|it| lowered(relation, input, &it));
         let columns = std::mem::take(&mut self.columns);

@@ -6,7 +6,6 @@
 mod groups;
 mod import;
 mod jobs;
-mod locate;
 mod records;
 mod starters;
 mod topics;
@@ -21,6 +20,8 @@ mod call;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use streamgauge_engine::adhoc::Row;
+use streamgauge_engine::source_query::SourceQuery;
 use streamgauge_node::services::Broker;
 use streamgauge_security::Caller;
 
@@ -28,7 +29,6 @@ use super::memory::{Admitted, retry_in_turn};
 use super::{Answer, Problem, Question, access};
 pub(super) use call::errors_as_json;
 use call::{Call, Failure};
-pub(super) use locate::{Stretches, locate};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -138,6 +138,27 @@ impl Route {
             Route::DeleteGroup => groups::delete(call).await,
         }
     }
+}
+
+/// Runs a query of the broker's own making for a caller, and folds its rows on a blocking thread.
+/// Returns the result, and whether it has all rows.
+pub(super) async fn fold_rows<T: Send + 'static>(
+    (broker, caller, question): (&Arc<Broker>, &Arc<Caller>, &Question),
+    query: SourceQuery,
+    start: T,
+    add: fn(&mut T, &Row),
+) -> Result<(T, bool), Answer> {
+    let cancel = Cancel(Arc::default());
+    let call = Call {
+        broker: Arc::clone(broker),
+        caller: access::reader(broker, caller),
+        question: question.clone(),
+        cancel: Arc::clone(&cancel.0),
+    };
+    // As any query, it keeps its permit until it has stopped.
+    let task = tokio::spawn(async move { queries::fold(&call, query, start, add).await });
+    let folded = task.await;
+    Ok(folded.map_err(|error| Answer::from(Problem::unavailable(error.to_string())))??)
 }
 
 /// Sets a flag when it is dropped.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::StatusCode;
 use indexmap::IndexSet;
@@ -12,6 +13,7 @@ use streamgauge_client::ClientError;
 use streamgauge_engine::adhoc::Row;
 use streamgauge_engine::health::WarningKind;
 use streamgauge_engine::plan::Plan;
+use streamgauge_engine::source_query::SourceQuery;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::query::{Query, QueryOptions, Session, Summary, inspect, preview};
 use streamgauge_protocol::memory::{attach, check_allocatable};
@@ -23,6 +25,8 @@ use super::call::{Call, Failure, absolute, errors_as_json};
 const COLUMNS_MAX: usize = 200;
 /// For the brackets of a row, and the start of its window.
 const ROW_EXTRA_BYTES: usize = 24;
+/// A command waits only a little longer for its response.
+const FOLD_TIME_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -92,7 +96,7 @@ fn options(call: &Call, statement: &Statement) -> QueryOptions {
     }
 }
 
-pub(super) fn limits(call: &Call) -> QueryOptions {
+fn limits(call: &Call) -> QueryOptions {
     let limits = &call.broker.node.config.query;
     QueryOptions {
         bytes_max: limits.scan_bytes_max,
@@ -145,6 +149,33 @@ pub(super) async fn run(call: &Call) -> Result<Answer, Failure> {
     };
     let written = tokio::task::spawn_blocking(write).await;
     written.map_err(|error| Problem::unavailable(error.to_string()))?
+}
+
+/// See [`super::fold_rows`].
+pub(super) async fn fold<T: Send + 'static>(
+    call: &Call,
+    source: SourceQuery,
+    mut folded: T,
+    add: fn(&mut T, &Row),
+) -> Result<(T, bool), Failure> {
+    let _permit = call.permit(&call.broker.queries).await?;
+    let mut session = session(call, None).await?;
+    let options = QueryOptions {
+        format: source.format,
+        job_sources: source.sources,
+        rows_max: usize::MAX,
+        time_max: Some(FOLD_TIME_MAX.min(call.broker.node.config.query.time_max)),
+        ..limits(call)
+    };
+    let mut query = Query::start(&mut session, &source.sql, options).await?;
+    while let Some(rows) = query.next().await? {
+        let adding = tokio::task::spawn_blocking(move || {
+            rows.iter().for_each(|row| add(&mut folded, row));
+            folded
+        });
+        folded = (adding.await).map_err(|error| Problem::unavailable(error.to_string()))?;
+    }
+    Ok((folded, query.summary().limit.is_none()))
 }
 
 impl<'o> Outcome<'o> {

@@ -41,7 +41,8 @@ function offer(queries, timestamps) {
 
   /** @param {SourceQuery} query */
   function choose({ sql, format, notes: own }) {
-    go.href = link('query', undefined, { ...period, format, sql });
+    // To find duplicates, a query also reads earlier records.
+    go.href = link('query', undefined, { ...(sql.includes('\nQUALIFY ') ? {} : period), format, sql });
     notes.textContent = [...own, DROPPED_NOTE].join(' ');
   }
 

@@ -92,7 +92,7 @@ function figures(topic, result, write) {
   return shown.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, textOf(name, value))));
 }
 
-/** The rows of the value's query, for a job whose records pass a step such as `distinct` first. */
+/** The rows of the value's query, for a job that reads several topics. */
 async function queried(queries, refusal) {
   const query = refusal.status === 400 && (await queries).queries.at(-1);
   if (!query) throw refusal;
