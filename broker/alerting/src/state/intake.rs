@@ -7,7 +7,7 @@ use streamgauge_process::logging;
 use uuid::Uuid;
 
 use super::{DETAILED_BYTES_MAX, State, Step};
-use crate::alert::{AlertId, Change, State as AlertState};
+use crate::alert::{AlertId, Change, State as AlertState, Time};
 use crate::built_in;
 use crate::footprint;
 use crate::incident;
@@ -243,7 +243,14 @@ impl State {
             if alert.change.state.is_firing() {
                 alert.changed_at = now_ms;
             }
-            Arc::make_mut(&mut alert.change).state = AlertState::Resolved;
+            let change = Arc::make_mut(&mut alert.change);
+            change.state = AlertState::Resolved;
+            if !change.is_event {
+                change.reason = Some("its rule was deleted".to_owned());
+                change.window_end = change.window_end.max(Time::new(now_ms));
+                change.lacks_data = false;
+                self.own_changes.push(alert.for_history());
+            }
             let is_kept = self.is_kept(id, &alert, now_ms);
             self.write(Record::Alert(id, is_kept.then_some(alert)), step);
         }

@@ -60,7 +60,7 @@ function limitOf(a) {
   if (a.is_posted) return '';
   if (a.event_id) return a.expr;
   if (a.topic === BUILT_IN) return past ? 'over' : a.ongoing ? a.summary : '';
-  if (a.reason && a.value == null) return a.reason;
+  if (a.reason && (a.value == null || a.reason === 'its rule was deleted')) return a.reason;
   if (a.topic === LINK_ALERTS && a.labels.cause) return past ? 'gap resolved' : 'records missed';
   if (a.topic === LINK_ALERTS) return past ? 'running again' : 'records may be missing';
   if (a.limit == null) return past + a.expr;

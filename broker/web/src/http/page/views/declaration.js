@@ -134,8 +134,11 @@ const blindness = (notes) =>
  * @param {string} job
  * @param {Declared} declared
  */
-function confirmDeletion(job, { on_stop: notes }) {
+function confirmDeletion(job, { on_stop: notes, alerts }) {
   let force = false;
+  let isDeleted = false;
+  const rules = alerts.map(({ topic }) => topic);
+  const withRules = h('input', { type: 'checkbox' });
   const loss = h('div', { role: 'alert' });
   const form = openForm({
     title: `Delete ${job}?`,
@@ -147,6 +150,7 @@ function confirmDeletion(job, { on_stop: notes }) {
       ),
       consequences(notes),
       blindness(notes),
+      rules.length > 0 && h('label', { class: 'checks' }, h('span', {}, withRules, `Also delete its rules in ${rules.join(', ')}, which ends their alerts`)),
       loss,
       command(`streamgauge job delete ${quoted(job)}`),
     ],
@@ -154,7 +158,8 @@ function confirmDeletion(job, { on_stop: notes }) {
     destroys: true,
     async submit() {
       try {
-        await send('DELETE', api(['jobs', job]), { force });
+        if (!isDeleted) await send('DELETE', api(['jobs', job]), { force });
+        isDeleted = true;
       } catch (error) {
         if (!(error instanceof Refusal) || error.status !== 409 || force) throw error;
         loss.replaceChildren(consequences([error.message.split('; help: ')[0]]));
@@ -162,6 +167,7 @@ function confirmDeletion(job, { on_stop: notes }) {
         form.label('Delete them for good');
         return false;
       }
+      for (; withRules.checked && rules.length; rules.shift()) await send('DELETE', api(['jobs', rules[0]]), { force: true });
       leaveDeleted('jobs');
       return true;
     },
