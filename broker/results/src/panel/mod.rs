@@ -204,9 +204,12 @@ impl Panel {
             }
             selection.retain(|key, _| data.keys.iter().any(|shown| shown == key));
         }
-        let (series, keys) = self.series(contents, &selection, question, closed_until, history);
+        let (mut series, keys) = self.series(contents, &selection, question, closed_until, history);
         if self.kind == ChartType::Line {
             data.keys.clone_from(&keys);
+            let lines = members_of(&selection, &keys);
+            let totals = self.totals(contents, &lines, question, closed_until, history);
+            (series.iter_mut().zip(totals)).for_each(|(it, totals)| it.totals = totals);
         }
         // The trend of a figure must be of the same group, and may have none.
         if keys == data.keys {
@@ -239,11 +242,7 @@ impl Panel {
         history: History,
     ) {
         let selection = self.select(contents, question);
-        let members = data.keys.iter().map(|key| {
-            let key: Vec<&str> = key.iter().map(String::as_str).collect();
-            selection.get(&key).cloned().unwrap_or_default()
-        });
-        let members: Vec<Members<'_>> = members.collect();
+        let members = members_of(&selection, &data.keys);
         // A group that did not fit would pass for one without records.
         let known_after = match contents.lacks_groups {
             true => i64::MAX,
@@ -307,6 +306,14 @@ impl Panel {
             self.topic.next_end(shifted.saturating_sub(half))
         })
     }
+}
+
+fn members_of<'c>(selection: &Selection<'c>, keys: &'c [Vec<String>]) -> Vec<Members<'c>> {
+    let members = keys.iter().map(|key| {
+        let key = Vec::from_iter(key.iter().map(String::as_str));
+        selection.get(&key).cloned().unwrap_or_default()
+    });
+    members.collect()
 }
 
 fn label(group: &Group, at: usize) -> &str {

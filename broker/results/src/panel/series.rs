@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::shape::Panel;
+use super::summary::Totals;
 use super::{Members, Selection, owned};
 use crate::chart::{Chart, ChartQuestion, Line, Number, draw};
 use crate::history::History;
@@ -21,6 +22,8 @@ pub(super) struct Series {
     pub caveat: Option<&'static str>,
     /// For each group, the earlier value of each of [`Chart::starts`]. Empty without a comparison.
     pub previous: Vec<Vec<Number>>,
+    /// Of a line chart: each group's value for the whole time range.
+    pub totals: Option<Totals>,
     /// The start and the end of each closed and open value. Empty if the chart's `step` and
     /// `window` tell them, which they do not for cumulative and calendar windows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -104,6 +107,7 @@ impl Panel {
                         .saturating_sub(self.compare_ms.unwrap_or(0)),
                 }),
                 previous: Vec::new(),
+                totals: None,
             });
         }
         (all, ranked.iter().map(|(_, key, _)| owned(key)).collect())

@@ -56,6 +56,15 @@ pub(super) struct SummaryGroup {
     pub previous: Vec<Number>,
 }
 
+/// One column's summary, for the legend of its lines.
+#[derive(Debug, Serialize)]
+pub(super) struct Totals {
+    #[serde(flatten)]
+    column: SummaryColumn,
+    /// One for each line.
+    values: Vec<Number>,
+}
+
 /// The windows that end from `first` to `last`, both included.
 #[derive(Debug, Clone, Copy)]
 struct Ends {
@@ -116,6 +125,27 @@ impl Panel {
             is_partial: ends.is_some() && self.topic.next_end(question.from) <= known_after,
         };
         (summary, keys)
+    }
+
+    /// For each column; `None` if its results determine no value for the time range.
+    pub(super) fn totals(
+        &self,
+        contents: &Contents,
+        lines: &[Members<'_>],
+        question: &ChartQuestion,
+        closed_until: i64,
+        history: History,
+    ) -> Vec<Option<Totals>> {
+        let ends = self.ends(contents, question, closed_until, history);
+        let ends = ends.filter(|it| it.first > question.from && it.last - 1 <= closed_until);
+        let totals = |column: &PanelColumn| {
+            let value = |members: &Members<'_>| self.value(&contents.table, members, column, ends);
+            (ends.is_some() && !column.takes_last).then(|| Totals {
+                column: self.summary_column(column, ends),
+                values: lines.iter().map(value).collect(),
+            })
+        };
+        self.columns.iter().map(totals).collect()
     }
 
     pub(super) fn compare_summary(

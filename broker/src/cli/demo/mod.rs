@@ -98,6 +98,10 @@ pub(super) struct DemoArgs {
     /// The address to listen on. Default: 127.0.0.1:9092, or the next free port.
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
+    /// The address of the web UI. Default: 127.0.0.1:9644, or a free port. With --brokers, only its
+    /// port counts.
+    #[arg(long, value_name = "HOST:PORT")]
+    http: Option<String>,
     /// The number of brokers in the cluster, each in its own process. They listen on consecutive
     /// ports starting at that of --listen; their inter-broker ports are 100 higher.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -203,6 +207,9 @@ fn config(args: &DemoArgs, listen: &str) -> Result<BrokerConfig, CommandError> {
     loader.environment(environment());
     loader.flag("--data-dir", "log.dirs", &args.data_dir);
     loader.flag("--listen", "listeners", &listener(listen));
+    if let Some(http) = &args.http {
+        loader.flag("--http", "http.listeners", http);
+    }
     finish(loader)
 }
 

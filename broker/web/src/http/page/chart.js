@@ -18,6 +18,7 @@ export const repaint = () => charts.forEach((chart) => chart.redraw());
 const stepped = uPlot.paths.stepped({ align: 1 });
 const linear = uPlot.paths.linear();
 const STEP_PX_MIN = 7; // narrower steps are more upright strokes than line
+const SHADED_LOSSES_MAX = 20; // more would hide the lines, so they are marked along the top
 
 /**
  * Labels for a time axis. Midnight is labelled with its date. Without one, the first label has the
@@ -238,9 +239,11 @@ export function windowChart(
       if (bbox.left + bbox.width - from > rem() * 2.6 * devicePixelRatio)
         label(u, 'open', from + 4 * devicePixelRatio, bbox.top + bbox.height - 6 * devicePixelRatio, false);
     }
-    for (const { cause, from, to } of (data.incomplete ?? []).filter(isMajor)) {
+    const losses = (data.incomplete ?? []).filter(isMajor);
+    const lossHeight = losses.length > SHADED_LOSSES_MAX ? 6 * unit() * devicePixelRatio : bbox.height;
+    for (const { cause, from, to } of losses) {
       ctx.fillStyle = faded(colour('quiet'), cause === 'indirect' ? 0.06 : 0.2);
-      ctx.fillRect(px(u, from), bbox.top, Math.max(2, px(u, to) - px(u, from)), bbox.height);
+      ctx.fillRect(px(u, from), bbox.top, Math.max(2, px(u, to) - px(u, from)), lossHeight);
     }
     if (stack) drawAreas(u);
     const band = data.band;

@@ -13,8 +13,8 @@ import { h, text, withHelp } from './dom.js';
  * @param {object} options
  * @param {string} options.title
  * @param {unknown[]} options.content
- * @param {string} options.action The label of the main button.
- * @param {() => Promise<boolean>} options.submit Resolves to true if the dialog can close.
+ * @param {string} [options.action] The label of the main button, if there is one.
+ * @param {() => Promise<boolean>} [options.submit] Resolves to true if the dialog can close.
  * @param {HTMLElement} [options.extra] A further button, at the left of the footer.
  * @param {?string} [options.dismissal] The label of Cancel. With null, only the action closes it.
  * @param {() => boolean} [options.hasChanges] While this is true, leaving needs a confirmation.
@@ -29,7 +29,7 @@ export function openForm({ title, content, action, submit, extra, dismissal = 'C
   const refuse = (/** @type {string} */ reason) => refusal.replaceChildren(...withHelp(reason));
   // The first click may turn the button into a confirmation, which the second must not give.
   const onclick = (/** @type {MouseEvent} */ event) => event.detail > 1 && event.preventDefault();
-  const main = h('button', { class: destroys ? 'main danger' : 'main', onclick }, action);
+  const main = h('button', { class: destroys ? 'main danger' : 'main', onclick, hidden: !action }, action);
   const cancel = dismissal && h('button', { type: 'button', autofocus: destroys, onclick: () => leave() }, dismissal);
   const footer = h('footer', {}, extra, h('span', {}), cancel, main);
   const form = h('form', { onsubmit }, h('h2', {}, title), content, refusal, footer);
@@ -89,7 +89,7 @@ export function openForm({ title, content, action, submit, extra, dismissal = 'C
     main.ariaDisabled = 'true';
     refuse('');
     try {
-      if (await submit()) close();
+      if (await submit?.()) close();
     } catch (error) {
       refuse(reasonOf(error));
     }

@@ -2,17 +2,21 @@
 // and saving sends that text as `apply` does.
 
 import { labelled, openForm, reasonOf } from '../dialog.js';
-import { h, text } from '../dom.js';
+import { h, icon, text } from '../dom.js';
 import { codeEditor, diagnosticOf } from '../editor.js';
 import { api, get, post, Refusal, send } from '../live.js';
 import { debounced } from '../request.js';
-import { boardText, rangeText, withCharts, withField } from './board-text.js';
+import { boardText, rangeText, typedRange, withCharts, withField } from './board-text.js';
 import { openChartForm } from './chart-form.js';
 import { showBoard } from './dashboard.js';
 import { panelGrid } from './grid.js';
 
 /** @typedef {import('./board-text.js').Board} Board */
 /** @typedef {import('./board-text.js').Chart} Chart */
+
+const SIZES = ['normal', 'wide', 'large'];
+/** A corner that is dragged so far changes the size. */
+const RESIZE_STEP_PX = 40;
 
 /**
  * @param {Board & { declaration?: string }} opened With its `declaration` if it is stored.
@@ -40,8 +44,8 @@ export function openBoardEditor(opened) {
   const title = field('title', (value) => ({ title: value }));
   const variables = field('variables', (value) => ({ variables: value.split(/[\s,]+/).filter(Boolean) }));
   variables.placeholder = 'Group columns, such as shop';
-  const range = field('range', (value) => ({ range: value }));
-  range.placeholder = 'Such as 6h';
+  const range = field('range', (value) => ({ range: typedRange(value) }));
+  range.placeholder = '6h, or 08:00 to 12:00';
   const add = button('Add a chart', () => edit(board.charts.length));
   const copy = h('button', { type: 'button', class: 'plain', onclick: copyText }, 'Copy');
   const remove = h('button', { type: 'button', class: 'plain', onclick: deleteBoard }, 'Delete');
@@ -63,7 +67,7 @@ export function openBoardEditor(opened) {
     title: opened.declaration ? 'Change the dashboard' : 'New dashboard',
     action: 'Save',
     content: [body],
-    extra: h('div', {}, opened.declaration && remove, copy),
+    extra: h('div', { class: 'actions' }, opened.declaration && remove, copy),
     submit: save,
     hasChanges: () => area.value !== original,
   });
@@ -122,12 +126,56 @@ export function openBoardEditor(opened) {
       control('Remove', 'Remove', () => drop(at())),
     ];
     panel.inert = true;
-    const node = h('div', { class: 'framed' }, h('div', { class: 'controls' }, controls), panel);
+    const node = h('div', { class: 'framed' }, h('div', { class: 'controls' }, controls), grip(chart, at), panel);
     node.draggable = true;
     node.addEventListener('dragstart', () => (dragged = isUnderstood ? at() : -1));
     node.addEventListener('dragend', () => (dragged = -1));
     node.addEventListener('dragover', (/** @type {Event} */ event) => dragged >= 0 && event.preventDefault());
     node.addEventListener('drop', (/** @type {Event} */ event) => (event.preventDefault(), move(dragged, at() - dragged)));
+    return node;
+  }
+
+  /**
+   * The corner that resizes a chart. It snaps to the sizes that a dashboard has.
+   * @param {Chart} chart
+   * @param {() => number} at
+   * @returns {HTMLElement}
+   */
+  function grip(chart, at) {
+    const own = SIZES.indexOf(chart.size ?? 'normal');
+    /** @type {?{ x: number, y: number }} */
+    let start = null;
+    /** @type {?string} The size that a drag has reached. Without a drag, a click takes the next one. */
+    let reached = null;
+    const resize = () => {
+      const size = reached ?? SIZES[(own + 1) % SIZES.length];
+      reached = null;
+      if (size !== SIZES[own]) arrange(entries().with(at(), { chart: { ...board.charts[at()], size }, from: at() }), at(), 4, `Resized to ${size}.`);
+    };
+    /** @param {PointerEvent} event */
+    const onpointerdown = (event) => {
+      // Or the browser would drag the whole chart.
+      event.preventDefault();
+      [start, reached] = [{ x: event.clientX, y: event.clientY }, null];
+      node.setPointerCapture(event.pointerId);
+    };
+    /** @param {PointerEvent} event */
+    const onpointermove = (event) => {
+      if (!start || !isUnderstood) return;
+      const [x, y] = [event.clientX - start.x, event.clientY - start.y].map((by) => Math.trunc(by / RESIZE_STEP_PX));
+      if (!x && !y && !reached) return;
+      reached = y > 0 ? 'large' : x < 0 ? 'normal' : (x > 0 && own === 0) || (y < 0 && own === 2) ? 'wide' : SIZES[own];
+      node.parentElement?.setAttribute('data-size', reached);
+    };
+    /** @param {PointerEvent} event */
+    const onpointerup = (event) => {
+      // A finger that has moved makes no click.
+      if (reached && event.pointerType !== 'mouse') resize();
+    };
+    const label = `Resize: ${chart.title ?? chart.topic}`;
+    const handlers = { onpointerdown, onpointermove, onpointerup, onlostpointercapture: () => (start = null) };
+    const node = button('', resize, { class: 'plain grip', 'aria-label': label, title: 'Resize', ...handlers });
+    node.append(icon('grip'));
     return node;
   }
 

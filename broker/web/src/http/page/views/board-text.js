@@ -1,7 +1,7 @@
 // Edits the YAML of a dashboard line by line, so that comments and spelling survive. Only the
 // broker parses it. A text in another style than one field or chart per block is written anew.
 
-import { durationText } from '../times.js';
+import { ago, durationText, localText, localTime } from '../times.js';
 
 /**
  * @typedef {object} Chart As the broker describes it.
@@ -26,7 +26,7 @@ import { durationText } from '../times.js';
  * @property {string} name
  * @property {?string} [title]
  * @property {?string} [description]
- * @property {?(string | { from: number, to: number })} [range] As typed, or from the broker.
+ * @property {?(string | { from: number, to: number })} [range] A text is typed, and no range yet.
  * @property {string[]} variables
  * @property {Chart[]} charts
  */
@@ -89,12 +89,26 @@ function chartText(chart) {
 
 /**
  * @param {Board['range']} range
+ * @param {(time: number) => string} [write]
  * @returns {string} A duration, or two times with `to` between them.
  */
-export function rangeText(range) {
+export function rangeText(range, write = (time) => localText(time).replace('T', ' ')) {
   if (range == null || typeof range === 'string') return range ?? '';
   if (range.from < 0) return durationText(-range.from);
-  return [range.from, range.to].map((time) => new Date(time).toJSON()).join(' to ');
+  return [range.from, range.to].map((time) => write(time)).join(' to ');
+}
+
+/**
+ * Reads the times as the form of the time range does.
+ * @param {string} typed
+ * @returns {Board['range']}
+ */
+export function typedRange(typed) {
+  const [start, end = 'now', ...rest] = typed.split(/ +to +/);
+  if (rest.length) return typed;
+  if (ago(start) > 0 && ago(end) === 0) return { from: -Math.round(ago(start)), to: 0 };
+  const [from, to] = [start, end].map((it) => (ago(it) >= 0 ? Date.now() - ago(it) : localTime(it)));
+  return from > 0 && to > 0 && typed !== start ? { from, to } : typed;
 }
 
 /**
@@ -102,7 +116,7 @@ export function rangeText(range) {
  * @returns {Record<string, unknown>} Its optional fields as YAML has them; falsy if not set.
  */
 function optionalFields({ title, description, range, variables }) {
-  const [from, to] = rangeText(range).split(/ +to +/);
+  const [from, to] = rangeText(range, (time) => new Date(time).toJSON()).split(/ +to +/);
   const time = to ? { from, to } : from;
   return { title, description, range: time, variables: variables.length && variables };
 }

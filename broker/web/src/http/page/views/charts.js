@@ -10,7 +10,7 @@ import { openBoardEditor } from './board-editor.js';
 import { takeChoice } from './dashboard.js';
 import { panelGrid } from './grid.js';
 import { importFile } from './import.js';
-import { starterOffers } from './starters.js';
+import { openStarters, starterOffers } from './starters.js';
 import { pickers } from './variables.js';
 
 const SCREENFUL = 12;
@@ -35,6 +35,7 @@ function allTopics(context) {
     { class: 'below actions' },
     offered('alter_cluster', h('button', { onclick: () => create(asSet()) }, 'Make a dashboard of these')),
     offered('alter_cluster', h('button', { onclick: () => create([]) }, 'New dashboard')),
+    offered('create_topics', h('button', { onclick: openStarters }, 'Starters')),
     wallButton(),
   );
   return part(

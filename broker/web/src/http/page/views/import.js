@@ -102,12 +102,21 @@ export function importFile(shownTopic, dropped) {
     if (others.length || file.size > FILE_MIB_MAX * 2 ** 20) {
       throw new Error(`The page takes one file of up to ${FILE_MIB_MAX} MiB. Use the command.`);
     }
-    const report = await post(route(true), file, { signal: form.closed });
+    const report = await post(route(true), file, { signal: form.closed }).catch((error) => {
+      if (checked === version) outcome.append(h('p', { class: 'actions' }, choicesIn(reasonOf(error)).map(choice)));
+      throw error;
+    });
     if (checked !== version) return false;
     outcome.prepend(...decisions(report), h('p', { class: 'quiet' }, CANCEL_NOTE));
     form.label(`Import ${plural(report.imported, 'record')}`);
     step = write;
     return false;
+  }
+
+  /** @param {string} flag */
+  function choice(flag) {
+    const onclick = () => ((flags.value = `${flags.value} ${flag}`.trim()), picked());
+    return h('button', { type: 'button', onclick }, `Use ${flag}`);
   }
 
   async function write() {
@@ -127,6 +136,17 @@ export function importFile(shownTopic, dropped) {
     };
     return false;
   }
+}
+
+/**
+ * The flags with which a refusal offers to decide an ambiguity.
+ * @param {string} reason
+ * @returns {string[]}
+ */
+function choicesIn(reason) {
+  const offers = reason.split('decide with ').slice(1);
+  const found = offers.flatMap((offer) => offer.match(/--[a-z-]+ (?:'[^']*'|[^\s,;])+/g) ?? []);
+  return [...new Set(found)].filter((flag) => !flag.endsWith(' NAME'));
 }
 
 /**

@@ -30,7 +30,7 @@ export function jobs(main, context) {
 function figure(job) {
   const { health } = job.verdict;
   if (health !== 'healthy' && !(health === 'degraded' && job.is_behind)) return health;
-  return job.is_quiet ? 'quiet' : delay(job.behind_ms);
+  return job.is_quiet ? 'idle' : delay(job.behind_ms);
 }
 
 /**

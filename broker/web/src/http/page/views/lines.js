@@ -4,7 +4,8 @@ import { now } from '../live.js';
 
 /** @typedef {(?number)[]} Values */
 /** @typedef {{ name: string, labels: Record<string, string>, values: Values, open: Values }} Group */
-/** @typedef {Group & { column: string, merged: ?string, previous?: Values, isUnjudged: boolean, isRest?: boolean }} Line */
+/** @typedef {Group & { column: string, merged: ?string, previous?: Values, isUnjudged: boolean, isRest?: boolean, total: ?Total }} Line */
+/** @typedef {{ merged: string, caveat: ?string, value: ?number }} Total The value for the whole time range. */
 
 /**
  * @typedef {object} Series One column.
@@ -14,6 +15,7 @@ import { now } from '../live.js';
  * @property {number[]} open
  * @property {Group[]} groups
  * @property {Values[]} previous
+ * @property {?{ merged: string, caveat: ?string, values: Values }} [totals]
  * @property {number[][]} [periods]
  * @property {number} step
  * @property {?number} window
@@ -47,6 +49,7 @@ export function linesOf(data) {
       merged: each.merged,
       open: open.map((start) => group.open[each.open.indexOf(start)] ?? null),
       previous: each.previous[i],
+      total: each.totals ? { ...each.totals, value: each.totals.values[i] } : null,
       isUnjudged: each !== series[0],
     };
   };
@@ -75,6 +78,8 @@ export function withRest(lines, all) {
       return whole == null ? null : lines.groups.reduce((left, group) => left - (group[key][i] ?? 0), whole);
     });
   const line = { ...total, name: 'others', values: rest('values', 'starts'), open: rest('open', 'open'), previous: undefined, isRest: true };
+  const sum = total.total?.merged === 'sum' ? total.total.value : null;
+  line.total = total.total && { ...total.total, value: sum && lines.groups.reduce((left, group) => left - (group.total?.value ?? 0), sum) };
   return { ...lines, groups: [...lines.groups, line] };
 }
 

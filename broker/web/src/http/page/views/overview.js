@@ -10,6 +10,7 @@ import { link, parameter } from '../state.js';
 import { alertRow, BUILT_IN, isLoud, keyOf, LINK_ALERTS } from './alerts.js';
 import { charts } from './charts.js';
 import { choice } from './dashboard.js';
+import { nextStep } from './starters.js';
 
 export function overview(main, context) {
   const { on } = context;
@@ -23,6 +24,7 @@ export function overview(main, context) {
       part(on, api(['summary']), freshness, { className: 'figure', rows: 2 }),
     ),
     choice(context),
+    nextStep(context),
     charts(context),
   );
 }
@@ -173,7 +175,7 @@ function freshness(node) {
     const [worst] = jobs;
     text(value, worst ? roughly(worst.behind) : '–');
     // The first job is quiet only if no job gets records.
-    text(unit, !worst ? '' : worst.is_quiet ? 'quiet' : 'behind');
+    text(unit, !worst ? '' : worst.is_quiet ? 'idle' : 'behind');
     line.update(behind_line);
     content(note, [worst?.topic, silent], ([topic]) =>
       topic ? h('a', { class: 'why', href: link('jobs', topic) }, topic) : silent.length ? '' : 'no job has results yet',

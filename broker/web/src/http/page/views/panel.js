@@ -14,7 +14,7 @@ import { firedAt, ruleLine, ruleParameters } from './alert-rule.js';
 import { linesOf, perWindow, withRest } from './lines.js';
 import { hasValues, outsideNotice } from './outside.js';
 import { lineRows, summaryRows } from './panel-csv.js';
-import { caveats, values } from './values.js';
+import { caveats, values, WORDS } from './values.js';
 import { openWindow } from './window.js';
 
 const BEHIND_MS_MAX = 30_000;
@@ -23,7 +23,8 @@ const TABS_CHARACTERS_MAX = 30;
 const TREND_POINTS = 60;
 /** From this range on, a line has fewer points, or its noise would hide its course. */
 const LONG_RANGE_MS = 43_200_000;
-const LONG_RANGE_POINTS = 150;
+const LONG_RANGE_POINTS = { narrow: 72, wide: 144 };
+const WIDE_PX_MIN = 900;
 
 /**
  * The chart of a topic for its own view, or that of its job.
@@ -95,11 +96,15 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     return last.periods.get(start) ?? [last.window && !last.merged ? end - last.window : start, end];
   }
 
+  /** Fewer points would not smooth such a line, but only leave out more of its windows. */
+  const isSampled = () => !!exact?.groups.some((g) => g.merged === 'last');
+
   function question(by = options.by) {
     if (!isSeen) return null;
     const { compare_ms, largest, reduce } = options;
     const { from, to } = range();
-    const points = type === 'figure' ? TREND_POINTS : type === 'line' && to - from >= LONG_RANGE_MS ? LONG_RANGE_POINTS : null;
+    const few = LONG_RANGE_POINTS[(panel.clientWidth || innerWidth) < WIDE_PX_MIN && !isSampled() ? 'narrow' : 'wide'];
+    const points = type === 'figure' ? TREND_POINTS : type === 'line' && to - from >= LONG_RANGE_MS ? few : null;
     const single = { type, match: match(), top: largest, compare: compare_ms, reduce, points, ...span(), ...(isAlone && ruleParameters()) };
     const repeated = [
       ...(isPlain ? columns() : declared).map((name) => ['column', name]),
@@ -206,10 +211,10 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     // The broker refuses a total of a column that has none, such as a percentile.
     if (stack) on(() => (exact?.more && !match() ? question([]) : null), ({ data }) => (total = data && linesOf(data)));
     return (data) => {
-      const hadMore = !!exact?.more;
+      const [hadMore, wasSampled] = [!!exact?.more, isSampled()];
       exact = type === 'line' ? linesOf(data) : null;
       last = exact ? perWindow(exact.more && total ? withRest(exact, total) : exact) : data;
-      if (stack && hadMore !== !!exact?.more) queueMicrotask(refresh);
+      if ((stack && hadMore !== !!exact?.more) || wasSampled !== isSampled()) queueMicrotask(refresh);
       draw(last);
       const isEmpty = type === 'line' ? !hasValues(last, range().from) : !data.summary.groups.length && !data.lacks_groups;
       outside.update(isEmpty, { match: match(), groups: groupParameters() });
@@ -228,10 +233,11 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
       onkeydown: keys,
     });
     const when = h('p', { class: 'when' });
+    const overall = h('p', { class: 'overall', title: 'Of the closed windows in the time range' });
     const list = h('ol', { class: 'legend' });
     const more = h('a', { class: 'quiet' });
     const notes = h('p', { class: 'quiet' });
-    node.append(plot, outside.node, h('div', { class: 'beside' }, when, list, more, notes));
+    node.append(plot, outside.node, h('div', { class: 'beside' }, h('div', { class: 'legend-head' }, when, overall), list, more, notes));
     node.toggleAttribute('data-detailed', !!compare || declared.length > 1);
     const slots = [];
     let hovered = null;
@@ -337,6 +343,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
               h('span', { class: 'value' }),
               compare && h('small', {}),
             ),
+            h('span', { class: 'total' }),
             h('button', { class: 'isolate', title: 'Show only this line', 'aria-label': `Show only ${g.name}`, onclick: () => isolate(g.name) }, swatch(g)),
           );
           return live(row, (item) => {
@@ -346,6 +353,9 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
             text(row.querySelector('.value'), against(format, item.value, limit?.value, ...neighbours(item.value)))
               .title = unrounded(format, denoised(item.value));
             if (compare) text(row.querySelector('small'), change(item.value, item.earlier, format));
+            const { value, caveat } = item.total ?? {};
+            const total = text(row.querySelector('.total'), item.total ? `${caveat ? '≈\u00a0' : ''}${format(value)}` : '');
+            total.title = [item.total && unrounded(format, denoised(value)), caveat].filter(Boolean).join(', ');
             const isOver =
               limit && item.value != null && (limit.op === '>' ? item.value > limit.value : item.value < limit.value);
             flag(row, 'data-over', isOver);
@@ -354,6 +364,9 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
           });
         },
       );
+      const kinds = new Set(last.groups.flatMap((g) => (g.total ? WORDS[g.total.merged] : [])));
+      text(overall, kinds.size > 1 ? 'overall' : ([...kinds][0] ?? ''));
+      node.toggleAttribute('data-totals', kinds.size > 0);
       // On a wall, the rows may be too low to be buttons.
       list.parentNode.inert = document.documentElement.hasAttribute('data-wall');
       node.style.setProperty('--rows', last.groups.length);

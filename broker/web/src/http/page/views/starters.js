@@ -1,12 +1,12 @@
-// The starter folders of `streamgauge init`, which the empty overview offers.
+// The starter folders of `streamgauge init`, which the overview offers.
 
-import { openForm } from '../dialog.js';
+import { openForm, reasonOf } from '../dialog.js';
 import { h } from '../dom.js';
 import { api, get, post, send } from '../live.js';
-import { command } from '../part.js';
+import { command, quoted } from '../part.js';
 import { fetched } from '../request.js';
 import { offered } from '../session.js';
-import { link } from '../state.js';
+import { link, onAddress, parameter, set } from '../state.js';
 
 /**
  * @typedef {object} Starter
@@ -25,13 +25,16 @@ export function starterOffers() {
   return fetched(api(['starters']), ({ items }) => [h('ul', { class: 'starters' }, items.map(offer))]).node;
 }
 
+export function openStarters() {
+  openForm({ title: 'Starters', content: [starterOffers()], dismissal: 'Close' });
+}
+
 /** @param {string} name */
 function open(name) {
   const address = api(['starters', name]);
   /** @param {Starter} starter */
-  const show = ({ files, sender, jobs }) => [
-    h('p', {}, `This creates the topics, the ${jobs.length} jobs and the dashboards of these files. To send data, write them to a folder and start the sender:`),
-    command(`streamgauge init ${name} && ${sender}`),
+  const show = ({ files, jobs }) => [
+    h('p', {}, `This creates the topics, the ${jobs.length} jobs and the dashboards of these files. The next step shows how to send data.`),
     h('p', { class: 'quiet' }, 'Alerts appear on this page. To be notified too, start the broker with the receivers file.'),
     ...files.map(({ path, text }) => h('details', { class: 'starter-file' }, h('summary', {}, path), h('pre', { class: 'source', tabindex: 0 }, text.trimEnd()))),
   ];
@@ -40,8 +43,61 @@ function open(name) {
     content: [fetched(address, show).node],
     action: 'Apply',
     isWide: true,
-    submit: async () => (await apply(await get(address)), true),
+    async submit() {
+      /** @type {Starter} */
+      const starter = await get(address);
+      await apply(starter);
+      location.hash = link('overview', undefined, { board: starter.dashboards[0]?.name ?? null, starter: name });
+      return true;
+    },
   });
+}
+
+/**
+ * How to send data to the starter that the address names.
+ * @param {{ onLeave: Function }} context
+ * @returns {HTMLElement}
+ */
+export function nextStep(context) {
+  const node = h('section', { class: 'next-step', 'aria-label': 'Next step' });
+  /** @param {string} name */
+  async function show(name) {
+    const line = await senderCommand(name);
+    if (name !== parameter('starter')) return;
+    node.replaceChildren(
+      h('header', {}, h('h2', {}, 'The jobs are running. Now send data'), h('button', { onclick: () => set({ starter: null }) }, 'Done')),
+      command(line),
+      h('p', { class: 'quiet' }, 'A chart gets its first value when a window closes, about a minute after the first record.'),
+    );
+  }
+  let shown = '';
+  onAddress(context, () => {
+    const name = parameter('starter');
+    node.hidden = !name;
+    if (name && name !== shown) show(name).catch((error) => node.replaceChildren(`Not available: ${reasonOf(error)}.`));
+    shown = name;
+  });
+  return node;
+}
+
+/**
+ * Writes the starter's folder, puts this broker's addresses into its settings, and starts its sender.
+ * @param {string} name
+ * @returns {Promise<string>}
+ */
+async function senderCommand(name) {
+  /** @type {[Starter, { host: string }[]]} */
+  const [{ files, sender }, brokers] = await Promise.all([get(api(['starters', name])), get(api(['brokers'])).catch(() => [])]);
+  const addresses = [
+    ['(http://)?localhost:9644', new URL('.', location.href).href.slice(0, -1)],
+    ['localhost:9092', brokers[0]?.host],
+  ];
+  const edits = addresses.flatMap(([usual, own]) => {
+    if (!own || new RegExp(`^${usual}$`).test(own.replace('127.0.0.1', 'localhost'))) return [];
+    const named = files.filter(({ path, text }) => path.startsWith('settings/') && new RegExp(`^[^#\\n]*${usual}`, 'm').test(text));
+    return named.map(({ path }) => `sed -E -i.orig ${quoted(`s#${usual}#${own}#`)} ${name}/${path}`);
+  });
+  return [`streamgauge init ${name}`, ...edits, sender].join(' && ');
 }
 
 /** @param {Starter} starter */
@@ -62,5 +118,4 @@ async function apply({ topics, jobs, dashboards }) {
   for (const { name, declaration } of dashboards) {
     if (!items.some((it) => it.name === name)) await send('POST', api(['dashboards']), { declaration });
   }
-  location.hash = link('overview', undefined, { board: dashboards[0].name });
 }

@@ -55,7 +55,7 @@ import { lossNotes } from '../losses.js';
  * @property {(labels: Labels, column: string) => string} linkTo The job's view of a group.
  */
 
-const WORDS = { sum: 'total', min: 'lowest', max: 'highest', mean: 'overall', last: 'latest' };
+export const WORDS = { sum: 'total', min: 'lowest', max: 'highest', mean: 'overall', last: 'latest' };
 
 /**
  * Fills the body of a panel.
