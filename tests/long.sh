@@ -48,6 +48,7 @@ need curl curl
 if $all; then need 'MinIO, for tiered storage in S3' minio; fi
 if $all; then need 'rclone, to copy a live store' rclone; fi
 need Chromium chromium chromium-browser google-chrome
+if $all; then need Firefox firefox-esr firefox; fi
 need "Debian's apt-get, to download Prometheus, Alertmanager and PostgreSQL" apt-get
 for library in libpq.so.5 libicui18n.so.72 libldap-2.5.so.0 libxml2.so.2; do
   PATH=$PATH:/sbin ldconfig -p 2>/dev/null | grep -F "$library" >/dev/null ||

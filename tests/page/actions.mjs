@@ -13,7 +13,8 @@ let kit;
 const SCENARIOS = {
   recompute: [correctedJobs, refusedChange, dryRunWarnings],
   editors: [doubleClick, unsavedText, secondEditor, completions],
-  imports: [importPreview, cancelledImport],
+  imports: [importPreview, ambiguousImport, cancelledImport],
+  deleted: [deletedJob],
   manage: [rules, settings, wholeRecord, group, deletion],
 };
 
@@ -192,6 +193,25 @@ async function importPreview(page) {
   const { configs } = await kit.request('GET', 'api/topics/clicks/configs');
   kit.check(!configs.some(({ is_own }) => is_own), 'the preview has changed the topic');
   await kit.shoot(page, 'import-preview');
+}
+
+async function ambiguousImport(page) {
+  await page.keyboard.press('Escape');
+  await chooseFile(page, 'clicks', 'day;amount\n01/02/2026;1,200\n');
+  await press(page, 'Use --date-order dmy', 'Use --decimal comma');
+  await kit.sees(page, '.import pre', /2026-02-01.*1\.2/);
+}
+
+async function deletedJob(page) {
+  await page.goto(`${kit.address}#/jobs/totals`);
+  await press(page, 'Delete');
+  await page.getByLabel('Also delete its rules in limits').check();
+  await kit.shoot(page, 'delete-job');
+  await press(page, 'Delete the job');
+  await closed(page);
+  await page.goto(`${kit.address}#/alerts`);
+  await kit.sees(page, '.changes [data-state=resolved]', /Many.*its rule was deleted/);
+  await kit.sees(page, 'main h1', /^No rule is declared yet$/);
 }
 
 async function cancelledImport(page) {

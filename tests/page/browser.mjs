@@ -1,9 +1,9 @@
-// What a visitor does with the page. Usage: node browser.mjs WHAT PAGE SCREENSHOTS CHROMIUM MODULES
+// What a visitor does with the page. Usage: node browser.mjs WHAT PAGE SCREENSHOTS BROWSER MODULES
 //
 // Every wait has a deadline. The console must stay silent, whatever the visitor does.
 
 import { createRequire } from 'node:module';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 
 import { audit, everyView } from './accessibility.mjs';
 import { actions } from './actions.mjs';
@@ -20,23 +20,26 @@ import { workbench } from './workbench.mjs';
 
 const [what, address, screenshots, executablePath, modules] = process.argv.slice(2);
 const require = createRequire(join(modules, 'x'));
-const { chromium } = require('playwright-core');
+const { chromium, firefox } = require('playwright-core');
 const SECTIONS = ['Overview', 'Jobs', 'Alerts', 'Groups', 'Topics', 'Brokers', 'Query', 'Links'];
 
-const browser = await chromium.launch({
-  executablePath,
-  args: [
-    '--disable-gpu',
-    '--disable-quic',
-    '--no-first-run',
-    '--disable-background-networking',
-    '--disable-component-update',
-    '--disable-sync',
-    // The tests may run as root, in a container.
-    '--no-sandbox',
-  ],
-});
+const CHROMIUM_FLAGS = [
+  '--disable-gpu',
+  '--disable-quic',
+  '--no-first-run',
+  '--disable-background-networking',
+  '--disable-component-update',
+  '--disable-sync',
+  // The tests may run as root, in a container.
+  '--no-sandbox',
+];
+const isFirefox = basename(executablePath).startsWith('firefox');
+const browser = await (isFirefox
+  ? firefox.launch({ executablePath, channel: 'moz-firefox' })
+  : chromium.launch({ executablePath, args: CHROMIUM_FLAGS }));
 const complaints = [];
+/** The hash of `body {}`, which Playwright adds for a screenshot in Firefox, and the page's policy blocks. */
+const SCREENSHOT_STYLE = 'sha256-YjaKGiklmzC6wjXA513HAMmzus8VE61XCOT+SmwNZWA=';
 
 async function open(size, options = {}, hash = '') {
   const [width, height] = size;
@@ -44,13 +47,13 @@ async function open(size, options = {}, hash = '') {
   const page = await context.newPage();
   page.setDefaultTimeout(30_000);
   page.on('console', (said) => ['error', 'warning'].includes(said.type()) && complaints.push(said.text()));
-  page.on('pageerror', (error) => complaints.push(error.stack));
+  page.on('pageerror', (error) => error.stack?.includes(SCREENSHOT_STYLE) || complaints.push(error.stack));
   page.on('response', (answer) => answer.status() >= 500 && complaints.push(`${answer.status()} ${answer.url()}`));
   await page.goto(address + hash);
   return page;
 }
 
-const shoot = (page, name) => page.screenshot({ path: join(screenshots, `${name}.png`) });
+const shoot = (page, name) => page.screenshot({ path: join(screenshots, `${isFirefox ? 'firefox-' : ''}${name}.png`) });
 
 function check(condition, words) {
   if (!condition) throw new Error(words);
@@ -245,7 +248,7 @@ const checks = {
 
   accessibility: (device) => everyView({ address, open, shoot, looksWell, isAccessible }, device),
 
-  starters: () => starters({ address, open, shoot, check, until, looksWell, says }),
+  starters: () => starters(kit),
   incident: () => incident({ address, complaints, open, shoot, check, until, looksWell, says }),
 
   workbench: (scenario) => workbench({ address, complaints, open, shoot, check, until, looksWell, says }, scenario),

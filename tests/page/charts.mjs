@@ -38,13 +38,18 @@ export async function charts(helpers) {
   await kit.request('POST', 'api/jobs', { declaration: JOB });
   await kit.request('POST', 'api/dashboards', { declaration: BOARD });
   const page = await kit.open([1440, 900], { locale: 'en-US', timezoneId: 'UTC' }, over(DAY));
-  for (const step of [values, pointing, zooming, arranging, touching, walls]) await step(page);
+  for (const step of [values, pointing, zooming, arranging, localRange, touching, walls]) await step(page);
 }
 
 async function values(page) {
   await kit.sees(page, '.panel', /^Revenue€51,840total, Jan 1, 2026, 00:00 – Jan 2, 2026, 00:00/);
-  const legend = /\(empty\)€8gale€7fir€6elm€5dune€4others€63 smaller groups/;
-  await kit.sees(page, '.beside', new RegExp(`${legend.source}mean per 1\\smin · stacked$`));
+  /** Each line has its last value, and its total over so many minutes. */
+  const legend = (minutes) => {
+    const lines = Object.entries({ '\\(empty\\)': 8, gale: 7, fir: 6, elm: 5, dune: 4, others: 6 });
+    const total = (euros) => (minutes * euros < 10_000 ? (minutes * euros).toLocaleString('en-US') : `${((minutes * euros) / 1000).toFixed(1)}K`);
+    return `total${lines.map(([name, euros]) => `${name}€${euros}€${total(euros)}`).join('')}3 smaller groups`;
+  };
+  await kit.sees(page, '.beside', new RegExp(`${legend(1440)}mean per 1\\smin · stacked$`));
   await kit.looksWell(page, 'a day');
   await kit.isAccessible(page, 'a day');
   await kit.shoot(page, 'charts-day');
@@ -53,7 +58,7 @@ async function values(page) {
   const csv = await readFile(await (await download).path(), 'utf8');
   kit.check(csv.includes(',1152,'), `the sum has noise: ${csv}`);
   await page.goto(kit.address + over(30 * MINUTE));
-  await kit.sees(page, '.beside', new RegExp(`${legend.source}stacked$`));
+  await kit.sees(page, '.beside', new RegExp(`${legend(30)}stacked$`));
 }
 
 async function pointing(page) {
@@ -91,6 +96,36 @@ async function arranging(page) {
   await kit.sees(page, '.arranging .charts', /^[^L]*Fees.*Stack.*Revenue.*Lines/);
   const text = await page.getByLabel('Dashboard in YAML').inputValue();
   kit.check(/Fees.*Stack.*title: Revenue.*Lines/s.test(text), `the YAML is not as arranged:\n${text}`);
+
+  for (const [x, y, size] of [[100, 0, 'wide'], [0, 60, 'large'], [-100, 0, 'normal']]) {
+    const grip = kit.button(page, 'Resize: Stack');
+    await grip.hover();
+    const box = await grip.boundingBox();
+    await page.mouse.down();
+    await page.mouse.move(box.x + x + box.width / 2, box.y + y + box.height / 2, { steps: 3 });
+    await page.mouse.up();
+    await kit.sees(page, '.arranging [role=status]', new RegExp(`^Resized to ${size}`));
+    const line = (await page.getByLabel('Dashboard in YAML').inputValue()).match(/.*Stack.*/)[0];
+    kit.check((line.match(/size: (\w+)/)?.[1] ?? 'normal') === size, `the chart is not ${size}: ${line}`);
+  }
+  await page.keyboard.press('Enter');
+  await kit.sees(page, '.framed[data-size=wide]', /Stack/);
+  await kit.shoot(page, 'charts-resized');
+  await page.context().close();
+}
+
+async function localRange() {
+  const page = await kit.open([1440, 900], { timezoneId: 'Asia/Kolkata' }, '#/?board=shop');
+  const [field, yaml] = ['Time range', 'Dashboard in YAML'].map((label) => page.getByRole('dialog').getByLabel(label));
+  await kit.button(page, 'Change').click();
+  await field.fill('now-90m');
+  kit.check((await yaml.inputValue()).includes('range: 90m\n'), 'now-90m is not understood');
+  await field.fill('2026-01-01 05:30 to 2026-01-02 05:30');
+  await kit.button(page, 'Save').click();
+  await kit.sees(page, 'main .numbers', /^€51,840$/);
+  await kit.button(page, 'Change').click();
+  const shown = await field.inputValue();
+  kit.check(shown === '2026-01-01 05:30:00 to 2026-01-02 05:30:00', `the range is not in local time: ${shown}`);
   await page.context().close();
 }
 

@@ -1,5 +1,5 @@
-//! The page in a real browser: Chromium, driven by Playwright. `browser.mjs` has what a visitor
-//! does.
+//! The page in a real browser: Chromium, and for the main path Firefox too, driven by Playwright.
+//! `browser.mjs` has what a visitor does.
 
 mod actions;
 mod charts;
@@ -31,7 +31,7 @@ use streamgauge_protocol::messages::{
     CreateTopicsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest, TopicName,
 };
 use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, free_port, only_streamgauge, streamgauge};
-use streamgauge_tests::fetch::{chromium, node_modules, target_dir};
+use streamgauge_tests::fetch::{chromium, firefox, node_modules, target_dir};
 use streamgauge_tests::process::{run, run_with_input, spawn, wait};
 use streamgauge_tests::wire::Wire;
 
@@ -59,7 +59,7 @@ fn the_demo_is_live_and_an_alert_fires_and_resolves() {
     demo.args(["demo", "--past", "2m", "--data-dir"])
         .arg(directory.path())
         .args(["--listen", &format!("127.0.0.1:{}", free_port())])
-        .env("STREAMGAUGE_HTTP_LISTENERS", "127.0.0.1:0")
+        .args(["--http", "127.0.0.1:0"])
         .env("STREAMGAUGE_ALERT_DISK_PERCENT", "100")
         .stdout(Stdio::piped());
     let mut demo = spawn(demo);
@@ -225,14 +225,23 @@ fn results_outside_the_range_are_found() {
     use_workbench("ranges");
 }
 
-fn use_workbench(scenario: &str) {
-    if only_streamgauge("the page") {
-        return;
-    }
-    let (Some(browser), Some(modules)) = (chromium(), node_modules()) else {
+#[test]
+fn a_query_becomes_a_job_with_an_alert_in_firefox() {
+    let Some(visit) = firefox().and_then(visitor) else {
         return;
     };
-    let broker = Broker::start_with(&format!("page-workbench-{scenario}"), &[NO_DISK_ALERT]);
+    visit("workbench/job", for_workbench("firefox").http_address());
+}
+
+fn use_workbench(scenario: &str) {
+    let Some(visit) = browser() else { return };
+    let broker = for_workbench(scenario);
+    visit(&format!("workbench/{scenario}"), broker.http_address());
+}
+
+fn for_workbench(name: &str) -> Broker {
+    let name = format!("page-workbench-{name}");
+    let broker = Broker::start_with(&name, &[ANY_PORT, NO_DISK_ALERT]);
     for arguments in [
         &["topic", "create", "orders", "--partitions=1"][..],
         &[
@@ -247,8 +256,7 @@ fn use_workbench(scenario: &str) {
         command.args(arguments).args(["-b", &broker.bootstrap()]);
         run(command, TIME_MAX).expect_success(arguments[0]);
     }
-    let page = format!("http://{}/", broker.http_address());
-    visit(&format!("workbench/{scenario}"), &page, &browser, &modules);
+    broker
 }
 
 fn text(value: String) -> StrBytes {
@@ -312,10 +320,13 @@ fn commit(wire: &mut Wire, group: usize) {
 
 /// Runs scenarios of `browser.mjs`. `None` if the test is skipped.
 fn browser() -> Option<impl Fn(&str, SocketAddr)> {
+    visitor((chromium()?, node_modules()?))
+}
+
+fn visitor((browser, modules): (PathBuf, PathBuf)) -> Option<impl Fn(&str, SocketAddr)> {
     if only_streamgauge("the page") {
         return None;
     }
-    let (browser, modules) = (chromium()?, node_modules()?);
     Some(move |what: &str, address| visit(what, &format!("http://{address}/"), &browser, &modules))
 }
 

@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 use streamgauge_tests::broker::{Broker, NO_DISK_ALERT};
+use streamgauge_tests::fetch::firefox;
 use streamgauge_tests::http::{get_json, send};
 use streamgauge_tests::process::poll;
 
 use super::dashboards::on;
-use super::{ANY_PORT, TIME_MAX, browser};
+use super::{ANY_PORT, TIME_MAX, browser, visitor};
 
 /// 2026-01-01T12:00:00Z.
 const START_MS: i64 = 1_767_268_800_000;
@@ -103,6 +104,74 @@ fn the_records_behind_each_value_number_its_count() {
     assert_counts(broker.http_address());
 }
 
+/// Jobs that do more with their records than to count them. `|` separates their fields.
+const UNUSUAL_JOBS: [&str; 9] = [
+    "from: { topic: calls } | distinct: { by: [id], within: 1m } | group_by: [code]",
+    "from: { topic: calls } | distinct: { by: [id] } | where: code <> 1 | group_by: [code]",
+    "from: { topic: calls } | distinct: { by: [id, code], within: 1h }",
+    "from: { topic: calls, unnest: parts } | group_by: [size]",
+    "from: { topic: calls, key_format: json } | group_by: { user: _key.user }",
+    "from: { topic: calls } | group_by: [code, ok]",
+    "from: { topic: job-5 } | time: { field: window_time, idle_timeout: 1s } | group_by: [ok]",
+    "sql: SELECT count(*) AS n FROM (SELECT DISTINCT at, id FROM calls) \
+     GROUP BY TUMBLE(at, INTERVAL '1' MINUTE) | time: { idle_timeout: 1s }",
+    "sql: SELECT code, count(*) AS n FROM (SELECT * FROM calls QUALIFY ROW_NUMBER() OVER \
+     (PARTITION BY id ORDER BY PROCTIME()) = 1) WHERE ok GROUP BY code, \
+     TUMBLE(at, INTERVAL '1' MINUTE) | time: { idle_timeout: 1s }",
+];
+
+#[test]
+fn the_records_number_the_count_after_distinct_and_in_lists_and_keys() {
+    let broker = start("page-window-unusual");
+    let address = broker.http_address();
+    // Ids come in threes, which cross the bounds of windows and groups, and return after 140 s.
+    let calls = (0..48_i64).map(|n| {
+        let (at, id) = (START_MS + n * 5_000, (n + 1) % 28 / 3);
+        let parts = Vec::from_iter((0..n % 3).map(|size| json!({ "at": at, "size": size })));
+        let id = (id != 2).then_some(id);
+        let call = json!({ "at": at, "id": id, "code": n % 2, "ok": n % 5 > 0, "parts": parts });
+        format!("{}|{call}\n", json!({ "user": n % 3 }))
+    });
+    let calls = String::from_iter(calls);
+    on(&broker, "produce calls --key-separator |", &calls).expect_success("produce");
+    let jobs = UNUSUAL_JOBS.iter().enumerate().map(|(at, job)| {
+        let mut text = format!("topic: job-{at}\n{}\n", job.replace(" | ", "\n"));
+        if !job.contains("time:") {
+            text += "time: { field: at, idle_timeout: 1s }\n";
+        }
+        if !job.starts_with("sql") {
+            text += "window: { tumbling: 1m }\naggregate: { n: count(*) }\n";
+        }
+        text
+    });
+    on(&broker, "apply -f -", &Vec::from_iter(jobs).join("---\n")).expect_success("apply");
+    let mut wrong = Vec::new();
+    for (at, job) in UNUSUAL_JOBS.iter().enumerate() {
+        let results = poll(TIME_MAX, || {
+            let listed = get_json(address, &format!("/api/topics/job-{at}/results"));
+            let results = listed["results"].as_array()?.clone();
+            let is_late = |it: &Value| it["window_start"] == "2026-01-01T12:02:00.000Z";
+            results.iter().any(is_late).then_some(results)
+        });
+        for result in results.unwrap_or_else(|| panic!("no results of {job}")) {
+            let start = result["window_start"].as_str().expect("a window");
+            let mut line = format!("topic window job-{at} --format json --start {start}");
+            for name in ["code", "ok", "size", "user"] {
+                line.extend(result.get(name).map(|it| format!(" --group {name}={it}")));
+            }
+            let output = on(&broker, &line, "");
+            let found: Value = output.stdout.parse().unwrap_or_default();
+            if [&found["count"], &found["is_complete"]] != [&result["n"], &json!(true)] {
+                wrong.push(format!(
+                    "{job}: {} for {result} {}",
+                    found["count"], output.stderr
+                ));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
 #[test]
 fn a_late_record_is_found_behind_more_than_the_search_limit() {
     let broker = with_orders("page-window-limit");
@@ -187,8 +256,17 @@ fn a_search_sees_the_values_of_avro() {
 
 #[test]
 fn a_value_and_a_search_lead_to_their_records() {
-    let Some(visit) = browser() else { return };
-    let broker = with_orders("page-records");
+    follow_records("page-records", browser());
+}
+
+#[test]
+fn a_value_and_a_search_lead_to_their_records_in_firefox() {
+    follow_records("page-records-firefox", firefox().and_then(visitor));
+}
+
+fn follow_records(name: &str, visit: Option<impl Fn(&str, SocketAddr)>) {
+    let Some(visit) = visit else { return };
+    let broker = with_orders(name);
     send_late_order(broker.http_address(), 2);
     visit("records", broker.http_address());
 }

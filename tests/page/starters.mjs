@@ -22,9 +22,9 @@ function spans() {
   return { resourceSpans: ['search', 'checkout', 'catalog'].map(ofService) };
 }
 
-export async function starters({ address, open, shoot, check, until, looksWell, says }) {
+export async function starters({ address, open, shoot, check, looksWell, sees: seesIn, button }) {
   const page = await open([1440, 900], { locale: 'en-US' });
-  const sees = (selector, pattern) => until(page, says, [selector, pattern]);
+  const sees = (selector, pattern) => seesIn(page, selector, pattern);
   const look = async (name) => (await looksWell(page, name), shoot(page, `starters-${name}`));
   const body = JSON.stringify(spans());
   const sent = await fetch(`${address}v1/traces`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
@@ -39,7 +39,14 @@ export async function starters({ address, open, shoot, check, until, looksWell, 
   await page.getByRole('button', { name: 'Apply' }).click();
   await sees('.board-head', /Services and hosts/);
   await sees('.panel table', /GET \/checkout/);
+  await page.reload();
+  await sees('.next-step code', new RegExp(`^streamgauge init opentelemetry && sed .*#${address.slice(0, -1)}#.*collector.yaml && otelcol`));
   await look('dashboard');
+
+  // The other starters are still offered. This one has no dashboard.
+  for (const name of ['Done', 'All topics', 'Starters', 'prometheus', 'Apply']) await button(page, name).click();
+  await sees('.next-step code', /^streamgauge init prometheus/);
+  await page.getByRole('dialog').first().waitFor({ state: 'detached' });
 
   const sql = "SELECT name, trace_id, duration_ms AS ms FROM otlp_spans WHERE service = 'search' ORDER BY time LIMIT 5";
   await page.goto(`${address}#/query?${new URLSearchParams({ sql })}`);

@@ -279,6 +279,16 @@ pub fn chromium() -> Option<PathBuf> {
     found.or_else(|| missing("Chromium", "the page"))
 }
 
+/// Firefox, and the Node modules that drive it.
+pub fn firefox() -> Option<(PathBuf, PathBuf)> {
+    let found = ["firefox-esr", "firefox"]
+        .into_iter()
+        .find_map(find_on_path);
+    let program = found.or_else(|| missing("Firefox", "the page in Firefox"))?;
+    let modules = node_packages("node-firefox", "page/firefox/package.json")?;
+    Some((program, modules))
+}
+
 /// The `kcat` program, which must come from a system package.
 pub fn kcat() -> Option<&'static str> {
     ["kcat", "kafkacat"]
