@@ -45,7 +45,7 @@ async function edit(page, job, change) {
 
 async function correctedJobs(page) {
   await apply(`${WINDOWED}---\n${TABLE}`.replaceAll('amount', 'amout'));
-  for (const [job, selector, result] of [['revenue', '.panel .legend', /7$/], ['totals', '.panel .beside', /amber42/]]) {
+  for (const [job, selector, result] of [['revenue', '.panel .legend .value', /^7$/], ['totals', '.panel .beside', /amber42/]]) {
     await page.goto(`${kit.address}#/jobs/${job}`);
     await kit.sees(page, '.detail .warnings', /no record has amout/);
     await edit(page, job, (text) => text.replace('amout', 'amount'));

@@ -144,9 +144,9 @@ async function severalValues({ page, sees, button }) {
   await page.reload();
   await sees('.bars', /^((cart|=1\+1,"é")7,500){2}$/);
   await page.getByRole('link', { name: 'Totals' }).click();
-  await sees('.detail .legend', /^((cart|=1\+1,"é")2,500){2}$/);
+  await sees('.detail .legend', /^((cart|=1\+1,"é")2,5007,500){2}$/);
   await button('service: cart').click();
-  await sees('.detail .legend', /^=1\+1,"é"2,500$/);
+  await sees('.detail .legend', /^=1\+1,"é"2,5007,500$/);
 }
 
 async function editor({ address, page, sees, button, go }) {

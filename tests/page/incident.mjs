@@ -6,6 +6,9 @@ const DEVICES = {
   phone: [[390, 844], { isMobile: true, hasTouch: true, deviceScaleFactor: 2 }],
 };
 
+/** Tests the names and the values, without the totals. */
+const hasLegend = (pattern) => pattern.test([...document.querySelectorAll('.legend button')].map((it) => it.textContent).join(''));
+
 /** The column tabs, the threshold and the legend that each further alert's link must show. */
 const CHARTS = {
   Share: ['requests failed', undefined, /^failed12requests60$/],
@@ -39,7 +42,7 @@ export async function incident({ address, complaints, open, shoot, check, until,
     page = await open(size, { locale: 'en-US', ...options });
     const look = async (name) => (await looksWell(page, `${name} on ${device}`), shoot(page, `incident-${name}-${device}`));
     await sees('.rule-line', /^Errorserror_rate > 0\.05 and requests > 50began at /);
-    await sees('.legend', /^cart & <b>'é'\?a=1#%20%$/);
+    await until(page, hasLegend, /^cart & <b>'é'\?a=1#%20%$/);
     await look('chart');
     await page.getByRole('button', { name: 'Records at that time' }).click();
     await sees('.drawer h3', /^Computed from 60 records/);
@@ -82,7 +85,7 @@ export async function incident({ address, complaints, open, shoot, check, until,
     await page.goto(`${base}#/alerts`);
     await linkIn('.alert', new RegExp(alert)).click();
     await sees('.rule-line b', new RegExp(`^${alert}$`));
-    await sees('.legend', legend);
+    await until(page, hasLegend, legend);
     check((await pressed()) === columns, `${alert} shows ${await pressed()}`);
     check((await threshold()) === limit, `${alert} has the threshold ${await threshold()}`);
     if (alert === 'Silent') await sees('.rule-line', /There is no value at that time/);

@@ -116,7 +116,7 @@ export async function freshness({ address, open, check, until, says, shoot }) {
   // Their watermarks are as old as the last windows of their sources.
   await sees('aside li:not([data-warn])', /^daily-alerts\d/);
   await sees('aside li:not([data-warn])', /^old-alerts\d/);
-  await sees('aside li:not([data-warn])', /^oldquiet$/);
+  await sees('aside li:not([data-warn])', /^oldidle$/);
   await page.goto(`${address}#/`);
   await sees('.figure', /^Freshness3\shbehindstuck$/);
   await sees('.behind[data-slow]', /^3\sh.*behind$/);
@@ -126,7 +126,7 @@ export async function freshness({ address, open, check, until, says, shoot }) {
 
   // Results without a column for their time are found, from a line and from a figure.
   await page.locator('.panel', { hasText: 'old' }).getByRole('button', { name: 'Go to the results' }).click();
-  await sees('.legend', /^amber7$/);
+  await sees('.legend', /^amber77$/);
   await page.goto(`${address}#/?board=old`);
   await button('Go to the results').click();
   await sees('.numbers', /^7$/);
