@@ -61,7 +61,7 @@ impl<'a> Source<'a> {
     #[inline]
     pub fn spells(&self, between_quotes: Range<usize>, text: &str) -> bool {
         let raw = self.part(between_quotes.clone());
-        match raw.len() >= text.len() && raw.iter().any(|it| *it == b'\\') {
+        match raw.len() >= text.len() && raw.contains(&b'\\') {
             true => self.string(between_quotes) == text,
             false => raw == text.as_bytes(),
         }

@@ -107,7 +107,7 @@ fn find<'a, 'n>(
     let is_container = matches!(source.bytes.get(start), Some(b'{' | b'['));
     let mut plain = match path.first().filter(|_| is_container) {
         Some(step) => child_at(&mut scanner, source, start, step)?,
-        None => Some(scanner.whole(None).ok()?).filter(|_| path.is_empty()),
+        None => path.is_empty().then_some(scanner.whole(None).ok()?),
     };
     scanner.finish().ok()?;
     for step in path.iter().skip(1) {
