@@ -38,6 +38,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
         #[test]
         fn the_order_is_that_of_a_stable_sort(rows: Vec<(u8, bool)>, without_prefix in 0..400_usize) {
             let prefix = |at: usize| (at != without_prefix).then(|| rows[at].0 / 16);
