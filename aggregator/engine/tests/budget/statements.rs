@@ -6,7 +6,7 @@ use streamgauge_engine::declaration::Declaration;
 
 use crate::{MIB, allocator};
 
-/// A statement of 64 KiB can have as many tokens, and the parser holds a few copies of them.
+/// A statement can have 65,536 tokens, and the parser holds a few copies of them.
 const PEAK_BYTES_MAX: usize = 32 * MIB;
 /// A quarter of the stack of tokio's threads. An overflow aborts the test program.
 const STACK_BYTES: usize = MIB / 2;
@@ -62,7 +62,9 @@ fn hostile_statements_are_refused_within_bounds() {
             ),
             "p must be a number",
         ),
-        ("x".repeat(100_000), "longer than 65536 bytes"),
+        ("(".repeat(130_000), "more than 65536 tokens"),
+        ("x".repeat(100_000), "X… is not supported"),
+        ("x".repeat(200_000), "longer than 131072 bytes"),
     ] {
         let (error, peak_bytes) = refusal(&statement);
         let said = format!("{statement:.60}: {peak_bytes} bytes, {error:.300}");

@@ -9,9 +9,14 @@ use super::scalar::quoted;
 use super::with_dashes;
 use crate::query::declaration::Text;
 use crate::query::declaration::text::Part;
+use crate::types::diagnostic::shortened;
 
 /// The longest statement, in bytes.
 pub(super) const STATEMENT_BYTES_MAX: usize = 128 * 1024;
+/// The most tokens of a statement, with its blanks. The parser holds a few copies of each.
+const STATEMENT_TOKENS_MAX: usize = 64 * 1024;
+/// An error quotes only the beginning of a longer token.
+const QUOTED_BYTES_MAX: usize = 256;
 
 /// A word, a literal or a sign.
 #[derive(Clone, Debug)]
@@ -210,10 +215,16 @@ impl Token {
     }
 
     pub(super) fn refuse(&self, reason: impl Into<String>) -> Refusal {
+        let mut reason: String = reason.into();
+        if self.text.len() > QUOTED_BYTES_MAX {
+            for spelling in [&self.text, &self.text.to_ascii_uppercase()] {
+                reason = reason.replace(spelling, &shortened(spelling));
+            }
+        }
         Refusal {
             line: self.line,
             column: self.column,
-            reason: reason.into(),
+            reason,
             ..Refusal::default()
         }
     }
@@ -241,6 +252,10 @@ pub(super) fn tokenize(statement: &Text) -> Result<Vec<Token>, Refusal> {
             let (position, _) = walk.to(error.location.line, error.location.column);
             refuse(position, format!("is not SQL: {}", error.message))
         })?;
+    if lexed.len() > STATEMENT_TOKENS_MAX {
+        let reason = format!("the statement has more than {STATEMENT_TOKENS_MAX} tokens");
+        return Err(refuse(0, reason));
+    }
     let mut tokens = Vec::new();
     let mut is_spaced = false;
     for next in lexed {
