@@ -119,7 +119,7 @@ impl Compiler<'_, '_> {
             }
             arguments.push(node);
         }
-        if function.parameters().nth(1) == Some(Parameter::Subnet) {
+        if function.parameter(1) == Some(Parameter::Subnet) {
             constants.extend(Subnets::of(&arguments[1..]).map(Constant::Subnets));
             if constants.is_empty() && arguments.len() > ARGUMENTS_MAX {
                 let reason = format!("only literal subnets can be {ARGUMENTS_MAX} or more");

@@ -277,6 +277,16 @@ impl Function {
             .skip(self.parameters.len() - self.repeated);
         self.parameters.iter().chain(repeated.cycle()).copied()
     }
+
+    /// The parameter of one argument, in constant time. A call may have thousands.
+    pub fn parameter(&self, at: usize) -> Option<Parameter> {
+        let fixed = self.parameters.len() - self.repeated;
+        let at = match at.checked_sub(fixed) {
+            Some(later) => fixed + later.checked_rem(self.repeated)?,
+            None => at,
+        };
+        self.parameters.get(at).copied()
+    }
 }
 
 impl PartialEq for Function {

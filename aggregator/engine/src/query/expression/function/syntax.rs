@@ -146,10 +146,9 @@ impl Invocation {
 /// True for a time, and for the text or the number that a function with a format converts.
 fn takes_zone(function: &Function, at: usize) -> bool {
     use Parameter::{InputFormat, OutputFormat, Time};
-    let parameter = |at| function.parameters().nth(at);
-    parameter(at) == Some(Time)
+    function.parameter(at) == Some(Time)
         || at == 0
-            && (matches!(parameter(1), Some(InputFormat | OutputFormat))
+            && (matches!(function.parameter(1), Some(InputFormat | OutputFormat))
                 || function.name() == "epoch_ms")
 }
 
