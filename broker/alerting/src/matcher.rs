@@ -6,10 +6,9 @@
 
 use std::fmt;
 
-use regex::Regex;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use streamgauge_engine::regexp::{RegexBudget, from_go};
+use streamgauge_engine::regexp::{Regex, RegexBudget, from_go};
 
 use super::alert::{ALERT, ALERT_NAME, Change, NULL};
 

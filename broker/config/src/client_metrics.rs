@@ -1,7 +1,7 @@
 //! Subscriptions to metrics that clients push (KIP-714): their settings, and the clients that they
 //! are about. Codes and messages are those of Kafka's `ClientMetricsConfigs`.
 
-use regex::{Regex, RegexBuilder};
+use regex_automata::meta::Regex;
 use thiserror::Error;
 
 use super::definition::{ConfigType, Definition, Validator};
@@ -122,9 +122,13 @@ impl Subscription {
                 return Err(illegal());
             }
             // A pattern must match the whole text.
-            let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
-                .size_limit(bytes_max)
-                .build()
+            let pattern = Regex::builder()
+                .configure(
+                    Regex::config()
+                        .nfa_size_limit(Some(bytes_max))
+                        .onepass(false),
+                )
+                .build(&format!("^(?:{pattern})$"))
                 .map_err(|_| illegal())?;
             Ok((property.to_owned(), pattern))
         });

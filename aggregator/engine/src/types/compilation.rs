@@ -3,9 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::tz::TimeZone;
-use regex::Regex;
 
-use super::regexp::RegexBudget;
+use super::regexp::{Regex, RegexBudget};
 
 /// Clones refer to the same state. The default is for an expression that belongs to no plan.
 #[derive(Clone, Debug, Default)]

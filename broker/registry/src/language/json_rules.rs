@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use regex::{Regex, RegexBuilder};
+use regex_automata::meta::Regex;
 use serde_json::Value;
 
 use super::json_schema::{Documents, Facet, Index, Node};
@@ -277,10 +277,9 @@ impl<'a> Rules<'a> {
             return true;
         }
         let compile = || {
-            RegexBuilder::new(pattern)
-                .size_limit(PATTERN_BYTES_MAX)
-                .build()
-                .ok()
+            let limits = Regex::config().nfa_size_limit(Some(PATTERN_BYTES_MAX));
+            let mut builder = Regex::builder();
+            builder.configure(limits.onepass(false)).build(pattern).ok()
         };
         let compiled = self.patterns.entry(pattern).or_insert_with(compile);
         compiled

@@ -68,7 +68,7 @@ impl<'q> Evaluator<'q> {
         match node {
             Node::Number(number) => Ok(Operand::Scalar(Scalar::Constant(*number))),
             Node::String(text) => Ok(Operand::String(text.clone())),
-            Node::Pattern(regex) => Ok(Operand::String(regex.to_string())),
+            Node::Pattern(regex) => Ok(Operand::String(regex.as_str().to_owned())),
             Node::Selector(selection) => Ok(Operand::Vector(std::mem::take(
                 &mut self.selected[*selection].instant,
             ))),

@@ -1,6 +1,6 @@
 //! Label matchers, and the selectors that consist of them.
 
-use regex::Regex;
+use streamgauge_engine::regexp::Regex;
 
 use super::value::{Labels, label};
 

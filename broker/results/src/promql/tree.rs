@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use regex::Regex;
+use streamgauge_engine::regexp::Regex;
 
 use super::aggregate::Aggregation;
 use super::binary::Operator;

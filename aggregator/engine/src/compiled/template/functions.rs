@@ -9,7 +9,7 @@ use regex::Regex;
 
 use super::numbers::{float_text, humanized};
 use super::value::{Origin, Value, formatted};
-use crate::types::regexp::{RegexBudget, from_go};
+use crate::types::regexp::{self, RegexBudget, from_go};
 
 const NAMES: &str = "and or not eq ne lt le gt ge len index print printf urlquery toUpper toLower \
                      title trimSpace join match reReplaceAll safeHtml stringSlice date tz humanize \
@@ -70,12 +70,7 @@ pub(super) fn call<'m>(
             if with.len().saturating_mul(value.len()) > RESULT_BYTES_MAX {
                 return None;
             }
-            derived(
-                patterns
-                    .get(pattern)?
-                    .replace_all(&value, with)
-                    .into_owned(),
-            )
+            derived(patterns.get(pattern)?.replace_all(&value, &with))
         }
         ("safeHtml", [value]) => Value::own(text(value)?),
         ("stringSlice", _) if arguments.iter().all(|it| matches!(it, Text(_))) => {
@@ -118,14 +113,14 @@ fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Option<Ordering>> {
 }
 
 /// The regular expressions of one rendering. They share a budget, since a loop can compute them.
-pub(super) struct Patterns(RegexBudget, BTreeMap<String, Regex>);
+pub(super) struct Patterns(RegexBudget, BTreeMap<String, regexp::Regex>);
 
 impl Patterns {
     pub fn new() -> Patterns {
         Patterns(RegexBudget::for_request(), BTreeMap::new())
     }
 
-    fn get(&mut self, pattern: &Value<'_>) -> Option<&Regex> {
+    fn get(&mut self, pattern: &Value<'_>) -> Option<&regexp::Regex> {
         Some(match self.1.entry(from_go(&pattern.text().ok()?)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {

@@ -15,7 +15,7 @@
 
 use std::borrow::Cow;
 
-use regex::Regex;
+use crate::types::regexp::Regex;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::Upsert;

@@ -4,15 +4,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use regex::Regex;
-
 use super::binary::Slots;
 use super::csv::Column;
 use super::lines::{BYTE_ORDER_MARK, Framing, text_of, without_line_breaks};
 use super::{DecodeError, Field, Projection};
 use crate::formats::format::{CsvType, LinePattern};
 use crate::types::fault::Fault;
-use crate::types::regexp::RegexBudget;
+use crate::types::regexp::{Regex, for_format};
 use crate::types::value::{Value, write_json_string};
 
 const NO_MATCH: &str = Fault::NoMatch.text();
@@ -110,7 +108,7 @@ impl Reader {
         mut groups: impl Iterator<Item = &'g (Column, Option<usize>)>,
         mut take: impl FnMut(&Column, Option<&'t str>) -> Result<(), &'static str>,
     ) -> Result<(), DecodeError> {
-        let search = |line| self.regex.as_ref()?.captures(line);
+        let search = |line| self.regex.as_ref()?.captures_at(line, 0);
         // Blanks at the end are invisible, and would defeat `$`.
         let trimmed = Some(line.trim_ascii_end()).filter(|it| it.len() < line.len());
         let Some(found) = search(line).or_else(|| search(trimmed?)) else {
@@ -119,7 +117,7 @@ impl Reader {
                 false => DecodeError::Unfit(NO_MATCH),
             });
         };
-        let text = |number: Option<usize>| Some(found.get(number?)?.as_str());
+        let text = |number: Option<usize>| found.get(number?);
         groups
             .try_for_each(|(group, number)| take(group, text(*number)))
             .map_err(DecodeError::Unfit)
@@ -143,7 +141,7 @@ fn shared(pattern: &str) -> Option<Arc<Regex>> {
     if let Some(regex) = in_use().get(pattern).and_then(Weak::upgrade) {
         return Some(regex);
     }
-    let regex = Arc::new(RegexBudget::for_declaration().compile(pattern).ok()?);
+    let regex = Arc::new(for_format(pattern)?);
     let mut in_use = in_use();
     in_use.retain(|_, regex| regex.strong_count() > 0);
     in_use.insert(pattern.to_owned(), Arc::downgrade(&regex));

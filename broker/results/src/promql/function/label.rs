@@ -24,12 +24,15 @@ fn replace(mut arguments: Arguments<'_>) -> Result<Operand, PromqlError> {
     for series in &mut vector {
         budget.check_cancelled()?;
         let text = label(&series.labels, source);
-        let Some(captures) = arguments.pattern.and_then(|regex| regex.captures(text)) else {
+        let found = arguments
+            .pattern
+            .and_then(|it| Some((it, it.captures_at(text, 0)?)));
+        let Some((regex, groups)) = found else {
             continue;
         };
         budget.check_label_bytes(references.saturating_mul(text.len()))?;
         let mut value = String::new();
-        captures.expand(replacement, &mut value);
+        regex.expand(&groups, replacement, &mut value);
         budget.add_label(target, &value)?;
         set_label(&mut series.labels, target, value);
     }

@@ -11,8 +11,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use regex::Regex;
-use streamgauge_engine::regexp::{RegexBudget, from_go};
+use streamgauge_engine::regexp::{Regex, RegexBudget, from_go};
 
 use super::binary::{Operator, Precedence};
 use super::selector::Selector;

@@ -1,7 +1,7 @@
 //! Arguments that must be literals, and are read once, when the expression is compiled.
 
+use crate::types::regexp::Regex;
 use jiff::tz::TimeZone;
-use regex::Regex;
 
 use super::calendar::{TimePart, TimeUnit, find_zone};
 use super::json_path::JsonPath;
@@ -198,11 +198,5 @@ fn choose(choices: &[&'static str], argument: &Expr) -> Result<&'static str, Str
     })
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Regexp(pub(super) Regex);
-
-impl PartialEq for Regexp {
-    fn eq(&self, other: &Regexp) -> bool {
-        self.0.as_str() == other.0.as_str()
-    }
-}

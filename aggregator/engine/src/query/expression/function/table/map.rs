@@ -1,6 +1,8 @@
 //! Functions over maps, which are JSON objects.
 
 use super::super::nested::Entries;
+use std::ops::Range;
+
 use super::prelude::*;
 use super::regexp::matches;
 
@@ -87,18 +89,20 @@ fn from_text<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (mut pairs, mut start) = (Vec::new(), 0);
     for separator in matches(call, call.constant(0, Constant::pattern)?, text) {
         let separator = separator?;
-        if separator.end() > 0 {
-            pairs.extend(text.get(start..separator.start()));
+        if separator.end > 0 {
+            pairs.extend(text.get(start..separator.start));
         }
-        start = separator.end();
+        start = separator.end;
     }
     pairs.extend(text.get(start..));
     while pairs.pop_if(|pair| pair.is_empty()).is_some() {}
     let within_pair = call.constant(1, Constant::pattern)?;
     let entries = pairs.into_iter().map(|pair| {
-        let mut parts = within_pair.splitn(pair, 2).map(Into::into);
-        let key = parts.next().unwrap_or_default();
-        (key, parts.next().map_or(Value::Null, Value::String))
+        let parts = |at: Range<usize>| pair.get(..at.start).zip(pair.get(at.end..));
+        match within_pair.find_at(pair, 0).and_then(parts) {
+            Some((key, value)) => (key.into(), Value::String(value.into())),
+            None => (pair.into(), Value::Null),
+        }
     });
     call.object(&entries.collect())
 }

@@ -1,10 +1,9 @@
 //! Functions with a regular expression.
 
-use std::cell::RefCell;
-
-use regex::{Match, Regex};
+use std::ops::Range;
 
 use super::prelude::*;
+use crate::types::regexp::{Groups, Regex};
 
 /// The bound on the number of matches times the length of the text. Each search may scan the rest
 /// of the text, so finding all matches can take quadratic time.
@@ -28,8 +27,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| {
             let (regex, text) = (pattern(call)?, call.text(0)?);
             let group = usize::try_from(call.whole(1)?).ok();
-            let found = group.and_then(|group| regex.captures(text)?.get(group));
-            Ok(found.map_or(Value::Null, |found| string(found.as_str())))
+            let found = group.and_then(|group| regex.captures_at(text, 0)?.get(group));
+            Ok(found.map_or(Value::Null, string))
         },
     )
     .defaults(&["0"])
@@ -72,7 +71,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Returns::Text,
         |call| {
             let regex = pattern(call)?;
-            call.part_of(0, |text| Some(regex.find(text)?.as_str()))
+            call.part_of(0, |text| text.get(regex.find_at(text, 0)?))
         },
     )
     .doc("The first match, or NULL if there is none")
@@ -84,8 +83,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         |call| {
             let text = call.text(0)?;
             let before = pattern(call)?
-                .find(text)
-                .and_then(|found| text.get(..found.start()));
+                .find_at(text, 0)
+                .and_then(|found| text.get(..found.start));
             Ok(integer(
                 before.map_or(0, |before| before.chars().count() + 1),
             ))
@@ -159,22 +158,35 @@ fn is_match(call: &Arguments<'_, '_>) -> Fallible<bool> {
     Ok(pattern(call)?.is_match(call.text(0)?))
 }
 
-/// All matches. As in Java, and unlike in `Regex::find_iter`, an empty match may directly follow
-/// another match.
-pub(super) fn matches<'t>(
+/// All matches. As in Java, an empty match may directly follow another match.
+pub(super) fn matches(
+    call: &Arguments<'_, '_>,
+    regex: &Regex,
+    text: &str,
+) -> impl Iterator<Item = Fallible<Range<usize>>> {
+    found_by(call, text, move |at| regex.find_at(text, at), Range::clone)
+}
+
+/// Like [`matches()`], with their groups.
+fn captures<'t>(
     call: &Arguments<'_, '_>,
     regex: &Regex,
     text: &'t str,
-) -> impl Iterator<Item = Fallible<Match<'t>>> {
-    found_by(call, text, move |at| regex.find_at(text, at))
+) -> impl Iterator<Item = Fallible<Groups<'t>>> {
+    found_by(
+        call,
+        text,
+        move |at| regex.captures_at(text, at),
+        Groups::range,
+    )
 }
 
-/// Like [`matches()`], with a search of one's own from a position on.
-fn found_by<'t>(
+fn found_by<T>(
     call: &Arguments<'_, '_>,
-    text: &'t str,
-    find: impl Fn(usize) -> Option<Match<'t>>,
-) -> impl Iterator<Item = Fallible<Match<'t>>> {
+    text: &str,
+    find: impl Fn(usize) -> Option<T>,
+    place: impl Fn(&T) -> Range<usize>,
+) -> impl Iterator<Item = Fallible<T>> {
     let (mut next, mut searched_bytes) = (Some(0), 0_usize);
     std::iter::from_fn(move || {
         let found = find(next.take()?)?;
@@ -182,10 +194,7 @@ fn found_by<'t>(
         if searched_bytes > SEARCHED_BYTES_MAX + text.len() {
             return Some(Err(call.error("the string is too long for so many matches")));
         }
-        next = match found.is_empty() {
-            true => (found.end() + 1..=text.len()).find(|at| text.is_char_boundary(*at)),
-            false => Some(found.end()),
-        };
+        next = Regex::resume(text, &place(&found));
         Some(Ok(found))
     })
 }
@@ -196,12 +205,9 @@ fn extract_all<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let Some(group) = group.filter(|group| *group < regex.captures_len()) else {
         return Ok(Value::Null);
     };
-    let (mut groups, mut parts) = (regex.capture_locations(), Vec::new());
-    for found in matches(call, regex, text) {
-        regex.captures_read_at(&mut groups, text, found?.start());
-        let part = groups
-            .get(group)
-            .and_then(|(start, end)| text.get(start..end));
+    let mut parts = Vec::new();
+    for groups in captures(call, regex, text) {
+        let part = groups?.get(group);
         parts.push(part.map_or(Value::Null, |part| Value::String(part.into())));
     }
     call.array(parts)
@@ -212,9 +218,9 @@ fn split<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, mut parts, mut start) = (call.text(0)?, Vec::new(), 0);
     for found in matches(call, pattern(call)?, text) {
         let found = found?;
-        if !found.is_empty() || (start + 1..text.len()).contains(&found.start()) {
-            parts.extend(text.get(start..found.start()));
-            start = found.end();
+        if !found.is_empty() || (start + 1..text.len()).contains(&found.start) {
+            parts.extend(text.get(start..found.start));
+            start = found.end;
         }
     }
     parts.extend(text.get(start..));
@@ -228,10 +234,10 @@ fn replace<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
         let found = found?;
         call.append(
             &mut result,
-            text.get(copied..found.start()).unwrap_or_default(),
+            text.get(copied..found.start).unwrap_or_default(),
         )?;
         call.append(&mut result, new)?;
-        copied = found.end();
+        copied = found.end;
     }
     call.append(&mut result, text.get(copied..).unwrap_or_default())?;
     Ok(string(result))
@@ -244,22 +250,18 @@ fn replace_with_groups<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     } else {
         1
     };
-    let (groups, mut result, mut copied) =
-        (RefCell::new(regex.capture_locations()), String::new(), 0);
-    let find = |at| regex.captures_read_at(&mut groups.borrow_mut(), text, at);
-    for found in found_by(call, text, find).take(most) {
-        let (found, groups) = (found?, groups.borrow());
+    let (mut result, mut copied) = (String::new(), 0);
+    for groups in captures(call, regex, text).take(most) {
+        let groups = groups?;
+        let found = groups.range();
         call.append(
             &mut result,
-            text.get(copied..found.start()).unwrap_or_default(),
+            text.get(copied..found.start).unwrap_or_default(),
         )?;
         let mut rest = new;
         while let Some((before, after)) = rest.split_once('\\') {
             let (expanded, length) = match after.bytes().next() {
-                Some(digit @ b'0'..=b'9') => {
-                    let group = groups.get(usize::from(digit - b'0'));
-                    (group.and_then(|(start, end)| text.get(start..end)), 1)
-                }
+                Some(digit @ b'0'..=b'9') => (groups.get(usize::from(digit - b'0')), 1),
                 next => (Some("\\"), usize::from(next == Some(b'\\'))),
             };
             call.append(&mut result, before)?;
@@ -267,7 +269,7 @@ fn replace_with_groups<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
             rest = after.get(length..).unwrap_or_default();
         }
         call.append(&mut result, rest)?;
-        copied = found.end();
+        copied = found.end;
     }
     call.append(&mut result, text.get(copied..).unwrap_or_default())?;
     Ok(string(result))
