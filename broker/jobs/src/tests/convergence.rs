@@ -498,6 +498,29 @@ async fn is_marked_with(cluster: &MemoryCluster, time_ms: i64, causes: &[Loss]) 
 }
 
 #[test]
+fn a_revision_that_a_later_result_of_its_key_keeps_out_is_marked() {
+    for window in ["{ tumbling: 1s }", "{ session: 300ms }"] {
+        let query = SUMS.trim_end().replace("{ tumbling: 1s }", window) + "\nkey: group";
+        let mut world = world(1, (1, 1), &query, AUTO);
+        let (mut events, cluster) = (events(&mut world.random), &world.cluster);
+        cluster.delete("totals");
+        events.sort_by_key(|it| it["t"].as_i64());
+        send(cluster, 0, &events);
+        world.live(|_, _, _| async {
+            sleep(Duration::from_secs(20)).await;
+            assert_eq!(marked(cluster), Incomplete::default());
+            send(cluster, 0, &events[..1]);
+            sleep(Duration::from_secs(40)).await;
+            let marks = marked(cluster);
+            assert!(
+                marks.ranges().iter().any(|it| it.cause == Loss::Late),
+                "{window}"
+            );
+        });
+    }
+}
+
+#[test]
 fn a_revision_reaches_the_copy_in_an_old_partition() {
     let mut world = world(1, (1, 1), SUMS, AUTO);
     let (events, cluster) = (events(&mut world.random), &world.cluster);

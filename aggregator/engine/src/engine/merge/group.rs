@@ -241,10 +241,13 @@ impl GroupReporter<'_> {
         self.reporter.keeps_latest_only()
     }
 
-    /// True if the result of a window must not be written, since it would replace that of a later
-    /// one.
-    pub fn is_outdated(&self, window: Window, reported: &BTreeMap<Window, Reported>) -> bool {
+    /// [Withholds](Reporter::withhold) the result of a window if a later one is shown.
+    pub fn withholds(&mut self, window: Window, reported: &BTreeMap<Window, Reported>) -> bool {
         let mut later = reported.range((Bound::Excluded(window), Bound::Unbounded));
-        self.keeps_latest_only() && later.any(|(_, reported)| reported.is_shown)
+        let is_outdated = self.keeps_latest_only() && later.any(|(_, reported)| reported.is_shown);
+        if is_outdated {
+            self.reporter.withhold(window);
+        }
+        is_outdated
     }
 }

@@ -262,6 +262,11 @@ pub trait Reporter {
     /// See [`crate::compiled::plan::Plan::keeps_latest_only`].
     fn keeps_latest_only(&self) -> bool;
 
+    /// Marks a window whose result is not written, since it would replace that of a later one.
+    fn withhold(&mut self, window: Window) {
+        self.mark(Loss::Late, window.max_timestamp()..window.end(), 1);
+    }
+
     /// Makes the result of a group in a window.
     fn report(&mut self, report: Report<'_>) -> Reported;
 

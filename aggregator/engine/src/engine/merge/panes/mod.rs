@@ -405,7 +405,7 @@ impl GroupWindows for PanesOfGroup {
             return;
         };
         let mut reported = self.reported.get(&window).copied().unwrap_or_default();
-        if !reporter.is_outdated(window, &self.reported) {
+        if !reporter.withholds(window, &self.reported) {
             reported = self.report_total(rules, window, reported, reporter);
         }
         self.changed.remove(&window);

@@ -201,6 +201,7 @@ impl RevisingWindows {
     ) -> usize {
         let panes = Panes::of(&mut self.open, group);
         if reporter.keeps_latest_only() && panes.has_later_result(window) {
+            reporter.withhold(window);
             return 1;
         }
         let (mut total, count) = panes.total(window);

@@ -424,7 +424,7 @@ impl GroupWindows for SessionsOfGroup {
                     reporter.retract(window);
                 }
             }
-            let reported = match reporter.is_outdated(next, &self.reported) {
+            let reported = match reporter.withholds(next, &self.reported) {
                 true => before,
                 false => self.report_total(rules, next, range, before, reporter),
             };

@@ -258,6 +258,7 @@ impl GroupRows {
             .reported
             .range((Bound::Excluded(window), Bound::Unbounded));
         if output.reporter.keeps_latest_only() && later.any(|(_, later)| later.is_shown) {
+            output.reporter.withhold(window);
             return before;
         }
         match aggregates {
