@@ -302,7 +302,13 @@ fn details(job: &JobStatus) -> String {
         let others = filtered_of(job);
         let skipped = others.skipped.min(filtered);
         let left_out = [
-            ("records left out by where", filtered - skipped),
+            (
+                match job.has_rules {
+                    true => "events that met no rule",
+                    false => "records left out by where",
+                },
+                filtered - skipped,
+            ),
             (
                 "filtered without a time, headers, blank lines and empty lists",
                 skipped,

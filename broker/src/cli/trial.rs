@@ -161,8 +161,16 @@ fn sum_up(plan: &Plan, outcome: &Outcome) {
         true => count_text(printed_results(plan, outcome).len() as u64, "row"),
         false => count_text(outcome.outputs.results.len() as u64, "result"),
     };
+    let filtered = match plan
+        .rules
+        .as_ref()
+        .is_some_and(|it| it.are_over_unkeyed_events())
+    {
+        true => "met no rule",
+        false => "filtered by where",
+    };
     eprintln!(
-        "{}: {results} of {} records; {} filtered by where, {} late, {} \
+        "{}: {results} of {} records; {} {filtered}, {} late, {} \
          unreadable{skipped}{having}",
         plan.topic,
         outcome.counters.records_in,

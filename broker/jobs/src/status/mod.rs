@@ -139,6 +139,9 @@ pub struct JobStatus {
     /// WHERE of an outer query.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_outer_where: bool,
+    /// True for an alert topic, whose filtered records are events that met no rule.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_rules: bool,
     /// Whether the job can use its recent records. The alerts of blind rules go by this.
     pub sight: Sight,
     /// Set while most recent records are unreadable or late.
@@ -471,6 +474,7 @@ impl StatusCell {
             status.disorder = kept.books.disorder();
             if let Some(plan) = plan {
                 status.has_outer_where = plan.result_filter() == "where";
+                status.has_rules = plan.rules.is_some();
                 let account = status.account.unwrap_or_default();
                 for (reason, records) in &mut status.unreadable {
                     let evidence = Evidence {

@@ -145,11 +145,17 @@ impl Columns {
     /// Decodes a result; `None` if it is no JSON object.
     pub fn decode<'a>(&self, json: &'a str) -> Option<Row<'a>> {
         let mut row = Row::new();
+        self.decode_into(json.as_bytes(), &mut row).map(|()| row)
+    }
+
+    /// The same with a row that has learned the layouts of earlier results.
+    pub fn decode_into<'a>(&self, json: &'a [u8], row: &mut Row<'a>) -> Option<()> {
         let record = RecordInput {
-            value: Some(json.as_bytes()),
+            value: Some(json),
             ..RecordInput::default()
         };
-        self.projection.decode(record, &mut row).ok()?;
+        row.note_overwritten();
+        self.projection.decode(record, row).ok()?;
         row.approximate_numbers();
         let end_ms = match row.field(WINDOW_END) {
             Field::Value(Value::String(end)) => read_timestamp(end),
@@ -161,7 +167,7 @@ impl Columns {
         }
         // A column that is of another type than it should be counts as NULL.
         row.errors_are_null = true;
-        Some(row)
+        Some(())
     }
 
     /// Completes the row of a result in this window, if the source's results omit a bound.

@@ -13,6 +13,7 @@ use super::record::{Sight, Transition};
 use super::state::{AlertState, Verdict};
 use super::{Rule, Rules};
 use crate::compiled::row_id::replaced_row;
+use crate::formats::decode::Row;
 use crate::windowing::window::Window;
 
 impl Rules {
@@ -37,6 +38,23 @@ impl Rules {
         !self
             .iter()
             .any(|rule| holds(rule, &now) && !holds(rule, &before))
+    }
+
+    /// True for an event without a key that [`Rules::detect`] would pass over. Most are such, and
+    /// need not go through the internal topic.
+    pub(crate) fn filter_out<'a>(&self, record: &RecordRef<'a>, row: &mut Row<'a>) -> bool {
+        let is_json = self.are_over_unkeyed_events() && self.source.avro.is_none();
+        let instant = Window::new(record.timestamp, record.timestamp.saturating_add(1));
+        let (Some(json), Some(window), 0..) =
+            (record.value.filter(|_| is_json), instant, record.timestamp)
+        else {
+            return false;
+        };
+        if self.columns.decode_into(json, row).is_none() || row.has_faults {
+            return false;
+        }
+        Columns::add_omitted_bounds(&self.source, window, row);
+        self.iter().all(|rule| rule.passes_over(row))
     }
 
     /// Adds a record for each rule whose condition a row meets. The row is JSON, and has this

@@ -2,10 +2,12 @@
 
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
+use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 
 use super::series::random::Random;
 use super::tests::{SOURCE, Shop, rules_over};
 use super::*;
+use crate::formats::decode::Row;
 use crate::types::codec::Reader;
 
 const DAY: i64 = 24 * 60;
@@ -135,6 +137,30 @@ fn rows_without_a_window_are_events_unless_they_are_those_of_over() {
         assert!(rules.detect(&[], (7, &row.to_string()), &mut said));
     }
     assert!(said.len() == 1 && said[0].value.len() < 10_000);
+}
+
+proptest! {
+    #![proptest_config(test_scale::cases(64))]
+
+    #[test]
+    fn combine_filters_out_exactly_the_events_that_neither_fire_nor_fail(
+        select in r"\*|k, v",
+        exprs in prop::collection::vec(r"v > 5|10 / v > 1|k = 'a' AND v < 9|v IS NULL", 1..3),
+        rows in prop::collection::vec(r#"\{"k":("a"|"b"|1)(,"v":(0|1|7|"7"|"x"|null|\[\]))?\}"#, 20),
+    ) {
+        let source = format!("topic: orders-per-minute\nsql: SELECT {select} FROM o\n");
+        let rule = |(at, expr)| format!("- {{ alert: A{at}, expr: \"{expr}\" }}\n");
+        let rules = rules_over(&source, &String::from_iter(exprs.iter().enumerate().map(rule)));
+        let push = |batch: BatchBuilder, row: &String| batch.record(7, None, Some(row.as_bytes()));
+        let batch = rows.iter().fold(BatchBuilder::new(), push).build().unwrap();
+        let (rules, records) = (rules.unwrap(), BatchRecords::open(&batch, 1 << 20).unwrap());
+        let mut row = Row::new();
+        for (record, json) in records.iter().zip(&rows) {
+            let mut said = Vec::new();
+            let is_quiet = rules.detect(&[], (7, json), &mut said) && said.is_empty();
+            prop_assert_eq!(rules.filter_out(&record.unwrap(), &mut row), is_quiet, "{}", json);
+        }
+    }
 }
 
 #[test]

@@ -281,7 +281,8 @@ impl Rules {
         self.iter().any(|rule| rule.fires_early)
     }
 
-    pub(crate) fn are_over_unkeyed_events(&self) -> bool {
+    /// True if each row is an event of its own.
+    pub fn are_over_unkeyed_events(&self) -> bool {
         matches!(self.source.row_kind(), RowKind::Event { .. })
     }
 

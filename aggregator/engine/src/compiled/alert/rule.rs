@@ -530,6 +530,17 @@ impl Rule {
         }
     }
 
+    /// True if an event neither meets the condition, nor makes it fail.
+    pub(super) fn passes_over(&self, row: &mut Row<'_>) -> bool {
+        match &self.condition {
+            Condition::Threshold {
+                holds,
+                recovery: None,
+            } if let Some(holds) = truth(holds, row) => !holds,
+            _ => self.verdict(Some(row), None) != Verdict::Holds && self.failure(row).is_none(),
+        }
+    }
+
     /// True if the condition is neither true nor false.
     pub(super) fn is_undecided(&self, row: &Row<'_>) -> bool {
         match &self.condition {

@@ -30,6 +30,8 @@ pub struct Scratch<'a> {
     /// With `unnest`: how many rows of the record were read before.
     index: i64,
     decoded: flow::Scratch<'a>,
+    /// The record as alert rules see it.
+    event: Option<Box<Row<'a>>>,
 }
 
 impl<'a> Scratch<'a> {
@@ -37,6 +39,7 @@ impl<'a> Scratch<'a> {
     pub fn reuse<'b>(self) -> Scratch<'b> {
         Scratch {
             decoded: self.decoded.reuse(),
+            event: self.event.map(|row| Box::new(row.reuse())),
             ..Scratch::default()
         }
     }
@@ -51,7 +54,12 @@ impl<'a> Scratch<'a> {
         if self.decoded.rows.is_empty() {
             self.decoded.rows.push(Row::new());
         }
-        for row in &mut self.decoded.rows {
+        for row in self
+            .decoded
+            .rows
+            .iter_mut()
+            .chain(self.event.as_deref_mut())
+        {
             row.batch = records;
         }
     }
@@ -357,6 +365,9 @@ impl Plan {
             None => record.value,
             Some(_) if self.is_of_other_version(record) => return Ok(Reading::Skipped),
             Some(ref rules) if rules.ignores(record) => return Ok(Reading::Skipped),
+            Some(ref rules) if rules.filter_out(record, inputs.event.get_or_insert_default()) => {
+                return Ok(Reading::left_out(Some(earliest_ms)));
+            }
             // A result that was taken back has no value, but its key names the group as well.
             Some(_) => (record.value.or_else(|| replaced_row(record))).or(record.key),
         };

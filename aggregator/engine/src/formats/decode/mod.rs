@@ -377,6 +377,11 @@ impl<'a> Row<'a> {
         Ok(())
     }
 
+    /// Call this before the next record if fields have been changed since they were decoded.
+    pub(crate) fn note_overwritten(&mut self) {
+        self.layouts.note_clearing();
+    }
+
     /// The record that was decoded last.
     pub fn record(&self) -> &RecordInput<'a> {
         &self.record
