@@ -143,7 +143,8 @@ impl Stretch {
                 Some(Split::Unread(reading)) => self.add_reading(record.offset, &reading),
                 Some(Split::Rows(values)) => {
                     let mut own = std::mem::take(&mut scratch).reuse();
-                    for value in &values {
+                    own.begin_batch(&values.bytes);
+                    for value in values.iter() {
                         let row = RecordRef {
                             value: Some(value),
                             ..record

@@ -33,7 +33,7 @@ use super::{Field, Node};
 use crate::types::value::Value;
 
 /// Decoding is fastest if so many bytes follow a record, whatever they are.
-const LOOKAHEAD_BYTES: usize = BETWEEN_BYTES_MAX + size_of::<Ahead>();
+pub(super) const LOOKAHEAD_BYTES: usize = BETWEEN_BYTES_MAX + size_of::<Ahead>();
 /// Longer stretches between two values take several parts.
 const BETWEEN_BYTES_MAX: usize = 31;
 
@@ -333,8 +333,8 @@ impl Layouts {
                 Read::Other => (at, part.other),
                 Read::Unusual => {
                     // The whole record is checked once, however many values need the scanner.
-                    let text =
-                        text.get_or_insert_with(|| std::str::from_utf8(&bytes[..length]).ok());
+                    let text = text
+                        .get_or_insert_with(|| simdutf8::basic::from_utf8(&bytes[..length]).ok());
                     match text.and_then(|text| scan(text, start, part.then, nodes, fields, sink)) {
                         Some(end) => (end, part.next),
                         None => break,

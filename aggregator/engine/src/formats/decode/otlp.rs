@@ -2,12 +2,10 @@
 //! JSON and the key that the broker's OTLP routes store. A value that is such a row stays one, so a
 //! declaration reads the records of the routes and of the Collector's Kafka exporter alike.
 
-use std::borrow::Cow;
-
 use streamgauge_ingest::Error;
 use streamgauge_ingest::otlp::flatten;
 
-use super::reading::{Reading, Split};
+use super::reading::{Reading, Split, Values};
 use crate::types::fault::Fault;
 
 /// The keys of the rows, if they differ from the record's.
@@ -28,8 +26,11 @@ pub(super) fn rows(value: &[u8], timestamp: i64, bytes_max: usize) -> (Split<'st
             // The cause is no JSON. So the record is unreadable, and its dead letter says why.
             let cause = flat.rejected.map(|it| it.cause.to_string().into_bytes());
             flat.values.extend(cause);
-            let values = flat.values.into_iter().map(Cow::Owned);
-            (Split::Rows(values.collect()), flat.keys)
+            let mut values = Values::default();
+            for value in flat.values {
+                values.push(|out| out.extend(value));
+            }
+            (Split::Rows(values), flat.keys)
         }
     }
 }

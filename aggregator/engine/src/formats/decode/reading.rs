@@ -1,6 +1,9 @@
 //! What becomes of a source record when a job reads it.
 
 use std::borrow::Cow;
+use std::ops::Range;
+
+use super::layouts::LOOKAHEAD_BYTES;
 
 /// The outcome of splitting a record into rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -8,9 +11,36 @@ pub enum Split<'a> {
     /// The record is one row.
     Whole,
     /// The values of the rows. An empty list has none.
-    Rows(Vec<Cow<'a, [u8]>>),
+    Rows(Values<'a>),
     /// The record gives no rows, for this reason.
     Unread(Reading),
+}
+
+/// The values of rows, as parts of one buffer.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Values<'a> {
+    pub(crate) bytes: Cow<'a, [u8]>,
+    pub(crate) places: Vec<Range<usize>>,
+}
+
+impl Values<'_> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.places.iter().map(|it| &self.bytes[it.clone()])
+    }
+
+    /// Adds the row that `write` appends.
+    pub(super) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let bytes = self.bytes.to_mut();
+        let start = bytes.len();
+        write(bytes);
+        self.places.push(start..bytes.len());
+    }
+
+    /// Adds the bytes that make the last row as fast to decode as the others.
+    pub(super) fn padded(mut self) -> Self {
+        self.bytes.to_mut().extend([0; LOOKAHEAD_BYTES]);
+        self
+    }
 }
 
 /// The outcome of evaluating a record.

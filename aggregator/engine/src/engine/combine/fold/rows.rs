@@ -29,7 +29,7 @@ impl Combiner {
         let reading = match split {
             Split::Whole => return false,
             Split::Unread(reading) => reading,
-            Split::Rows(values) if values.is_empty() => Reading::Skipped,
+            Split::Rows(values) if values.places.is_empty() => Reading::Skipped,
             // A digest cannot leave over some rows of a record.
             Split::Rows(_) if self.leaves_over(record, fold.state.watermark, fold.skew_ms) => {
                 self.counters.records_in += 1;
@@ -37,6 +37,7 @@ impl Combiner {
             }
             Split::Rows(values) => {
                 let mut own = std::mem::take(scratch).reuse();
+                own.begin_batch(&values.bytes);
                 // Senders do not sort their batches, so no row makes another of its record late.
                 let others = std::mem::replace(&mut fold.others, WATERMARK_MIN);
                 let mut bytes = 0;

@@ -11,7 +11,7 @@ use streamgauge_protocol::batch::RecordRef;
 use super::lines::Framing;
 use super::otlp::{self, RowKeys};
 use super::{DecodeError, Decoder, Projection, RecordInput, Row, Schemas};
-use crate::formats::decode::reading::{Reading, Split};
+use crate::formats::decode::reading::{Reading, Split, Values};
 use crate::formats::format::{Format, OTLP};
 use crate::formats::source::{BadValues, Source};
 use crate::types::fault::Fault;
@@ -91,7 +91,8 @@ impl Rows {
         let headers = record.headers.map_while(Result::ok);
         let headers = headers.map(|header| header.key.len() + length(header.value) + 2);
         let repeated_bytes = length(record.key) + headers.sum::<usize>();
-        match rows.len() > ROWS_MAX || rows.len().saturating_mul(repeated_bytes) > BYTES_MAX {
+        let count = rows.places.len();
+        match count > ROWS_MAX || count.saturating_mul(repeated_bytes) > BYTES_MAX {
             true => (Split::Unread(Unread::from(TOO_MANY_ROWS).0), Vec::new()),
             false => (split, keys),
         }
@@ -101,12 +102,16 @@ impl Rows {
         let split = match (value, &self.unnest, self.framing) {
             (Some(value), ..) if self.is_otlp => return otlp::rows(value, timestamp, BYTES_MAX),
             (Some(value), Some(unnest), _) => match unnest.rows(value) {
-                Ok(rows) => Split::Rows(rows.into_iter().map(Cow::Owned).collect()),
+                Ok(rows) => Split::Rows(rows),
                 Err(unread) => Split::Unread(unread.0),
             },
             (Some(value), None, Some(framing)) if framing.has_several_rows(value) => {
                 let rows = framing.rows(value).take(ROWS_MAX + 1);
-                Split::Rows(rows.map(Cow::Borrowed).collect())
+                let start = |row: &[u8]| row.as_ptr().addr() - value.as_ptr().addr();
+                Split::Rows(Values {
+                    bytes: value.into(),
+                    places: rows.map(|row| start(row)..start(row) + row.len()).collect(),
+                })
             }
             _ => Split::Whole,
         };
@@ -137,9 +142,10 @@ impl Rows {
         record: RecordInput<'_>,
         mut visit: impl FnMut(&Row<'_>),
     ) {
-        let values = match self.split_value(record.value, record.timestamp).0 {
-            Split::Whole => Vec::from_iter(record.value.map(Cow::Borrowed)),
-            Split::Rows(values) => values,
+        let (split, _) = self.split_value(record.value, record.timestamp);
+        let values = match &split {
+            Split::Whole => Vec::from_iter(record.value),
+            Split::Rows(values) => values.iter().collect(),
             Split::Unread(_) => Vec::new(),
         };
         let mut row = Row::new();
@@ -149,7 +155,7 @@ impl Rows {
             .key
             .as_ref()
             .and_then(|reader| reader.value(record.key).ok());
-        for value in &values {
+        for value in values {
             let record = RecordInput {
                 value: Some(value),
                 ..record

@@ -16,6 +16,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 
 use super::{BYTES_MAX, ROWS_MAX, TOO_MANY_ROWS, Unread, json_of};
+use crate::formats::decode::reading::Values;
 use crate::formats::decode::{
     Decoder, Outline, PLAIN_FIELD, Part, PathStep, Projection, Schemas, check_listable,
 };
@@ -58,7 +59,7 @@ struct Walk<'t> {
     members: Vec<(&'t str, &'t str)>,
     /// Memory for the members of a row.
     row: Vec<(&'t str, Cow<'t, str>)>,
-    rows: Vec<Vec<u8>>,
+    rows: Values<'static>,
     bytes: usize,
 }
 
@@ -88,10 +89,10 @@ impl Unnest {
         }
     }
 
-    pub fn rows(&self, value: &[u8]) -> Result<Vec<Vec<u8>>, Unread> {
+    pub fn rows(&self, value: &[u8]) -> Result<Values<'static>, Unread> {
         let check = |json: &'_ str| check_listable(json.as_bytes()).map_err(|it| it.kind());
         let levels = 2 * self.steps.len() + 1;
-        let text = str::from_utf8(value)
+        let text = simdutf8::basic::from_utf8(value)
             .ok()
             .filter(|_| self.decoder.is_json());
         text.map_or(Ok(()), check)?;
@@ -120,17 +121,20 @@ impl Unnest {
         }
     }
 
-    fn walk<'t>(&'t self, record: Part<'_, 't>) -> Result<Vec<Vec<u8>>, Unread> {
+    fn walk<'t>(&'t self, record: Part<'_, 't>) -> Result<Values<'static>, Unread> {
         let mut walk = Walk {
             steps: &self.steps,
             levels: Vec::with_capacity(self.steps.len() + 1),
             members: Vec::with_capacity(16),
             row: Vec::with_capacity(16),
-            rows: Vec::with_capacity(8),
+            rows: Values {
+                bytes: Vec::with_capacity(3 * record.text().len().min(4096)).into(),
+                places: Vec::with_capacity(8),
+            },
             bytes: 0,
         };
         walk.enter(record)?;
-        Ok(walk.rows)
+        Ok(walk.rows.padded())
     }
 }
 
@@ -203,14 +207,13 @@ impl<'t> Walk<'t> {
         }
         // Members that others hide count too, since they take time.
         let sizes = members.iter().map(|(name, it)| name.len() + it.len() + 4);
-        let bytes: usize = sizes.sum();
-        self.bytes += bytes;
-        if self.rows.len() >= ROWS_MAX || self.bytes > BYTES_MAX {
+        self.bytes += sizes.sum::<usize>();
+        if self.rows.places.len() >= ROWS_MAX || self.bytes > BYTES_MAX {
             return Err(TOO_MANY_ROWS.into());
         }
         keep_last_of_each_name(&mut members);
-        let row = object(members.iter().map(|(name, it)| (*name, &**it)), bytes);
-        self.rows.push(row.into_bytes());
+        let row = members.iter().map(|(name, it)| (*name, &**it));
+        (self.rows).push(|out| write_object(row, |part| out.extend_from_slice(part.as_bytes())));
         members.clear();
         self.row = members;
         Ok(())
@@ -225,7 +228,9 @@ impl<'t> Walk<'t> {
         let inner = self.element(depth + 1);
         let members = Vec::from_iter(self.members_of(level));
         let members = members.into_iter().chain([(&*next.escaped, &*inner)]);
-        Cow::Owned(object(members, inner.len()))
+        let mut json = String::new();
+        write_object(members, |part| json.push_str(part));
+        Cow::Owned(json)
     }
 }
 
@@ -243,19 +248,21 @@ fn keep_last_of_each_name(members: &mut Vec<(&str, Cow<'_, str>)>) {
     members.reverse();
 }
 
-/// A JSON object of members whose names are escaped already, and which have about so many bytes.
-fn object<'m>(members: impl Iterator<Item = (&'m str, &'m str)>, bytes: usize) -> String {
-    let mut json = String::with_capacity(bytes + 2);
-    json.push('{');
-    for (name, text) in members {
-        if json.len() > 1 {
-            json.push(',');
+/// Writes a JSON object of members whose names are escaped already.
+#[inline]
+fn write_object<'m>(
+    members: impl Iterator<Item = (&'m str, &'m str)>,
+    mut write: impl FnMut(&str),
+) {
+    write("{");
+    for (at, (name, text)) in members.enumerate() {
+        match at {
+            0 => write("\""),
+            _ => write(",\""),
         }
-        json.push('"');
-        json.push_str(name);
-        json.push_str("\":");
-        json.push_str(text);
+        write(name);
+        write("\":");
+        write(text);
     }
-    json.push('}');
-    json
+    write("}");
 }

@@ -195,7 +195,7 @@ impl FieldReader {
             Split::Rows(lines) => {
                 let mut row = Row::new();
                 row.bad_values_are_null = true;
-                for value in lines.iter().map(|line| Some(&**line)) {
+                for value in lines.iter().map(Some) {
                     let extent = self.decode(RecordInput { value, ..input }, &mut row);
                     extent.add_to(values);
                 }
