@@ -14,6 +14,8 @@ use crate::types::value::Value;
 
 /// The most fields of the condition, and the most values of each, that a warning shows.
 const EXAMPLES_MAX: usize = 3;
+/// Of a longer condition, such as a block list, a warning shows the beginning.
+const CONDITION_BYTES_MAX: usize = 400;
 
 /// A warning for each condition that has left out rows, and kept none.
 pub(super) fn all_left_out(plan: &Plan, counters: &CombinerCounters) -> Vec<Warning> {
@@ -91,6 +93,9 @@ fn never_true(conjuncts: &[&Expression]) -> Option<String> {
     // The planner's names for the results of calls, such as "$1", mean nothing to the user.
     Some(match text.contains("\"$") {
         true => "the condition on a window function or an aggregate was never true".to_owned(),
+        false if text.len() > CONDITION_BYTES_MAX => {
+            format!("`{}` was never true", shortened(&text))
+        }
         false => format!("`{text}` was never true"),
     })
 }

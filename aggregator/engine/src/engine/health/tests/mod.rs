@@ -231,6 +231,9 @@ fn a_filter_that_leaves_out_everything_shows_the_values_that_it_met() {
                     in recent records, status is 'PAID'";
     check(body, &[upper, "{", upper], &[expected]);
     check(body, &[upper, "{", "{", lower], &[]);
+    let list = format!("IN ({}'z')", "'abcdefghijklmnopqrstuvwxyz', ".repeat(99));
+    let short = "`status IN ('abcdefghijklmnopqrstuvwxyz', 'abcdefghijklmnopqr…` was never true";
+    check(&body.replace("= 'paid'", &list), &[upper], &[short]);
     let unreadable = r#"{"status":"paid","m":"-"}"#;
     check(
         &body.replace("count(*)", "sum(m)"),
