@@ -303,7 +303,9 @@ impl Heap {
             DOUBLE => Value::Double(f64::from_bits(payload)),
             TIMESTAMP => Value::Timestamp(payload as i64),
             RARE => self.values.get(payload as usize)?.reborrow(),
-            _ => Value::String(Cow::Borrowed(std::str::from_utf8(self.text(cell)?).ok()?)),
+            _ => Value::String(Cow::Borrowed(
+                simdutf8::basic::from_utf8(self.text(cell)?).ok()?,
+            )),
         })
     }
 

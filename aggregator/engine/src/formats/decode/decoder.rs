@@ -98,7 +98,7 @@ impl Decoder {
         &self.projection
     }
 
-    pub(super) fn is_json(&self) -> bool {
+    pub(crate) fn is_json(&self) -> bool {
         matches!(self.method, Method::Json)
     }
 

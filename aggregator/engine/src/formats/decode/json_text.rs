@@ -32,7 +32,7 @@ pub(super) struct Source<'a> {
 impl<'a> Source<'a> {
     #[inline]
     pub fn of_bytes(bytes: &'a [u8]) -> Source<'a> {
-        let text = std::str::from_utf8(bytes).ok();
+        let text = simdutf8::basic::from_utf8(bytes).ok();
         Source { bytes, text }
     }
 
@@ -61,7 +61,7 @@ impl<'a> Source<'a> {
     #[inline]
     pub fn spells(&self, between_quotes: Range<usize>, text: &str) -> bool {
         let raw = self.part(between_quotes.clone());
-        match raw.len() >= text.len() && raw.contains(&b'\\') {
+        match raw.len() >= text.len() && raw.iter().fold(false, |has, it| has | (*it == b'\\')) {
             true => self.string(between_quotes) == text,
             false => raw == text.as_bytes(),
         }
@@ -200,8 +200,9 @@ pub(super) fn not_finite(bytes: &[u8]) -> Option<(usize, &'static str)> {
 pub(crate) fn unescape(raw: &str) -> String {
     let mut text = String::with_capacity(raw.len());
     let mut rest = raw;
-    while let Some((clean, after)) = rest.split_once('\\') {
-        text.push_str(clean);
+    while let Some(at) = rest.bytes().position(|it| it == b'\\') {
+        let after = &rest[at + 1..];
+        text.push_str(&rest[..at]);
         let (letter, length) = match escape(after.as_bytes()) {
             Escape::Valid(letter, length) => (letter, length),
             Escape::LoneSurrogate => (char::REPLACEMENT_CHARACTER, "uD83D".len()),

@@ -416,6 +416,12 @@ impl Rows {
     /// A result as a JSON object.
     fn text<'v>(&self, value: &'v [u8], timestamp: Option<i64>) -> Cow<'v, str> {
         let plan = self.undecoded.as_ref();
+        // `row` repairs the faults of JSON too. Only sort keys are read before it.
+        if plan.is_none_or(|it| it.decoder.is_json() && !self.is_sorted())
+            && let (Ok(text), [b'{', ..]) = (simdutf8::basic::from_utf8(value), value)
+        {
+            return text.into();
+        }
         let decoded =
             plan.and_then(|it| it.decoder.to_json_at(value, timestamp.unwrap_or(-1)).ok());
         match decoded.or_else(|| std::str::from_utf8(value).ok().map(Cow::Borrowed)) {
@@ -461,7 +467,7 @@ impl Rows {
         };
         let window_start_ms = start.and_then(read_timestamp);
         let json = match outline.as_ref().map(|it| it.root().text()) {
-            Some(json) if has_columns && self.zone.is_none() => match json.len() == text.len() {
+            Some(json) if has_columns && self.zone.is_none() => match std::ptr::eq(json, &*text) {
                 true => {
                     drop(outline);
                     text.into()

@@ -588,7 +588,7 @@ fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], ValueCodecError> {
 
 #[inline(always)]
 fn take_text<'a>(input: &mut &'a [u8]) -> Result<Cow<'a, str>, ValueCodecError> {
-    let text = std::str::from_utf8(take_bytes(input)?);
+    let text = simdutf8::basic::from_utf8(take_bytes(input)?);
     text.map(Cow::Borrowed)
         .map_err(|_| ValueCodecError::Invalid("string"))
 }

@@ -44,11 +44,11 @@ pub(super) fn read(
                 columns.iter_mut().try_for_each(|it| it.read(rows))
             })?;
             let mut cells = Vec::with_capacity(columns.len() + 1);
+            let nested = Vec::from_iter(columns.iter().filter(|it| it.is_nested()));
             for row in 0..rows {
                 count += 1;
                 // A string that is marked as JSON may be none.
-                let nested = columns.iter().filter(|it| it.is_nested());
-                let mut texts = nested.map(|it| it.texts.get(row));
+                let mut texts = nested.iter().map(|it| it.texts.get(row));
                 let invalid = |json| Some((json, serde_json::from_str::<&RawValue>(json).err()?));
                 if let Some((json, error)) = texts.find_map(invalid) {
                     objects.add_invalid(Place::Row(count), json, &error)?;

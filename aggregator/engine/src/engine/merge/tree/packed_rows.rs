@@ -7,11 +7,16 @@
 use crate::types::codec::{Reader, put_bytes};
 use crate::windowing::accumulator::Position;
 
+/// The usual size of a position and a length.
+pub(super) const HEAD_BYTES: usize = 16;
+
 /// A row with its position.
 pub(super) type Row<'r> = (Position, &'r [u8]);
 
 #[inline]
 pub(super) fn put_row(out: &mut Vec<u8>, (position, columns): Row<'_>) {
+    // A buffer that grew field by field would be moved several times for its first row.
+    out.reserve(HEAD_BYTES + columns.len());
     position.encode(out);
     put_bytes(out, columns);
 }

@@ -15,6 +15,9 @@ pub(super) fn literal(expr: &Expr, value: &Literal) -> Result<Typed, CompileErro
             Node::Literal(Value::String(text.clone().into())),
             StaticType::String,
         ),
+        Literal::Number { digits, .. } if let Ok(whole) = digits.parse() => {
+            (Node::Literal(Value::Int(whole)), StaticType::Number)
+        }
         Literal::Number { digits: text, .. } => {
             let padded = if text.starts_with('.') {
                 format!("0{text}")

@@ -34,9 +34,13 @@ fn end_of_time(text: &str) -> Option<i64> {
 
 /// `None` outside the years -9999 to 9999.
 pub(super) fn from_milliseconds(milliseconds: i64) -> Option<DateTime> {
-    EPOCH
-        .checked_add(SignedDuration::from_millis(milliseconds))
-        .ok()
+    match jiff::Timestamp::from_millisecond(milliseconds) {
+        Ok(instant) => Some(Offset::UTC.to_datetime(instant)),
+        // This is slower, but also has the first and the last day.
+        Err(_) => EPOCH
+            .checked_add(SignedDuration::from_millis(milliseconds))
+            .ok(),
+    }
 }
 
 pub(super) fn to_milliseconds(time: DateTime) -> i64 {

@@ -270,12 +270,8 @@ impl Function {
     }
 
     /// The parameter of each argument in turn.
-    pub fn parameters(&self) -> impl Iterator<Item = Parameter> + use<> {
-        let repeated = self
-            .parameters
-            .iter()
-            .skip(self.parameters.len() - self.repeated);
-        self.parameters.iter().chain(repeated.cycle()).copied()
+    pub fn parameters(&self) -> impl Iterator<Item = Parameter> {
+        (0..).map_while(|at| self.parameter(at))
     }
 
     /// The parameter of one argument, in constant time. A call may have thousands.

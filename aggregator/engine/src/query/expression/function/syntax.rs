@@ -3,7 +3,7 @@
 
 use super::calendar::{DAY_MS, TimeUnit, UNITS};
 use super::pointers::NEEDS_END;
-use super::{Function, Parameter, Returns, scalar_functions, similar, table};
+use super::{Function, Parameter, Returns, similar, table};
 use crate::query::expression::WINDOW_FUNCTIONS;
 use crate::query::expression::aggregate_functions;
 use crate::query::expression::compile::{
@@ -301,9 +301,8 @@ pub(crate) fn nearest_function(name: &str) -> Option<String> {
     {
         return Some(format!("did you mean '{short}'?"));
     }
-    let own = scalar_functions()
-        .chain(aggregate_functions())
-        .map(|known| known.name);
+    let own = Function::all().flat_map(Function::names);
+    let own = own.chain(aggregate_functions().map(|known| known.name));
     let known = Vec::from_iter(own.chain(synonym_names()).chain(aggregate_synonyms()));
     did_you_mean(name, known.iter().copied()).or_else(|| {
         let likeness =

@@ -55,11 +55,15 @@ impl TimeFormat {
             let instant = jiff::Timestamp::from_millisecond(instant_ms).unwrap_or_default();
             instant.to_zoned_datetime(zone.cloned().unwrap_or(TimeZone::UTC))
         };
-        let mut text = String::new();
+        let mut text = String::with_capacity(2 * self.0.len() + 8);
         for piece in &self.0 {
             // Writing to a String cannot fail.
             _ = match piece {
                 Piece::Letter(letter) => text.write_char(*letter),
+                Piece::Number(part, 2) if let Ok(number @ ..100) = u8::try_from(part.of(time)) => {
+                    text.extend([number / 10, number % 10].map(|it| char::from(b'0' + it)));
+                    Ok(())
+                }
                 Piece::Number(part, digits) => write!(text, "{:0digits$}", part.of(time)),
                 Piece::YearOfCentury => write!(text, "{:02}", time.year().rem_euclid(100)),
                 Piece::WeekYear(2) => write!(text, "{:02}", week(time).0.rem_euclid(100)),
