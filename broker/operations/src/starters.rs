@@ -51,7 +51,7 @@ pub static STARTERS: [Starter; 4] = [
         description: "Visitors, orders and revenue",
         sender: "sh shop/settings/send.sh",
         files: files!("shop": "topics.yaml", "visitors.yaml", "orders.yaml", "dashboard.yaml",
-            "tests/shop.yaml", "settings/receivers.yaml", "settings/send.sh"),
+            "tests/shop.yaml", "tests/steady.jsonl", "settings/receivers.yaml", "settings/send.sh"),
     },
 ];
 

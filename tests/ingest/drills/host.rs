@@ -78,6 +78,12 @@ impl Host {
         command
     }
 
+    /// Fills half of the file system that a [command](Host::command) sees.
+    pub fn fill_disk(&self, process: &Process) {
+        let path = format!("/proc/{}/root{}/dump", process.0.id(), self.disk.display());
+        fs::write(path, vec![0; 50 * 4096]).unwrap();
+    }
+
     /// Compares the last whole window with the files. The topics are those of CPU and memory, file
     /// systems, disks and network. A rate can be off by the age of a file.
     pub fn expect_figures(&self, drill: &Drill, label: &str, topics: [&str; 4]) {

@@ -7,6 +7,7 @@ mod nginx;
 mod opentelemetry;
 mod prometheus;
 mod services;
+mod shop;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -34,7 +35,7 @@ struct Drill {
 }
 
 impl Drill {
-    /// Every `for` becomes one window. The starter's own tests check the real durations.
+    /// Every `for` becomes one window, and a forecast needs two minutes. The starter's own tests check the real durations.
     fn start(starter: &str) -> Drill {
         let (hook, name) = (Hook::start(), format!("drill-{starter}"));
         let directory = tempfile::tempdir().unwrap();
@@ -45,6 +46,7 @@ impl Drill {
         let files = fs::read_dir(&folder).unwrap().map(|it| it.unwrap().path());
         for path in files.filter(|it| it.is_file()) {
             let text = fs::read_to_string(&path).unwrap();
+            let text = text.replace("observed_minutes >= 15", "observed_minutes >= 2");
             let lines = text.lines().map(|it| match it.starts_with("    for: ") {
                 true => "    for: 1m",
                 false => it,

@@ -1,4 +1,4 @@
-//! A Collector on each of two hosts, and three services. The references are the hosts' files and
+//! A Collector on each of three hosts, and three services. The references are the hosts' files and
 //! the clients' counts.
 
 use std::path::Path;
@@ -22,7 +22,9 @@ fn figures_are_right_and_sick_hosts_and_services_page() {
     let mut drill = Drill::start("opentelemetry");
     let hosts = [("well", 10), ("sick", 98)].map(|it| Host::start(&drill, it.0, it.1));
     let start = |drill: &Drill, host: &Host, address: SocketAddr| {
+        let utilization = format!("utilization: {{ enabled: {} }}", host.name != "plain");
         let changes = [
+            ("utilization: { enabled: true }", &*utilization),
             ("collection_interval: 15s", "collection_interval: 5s"),
             ("localhost:4317", &free_address().to_string()),
             ("localhost:4318", &address.to_string()),
@@ -44,6 +46,9 @@ fn figures_are_right_and_sick_hosts_and_services_page() {
     let input = free_address();
     let well = start(&drill, &hosts[0], input);
     let sick = start(&drill, &hosts[1], free_address());
+    // This one has the Collector's default metrics.
+    let plain = Host::start(&drill, "plain", 10);
+    let _plain = start(&drill, &plain, free_address());
     let services = NAMES.into_iter().zip(commands).map(|(name, mut command)| {
         command.envs([
             ("OTEL_EXPORTER_OTLP_ENDPOINT", &*format!("http://{input}")),
@@ -104,12 +109,19 @@ fn figures_are_right_and_sick_hosts_and_services_page() {
     let mut alerts = Vec::from(of_host.map(|it| format!("{it} sick")));
     alerts.extend(NAMES.map(|it| format!("RouteFails {it}")));
     alerts.extend(NAMES.map(|it| format!("RouteSlow {it}")));
-    alerts.extend(["ManyErrorLogs java", "ServiceSilent steady"].map(String::from));
+    alerts.extend(
+        [
+            "ManyErrorLogs java",
+            "ServiceSilent steady",
+            "HostMemoryUnknown plain",
+        ]
+        .map(String::from),
+    );
     drill.expect_alerts(&alerts);
     // Python has sent system metrics of its own.
     drill.expect_rows(
         "SELECT DISTINCT host FROM \"otel-hosts\" ORDER BY host",
-        &json!([{ "host": "sick" }, { "host": "well" }]),
+        &json!([{ "host": "plain" }, { "host": "sick" }, { "host": "well" }]),
     );
 }
 

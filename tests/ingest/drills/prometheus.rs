@@ -48,6 +48,11 @@ fn figures_are_right_and_sick_hosts_and_services_page() {
         jobs += &format!("  - job_name: in-{name}\n");
         jobs += &format!("    static_configs: [{{ targets: [\"127.0.0.1:{port}\"] }}]\n");
     }
+    // A second job scrapes one host again, under the same name.
+    jobs += &format!(
+        "  - job_name: again\n    static_configs: [{{ targets: [\"{}\"] }}]\n",
+        well.1
+    );
     let changes = [
         ("scrape_interval: 15s", "scrape_interval: 5s"),
         (
@@ -107,6 +112,7 @@ fn figures_are_right_and_sick_hosts_and_services_page() {
     ];
     hosts[0].expect_figures(&drill, &well.1.to_string(), topics);
     hosts[1].expect_figures(&drill, &sick.1.to_string(), topics);
+    hosts[0].fill_disk(&well.0);
     drop((sick.0, services.pop()));
 
     let of_host = [
@@ -118,6 +124,7 @@ fn figures_are_right_and_sick_hosts_and_services_page() {
         "HostSilent",
     ];
     let mut alerts = Vec::from(of_host.map(|it| format!("{it} {}", sick.1)));
+    alerts.extend(["HostsShareName", "DiskFullInFourHours"].map(|it| format!("{it} {}", well.1)));
     alerts.extend(NAMES.map(|it| format!("ServiceFails in-{it}")));
     alerts.extend(NAMES.map(|it| format!("ServiceSlow in-{it}")));
     alerts.push("ServiceSilent in-python".into());

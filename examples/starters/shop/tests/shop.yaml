@@ -23,8 +23,20 @@ tests:
         - { alert: PaymentsFail, labels: { country: NL }, fired_at: 2026-01-01T12:01:00Z }
   - name: a quiet night pages nobody
     records:
+      views:
+        - value: '{"time":"2026-01-01T01:00:03Z","visitor":"v17","page":"/"}'
       orders:
         - value: '{"time":"2026-01-01T01:00:10Z","id":"A-1","country":"NL","amount":20,"status":"failed"}'
     until: 2026-01-01T06:00:00Z
     expect:
       shop-sales-alerts: []
+      shop-activity-alerts: []
+  - name: steady views that stop page, and half a day without one raises a ticket
+    records:
+      views:
+        - { file: steady.jsonl }
+    until: 2026-01-02T02:00:00Z
+    expect:
+      shop-activity-alerts:
+        - { alert: ShopSilent, labels: { severity: page }, fired_at: 2026-01-01T12:35:00Z }
+        - { alert: ShopSilent, labels: { severity: ticket }, fired_at: 2026-01-02T00:59:00Z }
