@@ -1,21 +1,14 @@
 //! Finds the partners of a left row in the table, by its key or by the ranges that have its value.
 
-use streamgauge_protocol::partitioner::partition_for_key;
-
 use super::super::changes::Head;
 use super::super::join::{Progress, pad};
 use super::super::replay::{Row, Sequence, Stateless};
 use super::super::{Context, Functions};
 use super::exact;
-use crate::compiled::flow::KeyColumns;
 use crate::compiled::tree::{Join, Loaded, Node};
 use crate::engine::merge::table::Table;
 use crate::query::expression::{Containment, Interval, Point};
 use crate::types::codec::Reader;
-
-/// The replay keeps the lookups of all keys in so many logs. These stay in memory, however many keys
-/// there are. A late version has the rows of its log evaluated again.
-const LOGS: i32 = if cfg!(test) { 2 } else { 2048 };
 
 /// Also the operator for [`super::super::replay`].
 pub(super) struct Finder<'f> {
@@ -23,8 +16,6 @@ pub(super) struct Finder<'f> {
     pub table: &'f Table<Functions>,
     /// See [`super::LookupStage::has_ties`].
     pub has_ties: bool,
-    /// See [`super::LookupStage::left_key`].
-    pub left_key: Option<&'f KeyColumns>,
 }
 
 impl Finder<'_> {
@@ -37,27 +28,6 @@ impl Finder<'_> {
         let point = range.point(&row.row)?;
         key.extend(point.map(Point::bucket));
         Ok(point.is_some())
-    }
-
-    /// The [key](Finder::key) of a row in a log, whose bad values have been counted.
-    fn key_again(
-        &self,
-        left: &[u8],
-        key: &mut Vec<u8>,
-        context: &Context<'_>,
-    ) -> Result<(), String> {
-        key.clear();
-        if range_of(self.join).is_some()
-            || self
-                .left_key
-                .is_some_and(|it| it.encode(left, key).is_some())
-        {
-            return Ok(());
-        }
-        let mut row = context.loaded();
-        row.load(&context.node.slots[0], left);
-        key.clear();
-        self.key(&row, key).map(drop)
     }
 
     /// Emits the pairs of a left row that has a [key](Finder::key), until the step is full.
@@ -91,8 +61,6 @@ impl Finder<'_> {
 impl Sequence for Finder<'_> {
     type State = Stateless;
 
-    const NEEDS_ORDER: bool = false;
-
     fn decoding<'s>(&'s self, _: &'s Node) -> &'s () {
         &()
     }
@@ -101,22 +69,14 @@ impl Sequence for Finder<'_> {
         Some(0)
     }
 
-    fn add(&self, _: &mut Stateless, _: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
-        let mut key = Vec::new();
+    fn add(&self, _: &mut Stateless, key: &[u8], rows: &[Row<'_>], context: &mut Context<'_>) {
         for (position, left) in rows {
             let (row, progress) = ((Head::insert(*position), *left), &mut Progress::default());
-            let found = self.key_again(left, &mut key, context);
-            if let Err(reason) = found.and_then(|()| self.look_up(&key, row, progress, context)) {
+            if let Err(reason) = self.look_up(key, row, progress, context) {
                 context.each_row(&[(*position, left)], |_, _, _| Err(reason.clone()));
             }
         }
     }
-}
-
-/// The log of the lookups with this [key](Finder::key).
-#[inline]
-pub(super) fn log_of(key: &[u8]) -> [u8; 2] {
-    (partition_for_key(key, LOGS) as u16).to_be_bytes()
 }
 
 pub(super) fn range_of(join: &Join) -> Option<&Containment> {

@@ -29,7 +29,7 @@ use crate::types::bounds::{ROW_BYTES_MAX, check_row};
 use crate::types::codec::{CodecError, Reader, put_bytes, put_written};
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{Event, SourceRecord};
-use finder::{Finder, columns_of, keys_for, log_of, pair, range_of};
+use finder::{Finder, columns_of, keys_for, pair, range_of};
 
 #[derive(Debug)]
 pub(super) struct LookupStage {
@@ -46,7 +46,7 @@ pub(super) struct LookupStage {
     time_slot: Option<usize>,
     share: Option<Share>,
     progress: Progress,
-    /// A join by event time has one of these. The replay goes by a hash of the values that are looked up.
+    /// A join by event time has one of these. The replay goes by the values that are looked up.
     lookups: Option<Lookups>,
     replay: Option<Replay<Stateless>>,
     /// Memory for keys.
@@ -210,7 +210,6 @@ impl LookupStage {
             join,
             table,
             has_ties,
-            left_key: self.left_key.as_ref(),
         };
         if replay.catch_up(&finder, context) {
             return;
@@ -222,8 +221,7 @@ impl LookupStage {
                 exact: None,
             });
             table.find_all(&keys, &Vec::from_iter(times));
-            let logs = Vec::from_iter(keys.iter().map(|key| log_of(key)));
-            replay.prefetch(&Vec::from_iter(logs.iter().map(|it| &it[..])));
+            replay.prefetch(&keys);
         }
         context.feed(inbox, true, |head, row, context| {
             let lacks_time = join.kind.keeps_left() && context.node.lacks_time(0, row.bytes);
@@ -233,7 +231,7 @@ impl LookupStage {
             }
             self.keys.clear();
             if !lacks_time && finder.key(row, &mut self.keys)? {
-                replay.push(&log_of(&self.keys), head, row.bytes);
+                replay.push(&self.keys, head, row.bytes);
             } else if join.kind.keeps_left() {
                 pad(context.node, 0, head, row.bytes, context.out);
             }
@@ -350,7 +348,6 @@ impl LookupStage {
                 join,
                 table: &self.state.table,
                 has_ties,
-                left_key: self.left_key.as_ref(),
             };
             let has_key = finder.key(&row, &mut key)?;
             context.count_bad_values(&row);
@@ -379,7 +376,7 @@ fn invalidate(
     }
     let (from, others) = table.affected_by(key, time);
     for value in others.iter().map(|it| &**it).chain(value) {
-        keys_for(join, value, |key| replay.invalidate(&log_of(key), from));
+        keys_for(join, value, |key| replay.invalidate(key, from));
     }
 }
 
@@ -597,7 +594,6 @@ impl Stage for LookupStage {
                 join,
                 table,
                 has_ties,
-                left_key: self.left_key.as_ref(),
             };
             if (self.replay.as_mut()).is_some_and(|it| it.fire(&finder, context)) {
                 return true;

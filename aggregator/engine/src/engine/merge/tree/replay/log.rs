@@ -13,7 +13,7 @@
 use std::hint::black_box;
 
 use super::super::changes::{Changes, Head};
-use super::super::packed_rows::{HEAD_BYTES, put_row};
+use super::super::packed_rows::put_row;
 use super::super::{Context, Functions};
 use super::Sequence;
 use crate::engine::merge::store::{Cell, Lifetime, Timers, put_time, read_time};
@@ -144,13 +144,6 @@ impl Slice {
             }
         }
         results.discard(count);
-    }
-
-    /// True if so many bytes of rows reach a size at which a replay may split the slice. These sizes
-    /// double, since the rows of one millisecond cannot be split.
-    pub fn is_to_be_split(&self, added_bytes: usize) -> bool {
-        let doublings = |bytes: usize| (bytes / (4 * SLICE_BYTES_MIN)).checked_ilog2();
-        doublings(self.rows.len()) < doublings(self.rows.len() + HEAD_BYTES + added_bytes)
     }
 
     /// True if a row of this time is to begin a new slice, since this one has so many times its due

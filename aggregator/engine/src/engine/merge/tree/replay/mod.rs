@@ -36,9 +36,6 @@ pub(super) trait Sequence {
     /// The timers of this cell only tell whether it is empty.
     type State: Cell;
 
-    /// False if the rows do not depend on each other. An insert then needs no replay.
-    const NEEDS_ORDER: bool = true;
-
     fn decoding<'s>(&'s self, node: &'s Node) -> &'s <Self::State as Cell>::Context;
 
     /// For how long after a key's last row its state matters; `None` for ever.
@@ -245,9 +242,9 @@ impl<S: Cell> Replay<S> {
     }
 
     /// Takes the rows of one key and millisecond.
-    fn add<O: Sequence<State = S>>(
+    fn add(
         &mut self,
-        operator: &O,
+        operator: &impl Sequence<State = S>,
         key: &[u8],
         changes: &[(Head, &[u8])],
         context: &mut Context<'_>,
@@ -275,51 +272,13 @@ impl<S: Cell> Replay<S> {
         if let Some((start, sealed)) = sealed {
             (self.logs).update(&sealed_key(key, start), |log| *log = sealed);
         }
-        if is_next {
-            return;
-        }
-        // An insert must not overtake the changes that wait.
-        let must_wait =
-            has_retraction || self.revision.is_some() || self.outdated.contains_key(key);
-        if O::NEEDS_ORDER || must_wait || !self.insert_earlier(operator, key, &rows, context) {
+        if !is_next {
             let outdated = self.outdated.entry(key.to_vec()).or_default();
             for (head, row) in changes {
                 self.outdated_bytes += change_bytes(row);
                 outdated.changes.push((*head, Box::from(*row)));
             }
         }
-    }
-
-    /// Adds rows that depend on no others to the slice of their time, unless that is to be split.
-    fn insert_earlier(
-        &mut self,
-        operator: &impl Sequence<State = S>,
-        key: &[u8],
-        rows: &[Row<'_>],
-        context: &mut Context<'_>,
-    ) -> bool {
-        let time = rows[0].0.event_time;
-        let (.., own_key) = self.slice_around(key, time);
-        let added_bytes = rows.iter().map(|it| it.1.len()).sum();
-        let has_room =
-            |log: Option<&Log<S>>| log.is_some_and(|it| !it.slice.is_to_be_split(added_bytes));
-        self.logs.update_if(&own_key, has_room, |log| {
-            capture(&mut self.results, context, true, |context| {
-                operator.add(&mut S::default(), key, rows, context);
-            });
-            rows.iter()
-                .for_each(|row| put_row(&mut log.slice.rows, *row));
-            log.slice.add_results(&mut self.results, Some(context.out));
-        })
-    }
-
-    /// The start and the end of the slice that has a time, and its key in the store.
-    fn slice_around(&mut self, key: &[u8], time: i64) -> (i64, Option<i64>, Vec<u8>) {
-        log::open_key(key, &mut self.key);
-        let (start, end) =
-            (self.logs.get(&self.key)).map_or((i64::MIN, None), |it| it.slice_around(time));
-        let own_key = end.map_or_else(|| self.key.clone(), |_| sealed_key(key, start));
-        (start, end, own_key)
     }
 
     /// Returns false unless the first timer is due at this time.
@@ -354,7 +313,10 @@ impl<S: Cell> Replay<S> {
         };
         context.pairs_tried += 64;
         let key = &revision.key;
-        let (start, end, own_key) = self.slice_around(key, revision.time);
+        log::open_key(key, &mut self.key);
+        let (start, end) = (self.logs.get(&self.key))
+            .map_or((i64::MIN, None), |it| it.slice_around(revision.time));
+        let own_key = end.map_or_else(|| self.key.clone(), |_| sealed_key(key, start));
         let old = self.logs.get(&own_key).map(|it| it.slice.clone());
         let old = old.unwrap_or_default();
 
