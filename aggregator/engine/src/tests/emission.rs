@@ -215,9 +215,9 @@ fn with_one_key_for_a_group_no_earlier_window_replaces_a_later_one() {
         pipeline.pass(2, &["15,a,1", "20,b,1"]),
         ["10..20 a: 1 1 1 1 1", "10..20 b: 1 1 1 1 1"]
     );
-    assert_eq!(pipeline.merger.take_dropped().count, 0);
+    assert!(pipeline.merger.take_dropped().times.ranges().is_empty());
     assert_eq!(pipeline.pass(3, &["7,a,1"]), [""; 0]);
-    assert_eq!(pipeline.merger.take_dropped().count, 1);
+    assert_eq!(pipeline.merger.take_dropped().times.ranges().len(), 1);
 }
 
 /// The window that ends next has nearly all of the last 10 ms; the newest one has hardly any.

@@ -264,7 +264,7 @@ pub trait Reporter {
 
     /// Marks a window whose result is not written, since it would replace that of a later one.
     fn withhold(&mut self, window: Window) {
-        self.mark(Loss::Late, window.max_timestamp()..window.end(), 1);
+        self.mark(Loss::Late, window.max_timestamp()..window.end(), 0);
     }
 
     /// Makes the result of a group in a window.
