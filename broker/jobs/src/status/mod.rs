@@ -258,8 +258,8 @@ pub struct JobSummary {
     pub lag_unknown: bool,
     /// How far the job's watermark is behind its broker's clock; `None` before the first record.
     pub watermark_delay_ms: Option<i64>,
-    /// True if the source has had no records for a while. The watermark then stays where it is, and
-    /// the clock reports the windows that are over.
+    /// True if the job has read all records, and none has come for a while or since it started. The
+    /// watermark then stays where it is, so its age is no delay.
     pub is_quiet: bool,
     /// Results since the job was created.
     pub results: u64,
@@ -343,7 +343,7 @@ impl JobStatus {
             lag: self.sources.keys().map(|source| self.lag(*source)).sum(),
             lag_unknown: self.sources.is_empty(),
             watermark_delay_ms: self.delay_ms(self.combine.watermark_ms),
-            is_quiet: self.is_quiet(),
+            is_quiet: self.is_quiet() || self.has_read_only_backlog(),
             results: merges().map(|merge| merge.results).sum(),
             unreadable: self.unreadable.values().map(|records| records.count).sum(),
             late: merges().map(|merge| merge.late).sum(),
@@ -379,6 +379,13 @@ impl JobStatus {
     pub(super) fn is_quiet(&self) -> bool {
         let mut sources = self.sources.values();
         !self.sources.is_empty() && sources.all(|source| source.idle && source.lag == 0)
+    }
+
+    fn has_read_only_backlog(&self) -> bool {
+        let is_read = |it: &SourceStatus| it.lag == 0 && it.has_leader && !it.awaits_transaction;
+        self.progress.as_ref().is_some_and(|it| it.has_only_backlog)
+            && !self.sources.is_empty()
+            && self.sources.values().all(is_read)
     }
 
     /// How far a watermark is behind the clock of the job's broker; `None` before the first record.

@@ -43,6 +43,9 @@ pub struct Progress {
     pub waits_for_records: bool,
     /// True while the job works off the backlog that it found when it started on its broker.
     pub is_catching_up: bool,
+    /// True if no record has arrived since the job started on its broker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_only_backlog: bool,
     /// What the job is slowest at, in words.
     pub bottleneck: String,
     /// The alert rules that do not fit their source, each with the cause.
@@ -207,6 +210,8 @@ pub(super) struct Tracker {
     transactions: Transactions,
     event_time: Lag,
     start: Start,
+    /// The sum of the end offsets of the sources, when it was first known and now.
+    source_ends: Option<(i64, i64)>,
     bottleneck: &'static str,
 }
 
@@ -279,6 +284,10 @@ impl Tracker {
             read.position = read.position.saturating_add(readable.position);
             read.end = read.end.saturating_add(readable.end.max(readable.position));
             written.push(Cursor::new(readable.position, *high_watermark));
+        }
+        if ends_at_ms.is_some() {
+            let first = self.source_ends.map_or(read.end, |(first, _)| first);
+            self.source_ends = Some((first, read.end));
         }
         let table_wait_ms = sample.table_wait_ms;
         let awaits_table = table_wait_ms.is_some_and(|it| it <= sample.transaction_ms_max);
@@ -358,6 +367,7 @@ impl Tracker {
                 .saturating_add(self.transactions.expected_ms()),
             waits_for_records: !plan.reports_by_clock(),
             is_catching_up: self.start != Start::Over,
+            has_only_backlog: self.source_ends.is_none_or(|(first, last)| first == last),
             bottleneck: self.bottleneck.to_owned(),
             skipped_rules: skipped.unwrap_or_default(),
             failing_rules: self.failing_rules.clone(),
