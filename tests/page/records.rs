@@ -2,12 +2,16 @@
 //! (`records.mjs`).
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use streamgauge_protocol::batch::{BatchBuilder, Header};
 use streamgauge_tests::broker::{Broker, NO_DISK_ALERT};
 use streamgauge_tests::fetch::firefox;
 use streamgauge_tests::http::{get_json, send};
 use streamgauge_tests::process::poll;
+use streamgauge_tests::requests;
+use streamgauge_tests::wire::Wire;
 
 use super::dashboards::on;
 use super::{ANY_PORT, TIME_MAX, browser, visitor};
@@ -216,6 +220,82 @@ fn pages_from_a_time_on_have_each_record_once_and_in_order() {
         keys.sort_unstable();
         assert_eq!(keys, Vec::from_iter((303..900).step_by(step)));
     }
+}
+
+/// Follows `next` from the first page on. Returns the offsets, and how many pages were cut short.
+fn offsets_in_pages(address: SocketAddr, route: &str) -> (Vec<i64>, usize) {
+    let (mut offsets, mut cut, mut cursor) = (Vec::new(), 0, Some(String::new()));
+    while let Some(next) = cursor {
+        let page = get_json(address, &format!("/api/topics/t/{route}&cursor={next}"));
+        assert_eq!(page["is_complete"], true, "{route} at {next}");
+        let records = page["records"].as_array().expect("records").iter();
+        offsets.extend(records.filter_map(|it| it["offset"].as_i64()));
+        cut += usize::from(page["searched_since_ms"].is_i64());
+        cursor = page["next"].as_str().map(str::to_owned);
+    }
+    (offsets, cut)
+}
+
+#[test]
+fn pages_lead_through_a_topic_that_exceeds_the_scan_limit() {
+    let limit = "streamgauge.query.scan.bytes.max=1500000";
+    let settings = ["num.partitions=1", limit, ANY_PORT, NO_DISK_ALERT];
+    let broker = Broker::start_with("page-search-limit", &settings);
+    let address = broker.http_address();
+    let mut wire = Wire::connect(broker.address());
+    on(&broker, "topic create t", "").expect_success("topic create");
+    // 6 MB that are no text. Only the headers of a few tombstones have the word.
+    let (value, word) = (
+        [0xff; 1_000],
+        [Header {
+            key: "why",
+            value: Some(b"Rare"),
+        }],
+    );
+    for first in (0..6_000).step_by(100) {
+        let mut batch = BatchBuilder::new();
+        for n in first..first + 100 {
+            match n % 700 {
+                0 => batch.push(START_MS + n / 3, None, None, &word),
+                _ => batch.push(START_MS + n / 3, None, Some(&value), &[]),
+            }
+        }
+        let request = requests::produce("t", 0, batch.build().expect("a batch"));
+        wire.ask(9, &request).expect("a response");
+    }
+    let (found, cut) = offsets_in_pages(address, "tail?filter=rare");
+    assert_eq!(found, Vec::from_iter((0..9).rev().map(|n| n * 700)));
+    assert!(cut >= 3, "{cut}");
+    let all = Vec::from_iter(0..6_000);
+    for route in ["records?offset=0", "records?time=1", "tail?"] {
+        let (mut found, _) = offsets_in_pages(address, route);
+        if route == "tail?" {
+            found.reverse();
+        }
+        assert!(found == all, "{route} has {} records", found.len());
+    }
+}
+
+#[test]
+fn a_job_that_has_read_all_of_an_old_topic_is_not_behind() {
+    let broker = start("page-old-records");
+    let address = broker.http_address();
+    on(&broker, "produce orders", &(order(0) + &order(400))).expect_success("produce");
+    on(&broker, "apply -f -", &JOBS.replace("1s", "1d")).expect_success("apply");
+    await_first_count(address, 1);
+    let awaits = |health: &str| {
+        let verdict = || get_json(address, "/api/jobs/sales")["verdict"].take();
+        let has = || (verdict()["health"] == health).then_some(());
+        assert!(
+            poll(Duration::from_secs(20), has).is_some(),
+            "{}",
+            verdict()
+        );
+    };
+    awaits("healthy");
+    // Old records that go on arriving are a delay of their sender.
+    on(&broker, "produce orders", &order(402)).expect_success("produce");
+    awaits("degraded");
 }
 
 #[test]

@@ -25,7 +25,6 @@ pub mod plans;
 pub mod produce;
 pub mod records;
 pub mod share_store;
-pub mod tail;
 pub mod text_search;
 mod unread_records;
 pub mod verify;
@@ -59,7 +58,6 @@ use fetch_sessions::FetchSessions;
 use flows::Flows;
 use lag::RecordTimes;
 use lag_history::LagHistory;
-use tail::Tails;
 
 /// Everything that a request may need. Shared by all connections.
 pub struct Broker {
@@ -93,7 +91,6 @@ pub struct Broker {
     pub mutation_throttles: Throttles,
     pub flows: Flows,
     pub lag_history: LagHistory,
-    pub tails: Tails,
     /// The sessions of the web UI that began here while the metadata could not take them.
     pub unstored_sessions: std::sync::Mutex<WebSessions>,
     /// The metrics that clients push to this broker.

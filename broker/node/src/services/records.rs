@@ -1,11 +1,10 @@
-//! Records as people look at them: text that is cut if it is long. Read from the partitions that
-//! this broker leads.
+//! Records as people look at them: text that is cut if it is long.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::decode::{Schemas, split_schema_id};
+use streamgauge_engine::decode::split_schema_id;
 use streamgauge_jobs::log::{JobLog, LogError};
 use streamgauge_protocol::batch::{BatchIter, BatchRecords, Pieces, ReadError, RecordRef};
 use streamgauge_protocol::memory::Wait;
@@ -15,9 +14,8 @@ use streamgauge_replica::shard::handle::PartitionHandle;
 const TEXT_BYTES_MAX: usize = 4 * 1024;
 /// How much is shown of bytes that are no text.
 const BINARY_BYTES_MAX: usize = 48;
-/// The longest value that is decoded by its schema, and the longest JSON of such a value.
+/// The longest value that is decoded by its schema.
 pub(super) const ENCODED_BYTES_MAX: usize = 16 << 10;
-pub(super) const DECODED_BYTES_MAX: usize = 256 << 10;
 const HEADERS_MAX: usize = 20;
 const READ_BYTES_MAX: usize = 1 << 20;
 
@@ -54,20 +52,6 @@ impl ShownRecord {
             headers: headers
                 .map(|header| (text(header.key.as_bytes()), header.value.map(text)))
                 .collect(),
-        }
-    }
-
-    pub fn schema_id(&self) -> Option<i32> {
-        self.encoded.as_ref().map(|(id, _)| *id)
-    }
-
-    /// Shows the value as JSON if its schema is among these.
-    pub fn decode(&mut self, schemas: &Schemas) {
-        if let Some((id, payload)) = self.encoded.take()
-            && let Ok(schema) = schemas.get(id)
-            && let Some(json) = schema.to_json(&payload, DECODED_BYTES_MAX)
-        {
-            self.value = Some(text(json.as_bytes()));
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Decides whether a record has a text, as people see the record: in its key, its headers or its
-//! value, in any letter case, behind JSON's escapes, and decoded by its schema.
+//! value, in any letter case, behind JSON's escapes, decoded by its schema, and as hexadecimal bytes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,8 +12,10 @@ use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
 use streamgauge_process::blocking;
 use streamgauge_protocol::batch::RecordRef;
 
-use super::records::{DECODED_BYTES_MAX, ENCODED_BYTES_MAX};
+use super::records::{self, ENCODED_BYTES_MAX, ShownRecord};
 
+/// The longest JSON of a value that is decoded by its schema.
+const DECODED_BYTES_MAX: usize = 256 << 10;
 const TEXT_BYTES_MAX: usize = 500;
 /// The most schemas that one search fetches. Any bytes may look like an id.
 const LOOKUPS_MAX: usize = 16;
@@ -36,11 +38,12 @@ impl TextSearch {
         compiled.map_err(|error| error.to_string())?
     }
 
-    pub(super) fn new(text: &str, schemas: Schemas) -> Result<TextSearch, String> {
+    fn new(text: &str, schemas: Schemas) -> Result<TextSearch, String> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!("the text is longer than {TEXT_BYTES_MAX} bytes"));
         }
-        let pattern = String::from_iter(text.chars().map(spellings));
+        let mut pattern = String::from_iter(text.chars().map(spellings));
+        pattern.extend(as_bytes(text).map(|bytes| format!("|(?-iu:{bytes})")));
         let pattern = RegexBuilder::new(&pattern).case_insensitive(true).build();
         let pattern = pattern.map_err(|error| error.to_string())?;
         Ok(TextSearch {
@@ -87,15 +90,24 @@ impl TextSearch {
             .into_iter()
             .chain(headers)
             .flatten();
+        let encoded = record.value.filter(|it| it.len() <= ENCODED_BYTES_MAX);
+        let encoded = encoded.and_then(|value| split_schema_id(value).ok());
         texts.any(|text| pattern.is_match(text))
-            || (record.value.and_then(|value| self.decoded(value)))
+            || (encoded.and_then(|(id, payload)| self.to_json(id, payload)))
                 .is_some_and(|json| pattern.is_match(json.as_bytes()))
     }
 
-    fn decoded(&self, value: &[u8]) -> Option<String> {
-        let (id, payload) = split_schema_id(value).ok()?;
+    /// Shows the value as JSON if its schema is known. Call this within [`TextSearch::run`].
+    pub fn decode(&self, record: &mut ShownRecord) {
+        if let Some((id, payload)) = record.encoded.take()
+            && let Some(json) = self.to_json(id, &payload)
+        {
+            record.value = Some(records::text(json.as_bytes()));
+        }
+    }
+
+    fn to_json(&self, id: i32, payload: &[u8]) -> Option<String> {
         match self.schemas.get(id) {
-            _ if value.len() > ENCODED_BYTES_MAX => None,
             Ok(schema) => schema.to_json(payload, DECODED_BYTES_MAX),
             Err(DecodeError::NeedsSchema { .. } | DecodeError::UnknownSchema) => {
                 let mut lookups = self.lookups();
@@ -111,6 +123,14 @@ impl TextSearch {
     fn lookups(&self) -> std::sync::MutexGuard<'_, BTreeMap<i32, bool>> {
         self.lookups.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A pattern for the bytes that a text such as `00 ff` shows. A single pair is more often a number.
+fn as_bytes(text: &str) -> Option<String> {
+    let is_pair = |it: &str| it.len() == 2 && it.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let pairs = Vec::from_iter(text.split(' '));
+    (pairs.len() > 1 && pairs.iter().all(|it| is_pair(it)))
+        .then(|| format!(r"\x{}", pairs.join(r"\x")))
 }
 
 /// A pattern for the character, and for its escapes in JSON.
@@ -135,7 +155,6 @@ mod tests {
     use streamgauge_protocol::batch::{BatchBuilder, Header};
 
     use super::*;
-    use crate::services::records;
 
     #[test]
     fn a_text_is_found_in_every_spelling_and_place() {
@@ -164,6 +183,7 @@ mod tests {
             "ABC-7",
             "trace",
             "k.1",
+            "ff 6b",
         ];
         assert!(found.iter().all(is_found));
         let longest = "k".repeat(TEXT_BYTES_MAX);

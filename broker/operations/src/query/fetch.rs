@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_client::{Fetched, StartOffset, TopicPartition};
 use streamgauge_engine::adhoc::skipping::Choice;
 use streamgauge_protocol::batch::BatchHeader;
 
@@ -114,6 +114,16 @@ pub(super) async fn fetch(
         batches.retain(|(it, _)| next_chosen(choice, source, it.base_offset) <= it.last_offset());
         let counted = sizes.entry(partition).or_insert(0);
         *counted = size(&batches).max(*counted);
+        let mut is_last = false;
+        if let Some(table) = &prepared.records {
+            let fetched = Fetched {
+                partition: partition.clone(),
+                offset,
+                batches,
+            };
+            (batches, is_last) = table.batches_of(fetched).await?;
+        }
+        let next = if is_last { i64::MAX } else { next };
         round.deliveries.push(Delivery {
             source,
             offsets: offset..next_chosen(choice, source, next),

@@ -19,6 +19,7 @@ mod prepare;
 mod detect;
 mod lookup;
 
+pub mod records;
 mod session;
 mod summary;
 
@@ -47,6 +48,7 @@ use crate::error::{OperationError, blocking};
 use fetch::{Round, fetch};
 use passes::Fallback;
 use prepare::Prepared;
+use records::RecordTable;
 use session::FETCH_BYTES_MAX;
 
 const FETCH_WAIT: Duration = Duration::from_millis(250);
@@ -63,6 +65,8 @@ pub struct QueryOptions {
     /// The format of all sources, as in a declaration. `None` detects it.
     pub format: Option<String>,
     pub job_sources: JobSources,
+    /// If set, the statement reads this in place of topics.
+    pub records: Option<RecordTable>,
     pub watermarks: Watermarks,
     /// The derived topic, if the statement is to run as that job would.
     pub job: Option<String>,
@@ -83,6 +87,7 @@ impl Default for QueryOptions {
             to_ms: None,
             format: None,
             job_sources: JobSources::default(),
+            records: None,
             watermarks: Watermarks::Held,
             job: None,
             newest: None,
@@ -260,7 +265,8 @@ impl<'s> Query<'s> {
         }
         let (options, started) = (self.options.clone(), self.started);
         // A sample of one topic without a row would look like an empty topic.
-        let is_sample = options.newest.is_some() && self.plan.inputs().len() == 1;
+        let is_sample =
+            options.newest.is_some() && options.records.is_none() && self.plan.inputs().len() == 1;
         let extension = match is_sample && self.summary.rows == 0 && self.summary.bytes > 0 {
             true => STALL_TIME_MAX,
             false => Duration::ZERO,

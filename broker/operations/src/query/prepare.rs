@@ -21,6 +21,7 @@ use super::QueryOptions;
 use super::binding::bound;
 use super::detect::Detected;
 use super::lookup::{Lookup, Records};
+use super::records::RecordTable;
 use super::session::{Logs, Session, Traits};
 use crate::ask;
 use crate::error::{OperationError, blocking};
@@ -44,6 +45,7 @@ pub(super) struct Prepared {
     pub partitions: BTreeMap<i32, TopicPartition>,
     /// Set if the query reads these records in place of its only topic.
     pub looked_up: Option<Records>,
+    pub records: Option<RecordTable>,
     pub warnings: Vec<Warning>,
 }
 
@@ -67,6 +69,9 @@ impl Prepared {
             AdHoc::parse_in(&text, &environment).map_err(|it| OperationError::Invalid(vec![it]))
         };
         let statement = blocking(parse).await?;
+        if let Some(table) = &options.records {
+            return Box::pin(Prepared::of_records(session, statement, table, options)).await;
+        }
         let mut settings = Settings {
             job: options.job.clone(),
             job_sources: options.job_sources.clone(),
@@ -192,6 +197,7 @@ impl Prepared {
             detected,
             partitions: BTreeMap::new(),
             looked_up: lookup.into_records(&plan),
+            records: None,
         };
         prepared.warnings.extend(failure);
         for topic in logs
@@ -204,6 +210,37 @@ impl Prepared {
             };
             prepared.warnings.extend(warning);
         }
+        let scans = prepared.scans(session, &plan, &logs, options).await?;
+        Ok((prepared, plan, scans))
+    }
+
+    async fn of_records(
+        session: &mut Session,
+        statement: AdHoc,
+        table: &RecordTable,
+        options: &QueryOptions,
+    ) -> Result<(Prepared, Plan, Vec<PartitionScan>), OperationError> {
+        let settings = Settings::default();
+        let declaration = declare(&statement, &settings).await?;
+        let plan = Sources::plain([RecordTable::NAME].into_iter()).plan(&declaration)?;
+        let logs = session.logs_of(&table.topic, &table.partitions).await?;
+        let logs = BTreeMap::from([(RecordTable::NAME.to_owned(), logs)]);
+        let traits = Traits {
+            has_bounds: table.may_skip,
+            has_append_times: false,
+        };
+        let mut prepared = Prepared {
+            statement,
+            declaration,
+            settings,
+            traits: BTreeMap::from([(table.topic.clone(), traits)]),
+            waits: false,
+            detected: Vec::new(),
+            partitions: BTreeMap::new(),
+            looked_up: None,
+            records: Some(table.clone()),
+            warnings: Vec::new(),
+        };
         let scans = prepared.scans(session, &plan, &logs, options).await?;
         Ok((prepared, plan, scans))
     }

@@ -111,14 +111,18 @@ impl Session {
         if let Some(table) = self.tables.get(topic) {
             return Ok(vec![(TopicPartition::new(topic, 0), 0..table.end_offset())]);
         }
+        let described = self.client().describe_topic(topic).await?;
+        let indexes = Vec::from_iter(described.partitions.into_keys());
+        self.logs_of(topic, &indexes).await
+    }
+
+    pub(super) async fn logs_of(
+        &mut self,
+        topic: &str,
+        indexes: &[i32],
+    ) -> Result<Logs, ClientError> {
         let mut logs = Logs::new();
-        for index in self
-            .client()
-            .describe_topic(topic)
-            .await?
-            .partitions
-            .into_keys()
-        {
+        for &index in indexes {
             let partition = TopicPartition::new(topic, index);
             let start = self
                 .consumer

@@ -78,6 +78,11 @@ impl Summary {
         self.skipped = unreadable_warnings(run);
     }
 
+    /// If a limit has left out older records: the timestamp from which none is missing.
+    pub fn covered_since_ms(&self) -> Option<i64> {
+        self.covered.map(|period| period.from)
+    }
+
     /// True if a window has lost a record, for its time or its order.
     pub(super) fn has_lost_times(&self) -> bool {
         self.late > 0 || self.tally.unreadable.keys().any(|it| is_of_event_time(it))

@@ -318,7 +318,6 @@ pub async fn start(
         mutation_throttles: Throttles::new(config.security.controller_quota_window_seconds),
         flows: Default::default(),
         lag_history: Default::default(),
-        tails: Default::default(),
         telemetry: Default::default(),
         shards,
         cleaner,

@@ -143,8 +143,11 @@ pub fn authorize(
         check_may_change(broker, caller)?;
     }
     let rights = rights_to_see(broker, caller);
-    // The Kafka APIs that the workbench calls check the rights themselves.
-    if rights.are_unlimited() || Route::of(question).is_some() {
+    // The Kafka APIs that the workbench calls check the rights themselves. But these two routes
+    // first look at the topic's partitions.
+    let is_checked =
+        Route::of(question).is_some_and(|it| !matches!(it, Route::Tail | Route::Records));
+    if rights.are_unlimited() || is_checked {
         return Ok(());
     }
     let need = |operation: Operation, resource: Resource<'_>| {
@@ -170,7 +173,7 @@ pub fn authorize(
             "api",
             "topics",
             topic,
-            "tail" | "record" | "bounds" | "lookup" | "schema" | "results" | "extent"
+            "tail" | "records" | "record" | "bounds" | "lookup" | "schema" | "results" | "extent"
             | "incomplete" | "chart" | "panel",
             ..,
         ] => need(Read, Resource::Topic(topic)),

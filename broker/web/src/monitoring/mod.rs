@@ -38,7 +38,6 @@ pub(crate) mod sessions;
 mod silences;
 mod source_query;
 mod summary;
-mod tail;
 mod topics;
 mod usual;
 pub mod window;
@@ -211,7 +210,6 @@ async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) 
         ("GET", ["api", "jobs", topic, "usual"]) => usual::find(broker, question, topic).await,
         ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
         ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
-        ("GET", ["api", "topics", topic, "tail"]) => tail::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "record"]) => record::whole(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "bounds"]) => bounds::find(broker, question, topic).await,
         ("GET", ["api", "topics", topic, "lookup"]) => lookup::find(broker, question, topic).await,

@@ -55,6 +55,37 @@ pub(super) fn missing_for(broker: &Broker, topic: &str, silent: &Silent) -> Sile
     missing
 }
 
+/// The partitions of a topic, or the `only` one, that a query can read, and the brokers for want of
+/// which it cannot read the others. It can wait for an election among live brokers.
+pub(super) fn readable_partitions(
+    broker: &Broker,
+    name: &str,
+    only: Option<i64>,
+) -> Result<(Vec<i32>, Silent), Problem> {
+    let node = &broker.node;
+    let topic = node.controller.read(|image| image.topic(name).cloned());
+    let topic =
+        topic.ok_or_else(|| Problem::not_found(format!("topic '{name}' does not exist")))?;
+    let is_absent = |id: &&i32| **id != node.id() && !node.cluster.is_there(**id);
+    let (mut readable, mut silent) = (Vec::new(), Silent::new());
+    for (index, replicas) in (0..).zip(&topic.partitions) {
+        if only.is_some_and(|only| only != i64::from(index)) {
+            continue;
+        }
+        let absent = Vec::from_iter(replicas.iter().filter(is_absent));
+        match absent.is_empty() || live_leader(node, &topic, index).is_some() {
+            true => readable.push(index),
+            false => silent.extend(absent),
+        }
+    }
+    if readable.is_empty() && silent.is_empty() {
+        return Err(Problem::not_found(format!(
+            "topic '{name}' has no such partition"
+        )));
+    }
+    Ok((readable, silent))
+}
+
 /// Responds with the members of an object, and `silent`.
 pub(super) fn partial(value: &impl Serialize, silent: &Silent) -> Result<Answer, Problem> {
     #[derive(Serialize)]

@@ -1,48 +1,12 @@
-//! Makes records with a schema id readable for people.
+//! The schema that a record names.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use streamgauge_engine::decode::{DecodeError, split_schema_id};
+use streamgauge_engine::decode::split_schema_id;
 use streamgauge_jobs::schemas;
 use streamgauge_node::services::Broker;
-use streamgauge_node::services::records::ShownRecord;
 
 use super::{Answer, Problem, Question, json, record};
-
-/// The registry has so long for all records of an answer. Other brokers wait twice as long.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// The most schemas that one answer asks for. Any bytes may look like an id.
-const LOOKUPS_MAX: usize = 8;
-
-/// Replaces values by their JSON. A value whose schema is not at hand stays as it is.
-pub(super) async fn show_as_json(broker: &Broker, topic: &str, records: &mut Vec<ShownRecord>) {
-    let ids = records.iter().filter_map(ShownRecord::schema_id);
-    let ids: indexmap::IndexSet<i32> = ids.collect();
-    if ids.is_empty() {
-        return;
-    }
-    let known = broker.shown_schemas.for_topics([topic]);
-    let is_missing = |id: &i32| {
-        matches!(
-            known.get(*id),
-            Err(DecodeError::NeedsSchema { .. } | DecodeError::UnknownSchema)
-        )
-    };
-    let missing = ids.into_iter().filter(is_missing).take(LOOKUPS_MAX);
-    let fetches: Vec<_> = missing
-        .map(|id| schemas::fetch(&*broker.schemas, id, &known))
-        .collect();
-    drop(tokio::time::timeout(PATIENCE, futures_util::future::join_all(fetches)).await);
-    let mut shown = records.clone();
-    let decoding = tokio::task::spawn_blocking(move || {
-        shown.iter_mut().for_each(|record| record.decode(&known));
-        shown
-    });
-    if let Ok(shown) = decoding.await {
-        *records = shown;
-    }
-}
 
 /// `GET /api/topics/TOPIC/schema?partition=&offset=`: the schema that a record's value names, or
 /// null; with `part=key`, that of its key. The question names a record instead of an id, so the right

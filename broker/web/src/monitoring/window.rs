@@ -15,7 +15,7 @@ use streamgauge_node::services::records::{self, ShownRecord};
 use streamgauge_process::blocking;
 use streamgauge_security::Caller;
 
-use super::partial::{Silent, missing_for, partial};
+use super::partial::{Silent, partial, readable_partitions};
 use super::workbench::fold_rows;
 use super::{Answer, Problem, Question, Scope, source_query};
 
@@ -87,10 +87,8 @@ pub(super) async fn find(
     let written = (written.await).map_err(|error| Problem::unavailable(error.to_string()))?;
     let query = written.map_err(Problem::bad_request)?;
     // A query needs all partitions.
-    let node = &broker.node;
-    let mut absent = Silent::from_iter(node.controller.read(|image| image.broker_ids()));
-    absent.retain(|id| *id != node.id() && !node.cluster.is_there(*id));
-    let missing = missing_for(broker, source, &absent);
+    let missing =
+        readable_partitions(broker, source, None).map_or_else(|_| Silent::new(), |it| it.1);
     if !missing.is_empty() {
         return partial(&found, &missing);
     }

@@ -122,7 +122,8 @@ async function call(method, question, body, { signal, parse = JSON.parse } = {})
   throw new Refusal(error ?? `the broker answers with status ${response.status}`, errors, response.status);
 }
 
-export const get = (question) => call('GET', question);
+/** @type {(question: string, options?: CallOptions) => Promise<any>} */
+export const get = (question, options) => call('GET', question, undefined, options);
 
 /**
  * A POST that changes nothing, such as a query or a dry run.

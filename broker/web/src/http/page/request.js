@@ -2,8 +2,9 @@
 
 import { reasonOf } from './dialog.js';
 import { h, icon, withHelp } from './dom.js';
-import { get } from './live.js';
+import { connection, get } from './live.js';
 import { skeleton } from './part.js';
+import { onAddress } from './state.js';
 
 const TYPING_PAUSE_MS = 300;
 const REPEAT_PAUSE_MS_MIN = 2000;
@@ -74,4 +75,35 @@ export async function repeat(task, signal) {
     const pause = Math.max(REPEAT_PAUSE_MS_MIN, REPEAT_PAUSE_FACTOR * (performance.now() - began));
     await new Promise((resolve) => setTimeout(resolve, pause));
   }
+}
+
+/**
+ * Like `watch`, for a question that is too costly for the stream. It follows the address.
+ * @param {() => ?string} question
+ * @param {Function} callback
+ * @param {{ onLeave: Function }} context
+ */
+export function polled(question, callback, context) {
+  /** @type {?string} */
+  let asked = null;
+  const polling = debounced((signal) => {
+    let hasAnswer = false;
+    return repeat(async () => {
+      if (hasAnswer && connection().paused) return;
+      const answer = await get(asked ?? '', { signal }).then(
+        (data) => ({ state: 'ready', data }),
+        (error) => ({ state: 'error', error }),
+      );
+      hasAnswer = true;
+      if (!signal.aborted) callback(answer);
+    }, signal);
+  }, reportError);
+  context.onLeave(polling.stop);
+  onAddress(context, () => {
+    if (asked === question()) return;
+    asked = question();
+    if (!asked) return polling.stop();
+    callback({ state: 'waiting' });
+    polling.start();
+  });
 }

@@ -67,9 +67,13 @@ impl Call {
     }
 
     pub async fn client(&self) -> Result<Client, ClientError> {
+        self.client_within(OPERATION_TIME_MAX).await
+    }
+
+    pub async fn client_within(&self, operation_timeout: Duration) -> Result<Client, ClientError> {
         let options = ClientOptions {
             client_id: CLIENT_ID.to_owned(),
-            operation_timeout: OPERATION_TIME_MAX,
+            operation_timeout,
             ..ClientOptions::new("")
         };
         let transport = (self.broker.transport)(&self.broker, Arc::clone(&self.caller));

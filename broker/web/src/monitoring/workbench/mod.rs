@@ -38,6 +38,7 @@ pub(super) enum Route {
     TestAlerts,
     Fields,
     Configs,
+    Tail,
     Records,
     Declaration,
     Starters,
@@ -67,6 +68,7 @@ impl Route {
                 ("POST", ["alerts", "test"]) => Route::TestAlerts,
                 ("GET", ["topics", _, "fields"]) => Route::Fields,
                 ("GET", ["topics", _, "configs"]) => Route::Configs,
+                ("GET", ["topics", _, "tail"]) => Route::Tail,
                 ("GET", ["topics", _, "records"]) => Route::Records,
                 ("GET", ["jobs", _, "declaration"]) => Route::Declaration,
                 ("GET", ["starters"]) => Route::Starters,
@@ -97,6 +99,7 @@ impl Route {
                 | Route::TestAlerts
                 | Route::Fields
                 | Route::Configs
+                | Route::Tail
                 | Route::Records
                 | Route::Declaration
                 | Route::Starters
@@ -120,6 +123,7 @@ impl Route {
             Route::TestAlerts => jobs::test_alerts(call).await,
             Route::Fields => queries::fields(call).await,
             Route::Configs => topics::configs(call).await,
+            Route::Tail => records::tail(call).await,
             Route::Records => records::page(call).await,
             Route::Declaration => jobs::declaration(call).await,
             Route::Starters => starters::list(),

@@ -1,43 +1,50 @@
-//! `GET /api/topics/TOPIC/records`: a page of the records from an offset or from a time on.
+//! Pages of a topic's records: the newest ones, or those from a time or an offset on, with a text.
 //!
-//! A log need not be in the order of its timestamps, so a page by time is known only at the log's
-//! end. The query engine cannot serve this route, since it skips tombstones and unreadable values.
+//! Each page is a top-N query. The engine chooses the parts of the log to read, and enforces the
+//! limits. The text and the cursor are pushed down into the [`Scan`], which sees whole records.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use serde::Serialize;
-use streamgauge_client::{
-    ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
-};
+use serde::{Deserialize, Serialize};
+use streamgauge_client::{ClientError, Fetched};
+use streamgauge_jobs::schemas::SchemaRegistry;
 use streamgauge_node::services::records::ShownRecord;
 use streamgauge_node::services::text_search::TextSearch;
+use streamgauge_operations::OperationError;
+use streamgauge_operations::query::records::{
+    Decoded, Decoding, RecordDecoder, RecordRow, RecordTable,
+};
+use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, Summary};
 use streamgauge_process::clock;
-use tokio::time::Instant;
 
-use super::super::{Answer, Problem, Question, json, schemas};
+use super::super::partial::{Silent, partial, readable_partitions};
+use super::super::{Answer, PATIENCE, Problem, Question, Scope};
 use super::call::{Call, Failure, OPERATION_TIME_MAX};
 
-const RECORDS_MAX: usize = 100;
-/// The partitions share this. Batches before the wanted time are not opened, and do not count.
-const SEARCHED_BYTES_MAX: usize = 64 << 20;
-const FETCH_BYTES_MAX: i32 = 256 << 10;
+const TAIL_RECORDS_MAX: usize = 50;
+const PAGE_RECORDS_MAX: usize = 100;
+/// A search takes no permit of a query, so it may read less than one.
+const SEARCHED_BYTES_MAX: u64 = 256 << 20;
 
-/// The place of a record in the order of the pages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
-    /// Zero if the pages are ordered by offset.
-    time_ms: i64,
-    offset: i64,
-    partition: i32,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Order {
+    NewestFirst,
+    Time,
+    Offset,
 }
 
+/// A record's time, offset and partition, changed so that the places ascend in an [`Order`].
+type Place = [i64; 3];
+
+/// The records of a page.
 #[derive(Debug, Clone, Copy)]
 struct Wanted {
+    order: Order,
     first: Place,
-    is_by_time: bool,
+    count: usize,
 }
 
 #[derive(Debug, Serialize)]
@@ -47,96 +54,103 @@ struct Page {
     next: Option<String>,
     /// False if records that belong on this page may be in a part that was not searched.
     is_complete: bool,
+    /// If a limit has ended a search from the newest record: all since this time were searched.
+    searched_since_ms: Option<i64>,
 }
 
+/// `GET /api/topics/TOPIC/tail?filter=&cursor=`
+pub(super) async fn tail(call: &Call) -> Result<Answer, Failure> {
+    // A broker of 0.1.6 would add this answer to its own, and list records twice.
+    if call.question.scope == Scope::Broker {
+        return Err(Problem::unavailable("ask an upgraded broker").into());
+    }
+    let cursor = cursor(&call.question)?;
+    let wanted = Wanted {
+        order: Order::NewestFirst,
+        first: cursor.unwrap_or([i64::MIN; 3]),
+        count: TAIL_RECORDS_MAX,
+    };
+    // The page's stream waits for the tail, and must soon go on to tell of an outage.
+    let mut search = Search::new(call, wanted, PATIENCE).await?;
+    if cursor.is_none() && search.text.is_empty() {
+        let newest = (wanted.count + 1) * search.partitions.len();
+        let (records, summary) = search.run(false, Some(newest as i64)).await?;
+        // The last offsets may also be those of markers, or of aborted or compacted records.
+        if records.len() > wanted.count {
+            return search.respond(records, &summary);
+        }
+    }
+    let (records, summary) = search.run(true, None).await?;
+    search.respond(records, &summary)
+}
+
+/// `GET /api/topics/TOPIC/records?offset=&time=&partition=&filter=&cursor=`
 pub(super) async fn page(call: &Call) -> Result<Answer, Failure> {
-    let (topic, question, mut client) = (call.name(), &call.question, call.client().await?);
-    let (wanted, only) = (Wanted::of(question)?, question.number("partition")?);
-    let mut partitions = Vec::from_iter(client.describe_topic(topic).await?.partitions.into_keys());
-    partitions.retain(|it| only.is_none_or(|only| only == i64::from(*it)));
-    if partitions.is_empty() {
-        return Err(Problem::not_found(format!("topic '{topic}' has no such partition")).into());
-    }
-    let text = question.parameter("filter").unwrap_or_default();
-    let text = TextSearch::compile(text, call.broker.shown_schemas.for_topics([topic])).await;
-    let options = ConsumerOptions {
-        partition_bytes_max: FETCH_BYTES_MAX,
-        reset: Some(StartOffset::Earliest),
-        reads_committed: true,
-        ..ConsumerOptions::default()
+    let question = &call.question;
+    let time_ms = question.time("time", clock::now_ms())?;
+    let (order, first) = match (question.number("offset")?, time_ms) {
+        (Some(offset @ 0..), None) => (Order::Offset, [0, offset, 0]),
+        (None, Some(time_ms)) => (Order::Time, [time_ms, 0, 0]),
+        _ => return Err(Problem::bad_request("give either an offset or a time").into()),
     };
-    let mut search = Search {
-        call,
-        wanted,
-        text: Arc::new(text.map_err(Problem::bad_request)?),
-        consumer: Consumer::new(client, options),
-        bytes_max: SEARCHED_BYTES_MAX / partitions.len(),
-        time_max: OPERATION_TIME_MAX.div_f64(partitions.len() as f64),
-        found: Vec::new(),
+    let wanted = Wanted {
+        order,
+        first: cursor(question)?.unwrap_or(first),
+        count: PAGE_RECORDS_MAX,
     };
-    let mut is_complete = true;
-    for index in partitions {
-        is_complete &= search.read(TopicPartition::new(topic, index)).await?;
+    let mut search = Search::new(call, wanted, OPERATION_TIME_MAX).await?;
+    let (mut records, mut summary) = search.run(order == Order::Time, None).await?;
+    // Leaders index a log from its end, so a query that is out of time lacks the oldest records.
+    if order == Order::Time && summary.limit == Some(Limit::Time) {
+        (records, summary) = search.run(false, None).await?;
     }
-    let mut records = search.found;
-    let next = records.get(RECORDS_MAX).map(|it| wanted.place_of(it));
-    let next = next.map(|it| format!("{}.{}.{}", it.time_ms, it.partition, it.offset));
-    records.truncate(RECORDS_MAX);
-    schemas::show_as_json(&call.broker, topic, &mut records).await;
-    Ok(json(&Page {
-        records,
-        next,
-        is_complete,
-    })?)
+    search.respond(records, &summary)
+}
+
+fn cursor(question: &Question) -> Result<Option<Place>, Problem> {
+    let Some(cursor) = question.parameter("cursor").filter(|it| !it.is_empty()) else {
+        return Ok(None);
+    };
+    let numbers = Option::<Vec<i64>>::from_iter(cursor.split('.').map(|it| it.parse().ok()));
+    let place = numbers.and_then(|it| Place::try_from(it).ok());
+    (place.map(Some)).ok_or_else(|| Problem::bad_request("cursor is not the `next` of a page"))
 }
 
 impl Wanted {
-    fn of(question: &Question) -> Result<Wanted, Problem> {
-        let time_ms = question.time("time", clock::now_ms())?;
-        let (time_ms, offset, is_by_time) = match (question.number("offset")?, time_ms) {
-            (Some(offset @ 0..), None) => (0, offset, false),
-            (None, Some(time_ms)) => (time_ms, 0, true),
-            _ => return Err(Problem::bad_request("give either an offset or a time")),
-        };
-        let first = match question.parameter("cursor").filter(|it| !it.is_empty()) {
-            Some(cursor) => Place::parse(cursor)
-                .ok_or_else(|| Problem::bad_request("cursor is not the `next` of a page"))?,
-            None => Place {
-                time_ms,
-                partition: 0,
-                offset,
-            },
-        };
-        Ok(Wanted { first, is_by_time })
-    }
-
-    fn place(self, time_ms: i64, partition: i32, offset: i64) -> Place {
-        Place {
-            time_ms: if self.is_by_time { time_ms } else { 0 },
-            partition,
-            offset,
+    fn place(self, time_ms: i64, offset: i64, partition: i32) -> Place {
+        let place = [time_ms, offset, partition.into()];
+        match self.order {
+            Order::NewestFirst => place.map(|it| !it),
+            Order::Time => place,
+            Order::Offset => [0, offset, partition.into()],
         }
     }
 
     fn place_of(self, record: &ShownRecord) -> Place {
-        self.place(record.time_ms, record.partition, record.offset)
+        self.place(record.time_ms, record.offset, record.partition)
     }
 
-    /// Keeps the records of the page, and the first one of the next.
-    fn keep_first(self, found: &mut Vec<ShownRecord>) {
-        found.sort_by_key(|record| self.place_of(record));
-        found.truncate(RECORDS_MAX + 1);
-    }
-}
-
-impl Place {
-    fn parse(cursor: &str) -> Option<Place> {
-        let mut parts = cursor.split('.');
-        Some(Place {
-            time_ms: parts.next()?.parse().ok()?,
-            partition: parts.next()?.parse().ok()?,
-            offset: parts.next()?.parse().ok()?,
-        })
+    /// The statement and the bounds of a query for the page, and for the first record of the next.
+    fn query(self) -> (String, QueryOptions) {
+        let ([time_ms, offset, _], mut options) = (self.first, QueryOptions::default());
+        let clauses = match self.order {
+            Order::NewestFirst => {
+                options.to_ms = (!time_ms).checked_add(1);
+                "ORDER BY time_ms DESC, o DESC, p DESC".to_owned()
+            }
+            Order::Time => {
+                options.from_ms = Some(time_ms);
+                "ORDER BY time_ms, o, p".to_owned()
+            }
+            Order::Offset => format!("WHERE _offset >= {} ORDER BY o, p", offset.max(0)),
+        };
+        let sql = format!(
+            "SELECT record, _timestamp AS time_ms, _offset AS o, _partition AS p FROM {} \
+             {clauses} LIMIT {}",
+            RecordTable::NAME,
+            self.count + 1
+        );
+        (sql, options)
     }
 }
 
@@ -144,74 +158,152 @@ struct Search<'c> {
     call: &'c Call,
     wanted: Wanted,
     text: Arc<TextSearch>,
-    consumer: Consumer,
-    /// For each partition.
-    bytes_max: usize,
-    time_max: Duration,
-    found: Vec<ShownRecord>,
+    session: Session,
+    /// Those that are online.
+    partitions: Vec<i32>,
+    silent: Silent,
 }
 
-impl Search<'_> {
-    /// Returns false if a limit has ended the search.
-    async fn read(&mut self, partition: TopicPartition) -> Result<bool, Failure> {
-        let (wanted, first) = (self.wanted, self.wanted.first);
-        let end = self.consumer.end_offset(&partition).await?;
-        let start = match wanted.is_by_time {
-            true => StartOffset::Time(first.time_ms),
-            false => StartOffset::At(first.offset),
+/// A row of the table and of the query.
+#[derive(Serialize, Deserialize)]
+struct Row {
+    record: ShownRecord,
+}
+
+impl<'c> Search<'c> {
+    /// Waits for each response of a leader for at most `patience`.
+    async fn new(call: &'c Call, wanted: Wanted, patience: Duration) -> Result<Self, Failure> {
+        let (broker, topic, question) = (&call.broker, call.name(), &call.question);
+        let (partitions, silent) =
+            readable_partitions(broker, topic, question.number("partition")?)?;
+        let text = question.parameter("filter").unwrap_or_default();
+        let text = TextSearch::compile(text, broker.shown_schemas.for_topics([topic])).await;
+        Ok(Search {
+            call,
+            wanted,
+            text: Arc::new(text.map_err(Problem::bad_request)?),
+            session: Session::new(call.client_within(patience).await?, None),
+            partitions,
+            silent,
+        })
+    }
+
+    /// See [`RecordTable::may_skip`] and [`QueryOptions::newest`].
+    async fn run(
+        &mut self,
+        may_skip: bool,
+        newest: Option<i64>,
+    ) -> Result<(Vec<ShownRecord>, Summary), Failure> {
+        let (broker, (sql, bounds)) = (&self.call.broker, self.wanted.query());
+        let scan = Scan {
+            wanted: self.wanted,
+            text: Arc::clone(&self.text),
+            registry: Arc::clone(&broker.schemas),
+            best: Mutex::default(),
         };
-        self.consumer.unassign_all();
-        self.consumer.assign(partition.clone(), start).await?;
-        let (deadline, mut bytes, mut is_first) = (Instant::now() + self.time_max, 0, true);
-        while self.consumer.position(&partition) < Some(end) {
-            let last = self.found.get(RECORDS_MAX).map(|it| wanted.place_of(it));
-            let position = self.consumer.position(&partition);
-            if !wanted.is_by_time && last.is_some_and(|last| position > Some(last.offset)) {
-                break;
-            }
-            if self.call.cancel.load(Ordering::Relaxed)
-                || !is_first && (bytes >= self.bytes_max || Instant::now() > deadline)
-            {
-                return Ok(false);
-            }
-            is_first = false;
-            for mut fetched in self.consumer.poll_batches(Duration::ZERO).await? {
-                let batches = &mut fetched.batches;
-                batches.retain(|(it, _)| !wanted.is_by_time || it.max_timestamp >= first.time_ms);
-                bytes += batches.iter().map(|(_, batch)| batch.len()).sum::<usize>();
-                let fetched = Arc::new(fetched);
-                let look = move |text: &TextSearch| matches_in(&fetched, wanted, last, text);
-                let more = self.text.run(&*self.call.broker.schemas, look).await;
-                self.found.extend(more.map_err(Problem::unavailable)??);
-                wanted.keep_first(&mut self.found);
-            }
-        }
-        Ok(true)
+        let options = QueryOptions {
+            records: Some(RecordTable {
+                topic: self.call.name().to_owned(),
+                partitions: self.partitions.clone(),
+                may_skip,
+                decoder: Arc::new(scan),
+            }),
+            newest,
+            bytes_max: SEARCHED_BYTES_MAX.min(broker.node.config.query.scan_bytes_max),
+            time_max: Some(OPERATION_TIME_MAX),
+            cancel: Arc::clone(&self.call.cancel),
+            ..bounds
+        };
+        let mut query = Query::start(&mut self.session, &sql, options).await?;
+        let rows = query.collect().await?;
+        let rows = rows.iter().map(|it| serde_json::from_str::<Row>(&it.json));
+        let records = Result::<Vec<_>, _>::from_iter(rows.map(|row| row.map(|it| it.record)));
+        let records = records.map_err(|error| Problem::unavailable(error.to_string()))?;
+        Ok((records, query.summary()))
+    }
+
+    fn respond(&self, mut records: Vec<ShownRecord>, summary: &Summary) -> Result<Answer, Failure> {
+        let wanted = self.wanted;
+        let since_ms = summary.covered_since_ms();
+        let since_ms = since_ms.filter(|_| wanted.order == Order::NewestFirst);
+        // Between older matches, some may be missing. The next page has them all.
+        records.retain(|it| since_ms <= Some(it.time_ms));
+        let unsearched = since_ms.map(|it| [!it.saturating_sub(1), i64::MIN, i64::MIN]);
+        let next = records.get(wanted.count).map(|it| wanted.place_of(it));
+        records.truncate(wanted.count);
+        let page = Page {
+            records,
+            next: (next.or(unsearched)).map(|place| place.map(|it| it.to_string()).join(".")),
+            is_complete: self.silent.is_empty() && (summary.limit.is_none() || since_ms.is_some()),
+            searched_since_ms: since_ms.filter(|_| next.is_none()),
+        };
+        Ok(partial(&page, &self.silent)?)
     }
 }
 
-/// The first matches that are wanted, and come before `last`.
+/// Makes rows of the records that have the text, and can still be on the page.
+struct Scan {
+    wanted: Wanted,
+    text: Arc<TextSearch>,
+    registry: Arc<dyn SchemaRegistry>,
+    /// The first places that it has seen: those of the page, and one more.
+    best: Mutex<BTreeSet<Place>>,
+}
+
+impl RecordDecoder for Scan {
+    fn decode(&self, fetched: Fetched) -> Decoding<'_> {
+        Box::pin(async move {
+            let (wanted, last, fetched) = (self.wanted, self.note([]), Arc::new(fetched));
+            let look = move |text: &TextSearch| matches_in(&fetched, wanted, last, text);
+            let found = self.text.run(&*self.registry, look).await;
+            let (found, is_last) = found.map_err(OperationError::Refused)??;
+            let last = self.note(found.keys().copied());
+            let kept = found.into_iter().filter(|(place, _)| *place <= last);
+            let rows = kept.map(|(_, record)| RecordRow {
+                offset: record.offset,
+                timestamp: record.time_ms,
+                json: serde_json::json!(Row { record }).to_string(),
+            });
+            let rows = rows.collect();
+            Ok(Decoded { rows, is_last })
+        })
+    }
+}
+
+impl Scan {
+    /// Returns the last place that the query may need.
+    fn note(&self, places: impl IntoIterator<Item = Place>) -> Place {
+        let mut best = self.best.lock().unwrap_or_else(PoisonError::into_inner);
+        best.extend(places);
+        let last = best.iter().nth(self.wanted.count).copied();
+        let last = last.unwrap_or([i64::MAX; 3]);
+        best.retain(|it| *it <= last);
+        last
+    }
+}
+
+/// The first matches up to `last`, and whether later offsets are all beyond them.
 fn matches_in(
     fetched: &Fetched,
     wanted: Wanted,
-    mut last: Option<Place>,
+    mut last: Place,
     text: &TextSearch,
-) -> Result<Vec<ShownRecord>, ClientError> {
-    let (partition, mut found) = (fetched.partition.partition, Vec::new());
-    let _ = fetched.visit(|_, record| {
-        let place = wanted.place(record.timestamp, partition, record.offset);
-        let is_after = last.is_some_and(|last| place > last);
-        if place >= wanted.first && !is_after && text.matches(record) {
-            found.push(ShownRecord::new(partition, record));
+) -> Result<(BTreeMap<Place, ShownRecord>, bool), ClientError> {
+    let (partition, mut found) = (fetched.partition.partition, BTreeMap::new());
+    let visited = fetched.visit(|_, record| {
+        let place = wanted.place(record.timestamp, record.offset, partition);
+        if place > last && wanted.order == Order::Offset {
+            return Ok(ControlFlow::Break(()));
         }
-        if found.len() > 2 * RECORDS_MAX {
-            wanted.keep_first(&mut found);
-            last = found.last().map(|it| wanted.place_of(it));
+        if (wanted.first..=last).contains(&place) && text.matches(record) {
+            found.insert(place, ShownRecord::new(partition, record));
         }
-        Ok(match is_after && !wanted.is_by_time {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        })
+        if found.len() > wanted.count + 1 {
+            found.pop_last();
+            last = found.last_key_value().map_or(last, |(place, _)| *place);
+        }
+        Ok(ControlFlow::Continue(()))
     })?;
-    Ok(found)
+    found.values_mut().for_each(|record| text.decode(record));
+    Ok((found, visited.is_break()))
 }

@@ -5,7 +5,7 @@ import { consequences, labelled, openForm, reasonOf } from '../dialog.js';
 import { h } from '../dom.js';
 import { moment, plural } from '../format.js';
 import { api, send } from '../live.js';
-import { command, quoted } from '../part.js';
+import { command, incomplete, quoted } from '../part.js';
 import { fetched } from '../request.js';
 import { leaveDeleted, link } from '../state.js';
 import { localTime } from '../times.js';
@@ -164,10 +164,11 @@ export function recordsFrom(topic, position, onSeek) {
   const start = `${time == null ? `offset ${offset}` : moment(time)}${isOfOne ? ` in partition ${partition}` : ''}`;
   const back = h('button', { onclick: () => onSeek(null) }, 'Back to the newest');
 
-  /** @param {{ records: StoredRecord[], next: ?string, is_complete: boolean }} response */
-  function show({ records, next, is_complete }) {
+  /** @param {{ records: StoredRecord[], next: ?string, is_complete: boolean, silent: number[] }} response */
+  function show({ records, next, is_complete, silent }) {
     const which = `${filter ? 'with this text ' : ''}from ${start} on`;
-    const cut = is_complete ? '' : h('p', { class: 'incomplete' }, 'Incomplete: the search has ended at its limit, and the rest of the topic may have more such records.');
+    const why = silent.length ? incomplete(silent) : 'Incomplete: the search has ended at its limit, and the rest of the topic may have more such records.';
+    const cut = is_complete ? '' : h('p', { class: 'incomplete' }, why);
     if (!records.length) return [cut, h('p', { class: 'quiet' }, `No record was found ${which}.`)];
     const count = `${cursor ? 'The next ' : next ? 'The first ' : ''}${plural(records.length, 'record')}`;
     const onclick = () => onSeek({ partition, offset, time, cursor: next });

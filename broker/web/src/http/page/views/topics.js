@@ -2,9 +2,9 @@
 
 import { content, h, text } from '../dom.js';
 import { bytes, duration, moment, number, plural, rate } from '../format.js';
-import { api, now, renew } from '../live.js';
+import { api, now } from '../live.js';
 import { command, part, quoted } from '../part.js';
-import { debounced } from '../request.js';
+import { debounced, polled } from '../request.js';
 import { offered } from '../session.js';
 import { firstQuery } from '../sql.js';
 import { boundTo, link, onAddress, parameter, set } from '../state.js';
@@ -91,9 +91,15 @@ function records(name, context) {
     ...boundTo('search', { cursor: null }),
   });
   const sought = h('div', {});
-  const filter = () => parameter('search');
-  const question = () => (position() ? null : api(['topics', name, 'tail'], { filter: filter() }));
-  const newest = part(context.on, question, (node) => tail(node, name, filter), { rows: 8 });
+  const question = () => (position() ? null : api(['topics', name, 'tail'], { filter: parameter('search'), cursor: parameter('cursor') }));
+  // A search can take seconds, for which the stream's other questions would have to wait.
+  const isSearch = () => !!(parameter('search') || parameter('cursor'));
+  /** @type {(question: () => ?string, callback: Function) => void} */
+  const on = (asked, callback) => {
+    context.on(() => (isSearch() ? null : asked()), callback);
+    polled(() => (isSearch() ? asked() : null), callback, context);
+  };
+  const newest = part(on, question, (node) => tail(node, name, question), { rows: 8 });
   // The same position may have new records.
   const seek = (wanted) => ((sought.made = null), set({ ...NEWEST, ...wanted }));
   const show = async () => content(sought, position(), (at) => (at ? recordsFrom(name, at, seek) : []));
@@ -166,41 +172,46 @@ function kept({ retention_ms, is_compacted }) {
 }
 
 /** Holds still while the reader has scrolled down or selected something; says what came meanwhile. */
-function tail(node, topic, filterOf) {
-  const note = h('p', { class: 'quiet' });
+function tail(node, topic, question) {
+  const note = h('span', {});
   const table = recordTable([], topic);
   const scroller = h('section', { class: 'scroll tail', tabindex: 0, 'aria-label': 'Newest records' }, table);
-  const fresh = h('button', { class: 'fresh', hidden: true, onclick: () => ((scroller.scrollTop = 0), renew()) });
-  node.append(note, fresh, scroller);
-  let shown = [];
-  let filter = '';
-  return (answer) => {
-    const { records } = answer;
-    const isSame = filter === filterOf();
+  let [shown, latest] = [{ question: null, records: [], next: null }, null];
+  const fresh = h('button', { class: 'fresh', hidden: true, onclick: () => ((shown.question = null), update(latest)) });
+  const older = h('button', { onclick: () => set({ cursor: shown.next }, false) }, 'Older');
+  const back = h('button', { onclick: () => set({ cursor: null }, false) }, 'Back to the newest');
+  node.append(h('p', { class: 'quiet paging' }, note, older, back), fresh, scroller);
+  return update;
+
+  function update(answer) {
+    const { records, next } = (latest = answer);
+    const isSame = shown.question === question();
     const isRead =
-      scroller.scrollTop > 8 || (!getSelection().isCollapsed && scroller.contains(getSelection().anchorNode));
-    const still = isRead && isSame && shown.length > 0;
-    filter = filterOf();
-    const newer = records.findIndex((r) => r.time_ms <= shown[0]?.time_ms);
+      scroller.scrollTop > 8 ||
+      !!table.querySelector('[data-unfolded]') ||
+      (!getSelection().isCollapsed && scroller.contains(getSelection().anchorNode));
+    const still = isRead && isSame && shown.records.length > 0;
+    const newer = records.findIndex((r) => r.time_ms <= shown.records[0]?.time_ms);
     fresh.hidden = !still || !newer;
     if (still) {
       const count = newer < 0 ? `${records.length} or more` : number(newer);
       return text(fresh, `${count} new above`);
     }
-    shown = records;
+    if (!isSame) scroller.scrollTop = 0;
+    shown = { question: question(), records, next };
     table.update(records);
-    text(note, explain(answer, filter));
-  };
+    text(note, explain(answer));
+    [older.hidden, back.hidden] = [!next, !parameter('cursor')];
+  }
 }
 
-function explain({ records, searched, searched_since_ms: since, silent }, filter) {
-  if (silent.length && !records.length) return '';
-  if (!filter) {
-    if (!records.length) return 'There are no records here.';
-    const isFlood = records.length >= TAIL_LENGTH && now() - records.at(-1).time_ms < 2000;
-    return isFlood ? 'Records arrive too fast to list: these are the newest of each second.' : '';
-  }
-  const among = `among the newest ${plural(searched, 'record')}`;
-  const going = since ? `, back to ${moment(since)}; still searching` : '';
-  return records.length ? `Found ${among}${going}.` : `No record has this text ${among}${going}.`;
+function explain({ records, searched_since_ms: since, is_complete, silent }) {
+  if (silent.length) return '';
+  if (!is_complete) return 'Incomplete: the search has ended at its limit, and records may be missing.';
+  const [which, back] = [parameter('cursor') ? 'older' : 'newest', since ? `, back to ${moment(since)}` : ''];
+  const none = parameter('cursor') ? 'No older record' : 'No record';
+  if (parameter('search')) return records.length ? `The ${which} records with this text${back}.` : `${none} has this text${back}.`;
+  if (!records.length) return 'There are no records here.';
+  const isFlood = which === 'newest' && records.length >= TAIL_LENGTH && now() - records.at(-1).time_ms < 2000;
+  return isFlood ? 'Records arrive too fast to list: these are the newest of each second.' : `The ${which} records.`;
 }
