@@ -277,6 +277,30 @@ fn pages_lead_through_a_topic_that_exceeds_the_scan_limit() {
 }
 
 #[test]
+fn records_with_any_timestamp_are_listed() {
+    let broker = start("page-odd-times");
+    let create = format!(
+        "topic create t --config message.timestamp.after.max.ms={}",
+        i64::MAX
+    );
+    on(&broker, &create, "").expect_success("topic create");
+    let lines = [START_MS, START_MS * 1_000_000, i64::MAX - 1]
+        .map(|timestamp| json!({ "value": "x", "timestamp": timestamp }).to_string());
+    on(&broker, "produce t --format json", &lines.join("\n")).expect_success("produce");
+    for (route, expected) in [
+        ("records?offset=0", [0, 1, 2]),
+        ("records?time=1", [0, 1, 2]),
+        ("tail?", [2, 1, 0]),
+    ] {
+        assert_eq!(
+            offsets_in_pages(broker.http_address(), route).0,
+            expected,
+            "{route}"
+        );
+    }
+}
+
+#[test]
 fn a_job_that_has_read_all_of_an_old_topic_is_not_behind() {
     let broker = start("page-old-records");
     let address = broker.http_address();

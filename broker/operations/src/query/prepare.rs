@@ -223,7 +223,10 @@ impl Prepared {
         let settings = Settings::default();
         let declaration = declare(&statement, &settings).await?;
         let plan = Sources::plain([RecordTable::NAME].into_iter()).plan(&declaration)?;
-        let logs = session.logs_of(&table.topic, &table.partitions).await?;
+        let mut logs = session.logs_of(&table.topic, &table.partitions).await?;
+        for (_, offsets) in &mut logs {
+            offsets.start = table.first_offset.clamp(offsets.start, offsets.end);
+        }
         let logs = BTreeMap::from([(RecordTable::NAME.to_owned(), logs)]);
         let traits = Traits {
             has_bounds: table.may_skip,

@@ -18,6 +18,8 @@ use crate::error::OperationError;
 pub struct RecordTable {
     pub topic: String,
     pub partitions: Vec<i32>,
+    /// Earlier offsets of each partition are not read.
+    pub first_offset: i64,
     /// If false, the query reads forwards, without asking the leaders for bounds.
     pub may_skip: bool,
     pub decoder: Arc<dyn RecordDecoder>,

@@ -28,6 +28,8 @@ const TAIL_RECORDS_MAX: usize = 50;
 const PAGE_RECORDS_MAX: usize = 100;
 /// A search takes no permit of a query, so it may read less than one.
 const SEARCHED_BYTES_MAX: u64 = 256 << 20;
+/// That of all rows. The engine would skip a record whose own is absurd, such as one in nanoseconds.
+const EVENT_TIME_MS: i64 = 1 << 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Order {
@@ -132,23 +134,22 @@ impl Wanted {
 
     /// The statement and the bounds of a query for the page, and for the first record of the next.
     fn query(self) -> (String, QueryOptions) {
-        let ([time_ms, offset, _], mut options) = (self.first, QueryOptions::default());
-        let clauses = match self.order {
+        let ([time_ms, ..], mut options) = (self.first, QueryOptions::default());
+        let order = match self.order {
             Order::NewestFirst => {
                 options.to_ms = (!time_ms).checked_add(1);
-                "ORDER BY time_ms DESC, o DESC, p DESC".to_owned()
+                "time_ms DESC, o DESC, p DESC"
             }
             Order::Time => {
                 options.from_ms = Some(time_ms);
-                "ORDER BY time_ms, o, p".to_owned()
+                "time_ms, o, p"
             }
-            Order::Offset => format!("WHERE _offset >= {} ORDER BY o, p", offset.max(0)),
+            Order::Offset => "o, p",
         };
+        let (table, limit) = (RecordTable::NAME, self.count + 1);
         let sql = format!(
-            "SELECT record, _timestamp AS time_ms, _offset AS o, _partition AS p FROM {} \
-             {clauses} LIMIT {}",
-            RecordTable::NAME,
-            self.count + 1
+            "CREATE TABLE {table} (WATERMARK FOR t AS t); SELECT record, _timestamp AS time_ms, \
+             _offset AS o, _partition AS p FROM {table} ORDER BY {order} LIMIT {limit}"
         );
         (sql, options)
     }
@@ -164,8 +165,7 @@ struct Search<'c> {
     silent: Silent,
 }
 
-/// A row of the table and of the query.
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Row {
     record: ShownRecord,
 }
@@ -205,6 +205,10 @@ impl<'c> Search<'c> {
             records: Some(RecordTable {
                 topic: self.call.name().to_owned(),
                 partitions: self.partitions.clone(),
+                first_offset: match self.wanted.order {
+                    Order::Offset => self.wanted.first[1],
+                    Order::NewestFirst | Order::Time => 0,
+                },
                 may_skip,
                 decoder: Arc::new(scan),
             }),
@@ -262,7 +266,7 @@ impl RecordDecoder for Scan {
             let rows = kept.map(|(_, record)| RecordRow {
                 offset: record.offset,
                 timestamp: record.time_ms,
-                json: serde_json::json!(Row { record }).to_string(),
+                json: serde_json::json!({ "record": record, "t": EVENT_TIME_MS }).to_string(),
             });
             let rows = rows.collect();
             Ok(Decoded { rows, is_last })
