@@ -57,6 +57,9 @@ async function values(page) {
   await kit.button(page, 'Download Fees as CSV').click();
   const csv = await readFile(await (await download).path(), 'utf8');
   kit.check(csv.includes(',1152,'), `the sum has noise: ${csv}`);
+  // The results fill only a part of the only step that has any.
+  await page.goto(`${kit.address}#/?board=shop&from=${FROM - 10 * DAY}&to=${FROM + 60 * MINUTE}`);
+  await kit.sees(page, '.beside', /\(empty\)€8€480gale€7€420.*others€6€360/);
   await page.goto(kit.address + over(30 * MINUTE));
   await kit.sees(page, '.beside', new RegExp(`${legend(30)}stacked$`));
 }

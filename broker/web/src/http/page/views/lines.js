@@ -15,7 +15,7 @@ import { now } from '../live.js';
  * @property {number[]} open
  * @property {Group[]} groups
  * @property {Values[]} previous
- * @property {?{ merged: string, caveat: ?string, values: Values }} [totals]
+ * @property {?{ merged: string, caveat: ?string, from: number, values: Values }} [totals]
  * @property {number[][]} [periods]
  * @property {number} step
  * @property {?number} window
@@ -87,18 +87,25 @@ export function withRest(lines, all) {
  * On a long range, a step has the sum of several windows. This divides it by their number, so that
  * a line has the same unit at every range.
  * @param {Lines} lines
+ * @param {number} from The start of the time range.
  * @returns {Lines}
  */
-export function perWindow(lines) {
+export function perWindow(lines, from) {
   const { window, step, watermark } = lines;
   if (!window) return lines;
-  const whole = step / window;
-  const begun = (/** @type {number} */ start) => Math.max(1, Math.min(whole, Math.floor(((watermark ?? now()) - start) / window)));
-  const closed = (/** @type {?number} */ value) => value && value / whole;
+  // The topic's results may begin within a step, and an open step ends at the watermark.
+  const first = lines.series.find((each) => each.totals)?.totals?.from ?? from;
+  const begin = first > from + 2 * window ? first : -Infinity;
+  /** @type {(values: Values, starts: number[], end: number) => Values} */
+  const means = (values, starts, end) =>
+    values.map((value, i) => {
+      const length = Math.min(starts[i] + step, end) - Math.max(starts[i], begin);
+      return value && value / Math.max(1, Math.floor(length / window));
+    });
   const groups = lines.groups.map((line) => {
     if (line.merged !== 'sum') return line;
-    const open = line.open.map((value, i) => value && value / begun(lines.open[i]));
-    return { ...line, values: line.values.map(closed), open, previous: line.previous?.map(closed) };
+    const [values, open] = [means(line.values, lines.starts, Infinity), means(line.open, lines.open, watermark ?? now())];
+    return { ...line, values, open, previous: line.previous?.map((value) => value && value / (step / window)) };
   });
   return { ...lines, groups };
 }

@@ -213,7 +213,7 @@ export function topicPanel(options, { isAlone = false, variables = [], columnKey
     return (data) => {
       const [hadMore, wasSampled] = [!!exact?.more, isSampled()];
       exact = type === 'line' ? linesOf(data) : null;
-      last = exact ? perWindow(exact.more && total ? withRest(exact, total) : exact) : data;
+      last = exact ? perWindow(exact.more && total ? withRest(exact, total) : exact, range().from) : data;
       if ((stack && hadMore !== !!exact?.more) || wasSampled !== isSampled()) queueMicrotask(refresh);
       draw(last);
       const isEmpty = type === 'line' ? !hasValues(last, range().from) : !data.summary.groups.length && !data.lacks_groups;
