@@ -109,7 +109,7 @@ pub(super) struct DemoArgs {
     /// The number of events to generate per second.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     rate: u32,
-    /// The amount of historical data to generate on the first start.
+    /// The amount of historical data to generate on the first start, up to 200,000 events.
     #[arg(long, default_value = "10m", value_parser = humantime::parse_duration)]
     past: Duration,
     /// Exit after this long, such as 30s. Default: run until Ctrl-C.
