@@ -12,6 +12,7 @@ import { dashboards } from './dashboards.mjs';
 import { figures } from './figures.mjs';
 import { incident } from './incident.mjs';
 import { outage } from './outage.mjs';
+import { layout, messages } from './reading.mjs';
 import { records } from './records.mjs';
 import { signIn } from './sign-in.mjs';
 import { starters } from './starters.mjs';
@@ -105,13 +106,15 @@ const kit = {
     const response = await fetch(address + path, { method, headers, body: typeof body === 'object' ? JSON.stringify(body) : body });
     const text = await response.text();
     check(response.ok, `${method} ${path}: ${text}`);
-    return JSON.parse(text);
+    return JSON.parse(text || 'null');
   },
 };
 
 const checks = {
   actions: (scenario) => actions(kit, scenario),
   charts: () => charts(kit),
+  layout: () => layout(kit),
+  messages: (hookPort) => messages(kit, hookPort),
   outage: (scenario) => outage(kit, scenario),
   records: () => records(kit),
   signIn: () => signIn(kit),

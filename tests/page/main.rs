@@ -11,6 +11,7 @@ mod hook;
 mod incident;
 mod on_call;
 mod outage;
+mod reading;
 mod records;
 mod sign_in;
 mod starters;

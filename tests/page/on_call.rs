@@ -24,7 +24,7 @@ inhibit_rules: [{ source_matchers: [shop=amber], target_matchers: [shop=birch] }
 time_intervals: [{ name: always, time_intervals: [{ weekdays: ['sunday:saturday'] }] }]
 ";
 
-fn change(alert: &str, shop: &str, state: &str, seconds_ago: i64) -> String {
+pub(super) fn change(alert: &str, shop: &str, state: &str, seconds_ago: i64) -> String {
     let time = Timestamp::now() - SignedDuration::from_secs(seconds_ago);
     let time = format!("{time:.3}");
     let key = json!({ "alert": alert, "shop": shop });

@@ -1,6 +1,7 @@
 // Records as rows: folded, a line of names and values to skim; unfolded, the exact bytes.
 
 import { h, keyed } from '../dom.js';
+import { Numeral, parseExactly, textOf } from '../exact.js';
 import { isSameDay, moment } from '../format.js';
 import { recordTools } from './record-tools.js';
 
@@ -38,14 +39,14 @@ function summary({ value, headers = [] }) {
   const pairs = [];
   const add = (object, before) => {
     for (const [name, v] of Object.entries(object)) {
-      if (v && typeof v === 'object') add(v, `${before}${name}.`);
+      if (isNested(v)) add(v, `${before}${name}.`);
       else
         pairs.push(
           h(
             'span',
             { class: 'pair' },
             h('small', {}, before + name),
-            ` ${TIME.test(v) ? moment(Date.parse(v)) : v}`,
+            ` ${TIME.test(v) ? moment(Date.parse(v)) : textOf(v)}`,
           ),
         );
     }
@@ -60,15 +61,17 @@ function keyText(key) {
   const parsed = parse(key);
   if (!parsed) return key;
   const columns = Object.entries(parsed).filter(([name]) => !/^window_(start|end)$/.test(name));
-  return columns.map(([, value]) => (value && typeof value === 'object' ? JSON.stringify(value) : value)).join(' · ') || h('small', {}, 'all');
+  return columns.map(([, value]) => textOf(value)).join(' · ') || h('small', {}, 'all');
 }
+
+/** @param {unknown} value */
+const isNested = (value) => !!value && typeof value === 'object' && !(value instanceof Numeral);
 
 /** A JSON object, or nothing. Numbers stay as they are written: an id may be longer than a number can be here. */
 function parse(text) {
-  const asWritten = (_, value, context) => (typeof value === 'number' ? (context?.source ?? value) : value);
   try {
-    const parsed = JSON.parse(text, asWritten);
-    return parsed && typeof parsed === 'object' ? parsed : null;
+    const parsed = parseExactly(text);
+    return isNested(parsed) ? parsed : null;
   } catch {
     return null;
   }
