@@ -247,7 +247,7 @@ async function settings(page) {
   await page.goto(`${kit.address}#/topics/orders?tab=Settings`);
   await kit.sees(page, '.figures', /^records6/);
   await press(page, 'Edit retention.ms');
-  await page.getByLabel('retention.ms', { exact: true }).fill('3600000');
+  await page.getByLabel('retention.ms', { exact: true }).fill('1h');
   await press(page, 'Save');
   await kit.sees(page, '.form .notes', /deletes the records that are older than 1h/);
   await kit.shoot(page, 'setting');

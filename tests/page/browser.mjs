@@ -184,6 +184,11 @@ const checks = {
     await isAccessible(page, 'a link');
     await page.getByRole('link', { name: 'orders' }).click();
     await until(page, says, ['.figures', /read-only mirror ofmain/]);
+    await kit.button(page, 'Import a file').click();
+    await page.getByLabel('File', { exact: true }).setInputFiles({ name: 'a.csv', mimeType: 'text/csv', buffer: Buffer.from('n\n1\n') });
+    await kit.sees(page, '.refusal', /mirror/);
+    await page.keyboard.press('Escape');
+    kit.expect(/status of 4\d\d/);
 
     // The link's alert is none of the rules.
     const declaration =

@@ -47,6 +47,15 @@ export async function outage({ address, open, sees, shoot, check, button, expect
       await shoot(page, 'outage-paused');
       await page.unrouteAll();
       await page.locator('.notice').waitFor({ state: 'hidden' });
+
+      // The figures of one time range must not pass for those of another.
+      await page.locator('.live').click();
+      await page.goto(`${address}#/groups/billing`);
+      await page.locator('.answer').waitFor();
+      await page.route(/\/api\/stream/, (route) => route.abort());
+      await button(page, '1 h').click();
+      await sees(page, '.notice', /^No connection/);
+      check(await page.locator('.answer').isHidden(), 'the old figures are shown for the new range');
       expect(/net::ERR_FAILED/);
     },
   };

@@ -20,7 +20,7 @@ async function run(helpers, steps) {
 
 export const layout = (helpers) => run(helpers, [importButton, otherYear, longGroup, dashboardRoom, buttons]);
 export const messages = (helpers, hookPort) =>
-  run(helpers, [oneRecord, fileName, noConnection, misspelledField, resultsOfFilter, (page) => failingReceiver(page, hookPort)]);
+  run(helpers, [oneRecord, fileName, noConnection, misspelledField, resultsOfFilter, emptyPartition, equality, (page) => failingReceiver(page, hookPort)]);
 
 /** Nothing covers the element, and it is on the screen without scrolling. */
 async function isInView(locator, name) {
@@ -141,6 +141,20 @@ async function resultsOfFilter(page) {
   await kit.sees(page, '.job-verdict', /^healthy: up to date$/);
   await page.getByRole('link', { name: 'Show its results' }).click();
   await kit.sees(page, '.records td', /^shop amber$/);
+}
+
+async function emptyPartition(page) {
+  await kit.request('POST', 'api/topics', { name: 'two', partitions: 2 });
+  await kit.request('POST', 'topics/two', { records: [{ value: {}, partition: 0 }] }, { 'content-type': 'application/vnd.kafka.json.v2+json' });
+  const declaration = 'topic: waits\nfrom: { topic: two }\ntime: { idle_timeout: 1d }\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\n';
+  await kit.request('POST', 'api/jobs', { declaration });
+  await page.goto(`${kit.address}#/jobs/waits`);
+  await kit.sees(page, '.answer', /waits for partition 1 of two/);
+}
+
+async function equality(page) {
+  await page.goto(`${kit.address}#/alerts`);
+  await kit.sees(page, '.changes td', /no longer equal to 0$/);
 }
 
 async function failingReceiver(page, port) {

@@ -23,6 +23,9 @@ fn messages_say_what_has_happened() {
     let Some(visit) = browser() else { return };
     let hook_port = free_port();
     let (broker, _file) = start("page-messages", hook_port);
+    let stopped = change("Stopped", "elm", "resolved", 60);
+    let stopped = stopped.replace("declined_rate > 0.05 and payments_per_minute > 50", "n = 0");
+    on(&broker, "produce events --key-separator |", &stopped).expect_success("produce");
     visit(&format!("messages/{hook_port}"), broker.http_address());
 }
 

@@ -28,6 +28,8 @@ export async function records({ address, open, sees, shoot, button, request, che
   await sees(page, '.sought', /The next 100 records with this text/);
   await sees(page, '.sought tbody tr:first-child td:nth-child(3)', /^201$/);
   await shoot(page, 'search-from-time');
+  await page.goBack();
+  await sees(page, '.sought', /The first 100 records with this text/);
 
   // A search has pages back in time too, and follows new records.
   await button(page, 'Back to the newest').click();

@@ -65,7 +65,7 @@ function limitOf(a) {
   if (a.topic === LINK_ALERTS) return past ? 'running again' : 'records may be missing';
   if (a.limit == null) return past + a.expr;
   const limit = a.anomaly ? against(number, a.limit, a.value_now ?? a.value) : unrounded(number, a.limit);
-  const side = { '>': 'above', '>=': 'at least', '<': 'below', '<=': 'at most' }[a.op] ?? 'limit';
+  const side = { '>': 'above', '>=': 'at least', '<': 'below', '<=': 'at most', '=': 'equal to', '==': 'equal to', '<>': 'other than', '!=': 'other than' }[a.op] ?? a.op;
   return a.anomaly ? `usually ${limit}` : `${past}${side} ${limit}`;
 }
 

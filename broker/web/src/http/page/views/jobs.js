@@ -212,7 +212,10 @@ function explain(job) {
   if (job.blindness) return [h('b', {}, 'The job cannot use its input.')];
   if (job.watermark == null) {
     const hasRead = job.combine.records_in > 0;
-    return [h('b', {}, hasRead ? `The records of ${source} have not set a watermark yet.` : `No record has come from ${source} yet.`)];
+    if (!hasRead) return [h('b', {}, `No record has come from ${source} yet.`)];
+    const empty = partitions.find((p) => !p.idle && !p.end_offset);
+    const why = empty ? ` The job waits for partition ${empty.partition} of ${empty.of}, until that has a record or is idle.` : '';
+    return [h('b', {}, `The records of ${source} have not set a watermark yet.`), why];
   }
   const window = next && `The window ${period(next[0], next[1])}`;
   const held = partitions.find((p) => holdsBack(p, partitions));

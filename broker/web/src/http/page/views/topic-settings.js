@@ -6,6 +6,7 @@ import { api, post, send } from '../live.js';
 import { command, quoted } from '../part.js';
 import { fetched } from '../request.js';
 import { offered } from '../session.js';
+import { ago } from '../times.js';
 
 /** @typedef {{ name: string, value: ?string, is_own: boolean }} Setting */
 
@@ -51,10 +52,11 @@ export function settingsTable(topic) {
 function changeSetting(topic, { name, value, is_own }, onChanged) {
   const address = api(['topics', topic, 'configs']);
   const input = h('input', { value: is_own ? value : '', placeholder: is_own ? 'Default' : `Default: ${value ?? ''}`, spellcheck: 'false', oninput: reset });
+  const hint = name.endsWith('.ms') && h('p', { class: 'quiet' }, 'Milliseconds, or a duration such as 90m or 7d.');
   const preview = h('div', { class: 'notes', role: 'status' });
   /** @type {?string} The text whose consequences the user has seen. */
   let reviewed = null;
-  const form = openForm({ title: `Change a setting of ${topic}`, content: [labelled(name, input), preview], action: 'Save', submit });
+  const form = openForm({ title: `Change a setting of ${topic}`, content: [labelled(name, input), hint, preview], action: 'Save', submit });
 
   function reset() {
     reviewed = null;
@@ -64,7 +66,7 @@ function changeSetting(topic, { name, value, is_own }, onChanged) {
 
   async function submit() {
     const typed = input.value;
-    const body = { configs: { [name]: typed.trim() || null } };
+    const body = { configs: { [name]: inUnitOf(name, typed.trim()) || null } };
     const { losses } = await post(address, { ...body, dry_run: true }, { signal: form.closed });
     if (typed !== input.value) return false;
     if (losses.length && typed !== reviewed) {
@@ -77,4 +79,14 @@ function changeSetting(topic, { name, value, is_own }, onChanged) {
     onChanged();
     return true;
   }
+}
+
+/**
+ * @param {string} name
+ * @param {string} typed
+ * @returns {string} A duration as milliseconds, if the setting takes those.
+ */
+function inUnitOf(name, typed) {
+  const ms = name.endsWith('.ms') && /^\d/.test(typed) ? ago(typed) : NaN;
+  return Number.isNaN(ms) ? typed : String(Math.round(ms));
 }

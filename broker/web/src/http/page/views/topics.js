@@ -101,7 +101,7 @@ function records(name, context) {
   };
   const newest = part(on, question, (node) => tail(node, name, question), { rows: 8 });
   // The same position may have new records.
-  const seek = (wanted) => ((sought.made = null), set({ ...NEWEST, ...wanted }));
+  const seek = (wanted) => ((sought.made = null), set({ ...NEWEST, ...wanted }, false));
   const show = async () => content(sought, position(), (at) => (at ? recordsFrom(name, at, seek) : []));
   // Each page may search much of the topic, so it waits for a pause in the typing.
   const typing = debounced(show, reportError);
