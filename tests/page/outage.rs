@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, streamgauge};
 use streamgauge_tests::cluster::Cluster;
-use streamgauge_tests::http::{get, get_json};
+use streamgauge_tests::http::{get, get_json, send};
 use streamgauge_tests::process::{poll, run_with_input, spawn_logged};
 
 use super::dashboards::on;
@@ -77,7 +77,23 @@ fn a_lost_broker_and_a_lost_majority_are_shown_as_such() {
     });
     visit("outage/broker", address);
 
+    // The last broker still has its partitions with a single replica.
+    let post = |path: &str, content_type: &str, body: Value| {
+        let (header, body) = (format!("Content-Type: {content_type}"), body.to_string());
+        let (status, answer) = send(address, "POST", path, &[&header], body.as_bytes());
+        assert_eq!(status, 200, "{}", answer.body);
+    };
+    let spread = json!({ "name": "spread", "partitions": 2, "replication_factor": 1 });
+    post("/api/topics", "application/json", spread);
+    let records = [0, 1].map(|partition| json!({ "value": 1, "partition": partition }));
+    let envelope = "application/vnd.kafka.json.v2+json";
+    post("/topics/spread", envelope, json!({ "records": records }));
+
     cluster.kill(others[1]);
+    awaits("/api/quorum", &|it| it["has_majority"] == false);
+    awaits("/api/topics/spread/tail", &|it| {
+        it["records"][0]["value"] == "1" && it["silent"] == json!([others[1]])
+    });
     awaits("/api/topics/triple", &|it| it["offline"] == 3);
     visit("outage/majority", address);
 }

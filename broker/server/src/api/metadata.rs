@@ -107,7 +107,12 @@ fn brokers(broker: &Broker, peer: &Peer) -> Vec<MetadataResponseBroker> {
         true => broker.node.config.lost_broker_grace_ms,
         false => 0,
     };
-    let alive = broker.node.brokers_alive_within(grace_ms);
+    let (node, id) = (&broker.node, broker.node.id());
+    let mut alive = node.brokers_alive_within(grace_ms);
+    // Without a majority, this broker sends clients to the others. Its own client cannot go there.
+    if !peer.has_connection() && alive.iter().all(|known| known.node_id != id) {
+        alive.extend(node.controller.read(|image| image.broker(id).cloned()));
+    }
     let addresses = alive
         .iter()
         .filter_map(|known| known.address_for(&peer.listener));

@@ -49,6 +49,11 @@ impl Peer {
         }
     }
 
+    /// False for [`Peer::without_connection`].
+    pub fn has_connection(&self) -> bool {
+        self.address.port() != 0
+    }
+
     /// Whether the client is librdkafka, or one of the libraries around it.
     pub fn is_librdkafka(&self) -> bool {
         self.software.get().is_some_and(|(name, version)| {
