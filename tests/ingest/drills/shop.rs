@@ -21,8 +21,9 @@ fn a_silent_shop_missing_orders_and_failed_payments_alert_and_its_nights_do_not(
     let last = steady_times().last().unwrap().as_second() / 60;
     let mut count = 0;
     for day in (0..8).rev() {
-        // Each night lasts from twelve to six hours before the present time of day.
-        let ages = (0..1440).rev().filter(|age| !(360..720).contains(age));
+        // The shop closes for six whole hours, the last of which was six hours ago.
+        let is_open = |age: &i64| !(6..12).contains(&(last / 60 - (last - age) / 60));
+        let ages = (0..1440).rev().filter(is_open);
         let orders = ages.flat_map(|age| (0..ORDERS_PER_MINUTE).map(move |it| (age, it)));
         let orders = orders.map(|(age, second)| {
             let time = (last - day * 1440 - age) * 60 + second;
