@@ -23,17 +23,21 @@ fn messages_say_what_has_happened() {
     let Some(visit) = browser() else { return };
     let hook_port = free_port();
     let (broker, _file) = start("page-messages", hook_port);
-    let stopped = change("Stopped", "elm", "resolved", 60);
+    let stopped =
+        change("Stopped", "elm", "firing", 600) + &change("Stopped", "elm", "resolved", 540);
     let stopped = stopped.replace("declined_rate > 0.05 and payments_per_minute > 50", "n = 0");
     on(&broker, "produce events --key-separator |", &stopped).expect_success("produce");
     visit(&format!("messages/{hook_port}"), broker.http_address());
 }
 
-/// The receiver `ops` is on that port. The topic `old` has one record, of 2020.
+/// The receiver `ops` is on that port, and hears nothing of the shop `elm`. The topic `old` has one
+/// record, of 2020.
 fn start(name: &str, hook_port: u16) -> (Broker, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     let receivers = format!(
-        "topics: [events]\nroute: {{ receiver: ops, group_wait: 0s }}\n\
+        "topics: [events]\n\
+         route: {{ receiver: ops, group_wait: 0s, \
+         routes: [{{ matchers: [shop=elm], group_wait: 1h }}] }}\n\
          receivers: {{ ops: {{ webhook: 'http://127.0.0.1:{hook_port}' }} }}\n"
     );
     std::fs::write(&file, receivers).expect("the file is written");

@@ -43,7 +43,8 @@ pub struct Progress {
     pub waits_for_records: bool,
     /// True while the job works off the backlog that it found when it started on its broker.
     pub is_catching_up: bool,
-    /// True if no record has arrived since the job started on its broker.
+    /// True if no record has arrived since the job started on its broker. Never for rules and
+    /// rollups, whose source is silent between two windows.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_only_backlog: bool,
     /// What the job is slowest at, in words.
@@ -359,6 +360,7 @@ impl Tracker {
         let delay_ms = |lag: &Lag| now_ms - lag.complete_at_ms().unwrap_or(first_ms);
         let advanced_at_ms = self.advances.iter().map(|advance| advance.at_ms).min();
         let skipped = plan.rules.as_ref().map(|rules| rules.skipped().clone());
+        let reads_results = plan.rules.is_some() || plan.latest.is_some();
         Progress {
             stalled_ms: advanced_at_ms.map(|at_ms| now_ms - at_ms),
             delay_ms: delay_ms(&self.offsets),
@@ -367,7 +369,8 @@ impl Tracker {
                 .saturating_add(self.transactions.expected_ms()),
             waits_for_records: !plan.reports_by_clock(),
             is_catching_up: self.start != Start::Over,
-            has_only_backlog: self.source_ends.is_none_or(|(first, last)| first == last),
+            has_only_backlog: !reads_results
+                && self.source_ends.is_none_or(|(first, last)| first == last),
             bottleneck: self.bottleneck.to_owned(),
             skipped_rules: skipped.unwrap_or_default(),
             failing_rules: self.failing_rules.clone(),
