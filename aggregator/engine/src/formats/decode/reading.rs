@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::layouts::LOOKAHEAD_BYTES;
-
 /// The outcome of splitting a record into rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Split<'a> {
@@ -34,12 +32,6 @@ impl Values<'_> {
         let start = bytes.len();
         write(bytes);
         self.places.push(start..bytes.len());
-    }
-
-    /// Adds the bytes that make the last row as fast to decode as the others.
-    pub(super) fn padded(mut self) -> Self {
-        self.bytes.to_mut().extend([0; LOOKAHEAD_BYTES]);
-        self
     }
 }
 

@@ -16,6 +16,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 
 use super::{BYTES_MAX, ROWS_MAX, TOO_MANY_ROWS, Unread, json_of};
+use crate::formats::decode::layouts::LOOKAHEAD_BYTES;
 use crate::formats::decode::reading::Values;
 use crate::formats::decode::{
     Decoder, Outline, PLAIN_FIELD, Part, PathStep, Projection, Schemas, check_listable,
@@ -134,7 +135,9 @@ impl Unnest {
             bytes: 0,
         };
         walk.enter(record)?;
-        Ok(walk.rows.padded())
+        // These bytes make the last row as fast to decode as the others.
+        walk.rows.bytes.to_mut().extend([0; LOOKAHEAD_BYTES]);
+        Ok(walk.rows)
     }
 }
 
