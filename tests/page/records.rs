@@ -109,7 +109,7 @@ fn the_records_behind_each_value_number_its_count() {
 }
 
 /// Jobs that do more with their records than to count them. `|` separates their fields.
-const UNUSUAL_JOBS: [&str; 9] = [
+const UNUSUAL_JOBS: [&str; 12] = [
     "from: { topic: calls } | distinct: { by: [id], within: 1m } | group_by: [code]",
     "from: { topic: calls } | distinct: { by: [id] } | where: code <> 1 | group_by: [code]",
     "from: { topic: calls } | distinct: { by: [id, code], within: 1h }",
@@ -122,6 +122,11 @@ const UNUSUAL_JOBS: [&str; 9] = [
     "sql: SELECT code, count(*) AS n FROM (SELECT * FROM calls QUALIFY ROW_NUMBER() OVER \
      (PARTITION BY id ORDER BY PROCTIME()) = 1) WHERE ok GROUP BY code, \
      TUMBLE(at, INTERVAL '1' MINUTE) | time: { idle_timeout: 1s }",
+    // Each code recurs every 10 s, from the first record to the last.
+    "from: { topic: calls } | distinct: { by: [code], within: 25s } | group_by: [ok]",
+    // The copy that arrives first is the later one.
+    "from: { topic: retries } | distinct: { by: [id], within: 1m } | group_by: [code]",
+    "from: { topic: retries } | distinct: { by: [id] }",
 ];
 
 #[test]
@@ -138,6 +143,17 @@ fn the_records_number_the_count_after_distinct_and_in_lists_and_keys() {
     });
     let calls = String::from_iter(calls);
     on(&broker, "produce calls --key-separator |", &calls).expect_success("produce");
+    let retries = (0..24_i64).flat_map(|id| {
+        let at = |code: i64| START_MS + id * 10_000 + code * 15_000;
+        [1, 0].map(|code| {
+            format!(
+                "{id}|{}\n",
+                json!({ "at": at(code), "id": id, "code": code })
+            )
+        })
+    });
+    let retries = String::from_iter(retries);
+    on(&broker, "produce retries --key-separator |", &retries).expect_success("produce");
     let jobs = UNUSUAL_JOBS.iter().enumerate().map(|(at, job)| {
         let mut text = format!("topic: job-{at}\n{}\n", job.replace(" | ", "\n"));
         if !job.contains("time:") {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::adhoc::Row;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::source_query::{PLACE_COLUMNS, Spelling, listing_query};
+use streamgauge_engine::source_query::{Duplicates, Listing, PLACE_COLUMNS, Spelling, listing};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::records::{self, ShownRecord};
 use streamgauge_process::blocking;
@@ -43,6 +43,12 @@ struct Found {
     timestamps: Option<[i64; 2]>,
 }
 
+/// One query of a listing.
+struct Pass {
+    found: Found,
+    duplicates: Duplicates,
+}
+
 /// `GET /api/topics/TOPIC/window?start=&end=&group=`. The bounds are event times; without an end, it
 /// is that of the window. The group is a JSON object of its columns.
 pub(super) async fn find(
@@ -73,8 +79,12 @@ pub(super) async fn find(
         ));
     };
     let (times, group) = (times(question, plan)?, source_query::group(question, plan)?);
-    let mut found = Found::default();
-    (found.window.start_ms, found.window.end_ms) = (times.start, times.end);
+    let (start_ms, end_ms) = (times.start, times.end);
+    let nothing = || {
+        let mut found = Found::default();
+        (found.window.start_ms, found.window.end_ms) = (start_ms, end_ms);
+        found
+    };
     let spelling = match question.parameter("key") {
         Some(_) => Spelling::Json,
         None => Spelling::JsonOrText,
@@ -82,23 +92,40 @@ pub(super) async fn find(
     let column = column.name.clone();
     let written = blocking::run(move || {
         let group = Vec::from_iter(group.iter().map(|(name, value)| (&**name, value.get())));
-        listing_query(&job, &column, (&group, spelling), times)
+        listing(&job, &column, (&group, spelling), times)
     });
     let written = (written.await).map_err(|error| Problem::unavailable(error.to_string()))?;
-    let query = written.map_err(Problem::bad_request)?;
+    let Listing {
+        passes,
+        mut duplicates,
+    } = written.map_err(Problem::bad_request)?;
     // A query needs all partitions.
     let missing =
         readable_partitions(broker, source, None).map_or_else(|_| Silent::new(), |it| it.1);
     if !missing.is_empty() {
-        return partial(&found, &missing);
+        return partial(&nothing(), &missing);
     }
-    match fold_rows((broker, caller, question), query, found, Found::add).await {
-        Ok((mut found, is_complete)) => {
-            found.window.is_complete = is_complete;
-            partial(&found, &missing)
+    let mut best = None;
+    for (query, times) in passes {
+        duplicates.begin(&times);
+        let found = nothing();
+        let pass = Pass { found, duplicates };
+        let folded = fold_rows((broker, caller, question), query, pass, Pass::add).await;
+        let (mut pass, is_whole) = match folded {
+            Ok(folded) => folded,
+            Err(refusal) => return Ok(refusal),
+        };
+        duplicates = pass.duplicates;
+        if !is_whole || duplicates.is_full() {
+            best.get_or_insert(pass.found);
+            break;
         }
-        Err(refusal) => Ok(refusal),
+        pass.found.window.is_complete = duplicates.is_certain();
+        if best.insert(pass.found).window.is_complete {
+            break;
+        }
     }
+    partial(&best.unwrap_or_else(nothing), &missing)
 }
 
 fn times(question: &Question, plan: &Plan) -> Result<Range<i64>, Problem> {
@@ -109,6 +136,14 @@ fn times(question: &Question, plan: &Plan) -> Result<Range<i64>, Problem> {
     let end_ms = question.number("end")?.or(window.map(|it| it.end()));
     let end_ms = end_ms.filter(|end_ms| *end_ms > start_ms);
     Ok(start_ms..end_ms.ok_or_else(|| Problem::bad_request("end must be later than start"))?)
+}
+
+impl Pass {
+    fn add(&mut self, row: &Row) {
+        if self.duplicates.admits(row) {
+            self.found.add(row);
+        }
+    }
 }
 
 impl Found {

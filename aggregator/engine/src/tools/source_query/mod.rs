@@ -2,8 +2,10 @@
 //!
 //! `trace` follows the value, its group and its window down the job's logical plan, and rewrites
 //! all conditions on the way for the scans. `statement` writes what arrives there as a flat SELECT,
-//! and `table` declares the topics as the job reads them.
+//! and `table` declares the topics as the job reads them. `duplicates` applies `distinct` to the
+//! rows of a listing.
 
+mod duplicates;
 mod statement;
 mod table;
 mod trace;
@@ -15,6 +17,7 @@ use serde::Serialize;
 use super::adhoc::{AdHoc, JobSources, Settings};
 use crate::compiled::plan::Plan;
 use crate::query::declaration::Declaration;
+pub use duplicates::Duplicates;
 use statement::Reader;
 use trace::Selection;
 
@@ -28,12 +31,21 @@ pub struct SourceQuery {
     pub format: Option<String>,
     /// How the rows differ from the records behind the value.
     pub notes: Vec<String>,
-    /// A [`listing_query`] must be run with these.
+    /// The query of a [`Listing`] must be run with these.
     #[serde(skip)]
     pub sources: JobSources,
 }
 
-/// The last columns of a [`listing_query`].
+/// The queries for all records behind a value, with the [`PLACE_COLUMNS`].
+#[derive(Debug)]
+pub struct Listing {
+    /// Each with the event times that it reads. The first after which `duplicates` is certain has
+    /// the answer.
+    pub passes: Vec<(SourceQuery, Range<i64>)>,
+    pub duplicates: Duplicates,
+}
+
+/// The columns that follow a record's own in a [`Listing`].
 pub const PLACE_COLUMNS: [&str; 5] = [
     "_its_partition",
     "_its_offset",
@@ -68,16 +80,31 @@ pub fn source_queries(
     queries.collect()
 }
 
-/// Returns the last of the [`source_queries`], unordered and with the [`PLACE_COLUMNS`].
-pub fn listing_query(
+/// Lists the records of the last of the [`source_queries`], in no particular order.
+pub fn listing(
     job: &Declaration,
     column: &str,
     (group, spelling): (&[(&str, &str)], Spelling),
     times: Range<i64>,
-) -> Result<SourceQuery, String> {
+) -> Result<Listing, String> {
     let plan = job.logical_plan();
-    let whole = by_filter(trace::selections(&plan.root, column, group, times)?).pop();
-    statement::write(job, &whole.unwrap_or_default(), Reader::Listing(spelling))
+    let selections = trace::selections(&plan.root, column, group, times.clone())?;
+    let whole = by_filter(selections).pop().unwrap_or_default();
+    let duplicates = match &whole[..] {
+        [only] if let Some(distinct) = &only.distinct => {
+            Duplicates::within((distinct.within_ms.or(job.forget_after_ms)).unwrap_or(i64::MAX))
+        }
+        _ => Duplicates::default(),
+    };
+    let window = whole.first().map_or(&times, |it| &it.times);
+    let passes = duplicates.passes(window).into_iter().map(|read| {
+        let query = statement::write(job, &whole, Reader::Listing(spelling, &read))?;
+        Ok((query, read))
+    });
+    Ok(Listing {
+        passes: passes.collect::<Result<_, String>>()?,
+        duplicates,
+    })
 }
 
 /// The selections without a filter come last.

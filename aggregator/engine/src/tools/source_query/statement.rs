@@ -5,6 +5,7 @@ use std::ops::Range;
 use jiff::Timestamp;
 use serde_json::Value;
 
+use super::duplicates;
 use super::table::{self, Table};
 use super::trace::{Deduplication, Selection, reference};
 use super::{PLACE_COLUMNS, SourceQuery, Spelling, string};
@@ -19,24 +20,26 @@ use crate::types::timestamp::{TimeReading, read_timestamp, timestamp_text};
 use crate::types::value::read_number;
 
 const HOUR_MS: i64 = 3_600_000;
-const DUPLICATES_NOTE: &str = "QUALIFY leaves out the duplicates.";
-const RECURRING_NOTE: &str = "QUALIFY leaves out the duplicates. If a key recurs for longer than the \
-    job remembers it, without a pause of that length, the job counts it again and the query does not.";
+const DUPLICATES_NOTE: &str = "QUALIFY leaves out the duplicates. It keeps the earliest record of a \
+    key, and the job the first to arrive.";
+const RECURRING_NOTE: &str = "If a key recurs for longer than the job remembers it, without a pause \
+    of that length, the job counts it again and the query does not.";
 
 /// Who runs a query.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reader {
+pub(super) enum Reader<'r> {
     /// A person, who has only the text and the format.
     Editor,
     /// The broker, which reads the topics as the job does, and needs the place of each record.
-    Listing(Spelling),
+    /// With `distinct`, it gets the records of these event times, and finds the duplicates itself.
+    Listing(Spelling, &'r Range<i64>),
 }
 
 /// `selections` are the parts of a union, and have the same filter.
 pub(super) fn write(
     job: &Declaration,
     selections: &[Selection<'_>],
-    reader: Reader,
+    reader: Reader<'_>,
 ) -> Result<SourceQuery, String> {
     let scans = selections.iter().filter_map(|it| match &it.scan.operator {
         Operator::Scan(scan) => Some((it, &**scan)),
@@ -56,6 +59,13 @@ pub(super) fn write(
         if is_union {
             selection.keep_duplicates();
         }
+        if selection.has_duplicates && reader != Reader::Editor {
+            return Err(
+                "the job removes duplicates across several steps or the parts of a union, which a \
+                 list cannot repeat"
+                    .to_owned(),
+            );
+        }
         if let Some(distinct) = &mut selection.distinct {
             distinct.within_ms = distinct.within_ms.or(job.forget_after_ms);
         }
@@ -63,12 +73,7 @@ pub(super) fn write(
         check_uses_of_time(&selection, &time)?;
         for name in names {
             let writer = Writer::new(&selection, scan, &name, reader);
-            parts.push(format!(
-                "SELECT {}\nFROM {}\n{}",
-                writer.columns(&time)?,
-                quoted(&name),
-                writer.clauses(&time)?
-            ));
+            parts.push(writer.select(&time)?);
             let key = selection
                 .order
                 .as_ref()
@@ -76,11 +81,14 @@ pub(super) fn write(
             order = key.map(|it| writer.operand(it)).transpose()?;
         }
         let repeated = repeated_hour(&time, &selection.times);
-        let recurring = selection.distinct.as_ref().map(|it| match it.within_ms {
-            Some(_) => RECURRING_NOTE.to_owned(),
-            None => DUPLICATES_NOTE.to_owned(),
-        });
-        for note in selection.notes.into_iter().chain(recurring).chain(repeated) {
+        let distinct = selection.distinct.as_ref();
+        let recurring = distinct.and_then(|it| it.within_ms).map(|_| RECURRING_NOTE);
+        let of_distinct = distinct
+            .map(|_| DUPLICATES_NOTE)
+            .into_iter()
+            .chain(recurring);
+        let of_distinct = of_distinct.map(str::to_owned);
+        for note in (selection.notes.into_iter().chain(of_distinct)).chain(repeated) {
             if !notes.contains(&note) {
                 notes.push(note);
             }
@@ -107,11 +115,16 @@ struct Writer<'w> {
     scan: &'w Scan,
     /// The scan under the table's name.
     table: Relation,
-    reader: Reader,
+    reader: Reader<'w>,
 }
 
 impl<'w> Writer<'w> {
-    fn new(selection: &'w Selection<'w>, scan: &'w Scan, name: &str, reader: Reader) -> Writer<'w> {
+    fn new(
+        selection: &'w Selection<'w>,
+        scan: &'w Scan,
+        name: &str,
+        reader: Reader<'w>,
+    ) -> Writer<'w> {
         let mut table = selection.scan.clone();
         name.clone_into(&mut table.name);
         Writer {
@@ -120,6 +133,51 @@ impl<'w> Writer<'w> {
             table,
             reader,
         }
+    }
+
+    fn select(&self, time: &TimeSource) -> Result<String, String> {
+        let (selection, times) = (self.selection, &self.selection.times);
+        let later = (selection.distinct.as_ref()).map_or(0, |it| it.later_conditions);
+        let (earlier, later) = (selection.conditions).split_at(selection.conditions.len() - later);
+        let conjuncts = |conditions: &[Scalar]| -> Result<Vec<String>, String> {
+            let all = conditions.iter().flat_map(Scalar::conjuncts);
+            all.map(|it| self.conjunct(&it)).collect()
+        };
+        let (earlier, mut chosen) = (conjuncts(earlier)?, conjuncts(later)?);
+        for (key, json) in &selection.group {
+            chosen.push(self.in_group(key, json)?);
+        }
+        for filter in &selection.filters {
+            chosen.push(self.conjunct(filter)?);
+        }
+        let joined = |parts: &[Vec<String>]| parts.concat().join("\n  AND ");
+        let start = vec![self.bound(time, ">=", times.start)?];
+        let end = vec![self.bound(time, "<", times.end)?];
+        let mut columns = self.columns(time)?;
+        // A record's other copies may be in another window or group, so WHERE must keep those.
+        let clauses = match (&selection.distinct, self.reader) {
+            (None, _) => joined(&[start, end, earlier, chosen]),
+            (Some(distinct), Reader::Editor) => {
+                let since = (distinct.within_ms).map_or(0, |it| times.start.saturating_sub(it));
+                let read = self.bounds(time, &(since..times.end))?;
+                let first = vec![self.is_first(distinct, time)?];
+                let (read, chosen) = (joined(&[read, earlier]), joined(&[first, start, chosen]));
+                format!("{read}\nQUALIFY {chosen}")
+            }
+            (Some(distinct), Reader::Listing(_, read)) => {
+                let [key, is_selected] = duplicates::COLUMNS;
+                let (text, chosen) = (self.key_text(distinct)?, joined(&[start, end, chosen]));
+                columns += &format!(", {text} AS {key}, ({chosen}\n) AS {is_selected}");
+                let read = joined(&[self.bounds(time, read)?, earlier]);
+                let read = if read.is_empty() { "true" } else { &read };
+                match distinct.is_sorted {
+                    true => format!("{read}\nORDER BY {}", PLACE_COLUMNS[4]),
+                    false => read.to_owned(),
+                }
+            }
+        };
+        let table = quoted(&self.table.name);
+        Ok(format!("SELECT {columns}\nFROM {table}\nWHERE {clauses}"))
     }
 
     fn columns(&self, time: &TimeSource) -> Result<String, String> {
@@ -133,36 +191,17 @@ impl<'w> Writer<'w> {
         Ok(format!("*{}", String::from_iter(columns)))
     }
 
-    /// A record's earlier copy may be in another window or group, so QUALIFY chooses those.
-    fn clauses(&self, time: &TimeSource) -> Result<String, String> {
-        let (selection, times) = (self.selection, &self.selection.times);
-        let later = (selection.distinct.as_ref()).map_or(0, |it| it.later_conditions);
-        let (earlier, later) = (selection.conditions).split_at(selection.conditions.len() - later);
-        let conjuncts = |conditions: &[Scalar]| -> Result<Vec<String>, String> {
-            let all = conditions.iter().flat_map(Scalar::conjuncts);
-            all.map(|it| self.conjunct(&it)).collect()
-        };
-        let start = self.bound(time, ">=", times.start)?;
-        let mut read = vec![self.bound(time, "<", times.end)?];
-        read.extend(conjuncts(earlier)?);
-        let mut chosen = conjuncts(later)?;
-        for (key, json) in &selection.group {
-            chosen.push(self.in_group(key, json)?);
+    /// One text for each key of a deduplication. NULL for a record that always passes.
+    fn key_text(&self, distinct: &Deduplication) -> Result<String, String> {
+        let mut text = "''".to_owned();
+        for key in &distinct.keys {
+            let json = format!("json_string({})", self.operand(key)?);
+            text += &match distinct.passes_nulls {
+                true => format!(" || {json} || ','"),
+                false => format!(" || coalesce({json}, 'null') || ','"),
+            };
         }
-        for filter in &selection.filters {
-            chosen.push(self.conjunct(filter)?);
-        }
-        let joined = |parts: &[Vec<String>]| parts.concat().join("\n  AND ");
-        let Some(distinct) = &selection.distinct else {
-            return Ok(format!("WHERE {}", joined(&[vec![start], read, chosen])));
-        };
-        let since = (distinct.within_ms).map(|it| times.start.saturating_sub(it));
-        if let Some(since) = since.filter(|it| *it > 0) {
-            read.insert(0, self.bound(time, ">=", since)?);
-        }
-        let first = vec![self.is_first(distinct, time)?, start];
-        let (read, chosen) = (joined(&[read]), joined(&[first, chosen]));
-        Ok(format!("WHERE {read}\nQUALIFY {chosen}"))
+        Ok(text)
     }
 
     fn is_first(&self, distinct: &Deduplication, time: &TimeSource) -> Result<String, String> {
@@ -180,6 +219,16 @@ impl<'w> Writer<'w> {
             None => format!("{previous} IS NULL"),
         });
         Ok(format!("({})", cases.join(" OR ")))
+    }
+
+    /// Leaves out the bounds that lie outside of the years 1970 to 9999.
+    fn bounds(&self, time: &TimeSource, times: &Range<i64>) -> Result<Vec<String>, String> {
+        let is_time = |ms: i64| ms > 0 && Timestamp::from_millisecond(ms).is_ok();
+        let bounds = [(">=", times.start), ("<", times.end)].into_iter();
+        let bounds = bounds.filter(|(_, ms)| is_time(*ms));
+        bounds
+            .map(|(sign, ms)| self.bound(time, sign, ms))
+            .collect()
     }
 
     fn bound(&self, time: &TimeSource, sign: &str, ms: i64) -> Result<String, String> {
@@ -230,7 +279,7 @@ impl<'w> Writer<'w> {
                 ColumnRef::Of(_, Origin::Path(_))
             );
         let has_spellings = |text| read_number(text).is_some() || read_timestamp(text).is_some();
-        let is_untyped = self.reader == Reader::Listing(Spelling::JsonOrText);
+        let is_untyped = matches!(self.reader, Reader::Listing(Spelling::JsonOrText, _));
         let key = self.operand(key)?;
         let value = json.parse::<Value>();
         Ok(

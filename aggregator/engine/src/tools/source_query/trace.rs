@@ -43,6 +43,8 @@ pub(super) struct Selection<'p> {
     pub order: Option<Scalar>,
     /// The job's deduplication, if a query can repeat it.
     pub distinct: Option<Deduplication>,
+    /// True if the job has one that a query cannot repeat.
+    pub has_duplicates: bool,
     pub notes: Vec<String>,
     /// The columns that the value is computed from.
     columns: Vec<Scalar>,
@@ -54,6 +56,8 @@ pub(super) struct Deduplication {
     pub keys: Vec<Scalar>,
     pub within_ms: Option<i64>,
     pub passes_nulls: bool,
+    /// True if it keeps the earliest record, and not the first to arrive.
+    pub is_sorted: bool,
     /// So many of the last conditions apply after it.
     pub later_conditions: usize,
 }
@@ -90,6 +94,7 @@ pub(super) fn selections<'p>(
         filter: None,
         order: None,
         distinct: None,
+        has_duplicates: false,
         notes: Vec::new(),
         columns: vec![named(column)],
         level: Level::Results,
@@ -163,6 +168,7 @@ impl<'p> Selection<'p> {
             keys: Vec::from_iter(distinct.by.iter().map(|it| it.expression.clone())),
             within_ms: distinct.within_ms,
             passes_nulls: distinct.passes_nulls,
+            is_sorted: matches!(input.operator, Operator::Sort(_)),
             later_conditions: below.conditions.len(),
         });
         Ok(vec![below])
@@ -171,6 +177,7 @@ impl<'p> Selection<'p> {
     /// Gives up a deduplication that a flat query cannot repeat.
     pub fn keep_duplicates(&mut self) {
         if self.distinct.take().is_some() {
+            self.has_duplicates = true;
             self.note(
                 "The job removes duplicates before it aggregates. The query lists them all.".into(),
             );
