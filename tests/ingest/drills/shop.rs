@@ -21,10 +21,9 @@ fn a_silent_shop_missing_orders_and_failed_payments_alert_and_its_nights_do_not(
     let last = steady_times().last().unwrap().as_second() / 60;
     let mut count = 0;
     for day in (0..9).rev() {
-        // Orders fall off for four hours before a night of four, and rise again after it.
-        let rate = |age: i64| (((age - 720).abs() - 120) / 20).clamp(0, ORDERS_PER_MINUTE);
-        let ages = (0..1440).rev();
-        let orders = ages.flat_map(|age| (0..rate(age)).map(move |it| (age, it)));
+        // Each night lasts from twelve to six hours before the present time of day.
+        let ages = (0..1440).rev().filter(|age| !(360..720).contains(age));
+        let orders = ages.flat_map(|age| (0..ORDERS_PER_MINUTE).map(move |it| (age, it)));
         let orders = orders.map(|(age, second)| {
             let time = (last - day * 1440 - age) * 60 + second;
             let time = jiff::Timestamp::from_second(time).unwrap();

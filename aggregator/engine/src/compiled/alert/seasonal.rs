@@ -245,10 +245,20 @@ impl Seasonal {
         })
     }
 
+    /// Each slot has the same weight, also one that has seen a season more than its neighbours.
+    /// Otherwise the last hour of a shop's day would outweigh the first two of its night.
     fn median_around(&self, season: &Season, slot: i64) -> Option<f64> {
-        let mut medians = Vec::with_capacity(3 * SEASONS);
+        let known = |slot: &Slot| slot.medians.into_iter().filter_map(Short::get);
+        let counts = self.around(season, slot).map(|slot| known(slot).count());
+        let weight = counts.fold(1, |weight: usize, count| {
+            let mut multiples = (1..).map(|factor| factor * weight);
+            multiples
+                .find(|it| it % count.max(1) == 0)
+                .unwrap_or(weight)
+        });
+        let mut medians = Vec::with_capacity(3 * weight);
         for slot in self.around(season, slot) {
-            medians.extend(slot.medians.iter().filter_map(|median| median.get()));
+            medians.extend(known(slot).cycle().take(weight));
         }
         median(&mut medians)
     }

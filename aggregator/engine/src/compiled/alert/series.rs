@@ -279,6 +279,23 @@ fn a_season_and_a_half_day_are_learned_before_anything_is_judged() {
 }
 
 #[test]
+fn the_usual_night_of_a_shop_that_closes_abruptly_is_within_the_band() {
+    let season = Season::new(DAY_MS, 10 * MINUTE_MS).unwrap();
+    for closes_ms in (0..6).map(|it| 18 * HOUR_MS + it * 10 * MINUTE_MS) {
+        let mut baseline = Seasonal::default();
+        for time_ms in (0..6 * DAY_MS).step_by(10 * MINUTE_MS as usize) {
+            let is_open = (closes_ms - 12 * HOUR_MS..closes_ms).contains(&(time_ms % DAY_MS));
+            let value = if is_open { 500.0 } else { 0.0 };
+            let window = Window::new(time_ms, time_ms + 10 * MINUTE_MS).unwrap();
+            if let Usual::Band(band) = baseline.usual(&season, window, 3.0) {
+                assert!(value >= band.lower, "{closes_ms}: at {time_ms}");
+            }
+            baseline.learn(&season, window, value);
+        }
+    }
+}
+
+#[test]
 fn a_level_that_has_changed_for_good_is_usual_after_half_a_day() {
     let season = Season::new(WEEK_MS, WINDOW_MS).unwrap();
     let mut baseline = Seasonal::default();
