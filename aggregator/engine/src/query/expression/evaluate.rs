@@ -111,6 +111,10 @@ fn evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evaluatio
     let mut value = try_evaluate(node, row);
     // The operands are dropped. The caller holds the value while it evaluates its other operands.
     row.held_bytes.set(held);
+    // A move of the whole result would wait for the narrower stores that have just written it.
+    if let Ok(Value::Int(number)) = value {
+        return Ok(Value::Int(number));
+    }
     let computed_bytes = match &value {
         Ok(
             Value::String(Cow::Owned(text))
@@ -249,7 +253,7 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             if row.errors_are_null {
                 check_divisor(*operator, &left, &right)?;
             }
-            arithmetic(*operator, &left, &right)?
+            return arithmetic(*operator, &left, &right);
         }
         Node::Negate(inner) => match evaluate(inner, row)? {
             Value::Double(value) => Value::Double(-value),
@@ -271,12 +275,14 @@ fn try_evaluate<'r>(node: &'r Node, row: &'r Row<'_>) -> Result<Value<'r>, Evalu
             cast(value.clone(), *target).unwrap_or_else(|_| unconverted("TRY_CAST", &value, row))
         }
         Node::Cast(inner, target, false) => cast(evaluate(inner, row)?, *target)?,
-        Node::Call(call) => match call.function.body {
-            Body::FirstNotNull => first_not_null(&call.arguments, row)?,
-            _ if call.evaluated().len() <= 3 => apply::<3>(call, row)?,
-            _ if call.evaluated().len() <= 8 => apply::<8>(call, row)?,
-            _ => apply::<ARGUMENTS_MAX>(call, row)?,
-        },
+        Node::Call(call) => {
+            return match call.function.body {
+                Body::FirstNotNull => first_not_null(&call.arguments, row),
+                _ if call.evaluated().len() <= 3 => apply::<3>(call, row),
+                _ if call.evaluated().len() <= 8 => apply::<8>(call, row),
+                _ => apply::<ARGUMENTS_MAX>(call, row),
+            };
+        }
     })
 }
 
@@ -348,7 +354,12 @@ fn apply<'r, const N: usize>(
         Body::Concat => concat(values.iter().map(|value| Ok(value.reborrow())), row),
         Body::ConcatAny => concat_any(&arguments, row),
         Body::Values(compute) if !strict.any(Value::is_null) => {
-            let value = compute(&arguments).or_else(|error| {
+            let value = compute(&arguments);
+            // See `evaluate`.
+            if let Ok(Value::Int(number)) = value {
+                return Ok(Value::Int(number));
+            }
+            let value = value.or_else(|error| {
                 let values = timestamps_as_text(values).ok_or_else(|| error.clone())?;
                 let values = &values;
                 compute(&Arguments {

@@ -90,6 +90,9 @@ impl<'c, 'r> Arguments<'c, 'r> {
     }
 
     pub(super) fn whole(&self, at: usize) -> Fallible<i64> {
+        if let Value::Int(whole) = self.value(at) {
+            return Ok(*whole);
+        }
         let number = self.value(at).to_number();
         let whole = number.and_then(|number| number.as_decimal()?.to_i64());
         whole.ok_or_else(|| self.wrong_type(at, "a whole number"))

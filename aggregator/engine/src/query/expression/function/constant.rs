@@ -19,7 +19,7 @@ use crate::types::timestamp::interval::Interval;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Constant {
-    Pattern(Regexp),
+    Pattern(Regex),
     JsonPath(JsonPath),
     OutputFormat(TimeFormat),
     InputFormat(TimeReading),
@@ -61,7 +61,7 @@ impl Constant {
             text.ok_or_else(|| format!("'{argument}' must be a string literal"))
         };
         Ok(Some(match parameter {
-            Parameter::Pattern => Constant::Pattern(Regexp(compilation.regex(literal()?)?)),
+            Parameter::Pattern => Constant::Pattern(compilation.regex(literal()?)?),
             Parameter::JsonPath => Constant::JsonPath(JsonPath::parse(literal()?)?),
             Parameter::OutputFormat => Constant::OutputFormat(TimeFormat::parse(literal()?)?),
             Parameter::InputFormat => Constant::InputFormat(read_input_format(literal()?)?),
@@ -93,7 +93,7 @@ impl Constant {
 
     pub(super) fn pattern(&self) -> Option<&Regex> {
         match self {
-            Constant::Pattern(Regexp(regex)) => Some(regex),
+            Constant::Pattern(regex) => Some(regex),
             _ => None,
         }
     }
@@ -197,6 +197,3 @@ fn choose(choices: &[&'static str], argument: &Expr) -> Result<&'static str, Str
         )
     })
 }
-
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Regexp(pub(super) Regex);

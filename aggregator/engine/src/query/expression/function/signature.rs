@@ -20,7 +20,7 @@ impl Canonical for Constant {
     /// Avoids the `Debug` of other crates' types, which may change with their versions.
     fn canonical(&self) -> String {
         match self {
-            Constant::Pattern(pattern) => pattern.0.as_str().canonical(),
+            Constant::Pattern(pattern) => pattern.as_str().canonical(),
             Constant::InputFormat(reading) => reading.canonical(),
             Constant::Zone(zone) => zone.canonical(),
             other => format!("{other:?}"),

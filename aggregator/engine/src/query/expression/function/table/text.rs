@@ -1,5 +1,7 @@
 //! Functions over texts. Lengths and positions count characters, and positions begin at 1.
 
+use memchr::memmem;
+
 use super::super::arguments::to_count;
 use super::prelude::*;
 use crate::formats::decode::child_count;
@@ -21,12 +23,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .doc("The number of bytes in UTF-8")
     .example("octet_length('héé')", "5"),
     Function::new("lower(s)", &[Text], Returns::Text, |call| {
-        Ok(string(call.text(0)?.to_lowercase()))
+        Ok(string(lower(call.text(0)?)))
     })
     .doc("`s` in lower case")
     .example("lower('WARN')", r#""warn""#),
     Function::new("upper(s)", &[Text], Returns::Text, |call| {
-        Ok(string(call.text(0)?.to_uppercase()))
+        Ok(string(upper(call.text(0)?)))
     })
     .doc("`s` in upper case")
     .example("upper('warn')", r#""WARN""#),
@@ -301,6 +303,34 @@ fn character_set<'c>(call: &Arguments<'c, '_>, at: usize) -> Fallible<&'c str> {
     }
 }
 
+fn lower(text: &str) -> String {
+    // Only this letter's case depends on its neighbours.
+    match text.contains('Σ') {
+        true => text.to_lowercase(),
+        false => in_case(text.to_ascii_lowercase(), char::to_lowercase),
+    }
+}
+
+fn upper(text: &str) -> String {
+    in_case(text.to_ascii_uppercase(), char::to_uppercase)
+}
+
+/// Converts the letters outside ASCII. The standard library converts each character by itself from
+/// the first of those on.
+fn in_case<L: Iterator<Item = char>>(text: String, convert: fn(char) -> L) -> String {
+    if text.is_ascii() {
+        return text;
+    }
+    let (mut result, mut rest) = (String::with_capacity(text.len()), text.as_str());
+    while let Some(at) = rest.bytes().position(|it| !it.is_ascii()) {
+        let mut letters = rest[at..].chars();
+        result.push_str(&rest[..at]);
+        result.extend(letters.next().into_iter().flat_map(convert));
+        rest = letters.as_str();
+    }
+    result + rest
+}
+
 fn initcap<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (mut result, mut is_in_word) = (String::new(), false);
     for letter in call.text(0)?.chars() {
@@ -392,14 +422,24 @@ fn pad<'r>(
 
 fn replace<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
     let (text, old, new) = (call.text(0)?, call.text(1)?, call.text(2)?);
-    let growth = match new.len().saturating_sub(old.len()) {
-        0 => 0,
-        each => each.saturating_mul(text.matches(old).count()),
-    };
-    if growth > GROWN_BYTES_MAX.saturating_sub(text.len()) {
-        return Err(call.error("the result is longer than 1 MiB"));
+    let (mut result, mut rest) = (String::with_capacity(text.len() + new.len().min(64)), text);
+    // An empty text occurs before each character, and at the end.
+    let first_length = |rest: &str| rest.chars().next().map(char::len_utf8);
+    while let Some(at) = memmem::find(rest.as_bytes(), old.as_bytes()) {
+        result.extend([&rest[..at], new]);
+        rest = &rest[at + old.len()..];
+        if new.len() > old.len() && result.len() + rest.len() > GROWN_BYTES_MAX {
+            return Err(call.error("the result is longer than 1 MiB"));
+        }
+        if old.is_empty() {
+            let Some(length) = first_length(rest) else {
+                break;
+            };
+            result.push_str(&rest[..length]);
+            rest = &rest[length..];
+        }
     }
-    Ok(string(text.replace(old, new)))
+    Ok(string(result + rest))
 }
 
 fn translate<'r>(call: &Arguments<'_, 'r>) -> Outcome<'r> {
@@ -444,4 +484,19 @@ fn position(text: &str, part: &str, skipped: usize) -> Value<'static> {
 fn consists_of(value: &Value<'_>, is_allowed: fn(char) -> bool) -> Value<'static> {
     let text = value.to_text();
     Value::Bool(!value.is_null() && !text.is_empty() && text.chars().all(is_allowed))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
+        #[test]
+        fn letter_cases_equal_those_of_the_standard_library(text in "[aZ .ΣσßİüŉǅK]{0,12}|.{0,9}") {
+            prop_assert_eq!(super::lower(&text), text.to_lowercase());
+            prop_assert_eq!(super::upper(&text), text.to_uppercase());
+        }
+    }
 }
