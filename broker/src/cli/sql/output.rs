@@ -72,7 +72,11 @@ impl Writer {
     /// Returns the text to print. Unless `is_urgent`, the first rows may wait for later ones.
     pub fn write(&mut self, rows: Vec<Row>, is_urgent: bool) -> String {
         if self.output == Output::Json {
-            return self.safe(rows.iter().flat_map(|row| [&row.json, "\n"]).collect());
+            let mut text = String::with_capacity(rows.iter().map(|row| row.json.len() + 1).sum());
+            // Each row is freed while it is in the processor's cache.
+            rows.into_iter()
+                .for_each(|row| text.extend([&row.json, "\n"]));
+            return self.safe(text);
         }
         self.held.extend(rows);
         let bytes: usize = self.held.iter().map(|row| row.json.len()).sum();

@@ -323,10 +323,12 @@ impl Rows {
     /// The positions of the rows up to the limit, in their order.
     fn wanted_positions(&self, rows: &mut [Sorted]) -> (Vec<usize>, Vec<Kinds>) {
         let mut kinds = self.external_kinds.clone();
+        let mut has_ambiguous = false;
         for (keys, _) in rows.iter() {
             zip(&mut kinds, keys).for_each(|(kinds, key)| kinds.add(key));
+            has_ambiguous |= is_ambiguous(keys);
         }
-        for (keys, _) in rows.iter_mut() {
+        for (keys, _) in rows.iter_mut().take_while(|_| has_ambiguous) {
             zip(&kinds, keys).for_each(|(kinds, key)| kinds.resolve(key));
         }
         let mut positions = sorted_positions(&self.order, rows.len(), |at| &rows[at].0);

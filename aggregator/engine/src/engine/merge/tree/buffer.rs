@@ -1,16 +1,20 @@
 //! Collects the rows of a query that ends by their partitions, for the operators that need all.
 
+use std::hint::black_box;
+
 use foldhash::HashMap;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use smallvec::SmallVec;
 
-use super::changes::Head;
+use super::changes::{Changes, Head};
 use super::packed_rows::{put_row, rows_in};
-use crate::compiled::tree::{Loaded, Output};
+use super::prefetch::{KEYS_MIN, with_column_keys};
+use crate::compiled::tree::{Loaded, Node, Output};
 
 /// The memory of a partition beside its key and its rows.
 const PARTITION_BYTES: usize = 256;
+const CACHE_LINE_BYTES: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
@@ -56,6 +60,18 @@ impl Buffer {
         Ok(())
     }
 
+    /// Reads into the processor's cache the places to which the first rows of an inbox are added.
+    pub fn prefetch(&self, key: &[Output], node: &Node, inbox: &Changes) {
+        if self.partitions.len() >= KEYS_MIN {
+            with_column_keys(key, node, inbox, |keys| {
+                let found = Vec::from_iter(keys.iter().filter_map(|it| self.partitions.get(*it)));
+                for partition in found {
+                    black_box(partition.rows.last().copied());
+                }
+            });
+        }
+    }
+
     /// Removes the partition with the least key, and returns the [rows](rows_in) that are left of it.
     pub fn pop(&mut self) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.is_sorted, true) {
@@ -67,6 +83,9 @@ impl Buffer {
         };
         self.bytes -= PARTITION_BYTES + key.len() + partition.bytes();
         partition.apply_retractions();
+        // The cache misses of a small partition then overlap.
+        let lines = partition.rows.iter().step_by(CACHE_LINE_BYTES).take(16);
+        black_box(lines.fold(0, |all, it| all | it));
         Some(partition.rows)
     }
 

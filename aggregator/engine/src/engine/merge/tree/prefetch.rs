@@ -102,23 +102,37 @@ pub(super) fn take_encoded(
 }
 
 /// The cells in memory that the first rows of an inbox are likely to need; none unless the key is
-/// made of columns. The encoding of a column is nearly always that of its value in a key.
+/// made of columns.
 pub(super) fn cells<'s, C: Cell>(
     store: &'s Store<C>,
     key: &[Output],
     node: &Node,
     inbox: &Changes,
 ) -> Vec<&'s C> {
+    if store.size().groups >= KEYS_MIN
+        && let Some(cells) = with_column_keys(key, node, inbox, |keys| store.prefetch(keys))
+    {
+        return cells;
+    }
+    read_ahead(store, node, inbox, |head, row, out| {
+        Output::encode_key(key, row, head.position, out).ok()
+    });
+    Vec::new()
+}
+
+/// Passes the likely keys of the first rows to `take`, if the key is made of columns. The encoding
+/// of a column is nearly always that of its value in a key.
+pub(super) fn with_column_keys<T>(
+    key: &[Output],
+    node: &Node,
+    inbox: &Changes,
+    take: impl FnOnce(&[&[u8]]) -> T,
+) -> Option<T> {
     let slots = key.iter().map(|output| match output {
-        Output::Column(slot) if store.size().groups >= KEYS_MIN => Some(*slot),
+        Output::Column(slot) => Some(*slot),
         _ => None,
     });
-    let Some(slots) = Option::<Vec<_>>::from_iter(slots).filter(|it| !it.is_empty()) else {
-        read_ahead(store, node, inbox, |head, row, out| {
-            Output::encode_key(key, row, head.position, out).ok()
-        });
-        return Vec::new();
-    };
+    let slots = Option::<Vec<_>>::from_iter(slots).filter(|it| !it.is_empty())?;
     let (mut row, mut bytes) = (Loaded::new(node.names.len(), false), Vec::new());
     let ranges = Vec::from_iter(inbox.iter().take(STEP_ROWS).map(|(head, columns)| {
         row.split(&node.slots[head.side], columns);
@@ -129,7 +143,7 @@ pub(super) fn cells<'s, C: Cell>(
         start..bytes.len()
     }));
     let keys = Vec::from_iter(ranges.into_iter().map(|range| &bytes[range]));
-    store.prefetch(&keys)
+    Some(take(&keys))
 }
 
 /// Hints at the cells of the first rows, if the disk is slow enough to compute their keys twice.

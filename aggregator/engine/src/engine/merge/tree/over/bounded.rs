@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::frames::{Current, Parts, Row, Sorted};
 use super::{Arguments, Doubts};
-use crate::compiled::tree::{FirstKey, Loaded, Over, OverCall};
+use crate::compiled::tree::{FirstKey, Loaded, Node, Over, OverCall};
 use crate::engine::merge::tree::buffer::Buffer;
-use crate::engine::merge::tree::changes::Head;
+use crate::engine::merge::tree::changes::{Changes, Head};
 use crate::engine::merge::tree::order::Ordered;
 use crate::engine::merge::tree::packed_rows::rows_in;
 use crate::engine::merge::tree::{Context, Stage};
@@ -138,6 +138,10 @@ impl BoundedStage {
 impl Stage for BoundedStage {
     fn take(&mut self, head: Head, row: &Loaded<'_>, _: &mut Context<'_>) -> Result<(), String> {
         self.buffer.add(&self.over.partition_by, head, row)
+    }
+
+    fn prefetch(&self, node: &Node, inbox: &Changes) {
+        self.buffer.prefetch(&self.over.partition_by, node, inbox);
     }
 
     fn fire(&mut self, context: &mut Context<'_>) -> bool {
