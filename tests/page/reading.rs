@@ -1,4 +1,4 @@
-//! What people read is in view, whole and true (`reading.mjs`).
+//! Checks in a browser that labels and messages are visible, uncut and correct (`reading.mjs`).
 
 use serde_json::json;
 use streamgauge_tests::broker::{Broker, NO_DISK_ALERT, free_port};

@@ -1,6 +1,5 @@
 //! Gives the shards their quotas for lagging replicas (KIP-73), from the brokers' dynamic settings
-//! and the current leaders. Also tells them the least rate of backlogs, and when the cluster's
-//! level allows a journal.
+//! and the current leaders. Also tells them the least rate of backlogs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

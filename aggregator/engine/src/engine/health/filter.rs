@@ -14,7 +14,7 @@ use crate::types::value::Value;
 
 /// The most fields of the condition, and the most values of each, that a warning shows.
 const EXAMPLES_MAX: usize = 3;
-/// Of a longer condition, such as a block list, a warning shows the beginning.
+/// A warning quotes at most this much of a condition, which may be a long block list.
 const CONDITION_BYTES_MAX: usize = 400;
 
 /// A warning for each condition that has left out rows, and kept none.

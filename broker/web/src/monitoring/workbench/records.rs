@@ -28,7 +28,8 @@ const TAIL_RECORDS_MAX: usize = 50;
 const PAGE_RECORDS_MAX: usize = 100;
 /// A search takes no permit of a query, so it may read less than one.
 const SEARCHED_BYTES_MAX: u64 = 256 << 20;
-/// That of all rows. The engine would skip a record whose own is absurd, such as one in nanoseconds.
+/// The event time given to every row. With its own timestamp, the engine would skip a record whose
+/// timestamp is out of range, such as one in nanoseconds.
 const EVENT_TIME_MS: i64 = 1 << 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,7 +161,7 @@ struct Search<'c> {
     wanted: Wanted,
     text: Arc<TextSearch>,
     session: Session,
-    /// Those that are online.
+    /// The partitions that are online.
     partitions: Vec<i32>,
     silent: Silent,
 }
