@@ -1,8 +1,8 @@
-//! What a new user runs first, end to end: the demo, README's tour, the tutorial and the examples.
+//! What a new user runs first, end to end: the demo, README, the tutorial and the examples.
 
 mod demo;
 mod examples;
+mod readme;
 mod starters;
-mod tour;
 mod tutorial;
 mod web_ui;

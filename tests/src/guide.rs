@@ -210,13 +210,18 @@ pub fn follow_with(page: &str, replacements: &[(&str, &str)]) {
     run(read(page), replacements, Shell::run_once);
 }
 
-/// Follows a page up to its first heading. A broker is running unless the page starts one.
+/// Follows a page up to its first heading.
 pub fn follow_example(page: &str) {
     println!("{page}");
     let text = read(page);
-    let example = text.split("\n## ").next().unwrap_or_default();
+    follow_text(text.split("\n## ").next().unwrap_or_default());
+}
+
+/// Follows an example, and repeats each step that only reads until it shows its output. A broker is
+/// running unless the example starts one.
+pub fn follow_text(example: &str) {
     let has_output = steps(example).iter().any(|it| !it.expected.is_empty());
-    assert!(has_output, "{page} does not open with an example");
+    assert!(has_output, "there is no example with output in: {example}");
     let start = match example.contains("streamgauge serve") {
         true => "",
         false => {
