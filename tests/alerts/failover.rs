@@ -1,4 +1,4 @@
-//! The broker that judges rules dies, or the one that tells people, and another one goes on.
+//! The broker that evaluates rules dies, or the one that tells people, and another one goes on.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,7 +15,7 @@ const STATE_TOPIC: &str = "__alert_state";
 
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-const JUDGED: &str = "\
+const EVALUATED: &str = "\
 topic: orders-per-second
 from: { topic: orders }
 time: { field: at, unit: ms, max_out_of_orderness: 200ms, idle_timeout: 1s }
@@ -27,8 +27,8 @@ topic: order-alerts
 from: { topic: orders-per-second }
 rules: [{ alert: OrdersStopped, expr: orders = 0, for: 8s }]
 ";
-/// The leader of this topic's first partition judges the rules.
-const JUDGE_TOPIC: &str = "__aggregation-order-alerts";
+/// The leader of this topic's first partition evaluates the rules.
+const EVALUATOR_TOPIC: &str = "__aggregation-order-alerts";
 
 /// Waits until the replicated state says that people know of a shop's alert. A notifier that dies
 /// before may have its message repeated.
@@ -91,7 +91,7 @@ fn a_rule_that_was_pending_on_a_broker_that_died_fires_once_and_in_time() {
     let mut cluster = Cluster::start("alerts-judge");
     let bootstrap = cluster.bootstrap();
     cluster.create_topic("orders", 1);
-    run_on(&bootstrap, &["apply", "-f", "-"], JUDGED).expect_success("apply");
+    run_on(&bootstrap, &["apply", "-f", "-"], EVALUATED).expect_success("apply");
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let at = now.expect("a time after 1970").as_millis();
     let order = format!("{{\"shop\":\"amber\",\"at\":{at}}}\n");
@@ -120,7 +120,7 @@ fn a_rule_that_was_pending_on_a_broker_that_died_fires_once_and_in_time() {
         said
     };
     wait_for(&["pending"]);
-    cluster.kill(cluster.leader(JUDGE_TOPIC, 0));
+    cluster.kill(cluster.leader(EVALUATOR_TOPIC, 0));
     let said = wait_for(&["pending", "firing"]);
     assert_eq!(said[0]["since"], said[1]["since"]);
     let time = |name: &str| -> jiff::Timestamp {

@@ -94,8 +94,8 @@ fn rules_and_alerts_are_told_as_prometheus_does() {
         let same = poll(TIME_MAX, || {
             theirs = comparable(prometheus.get(path));
             ours = comparable(get_json(broker.http_address(), path));
-            let is_judged = path.contains("record") || theirs.to_string().contains("pending");
-            (is_judged && theirs == ours).then_some(())
+            let is_evaluated = path.contains("record") || theirs.to_string().contains("pending");
+            (is_evaluated && theirs == ours).then_some(())
         });
         assert!(
             same.is_some(),

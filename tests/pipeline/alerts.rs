@@ -141,7 +141,7 @@ fn an_alert_fires_when_orders_stop_and_outlives_the_broker() {
     assert_eq!(resolved["since"], alert["since"]);
     assert!(resolved["value"].as_i64() > Some(0), "{resolved}");
 
-    // The past is judged as it was when it was the present.
+    // The past is evaluated as it was when it was the present.
     let test = |rules: &str| {
         let arguments = [
             "alert", "test", "-f", "-", "--last", "1h", "--format", "json",

@@ -1,5 +1,5 @@
-//! Silences: for some time, nobody is told of the alerts that they match. The alerts are judged and
-//! listed all the same.
+//! Silences: for some time, nobody is told of the alerts that they match. The alerts are evaluated
+//! and listed all the same.
 
 use std::sync::Arc;
 

@@ -43,7 +43,7 @@ pub struct JobSpec {
     pub gate: Gate,
     /// Higher limits of the newest version count, because only that one can be changed.
     pub limits: Limits,
-    /// The declaration of the source topic, if that has results on which alert rules are judged.
+    /// The declaration of the source topic, if that has results on which alert rules are evaluated.
     pub source_declaration: Option<StoredJob>,
     /// See [`crate::state::internal::StartMark::allowed_lateness_ms`].
     pub allowed_lateness_ms: Option<i64>,

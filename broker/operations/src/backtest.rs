@@ -116,16 +116,17 @@ fn evaluate(
         change.ok().flatten()
     });
     // A row that has not changed since before the period still counts in it.
-    let is_judged = |result: &&ReadResult| result.timestamp >= from || rules.are_over_table();
-    let judged = results.iter().filter(is_judged);
-    let judged = judged.filter_map(|result| plan.decoder.to_json(result.value.as_deref()?).ok());
+    let is_evaluated = |result: &&ReadResult| result.timestamp >= from || rules.are_over_table();
+    let evaluated = results.iter().filter(is_evaluated);
+    let evaluated =
+        evaluated.filter_map(|result| plan.decoder.to_json(result.value.as_deref()?).ok());
     let mut report = Report {
-        warnings: health::of_results(plan, judged),
+        warnings: health::of_results(plan, evaluated),
         topic: plan.topic.clone(),
         source: plan.source.topic.clone(),
         from,
         to,
-        results: results.iter().filter(is_judged).count(),
+        results: results.iter().filter(is_evaluated).count(),
         is_table: rules.are_over_table(),
         rules: Vec::new(),
     };
@@ -391,7 +392,7 @@ pub struct Report {
     pub source: String,
     pub from: i64,
     pub to: i64,
-    /// How many results were judged.
+    /// How many results were evaluated.
     pub results: usize,
     #[serde(skip)]
     pub is_table: bool,

@@ -1,5 +1,5 @@
-//! `alert test -f`: judges the rules in a file on results of the past, whether they are applied or
-//! not. It reads the topic with the results and changes nothing.
+//! `alert test -f`: evaluates the rules in a file on results of the past, whether they are applied
+//! or not. It reads the topic with the results and changes nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -182,7 +182,7 @@ pub(super) fn warn(topic: &str, warnings: &[Warning]) {
     }
 }
 
-/// The declarations with rules last, so that the results that they judge have been tried.
+/// The declarations with rules last, so that the results that they evaluate have been tried.
 pub(super) fn in_trial_order<'d>(
     declarations: impl IntoIterator<Item = &'d Declaration>,
 ) -> Vec<&'d Declaration> {

@@ -1,4 +1,4 @@
-//! Alerts through crashes at any point, beside a judge that sees all results at once.
+//! Alerts through crashes at any point, beside an evaluator that sees all results at once.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +39,8 @@ rules:
 ";
 
 /// What each rule says, and for how many minutes it waits: `for`, `keep_firing_for`.
-type Said = (Option<bool>, bool);
-type Naive = (&'static str, fn(Option<i64>) -> Said, i64, i64);
+type NaiveVerdict = (Option<bool>, bool);
+type Naive = (&'static str, fn(Option<i64>) -> NaiveVerdict, i64, i64);
 const NAIVE: [Naive; 3] = [
     ("Few", |orders| (Some(orders.unwrap_or(0) < 2), true), 0, 0),
     (
@@ -174,7 +174,7 @@ fn results(partition: usize, has_revisions: bool) -> impl Strategy<Value = Sourc
 /// The phases of an alert after each minute from the group's first one on.
 fn phases(
     orders: &BTreeMap<i64, Option<i64>>,
-    judge: fn(Option<i64>) -> Said,
+    evaluate: fn(Option<i64>) -> NaiveVerdict,
     wait: i64,
     keep: i64,
 ) -> Vec<&'static str> {
@@ -184,7 +184,7 @@ fn phases(
     let (mut held, mut over_for, mut is_up) = (0, 0, false);
     let minutes = *first..MINUTES;
     let phases = minutes.map(|minute| {
-        let (holds, is_over) = judge(orders.get(&minute).copied().flatten());
+        let (holds, is_over) = evaluate(orders.get(&minute).copied().flatten());
         match holds {
             // With `keep`, only the clock goes on.
             None if is_up => over_for += 1,
@@ -223,7 +223,7 @@ fn phase(state: &str) -> &'static str {
     }
 }
 
-fn judge_through_crashes(
+fn evaluate_through_crashes(
     sources: Vec<SourceLog>,
     internals: usize,
     steps: &[Step],
@@ -247,7 +247,7 @@ fn judge_through_crashes(
     let end = BEGIN_MS + MINUTES * MINUTE_MS;
     world.finish_with(&result("end", MINUTES, Some(3), 0), end + MINUTE_MS - 2);
 
-    let mut said: BTreeMap<(String, String), Vec<(String, String)>> = BTreeMap::new();
+    let mut emitted: BTreeMap<(String, String), Vec<(String, String)>> = BTreeMap::new();
     for record in world
         .internals
         .iter()
@@ -258,43 +258,47 @@ fn judge_through_crashes(
         let shop = text(&value["labels"]["shop"]);
         let states = (text(&value["before"]), text(&value["state"]));
         let key = (text(&value["alert"]), shop);
-        said.entry(key).or_default().push(states);
+        emitted.entry(key).or_default().push(states);
     }
     for ((alert, shop), orders) in found {
-        let (_, judge, wait, keep) = NAIVE.into_iter().find(|naive| naive.0 == alert).unwrap();
-        let mut expected = phases(&orders, judge, wait, keep);
-        let said = said
+        let (_, evaluate, wait, keep) = NAIVE.into_iter().find(|naive| naive.0 == alert).unwrap();
+        let mut expected = phases(&orders, evaluate, wait, keep);
+        let emitted = emitted
             .remove(&(alert.clone(), shop.clone()))
             .unwrap_or_default();
         let mut before = "inactive";
-        for states in &said {
-            assert_eq!(phase(&states.0), phase(before), "{alert} {shop}: {said:?}");
+        for states in &emitted {
+            assert_eq!(
+                phase(&states.0),
+                phase(before),
+                "{alert} {shop}: {emitted:?}"
+            );
             before = &states.1;
         }
         let last = expected.last().copied().unwrap_or("inactive");
         assert_eq!(
             phase(before),
             last,
-            "{alert} {shop}: {said:?} for {orders:?}"
+            "{alert} {shop}: {emitted:?} for {orders:?}"
         );
         if expected.contains(&"up") {
-            let mut said = said.iter();
-            assert!(said.any(|states| states.1 == "firing"), "{alert} {shop}");
+            let mut emitted = emitted.iter();
+            assert!(emitted.any(|states| states.1 == "firing"), "{alert} {shop}");
         }
         if !has_revisions {
             expected.insert(0, "inactive");
             expected.dedup();
             let mut told = vec!["inactive"];
-            told.extend(said.iter().map(|states| phase(&states.1)));
+            told.extend(emitted.iter().map(|states| phase(&states.1)));
             told.dedup();
-            assert_eq!(told, expected, "{alert} {shop}: {said:?} for {orders:?}");
+            assert_eq!(told, expected, "{alert} {shop}: {emitted:?} for {orders:?}");
         }
     }
 }
 
 /// A job that was down finds revised results together with all that followed.
 #[test]
-fn revised_results_that_come_together_are_all_judged_again() {
+fn revised_results_that_come_together_are_all_evaluated_again() {
     let plan = compile_over("alerts", RULES, |_| SourceTopic::of(Some(SOURCE))).unwrap();
     let minutes = |minutes: std::ops::Range<i64>| -> Vec<String> {
         let minutes = minutes.map(|minute| result("a", minute, Some(3), 0));
@@ -309,13 +313,16 @@ fn revised_results_that_come_together_are_all_judged_again() {
         world.step(&Step::Flush { appended: 0xff });
         world.step(&Step::Merge { internal: 0 });
     }
-    let said = &world.internals[0].results;
-    assert!(said.is_empty(), "no rule holds in any minute: {said:?}");
+    let emitted = &world.internals[0].results;
+    assert!(
+        emitted.is_empty(),
+        "no rule holds in any minute: {emitted:?}"
+    );
 }
 
 /// Each minute may be another matter for this rule, so each must be looked at.
 #[test]
-fn a_long_silence_is_judged_in_steps() {
+fn a_long_silence_is_evaluated_in_steps() {
     let rules = RULES.replace("orders < 2", "orders < 2 AND window_time > '2100'");
     let plan = compile_over("alerts", &rules, |_| SourceTopic::of(Some(SOURCE))).unwrap();
     let sources = vec![vec![
@@ -348,11 +355,11 @@ proptest! {
     #![proptest_config(test_scale::cases(96))]
 
     #[test]
-    fn alerts_are_those_of_a_naive_judge_through_any_crash(
+    fn alerts_are_those_of_a_naive_evaluator_through_any_crash(
         sources in (results(0, false), results(1, false)), internals in 1usize..4,
         steps in prop::collection::vec(step(), 0..120),
     ) {
-        judge_through_crashes(vec![sources.0, sources.1], internals, &steps, false);
+        evaluate_through_crashes(vec![sources.0, sources.1], internals, &steps, false);
     }
 
     #[test]
@@ -360,6 +367,6 @@ proptest! {
         sources in (results(0, true), results(1, true)), internals in 1usize..4,
         steps in prop::collection::vec(step(), 0..120),
     ) {
-        judge_through_crashes(vec![sources.0, sources.1], internals, &steps, true);
+        evaluate_through_crashes(vec![sources.0, sources.1], internals, &steps, true);
     }
 }

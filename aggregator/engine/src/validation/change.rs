@@ -2,7 +2,7 @@
 //!
 //! - `description`, `configs`, `late`, `dead_letter`, `limits`: a change takes effect at once.
 //! - `emit`: a change takes effect for results written from then on.
-//! - `rules`, `notify`, and `forget_after` beside them: a change takes effect for windows judged
+//! - `rules`, `notify`, and `forget_after` beside them: a change takes effect for windows evaluated
 //!   from then on. The job's log says from where.
 //! - `time.max_out_of_orderness`, `time.idle_timeout`, `time.max_ahead`: a change takes effect for
 //!   records read from then on; the watermark never goes back.

@@ -107,7 +107,7 @@ pub fn parts_for_new_version(
             Change::NeedsFreshState(parts) => parts,
             _ => Vec::new(),
         },
-        // Alert rules change in place, as long as they are judged on the same topic.
+        // Alert rules change in place, as long as they are evaluated on the same topic.
         (Err(_), Err(_)) if source_topic(old) == source_topic(new) => Vec::new(),
         (Err(_), Err(_)) => vec!["from.topic".to_owned()],
         _ => vec!["the declaration".to_owned()],
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_checked_against_the_results_that_they_are_judged_on() {
+    fn rules_are_checked_against_the_results_that_they_are_evaluated_on() {
         let rules = |source: &str, expr: &str| {
             let text = format!(
                 "topic: u\nfrom: {{ topic: {source} }}\nrules: [{{ alert: Low, expr: {expr} }}]\n"

@@ -19,7 +19,7 @@ pub enum CompileFailure {
     /// One line for each mistake.
     #[error("{0}")]
     Mistakes(String),
-    /// The rules cannot be judged before there is an aggregation that makes the source topic.
+    /// The rules cannot be evaluated before there is an aggregation that makes the source topic.
     #[error("{0}")]
     NoSource(String),
 }

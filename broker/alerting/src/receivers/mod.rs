@@ -50,7 +50,7 @@ type Sender = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), Failure>> + 
 pub struct Receivers {
     /// For an `alertmanager.yml`, it has the integrations, under names such as `ops/slack[0]`.
     pub by_name: BTreeMap<String, Receiver>,
-    /// Topics with alerts that other programs judge and write in our form.
+    /// Topics with alerts that other programs evaluate and write in our form.
     pub topics: Vec<String>,
     /// Where people find the page; empty if it is nowhere.
     pub external_url: String,

@@ -53,7 +53,7 @@ pub struct Compiled {
     /// See [`Migration::misread_expressions`].
     pub(super) misread: OnceLock<Vec<String>>,
     /// The topics that the job's rules or the fields above depend on, as they were then.
-    judged: Vec<(String, [SourceTopic; 2])>,
+    evaluated: Vec<(String, [SourceTopic; 2])>,
 }
 
 impl Compiled {
@@ -67,10 +67,10 @@ impl Compiled {
         else {
             return compiled;
         };
-        let judged = RefCell::new(BTreeMap::new());
+        let evaluated = RefCell::new(BTreeMap::new());
         let find = |source: &str| {
-            let mut judged = judged.borrow_mut();
-            let found = judged.entry(source.to_owned());
+            let mut evaluated = evaluated.borrow_mut();
+            let found = evaluated.entry(source.to_owned());
             let [_, next] = found.or_insert_with(|| present_and_next(cluster, source));
             next.clone()
         };
@@ -92,7 +92,7 @@ impl Compiled {
             // A job that has not begun gets another layout.
             Err(reason) => compiled.misfit = Some(reason),
         }
-        compiled.judged = Vec::from_iter(judged.into_inner());
+        compiled.evaluated = Vec::from_iter(evaluated.into_inner());
         compiled
     }
 
@@ -100,32 +100,36 @@ impl Compiled {
     /// version has, they go by that one. If they fit neither, those that still fit go on.
     fn of_job(cluster: &dyn JobCluster, topic: &str, declaration: &StoredJob) -> Compiled {
         let compile = |which: usize| {
-            let judged = RefCell::new(Vec::new());
+            let evaluated = RefCell::new(Vec::new());
             let plan = compile_over(topic, declaration, |source| {
                 let found = present_and_next(cluster, source);
-                judged.borrow_mut().push((source.to_owned(), found.clone()));
+                evaluated
+                    .borrow_mut()
+                    .push((source.to_owned(), found.clone()));
                 found[which].clone()
             });
-            let judged = judged.into_inner();
+            let evaluated = evaluated.into_inner();
             Compiled {
                 plan: plan.map(Arc::new),
                 declaration: declaration.clone(),
-                source_declaration: judged.first().and_then(|(_, found)| match &found[which] {
-                    SourceTopic::Derived(declaration) => Some(declaration.clone()),
-                    _ => None,
-                }),
+                source_declaration: evaluated
+                    .first()
+                    .and_then(|(_, found)| match &found[which] {
+                        SourceTopic::Derived(declaration) => Some(declaration.clone()),
+                        _ => None,
+                    }),
                 changelog: None,
                 rebinding: None,
                 appended_table: None,
                 misfit: None,
                 migration: OnceLock::new(),
                 misread: OnceLock::new(),
-                judged,
+                evaluated,
             }
         };
         let present = compile(0);
         let (Err(_), Some((source, [SourceTopic::Derived(now), SourceTopic::Derived(later)]))) =
-            (&present.plan, present.judged.first())
+            (&present.plan, present.evaluated.first())
         else {
             return present;
         };
@@ -155,13 +159,13 @@ impl Compiled {
         next
     }
 
-    /// Rules are checked again when the results that they are judged on have changed.
+    /// Rules are checked again when the results that they are evaluated on have changed.
     pub fn is_current(&self, cluster: &dyn JobCluster, version: &Version) -> bool {
         let latest = self.plan.as_ref().map(|plan| plan.latest.as_ref());
         self.declaration == version.declaration
             && !latest.is_ok_and(|latest| latest.map(|latest| latest.upserts) != version.upserts())
             && self
-                .judged
+                .evaluated
                 .iter()
                 .all(|(source, known)| present_and_next(cluster, source) == *known)
     }

@@ -5,8 +5,8 @@
 //!   job asks when its clock has passed the end of a window, and has read all records.
 //! - `time: processing`: the job's own clock tells.
 //! - The source has the results of another job, and their times count: that job tells how far they
-//!   are complete, see `shard/derived_times.rs`. Alert rules do not wait for that. They are judged
-//!   once the job has reported a window, and again if it revises the result.
+//!   are complete, see `shard/derived_times.rs`. Alert rules do not wait for that. They are
+//!   evaluated once the job has reported a window, and again if it revises the result.
 //!
 //! In all other cases only records move the watermark, and idle partitions do not hold it back.
 

@@ -16,9 +16,9 @@
 //! that is 0. After a fence, batches of earlier epochs are skipped. Another header has the batch's
 //! tallies; earlier releases ignore it, like the ledger in a checkpoint.
 //!
-//! Alert rules may change while their job runs. From a "rules" on, the partition is judged by those
-//! of the declaration in it. So a restart judges each window by the rules of then, and says nothing
-//! twice.
+//! Alert rules may change while their job runs. From a "rules" on, the partition is evaluated by
+//! those of the declaration in it. So a restart evaluates each window by the rules of then, and
+//! says nothing twice.
 //!
 //! A checkpoint's batches lie among combine's, in order. The checkpoint counts only once its last
 //! chunk is there. It holds the state at an offset before its own, so a restart restores it and
@@ -89,7 +89,7 @@ pub struct StartMark {
     /// The declaration to which the state belongs, word for word. Empty in a legacy mark.
     #[serde(default)]
     pub declaration: StoredJob,
-    /// That of the source topic, if the job judges alert rules on its results.
+    /// That of the source topic, if the job evaluates alert rules on its results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_declaration: Option<StoredJob>,
     /// Those of the jobs before the source on which the key and the time of its rows depend.

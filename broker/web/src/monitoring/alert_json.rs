@@ -182,7 +182,7 @@ fn fields(value: Value) -> Map<String, Value> {
 
 /// What an alert is about: its name, group and condition. It has lasted until `until_ms`.
 pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Map<String, Value> {
-    let judged = match change.source.is_empty() {
+    let evaluated = match change.source.is_empty() {
         true => alert_topic,
         false => &change.source,
     };
@@ -194,7 +194,7 @@ pub(super) fn described(change: &Change, alert_topic: &str, until_ms: i64) -> Ma
     let condition = Condition::of(&change.expr);
     fields(json!({
         "alert": change.alert,
-        "topic": judged,
+        "topic": evaluated,
         "alert_topic": alert_topic,
         "labels": labels,
         "severity": change.labels.get("severity"),

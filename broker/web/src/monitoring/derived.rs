@@ -59,10 +59,10 @@ pub(super) fn list(
 pub(super) fn describe<'a>(derived: &'a Derived, alerts: &[Arc<Derived>]) -> DerivedTopic<'a> {
     let plan = &derived.plan;
     let columns = drawn_columns(plan);
-    let judges = alerts
+    let evaluates = alerts
         .iter()
         .filter(|alerts| alerts.plan.source.topic == plan.topic);
-    let mut rules = judges.filter_map(|alerts| alerts.plan.rules.as_ref());
+    let mut rules = evaluates.filter_map(|alerts| alerts.plan.rules.as_ref());
     let watched = rules.find_map(|rules| {
         let mut names = view::names(&rules.iter().next()?.text).into_iter();
         names.find_map(|name| columns.iter().copied().find(|column| *column == name))

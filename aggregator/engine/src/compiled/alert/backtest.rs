@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use super::judge::{Judge, Said};
+use super::evaluator::{AlertRecord, RuleEvaluator};
 use super::{RowAlerts, Rule, Rules};
 use crate::compiled::plan::Plan;
 use crate::types::value::write_json_string;
 use crate::windowing::window::Window;
 
-/// A record of the topic on whose results the rules are judged.
+/// A record of the topic on whose results the rules are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PastResult<'r> {
     /// The record's Kafka timestamp.
@@ -21,8 +21,8 @@ pub struct PastResult<'r> {
 
 /// The records that the alert topic would have got, in the order of their windows. `plan` is that
 /// of the alert topic. The results must be in the order in which they lie in their partitions, and
-/// may be of several. All groups are judged up to `until_ms`, or to the end of the last window with
-/// a result if that is later.
+/// may be of several. All groups are evaluated up to `until_ms`, or to the end of the last window
+/// with a result if that is later.
 ///
 /// Revised results count as if they had been there at once. So an alert that was taken back later
 /// does not appear.
@@ -33,9 +33,9 @@ pub fn backtest<'r>(
     plan: &Plan,
     results: impl IntoIterator<Item = PastResult<'r>>,
     until_ms: i64,
-) -> Vec<Said> {
-    let Ok(said) = backtest_within(plan, results, until_ms, |_| Ok::<(), Infallible>(()));
-    said
+) -> Vec<AlertRecord> {
+    let Ok(emitted) = backtest_within(plan, results, until_ms, |_| Ok::<(), Infallible>(()));
+    emitted
 }
 
 /// Like [`backtest`]. `reserve` gets the size of the records so far, and its error ends the test.
@@ -44,20 +44,20 @@ pub fn backtest_within<'r, E>(
     results: impl IntoIterator<Item = PastResult<'r>>,
     until_ms: i64,
     mut reserve: impl FnMut(usize) -> Result<(), E>,
-) -> Result<Vec<Said>, E> {
+) -> Result<Vec<AlertRecord>, E> {
     let Some(rules) = &plan.rules else {
         return Ok(Vec::new());
     };
     let (mut counted, mut bytes) = (0, 0);
-    let mut check = |said: &[Said]| {
-        let new = said
+    let mut check = |emitted: &[AlertRecord]| {
+        let new = emitted
             .iter()
-            .skip(std::mem::replace(&mut counted, said.len()));
+            .skip(std::mem::replace(&mut counted, emitted.len()));
         bytes += new.map(|it| it.key.len() + it.value.len()).sum::<usize>();
         reserve(bytes)
     };
     let mut groups: BTreeMap<Vec<u8>, BTreeMap<Window, Option<Cow<'_, str>>>> = BTreeMap::new();
-    let (mut end_ms, mut said) = (until_ms, Vec::new());
+    let (mut end_ms, mut emitted) = (until_ms, Vec::new());
     for result in results {
         if rules.has_events()
             && let Some(Ok(json)) = result.value.map(|value| plan.decoder.to_json(value))
@@ -67,9 +67,9 @@ pub fn backtest_within<'r, E>(
             rules.detect(
                 &group.unwrap_or_default(),
                 (result.timestamp, &json),
-                &mut said,
+                &mut emitted,
             );
-            check(&said)?;
+            check(&emitted)?;
         }
         if rules.iter().all(Rule::is_of_events) {
             continue;
@@ -106,12 +106,12 @@ pub fn backtest_within<'r, E>(
     }
     for (group, mut results) in groups {
         if rules.are_over_table() {
-            evaluate_row(rules, &group, results, end_ms, &mut said, &mut check)?;
+            evaluate_row(rules, &group, results, end_ms, &mut emitted, &mut check)?;
             continue;
         }
-        let mut judge = Judge::default();
+        let mut evaluator = RuleEvaluator::default();
         loop {
-            let silent = judge.next_silent(rules);
+            let silent = evaluator.next_silent(rules);
             let silent = silent.filter(|window| window.end() <= end_ms);
             let result = results.first_key_value().map(|(window, _)| *window);
             let Some(window) = silent.into_iter().chain(result).min() else {
@@ -120,19 +120,19 @@ pub fn backtest_within<'r, E>(
             let result = results.remove(&window).flatten();
             let next = results.first_key_value();
             let silent_to_ms = next.map_or(end_ms, |(next, _)| next.start());
-            judge.judge(
+            evaluator.evaluate(
                 rules,
                 &group,
                 window,
                 result.as_deref(),
                 silent_to_ms,
-                &mut said,
+                &mut emitted,
             );
-            check(&said)?;
+            check(&emitted)?;
         }
     }
-    said.sort_by(|left, right| (left.window, &left.key).cmp(&(right.window, &right.key)));
-    Ok(said)
+    emitted.sort_by(|left, right| (left.window, &left.key).cmp(&(right.window, &right.key)));
+    Ok(emitted)
 }
 
 /// Evaluates the rules on the changes of one row, and on the timers between them.
@@ -141,8 +141,8 @@ fn evaluate_row<E>(
     group: &[u8],
     mut changes: BTreeMap<Window, Option<Cow<'_, str>>>,
     end_ms: i64,
-    said: &mut Vec<Said>,
-    check: &mut impl FnMut(&[Said]) -> Result<(), E>,
+    emitted: &mut Vec<AlertRecord>,
+    check: &mut impl FnMut(&[AlertRecord]) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut alerts = RowAlerts::default();
     loop {
@@ -155,8 +155,8 @@ fn evaluate_row<E>(
             alerts.set_row(row.as_deref());
         }
         let same_to_ms = changes.keys().next().map_or(end_ms, Window::start);
-        alerts.evaluate(rules, group, tick, same_to_ms, said);
-        check(said)?;
+        alerts.evaluate(rules, group, tick, same_to_ms, emitted);
+        check(emitted)?;
     }
 }
 
@@ -187,12 +187,12 @@ mod tests {
                 key: None,
                 value: Some(value.as_bytes()),
             });
-            let said = backtest(&plan, results, until_ms).into_iter();
-            let states = said.map(|said| {
-                let record: serde_json::Value = serde_json::from_slice(&said.value).unwrap();
+            let emitted = backtest(&plan, results, until_ms).into_iter();
+            let states = emitted.map(|emitted| {
+                let record: serde_json::Value = serde_json::from_slice(&emitted.value).unwrap();
                 let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
                 let (shop, state) = (text(&record["labels"]["shop"]), text(&record["state"]));
-                format!("{} {shop} {state}", said.window.end() / 60_000)
+                format!("{} {shop} {state}", emitted.window.end() / 60_000)
             });
             states.collect()
         };
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(states(6 * 60_000), [&expected[..], &later].concat());
     }
 
-    /// Judges sessions, each given by its end in seconds and its orders.
+    /// Evaluates sessions, each given by its end in seconds and its orders.
     fn over_sessions(window: &str, rule: &str, sessions: &[(i64, i64)]) -> Vec<String> {
         let source = SOURCE.replace("{ tumbling: 1m }", window);
         let rules = format!(
@@ -221,17 +221,17 @@ mod tests {
             key: None,
             value: Some(value.as_bytes()),
         });
-        let said = backtest(&plan, results, i64::MIN);
-        let states = said.iter().map(|said| {
-            let record: serde_json::Value = serde_json::from_slice(&said.value).unwrap();
+        let emitted = backtest(&plan, results, i64::MIN);
+        let states = emitted.iter().map(|emitted| {
+            let record: serde_json::Value = serde_json::from_slice(&emitted.value).unwrap();
             let state = record["state"].as_str().unwrap();
-            format!("{} {state}", said.window.end() / 1_000)
+            format!("{} {state}", emitted.window.end() / 1_000)
         });
         states.collect()
     }
 
     #[test]
-    fn a_session_is_judged_at_once_and_its_alert_stays_up_for_a_pause() {
+    fn a_session_is_evaluated_at_once_and_its_alert_stays_up_for_a_pause() {
         let rule = "expr: orders > 5";
         let sessions = [(3_610, 9), (5_500, 1), (20_000, 1)];
         let window = "{ session: 30m }";
@@ -253,9 +253,9 @@ mod tests {
 
     /// A long session is cut at the full hour, right after another one has ended.
     #[test]
-    fn sessions_that_end_right_after_each_other_are_both_judged() {
+    fn sessions_that_end_right_after_each_other_are_both_evaluated() {
         let sessions = [(3_599, 9), (3_600, 1), (7_200, 1)];
-        let said = over_sessions("{ session: 1m, max: 1h }", "expr: orders > 5", &sessions);
-        assert_eq!(said.first().map(String::as_str), Some("3599 firing"));
+        let emitted = over_sessions("{ session: 1m, max: 1h }", "expr: orders > 5", &sessions);
+        assert_eq!(emitted.first().map(String::as_str), Some("3599 firing"));
     }
 }

@@ -162,12 +162,12 @@ pub struct Change<
     /// What `expr` compares.
     #[serde(default)]
     pub value: Json,
-    /// The columns of the result that was judged. Null if there was none.
+    /// The columns of the result that was evaluated. Null if there was none.
     #[serde(default, deserialize_with = "object_or_null")]
     pub values: Columns,
     #[serde(default)]
     pub expr: String,
-    /// The topic that was judged.
+    /// The topic that was evaluated.
     #[serde(default)]
     pub source: String,
     #[serde(default)]

@@ -8,8 +8,8 @@ use streamgauge_protocol::batch::RecordRef;
 use super::bounds::{ANNOTATION_BYTES_MAX, ANNOTATIONS_BYTES_MAX, truncated};
 use super::change::State;
 use super::columns::Columns;
-use super::judge::Said;
-use super::record::{Sight, Transition};
+use super::evaluator::AlertRecord;
+use super::record::{EvalContext, Transition};
 use super::state::{AlertState, Verdict};
 use super::{Rule, Rules};
 use crate::compiled::row_id::replaced_row;
@@ -63,7 +63,7 @@ impl Rules {
         &self,
         group: &[u8],
         (time_ms, json): (i64, &str),
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) -> bool {
         let instant = Window::new(time_ms, time_ms.saturating_add(1));
         let Some((mut row, window)) = self.columns.decode(json).zip(instant) else {
@@ -72,7 +72,7 @@ impl Rules {
         Columns::add_omitted_bounds(&self.source, window, &mut row);
         let rules = || self.iter().filter(|rule| rule.is_of_events());
         let has_failure = rules().any(|rule| rule.failure(&mut row).is_some());
-        let sight = Sight {
+        let context = EvalContext {
             rules: self,
             group,
             window,
@@ -90,7 +90,7 @@ impl Rules {
                 times: AlertState::fired(time_ms, time_ms, time_ms),
                 reason: None,
             };
-            said.push(sight.record(rule, transition));
+            emitted.push(context.record(rule, transition));
         }
         !has_failure
     }

@@ -25,12 +25,12 @@ proptest! {
     #[test]
     fn an_alert_follows_the_last_value_that_decides(windows in prop::collection::vec(0..5_usize, 1..40)) {
         let (mut shop, mut is_high) = (Shop::new("- { alert: High, expr: best > 90 }"), false);
-        shop.judge(0, Some(&with_best(1)));
+        shop.evaluate(0, Some(&with_best(1)));
         for (minute, kind) in (1..).zip(windows) {
             let values = [json!(99), json!(1), Json::Null, json!("-")];
-            shop.judge(minute, values.get(kind).map(|it| with_best(it.clone())).as_ref());
+            shop.evaluate(minute, values.get(kind).map(|it| with_best(it.clone())).as_ref());
             is_high = [true, false].get(kind).copied().unwrap_or(is_high);
-            prop_assert_eq!(shop.judge.has_firing(), is_high);
+            prop_assert_eq!(shop.evaluator.has_firing(), is_high);
         }
     }
 }
@@ -38,29 +38,29 @@ proptest! {
 #[test]
 fn a_declared_ok_resolves_and_a_pending_alert_needs_evidence_to_go_on() {
     let mut shop = Shop::new("- { alert: High, expr: best > 90, no_data: ok }");
-    assert_eq!(shop.judge(0, Some(&with_best(99))), FIRES);
-    assert_eq!(shop.judge(1, Some(&with_best(Json::Null))), ENDS);
+    assert_eq!(shop.evaluate(0, Some(&with_best(99))), FIRES);
+    assert_eq!(shop.evaluate(1, Some(&with_best(Json::Null))), ENDS);
     let mut shop = Shop::new("- { alert: High, expr: best > 90, for: 2m }");
-    shop.judge(0, Some(&with_best(99)));
-    assert_eq!(shop.judge(1, None), ["inactive after pending"]);
+    shop.evaluate(0, Some(&with_best(99)));
+    assert_eq!(shop.evaluate(1, None), ["inactive after pending"]);
 }
 
 #[test]
 fn only_an_alert_on_silence_outlasts_its_group() {
     let rules = "- { alert: High, expr: best > 90 }\n- { alert: Silent, expr: orders = 0 }";
     let mut shop = Shop::new(rules);
-    shop.judge(0, Some(&with_best(99)));
-    let ends = |said: Vec<String>| said.iter().filter(|it| *it == ENDS[0]).count();
+    shop.evaluate(0, Some(&with_best(99)));
+    let ends = |emitted: Vec<String>| emitted.iter().filter(|it| *it == ENDS[0]).count();
     assert_eq!(ends(shop.is_silent_to(900 * DAY)), 1);
     let mut records = shop
-        .said
+        .emitted
         .iter()
         .map(|it| String::from_utf8_lossy(&it.value));
     assert!(records.any(|it| it.contains("the data stopped: no results for 1day")));
     let mut saved = Vec::new();
-    shop.judge.save(&mut saved);
-    shop.judge = Judge::restore(&mut Reader::new("judge", &saved)).unwrap();
-    assert_eq!(shop.judge(900 * DAY, Some(&with_best(1))), ENDS);
+    shop.evaluator.save(&mut saved);
+    shop.evaluator = RuleEvaluator::restore(&mut Reader::new("judge", &saved)).unwrap();
+    assert_eq!(shop.evaluate(900 * DAY, Some(&with_best(1))), ENDS);
 
     for is_declared in [true, false] {
         let forget_after = if is_declared {
@@ -70,7 +70,7 @@ fn only_an_alert_on_silence_outlasts_its_group() {
         };
         let mut shop = Shop::new(&format!("{rules}{forget_after}"));
         shop.rules.history_to_ms = (!is_declared).then_some(9 * DAY * 60_000);
-        shop.judge(0, Some(&with_best(99)));
+        shop.evaluate(0, Some(&with_best(99)));
         assert_eq!(ends(shop.is_silent_to(900 * DAY)), 2);
     }
 }
@@ -89,11 +89,11 @@ fn an_early_result_fires_a_condition_that_cannot_turn_false_and_only_once() {
         let result = with_best(99).to_string();
         for _ in 0..2 {
             let early = (Shop::window(0), &*result);
-            (shop.judge).fire_early(&shop.rules, &shop.group, early, 5_000, &mut shop.said);
+            (shop.evaluator).fire_early(&shop.rules, &shop.group, early, 5_000, &mut shop.emitted);
         }
-        assert_eq!(shop.said.len(), usize::from(fires), "{expr}");
-        shop.judge(0, Some(&with_best(99)));
-        assert_eq!(shop.said.len(), 1, "{expr}");
+        assert_eq!(shop.emitted.len(), usize::from(fires), "{expr}");
+        shop.evaluate(0, Some(&with_best(99)));
+        assert_eq!(shop.emitted.len(), 1, "{expr}");
         assert_eq!(
             shop.last().1["fired_at"] == "1970-01-01T00:00:05.000Z",
             fires
@@ -126,7 +126,7 @@ fn rows_without_a_window_are_events_unless_they_are_those_of_over() {
         let errors = rules_over(&filter, &format!("- {{ alert: A, {rule} }}")).unwrap_err();
         assert!(errors[0].contains(cause), "{errors:?}");
     }
-    let (rules, mut said) = (
+    let (rules, mut emitted) = (
         rules_over(&filter, "- { alert: A, expr: v > 5 }").unwrap(),
         Vec::new(),
     );
@@ -134,9 +134,9 @@ fn rows_without_a_window_are_events_unless_they_are_those_of_over() {
         json!({ "v": 1 }),
         json!({ "v": 9, "k": "x".repeat(900_000) }),
     ] {
-        assert!(rules.detect(&[], (7, &row.to_string()), &mut said));
+        assert!(rules.detect(&[], (7, &row.to_string()), &mut emitted));
     }
-    assert!(said.len() == 1 && said[0].value.len() < 10_000);
+    assert!(emitted.len() == 1 && emitted[0].value.len() < 10_000);
 }
 
 proptest! {
@@ -156,8 +156,8 @@ proptest! {
         let (rules, records) = (rules.unwrap(), BatchRecords::open(&batch, 1 << 20).unwrap());
         let mut row = Row::new();
         for (record, json) in records.iter().zip(&rows) {
-            let mut said = Vec::new();
-            let is_quiet = rules.detect(&[], (7, json), &mut said) && said.is_empty();
+            let mut emitted = Vec::new();
+            let is_quiet = rules.detect(&[], (7, json), &mut emitted) && emitted.is_empty();
             prop_assert_eq!(rules.filter_out(&record.unwrap(), &mut row), is_quiet, "{}", json);
         }
     }
@@ -180,7 +180,7 @@ fn a_format_that_cannot_render_is_refused() {
     let mut shop = Shop::new(&format!(
         "- {{ alert: A, expr: orders > 0, annotations: {{ a: '{text}' }} }}"
     ));
-    shop.judge(
+    shop.evaluate(
         0,
         Some(&json!({ "orders": 1, "top": [{ "value": "nut", "count": 2 }] })),
     );
@@ -197,8 +197,8 @@ fn anomalies(
     Vec::from_iter(minutes.filter(|&minute| {
         let result = with_best(value(minute)).to_string();
         let window = Window::new(minute * 60_000, (minute + 5) * 60_000).unwrap();
-        let was_firing = shop.judge.has_firing();
-        (shop.judge).judge(
+        let was_firing = shop.evaluator.has_firing();
+        (shop.evaluator).evaluate(
             &shop.rules,
             &shop.group,
             window,
@@ -206,7 +206,7 @@ fn anomalies(
             0,
             &mut Vec::new(),
         );
-        shop.judge.has_firing() && !was_firing
+        shop.evaluator.has_firing() && !was_firing
     }))
 }
 
@@ -247,11 +247,11 @@ fn a_weekly_baseline_becomes_extremes_and_both_survive_a_checkpoint() {
     let (mut shop, later) = (unusual(""), unusual("").rules);
     shop.rules.replace_extremes();
     anomalies(&mut shop, 0..9, value);
-    (shop.judge).change_rules(&shop.rules, &later, &shop.group, &mut shop.said);
+    (shop.evaluator).change_rules(&shop.rules, &later, &shop.group, &mut shop.emitted);
     shop.rules = later;
     let mut saved = Vec::new();
-    shop.judge.save(&mut saved);
-    shop.judge = Judge::restore(&mut Reader::new("judge", &saved)).unwrap();
+    shop.evaluator.save(&mut saved);
+    shop.evaluator = RuleEvaluator::restore(&mut Reader::new("judge", &saved)).unwrap();
     let with_outage = |minute| {
         if minute == 9 * DAY + 30 {
             0.0

@@ -230,8 +230,8 @@ impl History {
 mod tests {
     use super::*;
 
-    fn said(history: &History) -> String {
-        let said = history.runs().map(|(span, verdicts)| {
+    fn outcome(history: &History) -> String {
+        let outcome = history.runs().map(|(span, verdicts)| {
             let verdict = match verdicts.get(3) {
                 Verdict::Holds => "holds",
                 Verdict::Between => "between",
@@ -240,7 +240,7 @@ mod tests {
             };
             format!("{} {verdict}", span.start())
         });
-        said.collect::<Vec<_>>().join(", ")
+        outcome.collect::<Vec<_>>().join(", ")
     }
 
     #[test]
@@ -253,28 +253,28 @@ mod tests {
         history.push(30, 60, Verdicts::OVER);
         assert_eq!(history.runs.len(), 1);
         history.replace(window(40), holds);
-        assert_eq!(said(&history), "20 over, 40 holds, 50 over");
+        assert_eq!(outcome(&history), "20 over, 40 holds, 50 over");
         history.replace(window(20), holds);
         history.replace(window(50), holds);
-        assert_eq!(said(&history), "20 holds, 30 over, 40 holds");
+        assert_eq!(outcome(&history), "20 holds, 30 over, 40 holds");
         assert_eq!(history.verdicts(window(30)), Verdicts::OVER);
         history.push_front(window(10), Verdicts::UNKNOWN);
         history.push_front(window(0), holds);
         let all = "0 holds, 10 unknown, 20 holds, 30 over, 40 holds";
-        assert_eq!(said(&history), all);
+        assert_eq!(outcome(&history), all);
 
         let mut bytes = Vec::new();
         history.save(&mut bytes);
         let mut reader = Reader::new("history", &bytes);
         history = History::restore(&mut reader).unwrap();
-        assert_eq!(said(&history), all);
+        assert_eq!(outcome(&history), all);
 
         let mut settled = Vec::new();
         while let Some((span, _)) = history.settle_next(50) {
             settled.push((span.start(), span.end()));
         }
         assert_eq!(settled, [(0, 10), (10, 20), (20, 30), (30, 40), (40, 50)]);
-        assert_eq!(said(&history), "50 holds");
+        assert_eq!(outcome(&history), "50 holds");
         assert!(history.settle_next(50).is_none());
         while history.settle_next(100).is_some() {}
         assert!(history.runs.is_empty());

@@ -1,16 +1,16 @@
-//! Alert rules, judged on the results of an aggregation.
+//! Alert rules, evaluated on the results of an aggregation.
 //!
 //! A topic with `rules` is a derived topic like others. Its job reads the results of the job that
 //! makes its source topic, and keeps for each group and window the latest result. Once a window is
-//! over, merge passes it to the group's [`Judge`], also if the group had no records in it. What the
-//! judge says is the job's result: each change of an alert is a record.
+//! over, merge passes it to the group's [`RuleEvaluator`], also if the group had no records in it.
+//! What the evaluator emits is the job's result: each change of an alert is a record.
 //!
 //! ```text
-//! results of orders-per-minute -> combine -> merge: Judge -> shop-alerts
+//! results of orders-per-minute -> combine -> merge: RuleEvaluator -> shop-alerts
 //! ```
 //!
-//! A judge depends on the windows and results that it is given, and on the rules. So after a crash
-//! it says the same again, and merge's sequence numbers keep it from being written twice.
+//! An evaluator depends on the windows and results that it is given, and on the rules. So after a
+//! crash it says the same again, and merge's sequence numbers keep it from being written twice.
 //!
 //! Rules over a table are evaluated on its current rows instead, by the job's clock (`table`). Rows
 //! that are `events` are evaluated one by one.
@@ -25,11 +25,11 @@ pub mod bounds;
 pub mod change;
 mod columns;
 mod digits;
+mod evaluator;
 mod events;
 mod extremes;
 pub(crate) mod hash;
 mod history;
-mod judge;
 mod record;
 mod refresh;
 mod rule;
@@ -60,7 +60,7 @@ use rule::{Mistakes, Silence};
 
 pub use backtest::{PastResult, backtest, backtest_within};
 pub use baseline::{Band, Usual};
-pub use judge::{Judge, Said};
+pub use evaluator::{AlertRecord, RuleEvaluator};
 pub use rule::{Limit, Rule, rule_title};
 pub use state::{AlertState, Patience, Phase, Verdict};
 pub(crate) use table::RowAlerts;
@@ -69,20 +69,20 @@ pub(crate) use timing::{HELD_FOR_PRODUCERS, Target, Timing};
 pub use visibility::Coverage;
 pub(crate) use visibility::Visibility;
 
-/// For how many windows a silent group is judged, unless the declaration says for how long.
+/// For how many windows a silent group is evaluated, unless the declaration says for how long.
 const FORGET_WINDOWS: i64 = 10;
 
 /// The rows of a table are not forgotten. Sums of this and a time do not overflow.
 const NEVER_MS: i64 = i64::MAX / 4;
 
-/// The rules of an alert topic, compiled for the results that they are judged on.
+/// The rules of an alert topic, compiled for the results that they are evaluated on.
 #[derive(Debug, Clone)]
 pub struct Rules {
     rules: Vec<Rule>,
     columns: Columns,
-    /// The windows that are judged: each holds at most one result of a group.
+    /// The windows that are evaluated: each holds at most one result of a group.
     pub windows: WindowAssigner,
-    /// How long after its last result a group is judged.
+    /// How long after its last result a group is evaluated.
     pub forget_after_ms: i64,
     declares_expiry: bool,
     /// The time at which the rules were declared, if there were records before that.
@@ -331,12 +331,12 @@ impl Rules {
     }
 
     /// True if both say the same of all results, although their texts for people may differ.
-    fn judge_like(&self, other: &Rules) -> bool {
+    fn evaluate_like(&self, other: &Rules) -> bool {
         let mut pairs = self.rules.iter().zip(&other.rules);
         self.windows == other.windows
             && self.source.state_text() == other.source.state_text()
             && self.rules.len() == other.rules.len()
-            && pairs.all(|(rule, other)| rule.judges_like(other))
+            && pairs.all(|(rule, other)| rule.evaluates_like(other))
     }
 
     /// How long a result has an influence on what is said of later ones.
@@ -432,7 +432,7 @@ fn refuse_forget_after(table: &str, mistakes: &mut Mistakes<'_>) {
     }
 }
 
-/// Why no rules can be judged on a plan's results.
+/// Why no rules can be evaluated on a plan's results.
 fn why_not(source: &Plan) -> Option<String> {
     let topic = &source.topic;
     if source.rules.is_some() {

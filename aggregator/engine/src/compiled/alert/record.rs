@@ -9,7 +9,7 @@ use super::annotation::Values;
 use super::baseline::Usual;
 use super::change::{Change, State, Verbatim, text};
 use super::digits::Thresholds;
-use super::judge::Said;
+use super::evaluator::AlertRecord;
 use super::rule::{BAND, Rule};
 use super::state::AlertState;
 use super::{bounds, events};
@@ -22,7 +22,7 @@ use crate::windowing::window::Window;
 
 /// What there is to see of a group in a window.
 #[derive(Clone, Copy)]
-pub(super) struct Sight<'s> {
+pub(super) struct EvalContext<'s> {
     pub rules: &'s Rules,
     pub group: &'s [u8],
     pub window: Window,
@@ -48,7 +48,7 @@ pub(super) struct Transition {
     pub reason: Option<String>,
 }
 
-impl<'s> Sight<'s> {
+impl<'s> EvalContext<'s> {
     /// The result as this rule looks at it.
     pub fn row(&self, rule: &Rule) -> Option<&'s Row<'s>> {
         self.row
@@ -69,10 +69,10 @@ impl<'s> Sight<'s> {
         BAND.into_iter().zip(numbers.into_iter().map(rounded))
     }
 
-    /// This sight with the row that decided the rule's verdict, if the window has several.
-    pub fn of(&self, rule: &Rule) -> Sight<'s> {
+    /// This context with the row that decided the rule's verdict, if the window has several.
+    pub fn of(&self, rule: &Rule) -> EvalContext<'s> {
         match self.deciding.get(rule.position) {
-            Some(&(json, row)) => Sight {
+            Some(&(json, row)) => EvalContext {
                 json: Some(json),
                 row: Some(row),
                 ..*self
@@ -81,7 +81,7 @@ impl<'s> Sight<'s> {
         }
     }
 
-    pub fn record(&self, rule: &Rule, transition: Transition) -> Said {
+    pub fn record(&self, rule: &Rule, transition: Transition) -> AlertRecord {
         let mut key = String::from("{\"alert\":");
         write_json_string(&rule.alert, &mut key);
         let mut group = String::new();
@@ -91,7 +91,7 @@ impl<'s> Sight<'s> {
             key.push_str(&group);
         }
         key.push('}');
-        Said {
+        AlertRecord {
             window: self.window,
             key: key.into_bytes(),
             value: self.of(rule).value(rule, transition).into_bytes(),
@@ -124,7 +124,7 @@ impl<'s> Sight<'s> {
             .filter(|it| rule.is_of_events() && !it.1.is_null());
         let of_event = Vec::from_iter(of_event.map(|(name, it)| (&**name, text(it.clone()))));
         let all_labels = of_event.iter().map(|(name, it)| (*name, &**it));
-        let told = Values {
+        let reported = Values {
             labels: all_labels
                 .chain(labels.iter().map(|(name, it)| (*name, &**it)))
                 .collect(),
@@ -133,8 +133,8 @@ impl<'s> Sight<'s> {
         };
         let has_result = row.is_some() && !self.is_silent;
         let reason = transition.reason.as_deref();
-        let annotations = self.rules.annotations(rule, &told, has_result, reason);
-        drop(told);
+        let annotations = self.rules.annotations(rule, &reported, has_result, reason);
+        drop(reported);
         let mut values = String::new();
         self.write_values(rule, row, &mut values);
         let (window_start, window_end) = self.bounds(rule);

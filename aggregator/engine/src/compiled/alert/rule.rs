@@ -446,7 +446,7 @@ impl Rule {
     }
 
     /// True if both rules always lead to the same states of the same alerts.
-    pub(super) fn judges_like(&self, other: &Rule) -> bool {
+    pub(super) fn evaluates_like(&self, other: &Rule) -> bool {
         self.is_same_alert(other)
             && self.condition.is_same(&other.condition)
             && (self.no_data, self.is_null_false) == (other.no_data, other.is_null_false)
@@ -486,7 +486,7 @@ impl Rule {
 
     /// What the rule says of a group's result in a window. Without records there is none, unless
     /// the rule looks at zeros instead.
-    pub(super) fn judge(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
+    pub(super) fn evaluate(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
         match self.is_of_events {
             true => Verdict::Over,
             false => self.verdict(result, usual),
@@ -503,7 +503,7 @@ impl Rule {
         }
     }
 
-    /// Like [`Rule::judge`], also for a rule on events.
+    /// Like [`Rule::evaluate`], also for a rule on events.
     pub(super) fn verdict(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
         let Some(row) = result else {
             return match self.waits_for_rows {

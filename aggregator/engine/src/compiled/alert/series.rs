@@ -263,7 +263,7 @@ fn outages_and_jumps_are_found_and_most_alerts_are_right() {
 }
 
 #[test]
-fn a_season_and_a_half_day_are_learned_before_anything_is_judged() {
+fn a_season_and_a_half_day_are_learned_before_anything_is_evaluated() {
     let season = Season::new(DAY_MS, HOUR_MS).unwrap();
     let mut baseline = Seasonal::default();
     let mut left = Vec::new();

@@ -4,18 +4,18 @@
 use super::Rules;
 use super::columns::Columns;
 use super::history::Verdicts;
-use super::record::Sight;
+use super::record::EvalContext;
 use super::state::Verdict;
 use crate::windowing::window::Window;
 
-/// Like [`super::judge::look`]. `rows` is a JSON array with the text of each row. If one of them
-/// cannot be read, it may be the alarming one, so only a condition that holds is known.
+/// Like [`super::evaluator::look`]. `rows` is a JSON array with the text of each row. If one of
+/// them cannot be read, it may be the alarming one, so only a condition that holds is known.
 pub(super) fn look<T>(
     rules: &Rules,
     group: &[u8],
     window: Window,
     rows: &str,
-    then: impl FnOnce(&Sight<'_>, Verdicts) -> T,
+    then: impl FnOnce(&EvalContext<'_>, Verdicts) -> T,
 ) -> T {
     let texts: Vec<String> = serde_json::from_str(rows).unwrap_or_default();
     let mut has_failure = false;
@@ -27,13 +27,13 @@ pub(super) fn look<T>(
     }));
     let (mut verdicts, mut deciding) = (Verdicts::OVER, Vec::new());
     for (at, rule) in rules.iter().enumerate() {
-        let judged = rows.iter().map(|it| (rule.judge(Some(&it.1), None), it));
-        let most_urgent = judged.max_by_key(|(verdict, _)| urgency(*verdict));
+        let evaluated = rows.iter().map(|it| (rule.evaluate(Some(&it.1), None), it));
+        let most_urgent = evaluated.max_by_key(|(verdict, _)| urgency(*verdict));
         let known = most_urgent.filter(|it| it.0 == Verdict::Holds || rows.len() == texts.len());
         verdicts.set(at, known.map_or(Verdict::Unknown, |it| it.0));
         deciding.extend(most_urgent.map(|(_, (json, row))| (*json, row)));
     }
-    let sight = Sight {
+    let context = EvalContext {
         rules,
         group,
         window,
@@ -44,14 +44,18 @@ pub(super) fn look<T>(
         has_failure,
         usuals: &[],
     };
-    then(&sight, verdicts)
+    then(&context, verdicts)
 }
 
 /// The verdicts on a window after a late row has joined those that were evaluated before.
-pub(super) fn with_earlier(sight: &Sight<'_>, earlier: Verdicts, mut late: Verdicts) -> Verdicts {
-    for (at, rule) in sight.rules.iter().enumerate() {
+pub(super) fn with_earlier(
+    context: &EvalContext<'_>,
+    earlier: Verdicts,
+    mut late: Verdicts,
+) -> Verdicts {
+    for (at, rule) in context.rules.iter().enumerate() {
         // A verdict that an empty window gets too may not stem from a row.
-        let is_of_row = earlier.get(at) != rule.judge(None, None);
+        let is_of_row = earlier.get(at) != rule.evaluate(None, None);
         if is_of_row && urgency(earlier.get(at)) > urgency(late.get(at)) {
             late.set(at, earlier.get(at));
         }

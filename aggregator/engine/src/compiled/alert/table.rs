@@ -6,7 +6,7 @@
 //! timers run: those of `for` and `keep_firing_for`, and the hourly reminder.
 
 use super::Rules;
-use super::judge::{Alert, Said, look};
+use super::evaluator::{Alert, AlertRecord, look};
 use super::state::{Phase, Verdict};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, put_unsigned};
 use crate::windowing::window::Window;
@@ -69,7 +69,7 @@ impl RowAlerts {
         group: &[u8],
         tick: Window,
         same_to_ms: i64,
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) -> bool {
         let tick = self.evaluated.map_or(tick, |last| last.max(tick));
         let now_ms = tick.end();
@@ -77,7 +77,7 @@ impl RowAlerts {
         let (row, alerts) = (self.row.as_deref(), &mut self.alerts);
         alerts.resize(rules.rules.len(), RuleAlert::default());
         let mut timers = Vec::new();
-        let has_failure = look(rules, group, tick, row, &[], |sight, verdicts| {
+        let has_failure = look(rules, group, tick, row, &[], |context, verdicts| {
             for (at, (rule, RuleAlert { alert, was_over })) in rules.iter().zip(alerts).enumerate()
             {
                 let verdict = row.map_or(Verdict::Over, |_| verdicts.get(at));
@@ -85,13 +85,18 @@ impl RowAlerts {
                 let state = alert.now.at(rule.patience, now_ms, *was_over, verdict);
                 (alert.now, *was_over) = (state, verdict == Verdict::Over);
                 if row.is_none() && state.phase == Phase::Inactive {
-                    alert.end(sight, rule, Some("the row was deleted".to_owned()), said);
+                    alert.end(
+                        context,
+                        rule,
+                        Some("the row was deleted".to_owned()),
+                        emitted,
+                    );
                 }
-                alert.tell(sight, rule, said);
-                alert.remind(sight, rule, said);
+                alert.report(context, rule, emitted);
+                alert.remind(context, rule, emitted);
                 timers.extend(state.next_change(rule.patience, &rules.windows, now_ms, verdict));
             }
-            sight.has_failure
+            context.has_failure
         });
         let mut phases = self.alerts.iter().map(|of_rule| of_rule.alert.now.phase);
         if phases.all(|phase| phase == Phase::Inactive) {
@@ -113,9 +118,9 @@ impl RowAlerts {
         rules: &Rules,
         later: &Rules,
         group: &[u8],
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) {
-        let Some(tick) = self.evaluated.filter(|_| !rules.judge_like(later)) else {
+        let Some(tick) = self.evaluated.filter(|_| !rules.evaluate_like(later)) else {
             return;
         };
         let mut before = std::mem::take(&mut self.alerts);
@@ -126,11 +131,18 @@ impl RowAlerts {
                 same.map_or_else(RuleAlert::default, |(_, alert)| std::mem::take(alert))
             });
             self.alerts = continued.collect();
-            look(rules, group, tick, self.row.as_deref(), &[], |sight, _| {
-                for (rule, RuleAlert { alert, .. }) in rules.iter().zip(&mut before) {
-                    alert.end(sight, rule, Some(later.end_reason(rule)), said);
-                }
-            });
+            look(
+                rules,
+                group,
+                tick,
+                self.row.as_deref(),
+                &[],
+                |context, _| {
+                    for (rule, RuleAlert { alert, .. }) in rules.iter().zip(&mut before) {
+                        alert.end(context, rule, Some(later.end_reason(rule)), emitted);
+                    }
+                },
+            );
         }
         self.timer = rules.windows.next_ending_after(tick.end());
         self.has_new_rules = true;
@@ -144,7 +156,7 @@ impl RowAlerts {
     /// ```text
     /// has row u8, and then the row bytes
     /// | evaluated, timer: is set u8, and then the tick's start signed
-    /// | has new rules u8 | alerts: count, each as the judge saves it, and then was over u8
+    /// | has new rules u8 | alerts: count, each as the evaluator saves it, and then was over u8
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
         put_bool(out, self.row.is_some());
@@ -220,11 +232,11 @@ mod tests {
             key: Some(b"{\"item\":\"nut\"}"),
             value: value.as_deref().map(str::as_bytes),
         });
-        let said = backtest(&plan, results, TICKS * TICK_MS);
-        let states = said.iter().map(|said| {
-            let record: serde_json::Value = serde_json::from_slice(&said.value).unwrap();
+        let emitted = backtest(&plan, results, TICKS * TICK_MS);
+        let states = emitted.iter().map(|emitted| {
+            let record: serde_json::Value = serde_json::from_slice(&emitted.value).unwrap();
             let state = record["state"].as_str().unwrap().to_owned();
-            (said.window.end() / TICK_MS, state)
+            (emitted.window.end() / TICK_MS, state)
         });
         states.collect()
     }

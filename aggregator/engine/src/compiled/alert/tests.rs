@@ -1,4 +1,4 @@
-//! Tests how rules are compiled, judged and written.
+//! Tests how rules are compiled, evaluated and written.
 
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
@@ -36,12 +36,12 @@ pub(super) fn rules_over(source: &str, rules: &str) -> Result<Rules, Vec<String>
     Ok(Rules::clone(&plan.rules.unwrap()))
 }
 
-/// One shop and its judge.
+/// One shop and its evaluator.
 pub(super) struct Shop {
     pub(super) rules: Rules,
     pub(super) group: Vec<u8>,
-    pub(super) judge: Judge,
-    pub(super) said: Vec<Said>,
+    pub(super) evaluator: RuleEvaluator,
+    pub(super) emitted: Vec<AlertRecord>,
 }
 
 impl Shop {
@@ -55,8 +55,8 @@ impl Shop {
         Shop {
             rules: rules_over(source, rules).unwrap(),
             group,
-            judge: Judge::default(),
-            said: Vec::new(),
+            evaluator: RuleEvaluator::default(),
+            emitted: Vec::new(),
         }
     }
 
@@ -64,43 +64,49 @@ impl Shop {
         Window::new(minute * 60_000, (minute + 1) * 60_000).unwrap()
     }
 
-    /// Judges a minute with this revenue in one order, and returns what is said.
+    /// Evaluates a minute with this revenue in one order, and returns what is said.
     pub(super) fn takes(&mut self, minute: i64, revenue: i64) -> Vec<String> {
         let result = json!({ "shop": "amber", "orders": 1, "revenue": revenue });
-        self.judge(minute, Some(&result))
+        self.evaluate(minute, Some(&result))
     }
 
-    pub(super) fn judge(&mut self, minute: i64, result: Option<&Json>) -> Vec<String> {
+    pub(super) fn evaluate(&mut self, minute: i64, result: Option<&Json>) -> Vec<String> {
         let result = result.map(Json::to_string);
         let window = Shop::window(minute);
-        let before = self.said.len();
+        let before = self.emitted.len();
         let (rules, group) = (&self.rules, &self.group);
-        self.judge
-            .judge(rules, group, window, result.as_deref(), 0, &mut self.said);
-        let said = self.said[before..].iter().map(|said| {
-            let record: Json = serde_json::from_slice(&said.value).unwrap();
+        self.evaluator.evaluate(
+            rules,
+            group,
+            window,
+            result.as_deref(),
+            0,
+            &mut self.emitted,
+        );
+        let emitted = self.emitted[before..].iter().map(|emitted| {
+            let record: Json = serde_json::from_slice(&emitted.value).unwrap();
             let text = |name: &str| record[name].as_str().unwrap().to_owned();
             format!("{} after {}", text("state"), text("before"))
         });
-        said.collect()
+        emitted.collect()
     }
 
-    /// Judges all minutes up to this one, without orders.
+    /// Evaluates all minutes up to this one, without orders.
     pub(super) fn is_silent_to(&mut self, minute: i64) -> Vec<String> {
-        let mut said = Vec::new();
-        while let Some(next) = self.judge.next_silent(&self.rules)
+        let mut emitted = Vec::new();
+        while let Some(next) = self.evaluator.next_silent(&self.rules)
             && next.start() < minute * 60_000
         {
-            said.extend(self.judge(next.start() / 60_000, None));
+            emitted.extend(self.evaluate(next.start() / 60_000, None));
         }
-        said
+        emitted
     }
 
     pub(super) fn last(&self) -> (Json, Json) {
-        let said = self.said.last().unwrap();
+        let emitted = self.emitted.last().unwrap();
         (
-            serde_json::from_slice(&said.key).unwrap(),
-            serde_json::from_slice(&said.value).unwrap(),
+            serde_json::from_slice(&emitted.key).unwrap(),
+            serde_json::from_slice(&emitted.value).unwrap(),
         )
     }
 }
@@ -157,7 +163,7 @@ fn labels_and_annotations_are_bounded_and_long_labels_stay_distinct() {
             let mut shop = Shop::new(&rule);
             shop.group.clear();
             Value::String(name.as_str().into()).encode(&mut shop.group);
-            shop.judge(0, Some(&json!({ "shop": name, "orders": 1, "best": name })));
+            shop.evaluate(0, Some(&json!({ "shop": name, "orders": 1, "best": name })));
             let (key, value) = shop.last();
             assert_eq!(key["shop"], name);
             let texts = value["annotations"].as_object().unwrap().values();
@@ -222,16 +228,16 @@ fn a_group_that_stays_silent_is_forgotten_and_its_alerts_end() {
     let (_, value) = shop.last();
     assert_eq!(value["reason"], "the data stopped: no results for 3m");
     assert_eq!(value["window_end"], "1970-01-01T00:04:00.000Z");
-    assert_eq!(shop.judge.seen_to(), None);
+    assert_eq!(shop.evaluator.seen_to(), None);
 }
 
 #[test]
-fn a_group_without_alerts_is_not_judged_while_it_is_silent() {
+fn a_group_without_alerts_is_not_evaluated_while_it_is_silent() {
     let mut shop = Shop::new("- { alert: High, expr: revenue > 100, for: 2m }\n");
     shop.takes(0, 50);
     assert_eq!(shop.is_silent_to(2), [""; 0]);
-    assert_eq!(shop.judge.next_silent(&shop.rules), None);
-    // The minutes that it has slept through count as if they had been judged.
+    assert_eq!(shop.evaluator.next_silent(&shop.rules), None);
+    // The minutes that it has slept through count as if they had been evaluated.
     assert_eq!(shop.takes(9, 150), ["pending after inactive"]);
     // A revised result wakes it.
     assert_eq!(shop.is_silent_to(12), ["inactive after pending"]);
@@ -240,7 +246,7 @@ fn a_group_without_alerts_is_not_judged_while_it_is_silent() {
 }
 
 #[test]
-fn a_condition_on_the_time_is_judged_in_silence_too() {
+fn a_condition_on_the_time_is_evaluated_in_silence_too() {
     let night = "- { alert: Quiet, expr: orders = 0 AND window_time >= '1970-01-01T00:05' }\n";
     let mut shop = Shop::new(night);
     shop.takes(0, 50);
@@ -285,7 +291,7 @@ fn an_alert_of_the_past_fires_before_it_recovers() {
 }
 
 #[test]
-fn an_alert_that_stays_up_is_said_again_every_hour() {
+fn an_alert_that_stays_up_is_emitted_again_every_hour() {
     let mut shop = Shop::new("- { alert: Low, expr: revenue < 100 }\n");
     assert_eq!(shop.takes(0, 50), ["firing after inactive"]);
     for minute in 1..60 {
@@ -296,7 +302,7 @@ fn an_alert_that_stays_up_is_said_again_every_hour() {
 }
 
 #[test]
-fn a_judge_goes_on_where_another_has_stopped() {
+fn an_evaluator_goes_on_where_another_has_stopped() {
     let mut shop = Shop::new(DROPPED);
     let mut other = Shop::new(DROPPED);
     for (minute, revenue) in [
@@ -309,17 +315,18 @@ fn a_judge_goes_on_where_another_has_stopped() {
         (4, 200),
     ] {
         let mut bytes = Vec::new();
-        other.judge.save(&mut bytes);
+        other.evaluator.save(&mut bytes);
         let mut reader = Reader::new("judge", &bytes);
-        other.judge = Judge::restore(&mut reader).unwrap();
+        other.evaluator = RuleEvaluator::restore(&mut reader).unwrap();
         reader.finish().unwrap();
         assert_eq!(other.takes(minute, revenue), shop.takes(minute, revenue));
         for shop in [&mut other, &mut shop] {
-            shop.judge.settle(&shop.rules, minute * 60_000 - 120_000);
+            shop.evaluator
+                .settle(&shop.rules, minute * 60_000 - 120_000);
         }
     }
-    assert_eq!(other.said, shop.said);
-    assert!(!shop.said.is_empty());
+    assert_eq!(other.emitted, shop.emitted);
+    assert!(!shop.emitted.is_empty());
 }
 
 #[test]
@@ -328,14 +335,14 @@ fn lists_are_shown_as_they_are() {
     let mut shop = Shop::new(rule);
     let top = json!([{ "value": "hat", "count": 2 }]);
     let result = json!({ "orders": 2, "revenue": 5, "best": 3, "top": top });
-    shop.judge(0, Some(&result));
+    shop.evaluate(0, Some(&result));
     let (_, value) = shop.last();
     assert_eq!(value["values"]["top"], top);
     assert_eq!(value["annotations"]["top"], "[map[value:hat count:2]]");
 }
 
 #[test]
-fn windows_that_overlap_are_judged_with_the_step_between_them() {
+fn windows_that_overlap_are_evaluated_with_the_step_between_them() {
     let source = SOURCE.replace("{ tumbling: 1m }", "{ hopping: 5m, every: 1m }");
     let mut shop = Shop::over(&source, "- { alert: Stopped, expr: orders = 0, for: 2m }\n");
     shop.takes(9, 50);
@@ -528,31 +535,32 @@ fn an_alert_about_what_is_usual_says_what_that_is() {
   annotations: { summary: '{{ $value }} orders, and {{ $values.usual }} are usual' }
 ";
     let mut shop = Shop::over(&source, rule);
-    let mut judge = |at: i64, orders: i64| {
+    let mut evaluate = |at: i64, orders: i64| {
         let result = json!({ "orders": orders }).to_string();
         let window = Window::new(at * 600_000, (at + 1) * 600_000).unwrap();
-        let before = shop.said.len();
+        let before = shop.emitted.len();
         let (rules, group) = (&shop.rules, &shop.group);
-        shop.judge
-            .judge(rules, group, window, Some(&result), 0, &mut shop.said);
-        let said = shop.said[before..].iter();
-        let said = said.map(|said| serde_json::from_slice::<Json>(&said.value).unwrap());
-        said.collect::<Vec<_>>()
+        shop.evaluator
+            .evaluate(rules, group, window, Some(&result), 0, &mut shop.emitted);
+        let emitted = shop.emitted[before..].iter();
+        let emitted =
+            emitted.map(|emitted| serde_json::from_slice::<Json>(&emitted.value).unwrap());
+        emitted.collect::<Vec<_>>()
     };
     for at in 0..300 {
-        assert_eq!(judge(at, 100), [Json::Null; 0]);
+        assert_eq!(evaluate(at, 100), [Json::Null; 0]);
     }
-    assert_eq!(judge(300, 30)[0]["state"], "pending");
-    let said = judge(301, 30);
-    assert_eq!(said[0]["state"], "firing");
-    assert_eq!(said[0]["expr"], "orders below usual");
-    let values = &said[0]["values"];
+    assert_eq!(evaluate(300, 30)[0]["state"], "pending");
+    let emitted = evaluate(301, 30);
+    assert_eq!(emitted[0]["state"], "firing");
+    assert_eq!(emitted[0]["expr"], "orders below usual");
+    let values = &emitted[0]["values"];
     assert_eq!(values["usual"], 100);
     assert!(values["lower"].as_f64().unwrap() > 70.0, "{values}");
-    let summary = &said[0]["annotations"]["summary"];
+    let summary = &emitted[0]["annotations"]["summary"];
     assert_eq!(summary, "30 orders, and 100 are usual");
     assert_eq!(
-        judge(302, 300)[0]["state"],
+        evaluate(302, 300)[0]["state"],
         "resolved",
         "only low values count"
     );
@@ -577,14 +585,14 @@ fn rules_of_one_name_are_told_apart_by_a_label() {
     // A new namesake takes over nothing, and the order of the rules does not matter.
     for (minute, later) in [(1, format!("{page}{ticket}")), (2, both)] {
         let later = rules_over(SOURCE, &later).unwrap();
-        (shop.judge).change_rules(&shop.rules, &later, &shop.group, &mut shop.said);
+        (shop.evaluator).change_rules(&shop.rules, &later, &shop.group, &mut shop.emitted);
         shop.rules = later;
         shop.takes(minute, 50);
-        assert_eq!(shop.said.len(), 1);
+        assert_eq!(shop.emitted.len(), 1);
     }
     assert_eq!(shop.takes(3, 5), ["firing after inactive"]);
-    let said = shop.said.last().unwrap();
-    let change = change::Change::read(Some(&said.key), Some(&said.value));
+    let emitted = shop.emitted.last().unwrap();
+    let change = change::Change::read(Some(&emitted.key), Some(&emitted.value));
     let change = change.unwrap().unwrap();
     let raises = shop
         .rules
@@ -608,14 +616,15 @@ fn an_alert_goes_on_under_a_changed_rule_and_ends_without_one() {
     shop.rules = rules("revenue < 100", &many("page"));
     assert_eq!(shop.takes(0, 50).len(), 2);
     let change = |shop: &mut Shop, later: Rules| {
-        let before = shop.said.len();
-        let (judge, said) = (&mut shop.judge, &mut shop.said);
-        judge.change_rules(&shop.rules, &later, &shop.group, said);
+        let before = shop.emitted.len();
+        let (evaluator, emitted) = (&mut shop.evaluator, &mut shop.emitted);
+        evaluator.change_rules(&shop.rules, &later, &shop.group, emitted);
         shop.rules = later;
-        let said = shop.said[before..].iter();
-        let said = said.map(|said| serde_json::from_slice::<Json>(&said.value).unwrap());
-        let said = said.map(|said| format!("{} {}", said["alert"], said["state"]));
-        said.collect::<Vec<_>>()
+        let emitted = shop.emitted[before..].iter();
+        let emitted =
+            emitted.map(|emitted| serde_json::from_slice::<Json>(&emitted.value).unwrap());
+        let emitted = emitted.map(|emitted| format!("{} {}", emitted["alert"], emitted["state"]));
+        emitted.collect::<Vec<_>>()
     };
     assert_eq!(
         change(&mut shop, rules("revenue < 60", &many("page"))),
@@ -645,8 +654,8 @@ fn a_change_that_means_the_same_leaves_revisions_in_force() {
     let rule =
         "# A comment.\n- { alert: Low, for: 120s, expr: 'revenue<100', annotations: { a: b } }\n";
     let later = rules_over(SOURCE, rule).unwrap();
-    let (judge, said) = (&mut shop.judge, &mut shop.said);
-    judge.change_rules(&shop.rules, &later, &shop.group, said);
+    let (evaluator, emitted) = (&mut shop.evaluator, &mut shop.emitted);
+    evaluator.change_rules(&shop.rules, &later, &shop.group, emitted);
     shop.rules = later;
     let expected = ["resolved after firing", "pending after inactive"];
     assert_eq!(shop.takes(0, 200), expected);
@@ -657,9 +666,9 @@ fn a_value_that_always_crosses_its_threshold_takes_little_memory() {
     let mut shop = Shop::new("- { alert: Low, expr: revenue < 100 }\n");
     for minute in 0..20_000 {
         shop.takes(minute, 50 + minute % 2 * 100);
-        shop.said.clear();
+        shop.emitted.clear();
     }
-    let bytes = shop.judge.heap_bytes();
+    let bytes = shop.evaluator.heap_bytes();
     assert!(bytes < 64 << 10, "{bytes}");
     assert_eq!(
         shop.takes(0, 300),
@@ -705,45 +714,46 @@ proptest! {
         for (at_once, shop) in [false, true].into_iter().zip(&mut shops) {
             shop.rules.forget_after_ms = forget_after * 60_000;
             let (mut now, mut open_from) = (0, 0);
-            let judge = |shop: &mut Shop, minute, revenue: Option<i64>, silent_to: i64| {
+            let evaluate = |shop: &mut Shop, minute, revenue: Option<i64>, silent_to: i64| {
                 let result = revenue.map(|revenue| {
                     json!({ "orders": 1, "revenue": revenue, "best": revenue }).to_string()
                 });
                 let silent_to_ms = if at_once { silent_to * 60_000 } else { 0 };
                 let window = Shop::window(minute);
-                let (rules, group, said) = (&shop.rules, &shop.group, &mut shop.said);
-                shop.judge.judge(rules, group, window, result.as_deref(), silent_to_ms, said);
+                let (rules, group, emitted) = (&shop.rules, &shop.group, &mut shop.emitted);
+                let result = result.as_deref();
+                shop.evaluator.evaluate(rules, group, window, result, silent_to_ms, emitted);
             };
             for event in &events {
                 match *event {
                     Event::Result(silent, revenue) => {
                         let next = now + silent;
-                        while let Some(window) = shop.judge.next_silent(&shop.rules)
+                        while let Some(window) = shop.evaluator.next_silent(&shop.rules)
                             && window.start() < next * 60_000
                         {
-                            judge(shop, window.start() / 60_000, None, next);
+                            evaluate(shop, window.start() / 60_000, None, next);
                         }
-                        judge(shop, next, Some(revenue), 0);
+                        evaluate(shop, next, Some(revenue), 0);
                         now = next + 1;
                     }
                     Event::Revised(ago, revenue) => {
                         // Merge lets no others pass.
                         if now - ago >= open_from {
-                            judge(shop, now - ago, Some(revenue), 0);
+                            evaluate(shop, now - ago, Some(revenue), 0);
                         }
                     }
                     Event::Settled(ago) => {
                         open_from = open_from.max(now - ago);
-                        shop.judge.settle(&shop.rules, open_from * 60_000 - 1);
+                        shop.evaluator.settle(&shop.rules, open_from * 60_000 - 1);
                     }
                 }
             }
         }
         let [one_by_one, at_once] = &shops;
-        prop_assert_eq!(&one_by_one.said, &at_once.said);
+        prop_assert_eq!(&one_by_one.emitted, &at_once.emitted);
         let saved = shops.each_ref().map(|shop| {
             let mut bytes = Vec::new();
-            shop.judge.save(&mut bytes);
+            shop.evaluator.save(&mut bytes);
             bytes
         });
         prop_assert_eq!(&saved[0], &saved[1]);
@@ -756,8 +766,8 @@ fn an_alert_may_have_receivers_of_its_own() {
                  - { alert: C, expr: orders > 0, notify: [] }\n";
     let mut shop = Shop::new(rules);
     shop.takes(0, 50);
-    let told = shop.said.iter().map(|said| {
-        let record: Json = serde_json::from_slice(&said.value).unwrap();
+    let told = shop.emitted.iter().map(|emitted| {
+        let record: Json = serde_json::from_slice(&emitted.value).unwrap();
         record["notify"].clone()
     });
     let expected = [json!(["ops"]), json!(["night"]), json!([])];
@@ -792,10 +802,10 @@ fn a_record_keeps_the_order_of_its_members_and_the_digits_of_its_numbers() {
 "#,
     );
     let result = r#"{"shop":"amber","orders":1,"revenue":12.345678901234567890123,"top":[{"value":"b","count":1}]}"#;
-    let (window, said) = (Shop::window(1), &mut shop.said);
-    shop.judge
-        .judge(&shop.rules, &shop.group, window, Some(result), 0, said);
-    let written = String::from_utf8(said.remove(0).value).unwrap();
+    let (window, emitted) = (Shop::window(1), &mut shop.emitted);
+    shop.evaluator
+        .evaluate(&shop.rules, &shop.group, window, Some(result), 0, emitted);
+    let written = String::from_utf8(emitted.remove(0).value).unwrap();
     assert_eq!(
         written,
         concat!(

@@ -19,7 +19,7 @@
 //! All times come from the internal log, so a replay decides the same.
 
 use super::history::Verdicts;
-use super::{Judge, Rules};
+use super::{RuleEvaluator, Rules};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed};
 use crate::windowing::window::Window;
 
@@ -96,9 +96,9 @@ impl Timing {
     }
 
     /// The target is evaluated when the returned window is over.
-    pub fn due(&self, judge: &Judge, target: Target) -> Window {
+    pub fn due(&self, evaluator: &RuleEvaluator, target: Target) -> Window {
         let delay_ms = match (target.is_last, target.has_result) {
-            _ if judge.has_judged(target.window) => return target.window,
+            _ if evaluator.has_evaluated(target.window) => return target.window,
             (true, true) => self.wait_ms,
             (true, false) => self.lag_ms,
             (false, _) => 0,
@@ -120,18 +120,18 @@ impl Timing {
     pub fn note_newest(
         &mut self,
         rules: &Rules,
-        judge: &mut Judge,
+        evaluator: &mut RuleEvaluator,
         window: Window,
         times: BatchTimes,
     ) {
-        if judge.seen_to() >= Some(window.end()) {
+        if evaluator.seen_to() >= Some(window.end()) {
             self.revised_at_ms = Some(times.clock_ms);
             return;
         }
         (self.held_to, self.revised_at_ms) = (None, None);
         let step_ms = length_ms(window).max(1);
         if std::mem::take(&mut self.stalled_ms) >= step_ms {
-            judge.skip_silence();
+            evaluator.skip_silence();
         }
         let kept_ms = if Some(window.start()) < self.lag_kept_to {
             self.lag_ms
@@ -150,7 +150,7 @@ impl Timing {
                 && (0..ASSUMED_LAG_MS_MAX).contains(&age_ms)
             {
                 self.lag_ms = with_margin(age_ms);
-            } else if !is_backlog && judge.seen_to().is_some() {
+            } else if !is_backlog && evaluator.seen_to().is_some() {
                 self.lag_ms = kept_ms;
             }
         } else if behind_ms > rules.forget_after_ms {
@@ -166,7 +166,7 @@ impl Timing {
                 self.lag_kept_to = is_batch.then(|| times.over_before.saturating_add(self.lag_ms));
             }
             self.lag_ms = self.lag_ms.max(kept_ms);
-            judge.withdraw_silence(rules, window);
+            evaluator.withdraw_silence(rules, window);
         }
     }
 
@@ -174,23 +174,23 @@ impl Timing {
     /// after `over_at`.
     pub fn admit(
         &mut self,
-        (rules, judge): (&Rules, &Judge),
+        (rules, evaluator): (&Rules, &RuleEvaluator),
         group: &[u8],
         (target, result): (Target, Option<&str>),
         (over_at, times): (i64, BatchTimes),
     ) -> bool {
         let (window, clock_ms) = (target.window, times.clock_ms);
-        let verdicts = || judge.preview(rules, group, window, result);
-        if judge.has_judged(window) {
-            self.was_misled |=
-                judge.seen_to() == Some(window.end()) && verdicts() != judge.verdicts(window);
+        let verdicts = || evaluator.preview(rules, group, window, result);
+        if evaluator.has_evaluated(window) {
+            self.was_misled |= evaluator.seen_to() == Some(window.end())
+                && verdicts() != evaluator.verdicts(window);
             return true;
         }
         let is_newest = target.is_last && target.has_result;
         let is_silence = target.is_last && !target.has_result;
         if times.awaits_producers
-            && (is_silence && judge.would_change(rules, window, verdicts())
-                || judge.would_raise_if_empty(rules, group, window, verdicts()))
+            && (is_silence && evaluator.would_change(rules, window, verdicts())
+                || evaluator.would_raise_if_empty(rules, group, window, verdicts()))
         {
             self.held_to = Some(HELD_FOR_PRODUCERS);
             return false;

@@ -9,8 +9,8 @@
 //! The source's job reports the first kind for `RuleBlind`, and [`Coverage`] the others.
 
 use super::history::Verdicts;
-use super::record::Sight;
-use super::{Judge, Rule, Rules, Verdict};
+use super::record::EvalContext;
+use super::{Rule, RuleEvaluator, Rules, Verdict};
 use crate::formats::decode::Field;
 use crate::types::blindness::{Cause, NAMED_GROUPS_MAX, SLACK_MS};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
@@ -116,21 +116,22 @@ impl Visibility {
     /// Corrects the verdicts on the group's newest window. `is_new` is false for a revision.
     pub(super) fn see(
         &mut self,
-        sight: &Sight<'_>,
+        context: &EvalContext<'_>,
         losses: &LossMark,
         is_new: bool,
         verdicts: &mut Verdicts,
     ) {
-        let Sight {
+        let EvalContext {
             rules,
             group,
             window,
             ..
-        } = *sight;
-        let has_zeros = || rules.silent_result(group, rules.shown(window)).as_deref() == sight.json;
-        match sight.is_silent || rules.source.forget_after_ms.is_some() && has_zeros() {
-            true => self.see_silence(sight, losses, verdicts),
-            false => self.see_result(sight, losses, is_new, verdicts),
+        } = *context;
+        let has_zeros =
+            || rules.silent_result(group, rules.shown(window)).as_deref() == context.json;
+        match context.is_silent || rules.source.forget_after_ms.is_some() && has_zeros() {
+            true => self.see_silence(context, losses, verdicts),
+            false => self.see_result(context, losses, is_new, verdicts),
         }
     }
 
@@ -141,18 +142,18 @@ impl Visibility {
 
     fn see_result(
         &mut self,
-        sight: &Sight<'_>,
+        context: &EvalContext<'_>,
         losses: &LossMark,
         is_new: bool,
         verdicts: &mut Verdicts,
     ) {
-        let rules = sight.rules;
+        let rules = context.rules;
         self.silence = None;
         self.values
             .reserve_exact(rules.rules.len().saturating_sub(self.values.len()));
         self.values.resize(rules.rules.len(), Presence::default());
         for (rule, presence) in rules.iter().zip(&mut self.values) {
-            if !lacks_value(rule, sight) {
+            if !lacks_value(rule, context) {
                 if is_new || presence.missing > 0 {
                     presence.note_present(rules);
                 }
@@ -166,8 +167,13 @@ impl Visibility {
     }
 
     /// Corrects the verdicts on an empty window.
-    fn see_silence(&mut self, sight: &Sight<'_>, losses: &LossMark, verdicts: &mut Verdicts) {
-        let Sight { rules, window, .. } = *sight;
+    fn see_silence(
+        &mut self,
+        context: &EvalContext<'_>,
+        losses: &LossMark,
+        verdicts: &mut Verdicts,
+    ) {
+        let EvalContext { rules, window, .. } = *context;
         for presence in &mut self.values {
             presence.missing = 0;
         }
@@ -187,7 +193,7 @@ impl Visibility {
             .unwrap_or(window);
         let onset = rules.shown(first).start().saturating_sub(before_ms)
             ..first.end().saturating_add(SLACK_MS);
-        let is_own = losses.groups.get(sight.group) >= Some(&start_ms);
+        let is_own = losses.groups.get(context.group) >= Some(&start_ms);
         let was_unattributed = silence.is_lost && silence.is_unattributed;
         let began_then = |from_ms: &i64| (is_first || was_unattributed) && onset.contains(from_ms);
         let has_sender = losses.senders.iter().any(|(from_ms, to_ms)| {
@@ -289,7 +295,7 @@ impl Visibility {
     }
 }
 
-impl Judge {
+impl RuleEvaluator {
     /// Adds the group to the coverage of each rule. `stalled_ms` is that of its timing.
     pub(crate) fn add_coverage(
         &self,
@@ -324,8 +330,8 @@ impl Judge {
     }
 }
 
-fn lacks_value(rule: &Rule, sight: &Sight<'_>) -> bool {
-    sight.of(rule).row.is_some_and(|row| {
+fn lacks_value(rule: &Rule, context: &EvalContext<'_>) -> bool {
+    context.of(rule).row.is_some_and(|row| {
         let is_null = |slot: &usize| matches!(row.field(*slot), Field::Value(Value::Null));
         // A lenient cast in the condition itself makes NULL of a column that is none.
         let is_cast =

@@ -1,6 +1,6 @@
-//! Plans of alert topics: they keep the latest result of each group in each window, for the judge.
-//! Where a group can have several rows in a window, they keep them all. An event without a key is a
-//! group of its own, named by its timestamp and its place in the log.
+//! Plans of alert topics: they keep the latest result of each group in each window, for the
+//! evaluator. Where a group can have several rows in a window, they keep them all. An event without
+//! a key is a group of its own, named by its timestamp and its place in the log.
 
 use std::sync::Arc;
 

@@ -134,8 +134,8 @@ pub struct Plan {
     pub late_topic: Option<String>,
     pub dead_letter_topic: Option<String>,
     pub limits: Limits,
-    /// If set, the results are alerts: merge judges these rules on each window, and does not write
-    /// the window itself.
+    /// If set, the results are alerts: merge evaluates these rules on each window, and does not
+    /// write the window itself.
     pub rules: Option<Arc<Rules>>,
     /// Set only for a flat join or pattern of the legacy planner, which has no tree.
     pub flow: Option<Arc<Flow>>,

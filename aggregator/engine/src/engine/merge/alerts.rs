@@ -1,14 +1,16 @@
-//! Windows of which alert rules are judged, instead of a result being written.
+//! Windows of which alert rules are evaluated, instead of a result being written.
 //!
-//! A group keeps its latest result in each window until the window is over. Its judge then gets it;
-//! see [`crate::compiled::alert`].
+//! A group keeps its latest result in each window until the window is over. Its evaluator then gets
+//! it; see [`crate::compiled::alert`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
-use crate::compiled::alert::{Coverage, Judge, Rule, Rules, Target, Timing, Usual, Visibility};
+use crate::compiled::alert::{
+    Coverage, Rule, RuleEvaluator, Rules, Target, Timing, Usual, Visibility,
+};
 use crate::types::codec::CodecError;
 use crate::types::value::Value;
 use crate::windowing::accumulator::Accumulator;
@@ -18,9 +20,9 @@ use crate::windowing::window::Window;
 /// See the top of this file.
 #[derive(Debug)]
 pub(super) struct AlertsOfGroup {
-    /// The results to be judged. Each is the only accumulator of a row.
+    /// The results to be evaluated. Each is the only accumulator of a row.
     results: BTreeMap<Window, Aggregates>,
-    judge: Judge,
+    evaluator: RuleEvaluator,
     /// Set if the group is evaluated in its own time.
     timing: Option<Box<Timing>>,
     /// The group's next window is evaluated when this one is over.
@@ -36,7 +38,7 @@ impl AlertsOfGroup {
         let result = self.results.first_key_value().map(|(window, _)| *window);
         let window = result
             .into_iter()
-            .chain(self.judge.next_silent(rules))
+            .chain(self.evaluator.next_silent(rules))
             .min()?;
         let has_result = result == Some(window);
         Some(Target {
@@ -48,7 +50,7 @@ impl AlertsOfGroup {
 
     fn find_next(&mut self, rules: &Rules) {
         self.next = self.target(rules).map(|target| match &self.timing {
-            Some(timing) => timing.due(&self.judge, target),
+            Some(timing) => timing.due(&self.evaluator, target),
             None => target.window,
         });
     }
@@ -93,9 +95,15 @@ impl AlertsOfGroup {
             && let (Some(result), _) = self.result(window, reporter, |_, _| {})
         {
             let now_ms = shared.times.map_or(reporter.over_at, |it| it.clock_ms);
-            let mut said = Vec::new();
-            (self.judge).fire_early(rules, reporter.group, (window, &result), now_ms, &mut said);
-            reporter.write_all(said);
+            let mut emitted = Vec::new();
+            (self.evaluator).fire_early(
+                rules,
+                reporter.group,
+                (window, &result),
+                now_ms,
+                &mut emitted,
+            );
+            reporter.write_all(emitted);
         }
     }
 
@@ -105,14 +113,14 @@ impl AlertsOfGroup {
         let Some(target @ Target { window, .. }) = self.target(rules) else {
             return;
         };
-        let (mut said, has_events) = (Vec::new(), rules.has_events());
+        let (mut emitted, has_events) = (Vec::new(), rules.has_events());
         let (latest, lacks_rows) = self.result(window, reporter, |time_ms, row| {
-            // The judge counts the failures.
-            let _ = has_events && rules.detect(group, (time_ms, row), &mut said);
+            // The evaluator counts the failures.
+            let _ = has_events && rules.detect(group, (time_ms, row), &mut emitted);
         });
         if let Some((timing, times)) = self.timing.as_mut().zip(shared.times) {
             let (candidate, now) = ((target, latest.as_deref()), (reporter.over_at, times));
-            if !timing.admit((rules, &self.judge), group, candidate, now) {
+            if !timing.admit((rules, &self.evaluator), group, candidate, now) {
                 return;
             }
         }
@@ -124,33 +132,33 @@ impl AlertsOfGroup {
         let over_ms = reporter.over_at.saturating_add(1);
         let silent_to_ms = next.map_or(over_ms.saturating_sub(lag_ms), |next| next.min(over_ms));
         let (latest, losses) = (latest.as_deref(), shared.losses.as_ref());
-        (self.judge).judge_with(
+        (self.evaluator).evaluate_with(
             (rules, losses),
             group,
             window,
             latest,
             silent_to_ms,
-            &mut said,
+            &mut emitted,
         );
-        if (self.judge.take_failure() || lacks_rows)
+        if (self.evaluator.take_failure() || lacks_rows)
             && let Some(observed) = reporter.reporter.observed()
         {
             observed.rule_errors += 1;
         }
-        reporter.write_all(said);
+        reporter.write_all(emitted);
     }
 }
 
 impl GroupWindows for AlertsOfGroup {
     type Assigner = Arc<Rules>;
 
-    /// What the judge remembers is in its own form, and grows.
+    /// What the evaluator remembers is in its own form, and grows.
     const PACKS: bool = false;
 
     fn new() -> AlertsOfGroup {
         AlertsOfGroup {
             results: BTreeMap::new(),
-            judge: Judge::default(),
+            evaluator: RuleEvaluator::default(),
             timing: None,
             next: None,
             has_early_result: false,
@@ -176,7 +184,7 @@ impl GroupWindows for AlertsOfGroup {
         if let Some(times) = shared.times {
             let timing = self.timing.get_or_insert_default();
             if self.results.keys().next_back() <= Some(&pane) {
-                timing.note_newest(&shared.assigner, &mut self.judge, pane, times);
+                timing.note_newest(&shared.assigner, &mut self.evaluator, pane, times);
             }
         }
         let result = self.results.entry(pane).or_default();
@@ -223,39 +231,39 @@ impl GroupWindows for AlertsOfGroup {
         if rules.has_group_time() {
             return;
         }
-        // Windows with a revised result that waits here are still to be judged again.
+        // Windows with a revised result that waits here are still to be evaluated again.
         let waiting = self.results.first_key_value();
         let before = waiting.map_or(i64::MAX, |(window, _)| window.start() - 1);
-        self.judge.settle(rules, late_at.min(before));
+        self.evaluator.settle(rules, late_at.min(before));
     }
 
     fn last_close(&self, rules: &Arc<Rules>) -> Option<i64> {
-        if self.judge.has_firing() {
+        if self.evaluator.has_firing() {
             return Some(i64::MAX);
         }
         // Without its verdicts, a revision would report the group's past alerts again.
-        let is_kept = rules.has_group_time() && self.judge.has_held();
+        let is_kept = rules.has_group_time() && self.evaluator.has_held();
         let kept_ms = if is_kept { rules.forget_after_ms } else { 0 };
-        self.judge
+        self.evaluator
             .seen_to()
             .map(|end| (end - 1).saturating_add(kept_ms))
     }
 
     fn open_panes(&self, rules: &Arc<Rules>, panes: &mut BTreeSet<Window>) {
         panes.extend(self.results.keys());
-        // Windows without results are judged as well, until the group is forgotten.
-        let last = self.judge.seen_to().filter(|_| self.next.is_some());
+        // Windows without results are evaluated as well, until the group is forgotten.
+        let last = self.evaluator.seen_to().filter(|_| self.next.is_some());
         let last = last.and_then(|end| rules.windows.pane_at(end - 1));
         panes.extend(last.map(|pane| pane.span));
     }
 
     fn usual_at(&self, rules: &Arc<Rules>, alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
-        self.judge.usual_at(rules, alert, starts_ms)
+        self.evaluator.usual_at(rules, alert, starts_ms)
     }
 
     fn add_coverage(&self, rules: &Arc<Rules>, name: &[u8], to: &mut Vec<Coverage>) {
         let stalled_ms = self.timing.as_ref().map_or(0, |it| it.stalled_ms());
-        self.judge.add_coverage(rules, name, stalled_ms, to);
+        self.evaluator.add_coverage(rules, name, stalled_ms, to);
     }
 
     fn release(&mut self, rules: &Arc<Rules>) {
@@ -273,17 +281,18 @@ impl GroupWindows for AlertsOfGroup {
         later: &Arc<Rules>,
         reporter: &mut GroupReporter<'_>,
     ) {
-        let mut said = Vec::new();
+        let mut emitted = Vec::new();
         let group = reporter.group;
         if rules.has_shape_of(later) {
-            self.judge.change_rules(rules, later, group, &mut said);
+            self.evaluator
+                .change_rules(rules, later, group, &mut emitted);
         } else {
             // A new version of the source's job no longer has this group, or these windows.
-            self.judge
-                .change_rules(rules, &rules.without_rules(), group, &mut said);
+            self.evaluator
+                .change_rules(rules, &rules.without_rules(), group, &mut emitted);
             self.clear();
         }
-        reporter.write_all(said);
+        reporter.write_all(emitted);
         self.timing.take_if(|_| !later.has_group_time());
         self.find_next(later);
     }
@@ -293,13 +302,13 @@ impl GroupWindows for AlertsOfGroup {
         const WINDOW_BYTES: usize = size_of::<(Window, Aggregates)>() * 3 / 2;
         self.bytes
             + self.results.len() * WINDOW_BYTES
-            + self.judge.heap_bytes()
+            + self.evaluator.heap_bytes()
             + self.timing.as_deref().map_or(0, size_of_val)
     }
 
     /// ```text
     /// results: count, each: start signed, length unsigned, accumulators bytes
-    /// | the judge | from level 33 on: its visibility | the timing, if the group has one
+    /// | the evaluator | from level 33 on: its visibility | the timing, if the group has one
     /// ```
     fn save(&self, writer: &mut StateWriter<'_>) {
         writer.count(self.results.len());
@@ -307,9 +316,9 @@ impl GroupWindows for AlertsOfGroup {
             writer.window(*window);
             writer.aggregates(result);
         }
-        self.judge.save(writer.out());
-        if self.timing.is_some() || self.judge.visibility != Visibility::default() {
-            self.judge.visibility.save(writer.out());
+        self.evaluator.save(writer.out());
+        if self.timing.is_some() || self.evaluator.visibility != Visibility::default() {
+            self.evaluator.visibility.save(writer.out());
         }
         self.timing.iter().for_each(|it| it.save(writer.out()));
     }
@@ -325,9 +334,9 @@ impl GroupWindows for AlertsOfGroup {
             self.bytes += result.heap_bytes();
             self.results.insert(window, result);
         }
-        self.judge = Judge::restore(reader.reader())?;
+        self.evaluator = RuleEvaluator::restore(reader.reader())?;
         if !reader.reader().is_empty() {
-            self.judge.visibility = Visibility::restore(reader.reader())?;
+            self.evaluator.visibility = Visibility::restore(reader.reader())?;
         }
         if !reader.reader().is_empty() {
             self.timing = Some(Box::new(Timing::restore(reader.reader())?));

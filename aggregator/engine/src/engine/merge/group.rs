@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::operator::{Report, Reported, Reporter};
 use super::sessions::ClosedSession;
 use super::state::{StateReader, StateWriter};
-use crate::compiled::alert::{BatchTimes, Coverage, Rules, Said, Usual};
+use crate::compiled::alert::{AlertRecord, BatchTimes, Coverage, Rules, Usual};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
@@ -222,8 +222,8 @@ impl GroupReporter<'_> {
     }
 
     /// See [`Reporter::write_record`].
-    pub fn write_all(&mut self, records: Vec<Said>) {
-        for Said { key, window, value } in records {
+    pub fn write_all(&mut self, records: Vec<AlertRecord>) {
+        for AlertRecord { key, window, value } in records {
             self.reporter.write_record(key, window, value);
         }
     }

@@ -165,12 +165,13 @@ pub trait Operator: Debug + Send {
         0
     }
 
-    /// See [`crate::compiled::alert::Judge::usual_at`]. `None` for groups that are not known.
+    /// See [`crate::compiled::alert::RuleEvaluator::usual_at`]. `None` for groups that are not
+    /// known.
     fn usual_at(&self, _group: &[u8], _alert: &str, _starts_ms: &[i64]) -> Option<Vec<Usual>> {
         None
     }
 
-    /// Takes other alert rules, if this operator judges any. [`Operator::finish_rules`] is next.
+    /// Takes other alert rules, if this operator evaluates any. [`Operator::finish_rules`] is next.
     fn change_rules(&mut self, _rules: &Arc<Rules>, _reporter: &mut dyn Reporter) {}
 
     /// Goes on with a change of the rules. Returns false if the reporter was full before the end.

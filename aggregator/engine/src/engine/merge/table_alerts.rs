@@ -112,19 +112,19 @@ impl GroupWindows for AlertsOfRow {
         }
         let next_change = self.next_change();
         let same_to_ms = next_change.map_or(over_ms, |next| next.start().min(over_ms));
-        let mut said = Vec::new();
+        let mut emitted = Vec::new();
         let group = reporter.group;
         let is_evaluated = match rules.are_over_table() {
-            true => (self.alerts).evaluate(rules, group, tick, same_to_ms, &mut said),
+            true => (self.alerts).evaluate(rules, group, tick, same_to_ms, &mut emitted),
             false => std::mem::take(&mut self.alerts).row().is_none_or(|row| {
                 let time_ms = timestamp_of(group).unwrap_or(tick.start());
-                rules.detect(&[], (time_ms, row), &mut said)
+                rules.detect(&[], (time_ms, row), &mut emitted)
             }),
         };
         if !is_evaluated && let Some(observed) = reporter.reporter.observed() {
             observed.rule_errors += 1;
         }
-        reporter.write_all(said);
+        reporter.write_all(emitted);
     }
 
     fn forget(&mut self, _: &Arc<Rules>, _late_at: i64, _: &[u8], _: &mut impl Archive) {}
@@ -149,17 +149,17 @@ impl GroupWindows for AlertsOfRow {
         later: &Arc<Rules>,
         reporter: &mut GroupReporter<'_>,
     ) {
-        let mut said = Vec::new();
+        let mut emitted = Vec::new();
         let group = reporter.group;
         if rules.has_shape_of(later) {
-            self.alerts.change_rules(rules, later, group, &mut said);
+            self.alerts.change_rules(rules, later, group, &mut emitted);
         } else {
             // A new version of the source's job no longer has this group.
             let none = rules.without_rules();
-            self.alerts.change_rules(rules, &none, group, &mut said);
+            self.alerts.change_rules(rules, &none, group, &mut emitted);
             self.clear();
         }
-        reporter.write_all(said);
+        reporter.write_all(emitted);
     }
 
     fn bytes(&self) -> usize {

@@ -1,4 +1,4 @@
-//! The field `rules`: what an alert topic judges.
+//! The field `rules`: what an alert topic evaluates.
 
 use indexmap::IndexMap;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};

@@ -122,7 +122,7 @@ struct Running {
     relief_at: i64,
     /// The same, because more keys expire by then than these batches add.
     drain_to: i64,
-    /// Which alert rules the merger judges by. `None` if there are none, or before the log names
+    /// Which alert rules the merger evaluates by. `None` if there are none, or before the log names
     /// them.
     rules: Option<StartMark>,
     /// Set while the task's own rules are on their way to the log.

@@ -49,7 +49,7 @@ impl MergeTask {
 }
 
 impl Running {
-    /// Judges by the rules of a mark from here on.
+    /// Evaluates by the rules of a mark from here on.
     pub(super) fn take_rules(&mut self, mark: &StartMark) -> Result<(), JobError> {
         let rules = self.rules.as_ref();
         let is_same = rules.is_some_and(|rules| rules.has_rules_of(mark));
@@ -68,7 +68,7 @@ impl Running {
         Ok(())
     }
 
-    /// True if the merger judges by the rules that the task was given.
+    /// True if the merger evaluates by the rules that the task was given.
     pub(super) fn has_own_rules(&self) -> bool {
         let rules = self.rules.as_ref();
         self.task.plan.rules.is_none()

@@ -43,7 +43,7 @@ struct Group {
     /// Seconds from one window to the next.
     interval: f64,
     limit: u32,
-    /// Rules are judged as results come, and nobody measures how long that takes.
+    /// Rules are evaluated as results come, and nobody measures how long that takes.
     evaluation_time: f64,
     last_evaluation: String,
 }
@@ -273,7 +273,7 @@ impl Known {
         }
     }
 
-    /// `text` is the condition as its alerts have it; `None` if the rule cannot be judged.
+    /// `text` is the condition as its alerts have it; `None` if the rule cannot be evaluated.
     fn declared(&self, topic: &str, source: &str, rule: &DeclaredRule, text: Option<&str>) -> Rule {
         let about = rule.anomaly.as_ref().map(|anomaly| &anomaly.of);
         let written = rule.expr.as_ref().or(about).map_or("", |text| &text.text);
@@ -349,7 +349,7 @@ impl Rule {
     }
 }
 
-/// Whether the job judges its rules, and why not.
+/// Whether the job evaluates its rules, and why not.
 fn health(job: Option<&JobSummary>, is_declared: bool) -> (&'static str, Option<String>) {
     match job {
         None if is_declared => ("unknown", None),

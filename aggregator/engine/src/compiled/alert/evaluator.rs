@@ -1,20 +1,21 @@
-//! Judges the windows of one group, one after the other, and says what has changed.
+//! Evaluates the windows of one group, one after the other, and says what has changed.
 //!
-//! A result may be revised after it was judged. So the judge keeps what the rules said of the
-//! windows that can still change. When a revised result comes, it goes through these windows once
-//! more. If the alert is in another state then than was last said, the judge says so. An alert that
-//! should have fired and is over already is told as well, as long as none is up. What was said of
-//! earlier windows is not taken back.
+//! A result may be revised after it was evaluated. So the evaluator keeps what the rules said of
+//! the windows that can still change. When a revised result comes, it goes through these windows
+//! once more. If the alert is in another state then than was last said, the evaluator says so. An
+//! alert that should have fired and is over already is told as well, as long as none is up. What
+//! was said of earlier windows is not taken back.
 //!
-//! In a long silence, the rules mostly say the same of each window. Then the judge goes at once to
-//! the next window of which there is something to say. After `forget_after`, it forgets the group,
-//! unless an alert fires on the silence itself. That one stays until the group has a result again.
+//! In a long silence, the rules mostly say the same of each window. Then the evaluator goes at once
+//! to the next window of which there is something to say. After `forget_after`, it forgets the
+//! group, unless an alert fires on the silence itself. That one stays until the group has a result
+//! again.
 
 use super::baseline::{Baseline, Usual};
 use super::change::{DATA_STOPPED, State};
 use super::columns::Columns;
 use super::history::{History, Verdicts};
-use super::record::{Sight, Transition, duration_text};
+use super::record::{EvalContext, Transition, duration_text};
 use super::rule::Rule;
 use super::state::{AlertState, Phase, Verdict};
 use super::{Rules, Visibility, simultaneous};
@@ -29,9 +30,9 @@ const REMIND_AFTER_MS: i64 = 3_600_000;
 /// How many windows are looked at, at most, when a group turns out to be older than was known.
 const EARLIER_MAX: usize = 1_000;
 
-/// A record that the judge has to say.
+/// A record that the evaluator has to say.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said {
+pub struct AlertRecord {
     /// The window that has caused it.
     pub window: Window,
     pub key: Vec<u8>,
@@ -40,23 +41,23 @@ pub struct Said {
 
 /// See the top of this file.
 #[derive(Debug, Default)]
-pub struct Judge {
-    /// Windows that end by this time have been judged; `None` before the first one.
-    judged_to: Option<i64>,
+pub struct RuleEvaluator {
+    /// Windows that end by this time have been evaluated; `None` before the first one.
+    evaluated_to: Option<i64>,
     /// The end of the last window with a result.
     seen_to: i64,
-    /// Set while the group is silent and no alert can come of that. Its windows are then not judged
-    /// until it has a result again. They count as if the rules had said this of them.
+    /// Set while the group is silent and no alert can come of that. Its windows are then not
+    /// evaluated until it has a result again. They count as if the rules had said this of them.
     asleep: Option<Verdicts>,
     history: History,
-    /// Windows that end by this time are not judged again. Other rules have judged them, or the
-    /// alerts have changed too often since.
+    /// Windows that end by this time are not evaluated again. Other rules have evaluated them, or
+    /// the alerts have changed too often since.
     fixed_to: Option<i64>,
     /// One for each rule.
     alerts: Vec<Alert>,
-    /// See [`Judge::take_failure`]. This is not saved.
+    /// See [`RuleEvaluator::take_failure`]. This is not saved.
     has_failed: bool,
-    /// [`Judge::save`] leaves this out, since earlier releases cannot read it.
+    /// [`RuleEvaluator::save`] leaves this out, since earlier releases cannot read it.
     pub(crate) visibility: Visibility,
 }
 
@@ -66,17 +67,17 @@ pub(super) struct Alert {
     settled: AlertState,
     pub now: AlertState,
     /// As it was last said.
-    told: AlertState,
-    told_at_ms: i64,
+    reported: AlertState,
+    reported_at_ms: i64,
     /// For rules about anomalies.
     baseline: Option<Box<Baseline>>,
 }
 
-impl Judge {
-    /// The window to be judged next if no result comes for it. `None` if the group is not known, or
-    /// has been silent for so long that it is forgotten.
+impl RuleEvaluator {
+    /// The window to be evaluated next if no result comes for it. `None` if the group is not known,
+    /// or has been silent for so long that it is forgotten.
     pub fn next_silent(&self, rules: &Rules) -> Option<Window> {
-        let window = rules.windows.next_ending_after(self.judged_to?)?;
+        let window = rules.windows.next_ending_after(self.evaluated_to?)?;
         let is_due = match (window.start() < self.known_to(rules), self.asleep) {
             (true, asleep) => asleep.is_none(),
             // Other rules have taken over, and may end the alert.
@@ -87,12 +88,12 @@ impl Judge {
     }
 
     pub(crate) fn has_firing(&self) -> bool {
-        self.alerts.iter().any(|alert| alert.told.phase.is_up())
+        self.alerts.iter().any(|alert| alert.reported.phase.is_up())
     }
 
     /// The end of the last window with a result; `None` if there is none.
     pub fn seen_to(&self) -> Option<i64> {
-        self.judged_to.map(|_| self.seen_to)
+        self.evaluated_to.map(|_| self.seen_to)
     }
 
     fn known_to(&self, rules: &Rules) -> i64 {
@@ -102,32 +103,32 @@ impl Judge {
         heard_to.saturating_add(rules.forget_after_ms)
     }
 
-    /// Judges a window that is over. `result` is the group's latest result in it, as JSON. The
+    /// Evaluates a window that is over. `result` is the group's latest result in it, as JSON. The
     /// windows come in order, and then those again of which the result is revised.
     ///
     /// Up to `silent_to_ms`, all windows are over, and the group has no further results. So the
-    /// judge may go on to the next one of these of which there is something to say.
-    pub fn judge(
+    /// evaluator may go on to the next one of these of which there is something to say.
+    pub fn evaluate(
         &mut self,
         rules: &Rules,
         group: &[u8],
         window: Window,
         result: Option<&str>,
         silent_to_ms: i64,
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) {
-        self.judge_with((rules, None), group, window, result, silent_to_ms, said);
+        self.evaluate_with((rules, None), group, window, result, silent_to_ms, emitted);
     }
 
-    /// Like [`Judge::judge`], and keeps the alerts of a group that the rules cannot see.
-    pub(crate) fn judge_with(
+    /// Like [`RuleEvaluator::evaluate`], and keeps the alerts of a group that the rules cannot see.
+    pub(crate) fn evaluate_with(
         &mut self,
         (rules, losses): (&Rules, Option<&LossMark>),
         group: &[u8],
         window: Window,
         result: Option<&str>,
         mut silent_to_ms: i64,
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) {
         let is_new = self.seen_to() < Some(window.end());
         let is_fixed = |fixed_to| window.end() <= fixed_to;
@@ -135,39 +136,46 @@ impl Judge {
             return;
         }
         self.alerts.resize(rules.rules.len(), Alert::default());
-        match self.judged_to {
+        match self.evaluated_to {
             None => self.seen_to = window.end(),
             Some(_) if result.is_some() => self.seen_to = self.seen_to.max(window.end()),
             Some(_) => {}
         }
         let usuals = self.usuals(rules, window);
-        look(rules, group, window, result, &usuals, |sight, verdicts| {
-            let mut verdicts = self.for_phases(rules, verdicts);
-            // Sessions and single rows come at any time, so none of them is missing.
-            if let Some(losses) =
-                losses.filter(|_| window.end() >= self.seen_to && !rules.source.window.is_session())
-            {
-                self.visibility.see(sight, losses, is_new, &mut verdicts);
-                if self.visibility.lost_to().is_some() {
-                    silent_to_ms = silent_to_ms.min(losses.lost_to(group).max(window.end()));
+        look(
+            rules,
+            group,
+            window,
+            result,
+            &usuals,
+            |context, verdicts| {
+                let mut verdicts = self.for_phases(rules, verdicts);
+                // Sessions and single rows come at any time, so none of them is missing.
+                if let Some(losses) = losses
+                    .filter(|_| window.end() >= self.seen_to && !rules.source.window.is_session())
+                {
+                    self.visibility.see(context, losses, is_new, &mut verdicts);
+                    if self.visibility.lost_to().is_some() {
+                        silent_to_ms = silent_to_ms.min(losses.lost_to(group).max(window.end()));
+                    }
                 }
-            }
-            match self.judged_to {
-                Some(judged_to) if window.end() <= judged_to => {
-                    self.judge_again(sight, verdicts, said);
+                match self.evaluated_to {
+                    Some(evaluated_to) if window.end() <= evaluated_to => {
+                        self.reevaluate(context, verdicts, emitted);
+                    }
+                    _ => self.evaluate_next(context, verdicts, silent_to_ms, emitted),
                 }
-                _ => self.judge_next(sight, verdicts, silent_to_ms, said),
-            }
-            self.has_failed = sight.has_failure;
-        });
+                self.has_failed = context.has_failure;
+            },
+        );
         while self.history.is_too_long(rules.has_group_time()) {
             self.settle_next(rules, i64::MAX);
             self.fixed_to = Some(self.history.begin_ms());
         }
     }
 
-    pub(crate) fn has_judged(&self, window: Window) -> bool {
-        self.judged_to >= Some(window.end())
+    pub(crate) fn has_evaluated(&self, window: Window) -> bool {
+        self.evaluated_to >= Some(window.end())
     }
 
     /// True if a condition has held in a window that can be revised.
@@ -180,7 +188,7 @@ impl Judge {
         self.history.verdicts(window)
     }
 
-    /// The verdicts that [`Judge::judge`] would reach.
+    /// The verdicts that [`RuleEvaluator::evaluate`] would reach.
     pub(super) fn preview(
         &self,
         rules: &Rules,
@@ -213,13 +221,13 @@ impl Judge {
         group: &[u8],
         (window, result): (Window, &str),
         now_ms: i64,
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) {
         let so_far = Window::new(
             window.start(),
             now_ms.clamp(window.start() + 1, window.end()),
         );
-        let Some(so_far) = so_far.filter(|_| !self.has_judged(window)) else {
+        let Some(so_far) = so_far.filter(|_| !self.has_evaluated(window)) else {
             return;
         };
         self.alerts.resize(rules.rules.len(), Alert::default());
@@ -229,20 +237,20 @@ impl Judge {
             window,
             Some(result),
             &[],
-            |sight, verdicts| {
+            |context, verdicts| {
                 for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
                     let next = alert.now.after(rule.patience, so_far, verdicts.get(at));
                     if rule.fires_early && !alert.now.phase.is_up() && next.phase.is_up() {
                         alert.now =
                             AlertState::fired(next.since_ms, next.fired_at_ms, window.end());
-                        alert.tell(sight, rule, said);
+                        alert.report(context, rule, emitted);
                     }
                 }
             },
         );
-        match self.judged_to {
+        match self.evaluated_to {
             None if self.has_firing() => {
-                (self.judged_to, self.seen_to) = (Some(window.start()), window.start());
+                (self.evaluated_to, self.seen_to) = (Some(window.start()), window.start());
                 self.history.begin_at(window.start());
             }
             None => self.alerts = Vec::new(),
@@ -278,20 +286,20 @@ impl Judge {
         let alerts = rules.iter().zip(&self.alerts).enumerate();
         alerts.filter_map(move |(at, (rule, alert))| {
             let after = alert.now.after(rule.patience, window, verdicts.get(at));
-            (after.phase != alert.told.phase).then_some(at)
+            (after.phase != alert.reported.phase).then_some(at)
         })
     }
 
     /// Takes back the verdicts on a window after the last result, and on all later windows. The
     /// next evaluation reports the difference.
     pub(super) fn withdraw_silence(&mut self, rules: &Rules, from: Window) {
-        if !self.has_judged(from) {
+        if !self.has_evaluated(from) {
             return;
         }
         // Settled verdicts cannot be taken back, but the group must be evaluated from here on.
         self.fixed_to = self.fixed_to.map(|it| it.min(from.start()));
         self.history.truncate(from.start());
-        (self.judged_to, self.asleep) = (Some(from.start()), None);
+        (self.evaluated_to, self.asleep) = (Some(from.start()), None);
         for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
             alert.now = Course::of(&self.history, &rules.windows, rule, at, alert.settled).last;
         }
@@ -309,36 +317,36 @@ impl Judge {
             .is_some_and(|it| it.now.phase != Phase::Inactive)
     }
 
-    /// True if a rule could not be evaluated on the result that was judged last, once.
+    /// True if a rule could not be evaluated on the result that was evaluated last, once.
     pub fn take_failure(&mut self) -> bool {
         std::mem::take(&mut self.has_failed)
     }
 
-    fn judge_next(
+    fn evaluate_next(
         &mut self,
-        sight: &Sight<'_>,
+        context: &EvalContext<'_>,
         verdicts: Verdicts,
         silent_to_ms: i64,
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) {
-        let Sight { rules, window, .. } = *sight;
+        let EvalContext { rules, window, .. } = *context;
         let slept = self.asleep.take().unwrap_or(Verdicts::OVER);
-        if let Some(judged_to) = self.judged_to.filter(|to| *to < window.start()) {
-            self.history.push(judged_to, window.start(), slept);
+        if let Some(evaluated_to) = self.evaluated_to.filter(|to| *to < window.start()) {
+            self.history.push(evaluated_to, window.start(), slept);
         }
         self.history.push(window.start(), window.end(), verdicts);
-        self.judged_to = Some(window.end());
+        self.evaluated_to = Some(window.end());
         for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
             alert.now = alert.now.after(rule.patience, window, verdicts.get(at));
-            alert.tell(sight, rule, said);
-            alert.remind(sight, rule, said);
-            alert.learn(sight, rule);
+            alert.report(context, rule, emitted);
+            alert.remind(context, rule, emitted);
+            alert.learn(context, rule);
         }
-        if !sight.is_silent {
+        if !context.is_silent {
             return;
         }
         if window.end() >= self.known_to(rules) {
-            self.forget(sight, verdicts, said);
+            self.forget(context, verdicts, emitted);
         } else if self.visibility.lost_to().is_none() && self.can_sleep(rules, verdicts) {
             self.asleep = Some(verdicts);
         } else if rules.iter().all(|rule| !rule.reads_window) {
@@ -349,7 +357,7 @@ impl Judge {
     /// Passes the next windows, which have no results, up to the first one of which there is
     /// something to say. The rules say the same of each.
     fn pass_silence(&mut self, rules: &Rules, verdicts: Verdicts, to_ms: i64) {
-        let Some(from_ms) = self.judged_to else {
+        let Some(from_ms) = self.evaluated_to else {
             return;
         };
         let windows = &rules.windows;
@@ -363,8 +371,8 @@ impl Judge {
             let change = alert
                 .now
                 .next_change(rule.patience, windows, from_ms, verdict);
-            let remind_at_ms = alert.told_at_ms.saturating_add(REMIND_AFTER_MS);
-            let is_up = alert.told.phase.is_up();
+            let remind_at_ms = alert.reported_at_ms.saturating_add(REMIND_AFTER_MS);
+            let is_up = alert.reported.phase.is_up();
             let reminder = is_up.then(|| ending_at(remind_at_ms)).flatten();
             stops.extend(change.into_iter().chain(reminder));
         }
@@ -376,7 +384,7 @@ impl Judge {
             alert.now = alert.now.after(rule.patience, passed, verdicts.get(at));
         }
         self.history.push(from_ms, passed.end(), verdicts);
-        self.judged_to = Some(passed.end());
+        self.evaluated_to = Some(passed.end());
     }
 
     /// What is usual in the windows that begin at these times, by the rule of an alert. `None` if
@@ -409,12 +417,15 @@ impl Judge {
         rules: &Rules,
         later: &Rules,
         group: &[u8],
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) {
-        let Some(judged_to) = self.judged_to.filter(|_| !rules.judge_like(later)) else {
+        let Some(evaluated_to) = self.evaluated_to.filter(|_| !rules.evaluate_like(later)) else {
             return;
         };
-        let last = rules.windows.pane_at(judged_to - 1).map(|pane| pane.span);
+        let last = rules
+            .windows
+            .pane_at(evaluated_to - 1)
+            .map(|pane| pane.span);
         self.visibility.change_rules(rules, later);
         let mut before = std::mem::take(&mut self.alerts);
         before.resize(rules.rules.len(), Alert::default());
@@ -436,9 +447,9 @@ impl Judge {
                 let mut alert_now = alert.clone();
                 match known.is_same_alert(rule) {
                     // Nobody is told that it has ended.
-                    true => alert.told = AlertState::default(),
+                    true => alert.reported = AlertState::default(),
                     // Receivers would not connect it with the one before.
-                    false => alert_now.told = AlertState::default(),
+                    false => alert_now.reported = AlertState::default(),
                 }
                 alert_now.settled = alert_now.now;
                 let baseline = alert_now
@@ -453,7 +464,7 @@ impl Judge {
             })
             .collect();
         if let Some(window) = last {
-            let sight = Sight {
+            let context = EvalContext {
                 rules,
                 group,
                 window,
@@ -465,11 +476,11 @@ impl Judge {
                 usuals: &[],
             };
             for (rule, alert) in rules.iter().zip(&mut before) {
-                alert.end(&sight, rule, Some(later.end_reason(rule)), said);
+                alert.end(&context, rule, Some(later.end_reason(rule)), emitted);
             }
         }
         (self.history, self.asleep) = (History::default(), None);
-        self.fixed_to = Some(judged_to);
+        self.fixed_to = Some(evaluated_to);
     }
 
     /// True if further windows without records would change nothing.
@@ -483,8 +494,13 @@ impl Judge {
     }
 
     /// Ends the alerts of a group that has been silent for too long, except those on its silence.
-    fn forget(&mut self, sight: &Sight<'_>, mut verdicts: Verdicts, said: &mut Vec<Said>) {
-        let Sight { rules, window, .. } = *sight;
+    fn forget(
+        &mut self,
+        context: &EvalContext<'_>,
+        mut verdicts: Verdicts,
+        emitted: &mut Vec<AlertRecord>,
+    ) {
+        let EvalContext { rules, window, .. } = *context;
         let silent_for = duration_text(rules.forget_after_ms);
         for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
             let is_on_silence = alert.now.phase.is_up() && verdicts.get(at) == Verdict::Holds;
@@ -494,10 +510,10 @@ impl Judge {
             verdicts.set(at, Verdict::Over);
             alert.now = AlertState::default();
             let reason = format!("{DATA_STOPPED}: no results for {silent_for}");
-            alert.end(sight, rule, Some(reason), said);
+            alert.end(context, rule, Some(reason), emitted);
         }
         if !self.has_firing() {
-            *self = Judge::default();
+            *self = RuleEvaluator::default();
             return;
         }
         self.asleep = Some(verdicts);
@@ -509,34 +525,39 @@ impl Judge {
         self.fixed_to = Some(window.end());
     }
 
-    fn judge_again(&mut self, sight: &Sight<'_>, verdicts: Verdicts, said: &mut Vec<Said>) {
-        let Sight { rules, window, .. } = *sight;
+    fn reevaluate(
+        &mut self,
+        context: &EvalContext<'_>,
+        verdicts: Verdicts,
+        emitted: &mut Vec<AlertRecord>,
+    ) {
+        let EvalContext { rules, window, .. } = *context;
         let before = self.history.clone();
         let (is_new, was) = (window.end() <= before.begin_ms(), before.verdicts(window));
         let verdicts = match rules.columns.has_simultaneous_rows && !is_new {
-            true => simultaneous::with_earlier(sight, was, verdicts),
+            true => simultaneous::with_earlier(context, was, verdicts),
             false => verdicts,
         };
         match is_new {
-            true if !self.begin_earlier(sight, verdicts) => return,
+            true if !self.begin_earlier(context, verdicts) => return,
             true => {}
             false => self.history.replace(window, verdicts),
         }
         for (at, (rule, alert)) in rules.iter().zip(&mut self.alerts).enumerate() {
             let is_same = !is_new && was.get(at) == verdicts.get(at);
-            if is_same || alert.now.is_ahead_of(self.judged_to) {
+            if is_same || alert.now.is_ahead_of(self.evaluated_to) {
                 continue;
             }
             let course = |history| Course::of(history, &rules.windows, rule, at, alert.settled);
             let (old, new) = (course(&before), course(&self.history));
             alert.now = new.last;
-            if !alert.told.phase.is_up() {
+            if !alert.reported.phase.is_up() {
                 for missed in new.over.iter().filter(|over| !old.meets(over)) {
-                    alert.say(sight, rule, missed.state, said);
-                    alert.end(sight, rule, None, said);
+                    alert.emit(context, rule, missed.state, emitted);
+                    alert.end(context, rule, None, emitted);
                 }
             }
-            alert.tell(sight, rule, said);
+            alert.report(context, rule, emitted);
         }
         if self
             .alerts
@@ -549,12 +570,12 @@ impl Judge {
 
     /// Takes a result of before the group was known. It was silent from then on. Returns false if
     /// that was too long ago for rules that need to look at each window.
-    fn begin_earlier(&mut self, sight: &Sight<'_>, verdicts: Verdicts) -> bool {
-        let Sight { rules, group, .. } = *sight;
+    fn begin_earlier(&mut self, context: &EvalContext<'_>, verdicts: Verdicts) -> bool {
+        let EvalContext { rules, group, .. } = *context;
         let known_ms = self.history.begin_ms();
         let reads_window = rules.iter().any(|rule| rule.reads_window);
-        let mut runs = vec![(sight.window, verdicts)];
-        let mut from_ms = sight.window.end();
+        let mut runs = vec![(context.window, verdicts)];
+        let mut from_ms = context.window.end();
         while let Some(window) = rules.windows.next_ending_after(from_ms)
             && window.end() <= known_ms
         {
@@ -580,14 +601,14 @@ impl Judge {
 
     /// Windows that are closed at this time get no more results.
     pub fn settle(&mut self, rules: &Rules, late_at: i64) {
-        let judged_to = self.judged_to.unwrap_or(i64::MIN);
+        let evaluated_to = self.evaluated_to.unwrap_or(i64::MIN);
         // A window that ends right after an instant is closed at that instant.
         let closed_ms = late_at.saturating_add(1);
-        let to_ms = match closed_ms < judged_to {
+        let to_ms = match closed_ms < evaluated_to {
             true => rules.windows.next_ending_after(closed_ms),
             false => None,
         };
-        let to_ms = to_ms.map_or(judged_to, |open| open.start());
+        let to_ms = to_ms.map_or(evaluated_to, |open| open.start());
         while self.settle_next(rules, to_ms) {}
     }
 
@@ -620,17 +641,17 @@ impl Judge {
 
     /// ```text
     /// is known u8 | if it is:
-    ///   judged to signed | seen to signed | is fixed u8, and then up to where signed
+    ///   evaluated to signed | seen to signed | is fixed u8, and then up to where signed
     ///   | is asleep u8, and then what counts as said wide
     ///   | history | alerts: count, each: settled, now, told: a state each, told at signed
     ///     | the baseline
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
-        put_bool(out, self.judged_to.is_some());
-        let Some(judged_to) = self.judged_to else {
+        put_bool(out, self.evaluated_to.is_some());
+        let Some(evaluated_to) = self.evaluated_to else {
             return;
         };
-        put_signed(out, judged_to);
+        put_signed(out, evaluated_to);
         put_signed(out, self.seen_to);
         put_bool(out, self.fixed_to.is_some());
         if let Some(fixed_to) = self.fixed_to {
@@ -645,11 +666,11 @@ impl Judge {
         self.alerts.iter().for_each(|alert| alert.save(out));
     }
 
-    pub fn restore(reader: &mut Reader<'_>) -> Result<Judge, CodecError> {
+    pub fn restore(reader: &mut Reader<'_>) -> Result<RuleEvaluator, CodecError> {
         if !reader.bool()? {
-            return Ok(Judge::default());
+            return Ok(RuleEvaluator::default());
         }
-        let judged_to = Some(reader.signed()?);
+        let evaluated_to = Some(reader.signed()?);
         let seen_to = reader.signed()?;
         let fixed_to = match reader.bool()? {
             true => Some(reader.signed()?),
@@ -664,8 +685,8 @@ impl Judge {
         for _ in 0..reader.count()? {
             alerts.push(Alert::restore(reader)?);
         }
-        Ok(Judge {
-            judged_to,
+        Ok(RuleEvaluator {
+            evaluated_to,
             seen_to,
             asleep,
             history,
@@ -684,7 +705,7 @@ pub(super) fn look<T>(
     window: Window,
     result: Option<&str>,
     usuals: &[Option<Usual>],
-    then: impl FnOnce(&Sight<'_>, Verdicts) -> T,
+    then: impl FnOnce(&EvalContext<'_>, Verdicts) -> T,
 ) -> T {
     if let Some(rows) = result.filter(|_| rules.columns.has_simultaneous_rows) {
         return simultaneous::look(rules, group, window, rows, then);
@@ -702,7 +723,7 @@ pub(super) fn look<T>(
     let of_result = row.as_mut().filter(|_| result.is_some());
     let has_failure =
         of_result.is_some_and(|row| rules.iter().any(|rule| rule.failure(row).is_some()));
-    let sight = Sight {
+    let context = EvalContext {
         rules,
         group,
         window,
@@ -715,30 +736,35 @@ pub(super) fn look<T>(
     };
     let mut verdicts = Verdicts::OVER;
     for (at, rule) in rules.iter().enumerate() {
-        verdicts.set(at, rule.judge(sight.row(rule), sight.usual(rule)));
+        verdicts.set(at, rule.evaluate(context.row(rule), context.usual(rule)));
     }
-    then(&sight, verdicts)
+    then(&context, verdicts)
 }
 
 impl Alert {
     /// Says what has changed since this was last called.
-    pub fn tell(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
-        let (told, now) = (self.told.phase, self.now.phase);
-        if told == now {
+    pub fn report(
+        &mut self,
+        context: &EvalContext<'_>,
+        rule: &Rule,
+        emitted: &mut Vec<AlertRecord>,
+    ) {
+        let (reported, now) = (self.reported.phase, self.now.phase);
+        if reported == now {
             return;
         }
         // Nobody should take an alert that has ended for one that has only just begun.
         if now == Phase::Inactive || now == Phase::Pending {
-            self.end(sight, rule, None, said);
+            self.end(context, rule, None, emitted);
         }
         // A revised result can show an alert that has fired and is recovering already.
-        if now == Phase::Recovering && !told.is_up() {
+        if now == Phase::Recovering && !reported.is_up() {
             let mut fired = self.now;
             fired.phase = Phase::Firing;
-            self.say(sight, rule, fired, said);
+            self.emit(context, rule, fired, emitted);
         }
         if now != Phase::Inactive {
-            self.say(sight, rule, self.now, said);
+            self.emit(context, rule, self.now, emitted);
         }
     }
 
@@ -748,64 +774,75 @@ impl Alert {
     }
 
     /// Learns what is usual. Revised results come too late for that.
-    fn learn(&mut self, sight: &Sight<'_>, rule: &Rule) {
+    fn learn(&mut self, context: &EvalContext<'_>, rule: &Rule) {
         if let Some(model) = rule.model()
-            && let Some(value) = rule.number(sight.row(rule))
+            && let Some(value) = rule.number(context.row(rule))
         {
             let baseline = (self.baseline).get_or_insert_with(|| Box::new(Baseline::new(model)));
-            baseline.learn(model, sight.window, value, rule.sensitivity());
+            baseline.learn(model, context.window, value, rule.sensitivity());
         }
     }
 
-    pub fn remind(&mut self, sight: &Sight<'_>, rule: &Rule, said: &mut Vec<Said>) {
-        let told_for_ms = sight.window.end().saturating_sub(self.told_at_ms);
-        if self.told.phase.is_up() && told_for_ms >= REMIND_AFTER_MS {
-            self.say(sight, rule, self.now, said);
+    pub fn remind(
+        &mut self,
+        context: &EvalContext<'_>,
+        rule: &Rule,
+        emitted: &mut Vec<AlertRecord>,
+    ) {
+        let reported_for_ms = context.window.end().saturating_sub(self.reported_at_ms);
+        if self.reported.phase.is_up() && reported_for_ms >= REMIND_AFTER_MS {
+            self.emit(context, rule, self.now, emitted);
         }
     }
 
-    fn say(&mut self, sight: &Sight<'_>, rule: &Rule, state: AlertState, said: &mut Vec<Said>) {
+    fn emit(
+        &mut self,
+        context: &EvalContext<'_>,
+        rule: &Rule,
+        state: AlertState,
+        emitted: &mut Vec<AlertRecord>,
+    ) {
         let change = Transition {
             state: state.phase.into(),
-            before: self.told.phase.into(),
+            before: self.reported.phase.into(),
             times: state,
             reason: None,
         };
-        said.push(sight.record(rule, change));
-        self.told = state;
-        self.told_at_ms = sight.window.end().max(self.told_at_ms);
+        emitted.push(context.record(rule, change));
+        self.reported = state;
+        self.reported_at_ms = context.window.end().max(self.reported_at_ms);
     }
 
     /// Says that the alert has ended, if anything was said of it.
     pub fn end(
         &mut self,
-        sight: &Sight<'_>,
+        context: &EvalContext<'_>,
         rule: &Rule,
         reason: Option<String>,
-        said: &mut Vec<Said>,
+        emitted: &mut Vec<AlertRecord>,
     ) {
-        let told = std::mem::take(&mut self.told);
-        if told.phase == Phase::Inactive {
+        let reported = std::mem::take(&mut self.reported);
+        if reported.phase == Phase::Inactive {
             return;
         }
         let change = Transition {
-            state: match told.phase.is_up() {
+            state: match reported.phase.is_up() {
                 true => State::Resolved,
                 false => State::Inactive,
             },
-            before: told.phase.into(),
-            times: told,
+            before: reported.phase.into(),
+            times: reported,
             reason,
         };
-        said.push(sight.record(rule, change));
+        emitted.push(context.record(rule, change));
     }
 
-    /// See [`Judge::save`].
+    /// See [`RuleEvaluator::save`].
     pub fn save(&self, out: &mut Vec<u8>) {
-        for state in [&self.settled, &self.now, &self.told] {
+        for state in [&self.settled, &self.now, &self.reported] {
             state.save(out);
         }
-        put_signed(out, self.told_at_ms);
+        put_signed(out, self.reported_at_ms);
         Baseline::save(self.baseline.as_deref(), out);
     }
 
@@ -813,8 +850,8 @@ impl Alert {
         Ok(Alert {
             settled: AlertState::restore(reader)?,
             now: AlertState::restore(reader)?,
-            told: AlertState::restore(reader)?,
-            told_at_ms: reader.signed()?,
+            reported: AlertState::restore(reader)?,
+            reported_at_ms: reader.signed()?,
             baseline: Baseline::restore(reader)?.map(Box::new),
         })
     }
