@@ -1,7 +1,7 @@
 //! Measures what TLS and ACLs cost, in Streamgauge and in Apache Kafka.
 //!
 //! One broker of each has three listeners. Clients of the plain one and of the one with TLS are
-//! super users, whom no ACL is looked up for. Those of the third are judged by 10,000 ACLs.
+//! super users, whom no ACL is looked up for. Those of the third are checked against 10,000 ACLs.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Access control lists, judged as Kafka's `StandardAuthorizer` does (KIP-11, KIP-290, KIP-801).
+//! Access control lists, evaluated as Kafka's `StandardAuthorizer` does (KIP-11, KIP-290, KIP-801).
 //!
 //! An ACL allows or denies an operation on some resources to a principal at a host. A denial wins
 //! over every permission. The numbers of all enums are those of Kafka's protocol.
@@ -194,7 +194,7 @@ impl AclFilter {
 
 type ByName = BTreeMap<Vec<u8>, BTreeSet<Acl>>;
 
-/// All ACLs of a cluster. A judgement looks only at those whose name can apply.
+/// All ACLs of a cluster. A decision looks only at those whose name can apply.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Acls(BTreeMap<ResourceType, ByName>);
 
@@ -224,7 +224,7 @@ impl Acls {
     }
 
     /// Returns `None` if no ACL is about the resource, for whomever.
-    pub fn judge(
+    pub fn authorize(
         &self,
         caller: &Caller,
         operation: Operation,
@@ -253,7 +253,7 @@ impl Acls {
                     PatternType::Literal => acl.name.clone(),
                     PatternType::Prefixed => format!("{}\0", acl.name),
                 };
-                self.judge(caller, Operation::Write, Resource::Topic(&example))
+                self.authorize(caller, Operation::Write, Resource::Topic(&example))
                     == Some(Permission::Allow)
             })
     }

@@ -68,7 +68,7 @@ impl TryFrom<String> for Principal {
     }
 }
 
-/// A principal at an address, which is what ACLs judge.
+/// A principal at an address, which is what ACLs authorize.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     pub principal: Principal,

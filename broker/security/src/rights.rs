@@ -68,15 +68,18 @@ impl Rights {
         self.bounds.is_none()
     }
 
-    /// Judges quietly, for lists and for rights that are one of several ways.
+    /// Authorizes quietly, for lists and for rights that are one of several ways.
     pub fn allow(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.bounds.as_ref().is_none_or(|bounds| {
-            let verdict = bounds.policy.acls.judge(&self.caller, operation, resource);
+            let verdict = bounds
+                .policy
+                .acls
+                .authorize(&self.caller, operation, resource);
             verdict.unwrap_or(bounds.without_acl) == Permission::Allow
         })
     }
 
-    /// Judges what the caller has asked for by name. A denial goes to the log and the audit.
+    /// Authorizes what the caller has asked for by name. A denial goes to the log and the audit.
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorCode> {
         match &self.bounds {
             Some(bounds) if !self.allow(operation, resource) => {

@@ -22,12 +22,12 @@ proptest! {
     #![proptest_config(test_scale::cases(256))]
 
     #[test]
-    fn acls_are_judged_as_by_reading_all_of_them(changes in vec(change(), 0..80)) {
-        judge_as_the_model(changes);
+    fn acls_are_evaluated_as_by_reading_all_of_them(changes in vec(change(), 0..80)) {
+        authorize_as_the_model(changes);
     }
 }
 
-fn judge_as_the_model(changes: Vec<Change>) {
+fn authorize_as_the_model(changes: Vec<Change>) {
     let (mut policy, mut all) = (Policy::default(), BTreeSet::new());
     for change in changes {
         match &change {
@@ -54,7 +54,7 @@ fn judge_as_the_model(changes: Vec<Change>) {
         assert_eq!(
             policy
                 .acls
-                .judge(&caller, Operation::Write, Resource::Topic(topic)),
+                .authorize(&caller, Operation::Write, Resource::Topic(topic)),
             expected,
             "{topic}"
         );

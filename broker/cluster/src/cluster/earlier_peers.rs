@@ -22,7 +22,7 @@ impl EarlierPeers {
     }
 
     /// Decides about a connection from or to a peer of an earlier release.
-    pub fn judge(&self, image: &Image, peer: i32) -> Verdict {
+    pub fn check_peer(&self, image: &Image, peer: i32) -> Verdict {
         let level = image.level();
         if level <= LAST_RELEASE && self.confirmed().contains(&peer) {
             return Verdict::Accepted;
@@ -70,7 +70,7 @@ mod tests {
     use crate::controller::record::MetadataRecord;
 
     /// The verdict on broker 2, which has registered with levels up to `max`, if at all.
-    fn judged(level: i16, max: Option<i16>, is_confirmed: bool) -> &'static str {
+    fn verdict_of(level: i16, max: Option<i16>, is_confirmed: bool) -> &'static str {
         let mut image = Image::default();
         image.apply(MetadataRecord::Level { level });
         if let Some(max) = max {
@@ -87,7 +87,7 @@ mod tests {
         }
         let peers = EarlierPeers::default();
         peers.confirm(if is_confirmed { 2 } else { 3 });
-        match peers.judge(&image, 2) {
+        match peers.check_peer(&image, 2) {
             Verdict::Accepted => "accepted",
             Verdict::Refused(_) => "refused",
             Verdict::Disowned(_) => "disowned",
@@ -97,32 +97,32 @@ mod tests {
     #[test]
     fn only_the_last_release_at_its_level_is_accepted() {
         let (last, before) = (LAST_RELEASE, LAST_RELEASE - 1);
-        assert_eq!(judged(last, Some(last), false), "accepted");
+        assert_eq!(verdict_of(last, Some(last), false), "accepted");
         assert_eq!(
-            judged(last, Some(KNOWN.max), false),
+            verdict_of(last, Some(KNOWN.max), false),
             "accepted",
             "a rollback"
         );
         assert_eq!(
-            judged(last, None, false),
+            verdict_of(last, None, false),
             "accepted",
             "its registration is checked"
         );
         assert_eq!(
-            judged(last, Some(before), false),
+            verdict_of(last, Some(before), false),
             "disowned",
             "it has missed a cold start"
         );
-        assert_eq!(judged(KNOWN.max, Some(KNOWN.max), true), "disowned");
+        assert_eq!(verdict_of(KNOWN.max, Some(KNOWN.max), true), "disowned");
         for max in [None, Some(before), Some(last)] {
-            assert_eq!(judged(before, max, false), "refused");
+            assert_eq!(verdict_of(before, max, false), "refused");
         }
     }
 
     #[test]
     fn a_peer_s_own_report_overrides_outdated_metadata() {
         let before = LAST_RELEASE - 1;
-        assert_eq!(judged(before, Some(before), true), "accepted");
-        assert_eq!(judged(before, None, true), "accepted");
+        assert_eq!(verdict_of(before, Some(before), true), "accepted");
+        assert_eq!(verdict_of(before, None, true), "accepted");
     }
 }

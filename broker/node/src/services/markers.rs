@@ -119,8 +119,8 @@ pub async fn append(
             kind: ProducerBatchKind::EndTransaction(marker.content()),
             ..ProducerBatch::unsequenced(marker.producer_id, marker.producer_epoch)
         };
-        let judged = partition.judge(batch, origin, None).await;
-        judged.map_err(|error| error.code())?;
+        let validated = partition.validate(batch, origin, None).await;
+        validated.map_err(|error| error.code())?;
         return broker.groups.end_transaction(key.index, marker).await;
     }
     let content = TransactionMarker {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
-use super::handshake::{Hello, Protocol, Received, Refusal, Verdict, judge};
+use super::handshake::{Hello, Protocol, Received, Refusal, Verdict, check_peer};
 use super::{Limits, Shared, guest, stopped};
 
 /// Accepts and serves other brokers until told to stop; then waits for those under way.
@@ -143,12 +143,12 @@ async fn open(
 ) -> Result<Opened, ConnectionError> {
     let (reader, mut writer, hello) =
         hear_hello(stream, shared.tls.as_ref(), &shared.limits).await?;
-    let judged = judge(&hello, &shared.identity(), |broker| {
+    let checked = check_peer(&hello, &shared.identity(), |broker| {
         shared.inbox.directory_of(broker)
     });
-    let verdict = match (&hello, judged) {
+    let verdict = match (&hello, checked) {
         (Received::Known(hello), Ok(())) if hello.protocol == Protocol::Earlier => {
-            shared.inbox.judge_earlier(hello.sender.node_id)
+            shared.inbox.check_earlier(hello.sender.node_id)
         }
         (_, Ok(())) => Verdict::Accepted,
         (_, Err(refusal @ Refusal::OtherDirectory(_))) => Verdict::Disowned(refusal.to_string()),

@@ -150,7 +150,7 @@ async fn open(
     let (reader, writer, verdict) = match greet(&hello, address, tls, limits).await {
         Err(error) if error.wants_earlier_protocol() => {
             if let Verdict::Refused(reason) | Verdict::Disowned(reason) =
-                shared.inbox.judge_earlier(peer)
+                shared.inbox.check_earlier(peer)
             {
                 return Err(ConnectionError::Release(reason));
             }

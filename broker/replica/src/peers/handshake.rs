@@ -12,7 +12,7 @@
 //! tell each other that they differ.
 //!
 //! Versions 2 and 3 have the same fields. The number tells this release from earlier ones, with
-//! which a broker works only under conditions; see [`super::Inbox::judge_earlier`]. A broker dials
+//! which a broker works only under conditions; see [`super::Inbox::check_earlier`]. A broker dials
 //! with version 3, and again with version 2 if the answer has that version.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -121,7 +121,7 @@ pub enum Refusal {
 /// A broker that comes with another directory has forgotten its votes and what it acknowledged.
 /// With its help a majority could forget it, too. So such a broker is not listened to at all,
 /// unless it is a guest, or the controller has given it a later directory than the known one.
-pub fn judge(
+pub fn check_peer(
     hello: &Received<Hello>,
     own: &Identity,
     known: impl FnOnce(i32) -> Option<Uuid>,
@@ -356,42 +356,42 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_is_judged_by_its_ids() {
+    fn a_hello_is_checked_by_its_ids() {
         let own = identity(2, Some("ours"));
-        let judged = |hello: Hello| judge(&Received::Known(hello), &own, |_| None);
-        assert_eq!(judged(hello(1, 2, Some("ours"))), Ok(()));
-        assert_eq!(judged(hello(1, 2, None)), Ok(()));
+        let verdict_of = |hello: Hello| check_peer(&Received::Known(hello), &own, |_| None);
+        assert_eq!(verdict_of(hello(1, 2, Some("ours"))), Ok(()));
+        assert_eq!(verdict_of(hello(1, 2, None)), Ok(()));
         assert_eq!(
-            judged(hello(1, 3, Some("ours"))),
+            verdict_of(hello(1, 3, Some("ours"))),
             Err(Refusal::WrongTarget { own: 2, target: 3 })
         );
-        assert_eq!(judged(hello(2, 2, None)), Err(Refusal::OwnId(2)));
-        assert_eq!(judged(hello(-1, 2, None)), Err(Refusal::NoId(-1)));
+        assert_eq!(verdict_of(hello(2, 2, None)), Err(Refusal::OwnId(2)));
+        assert_eq!(verdict_of(hello(-1, 2, None)), Err(Refusal::NoId(-1)));
         assert!(matches!(
-            judged(hello(1, 2, Some("theirs"))),
+            verdict_of(hello(1, 2, Some("theirs"))),
             Err(Refusal::OtherCluster { .. })
         ));
         assert_eq!(
-            judge(&Received::OtherVersion(9), &own, |_| None),
+            check_peer(&Received::OtherVersion(9), &own, |_| None),
             Err(Refusal::Version(9))
         );
         let unknowing = identity(2, None);
         let theirs = Received::Known(hello(1, 2, Some("theirs")));
-        assert_eq!(judge(&theirs, &unknowing, |_| None), Ok(()));
+        assert_eq!(check_peer(&theirs, &unknowing, |_| None), Ok(()));
     }
 
     #[test]
     fn a_broker_with_another_directory_than_it_is_known_with_is_refused() {
         let known = |broker| (broker == 1).then_some(Uuid::from_u128(5));
         let own = identity(2, Some("ours"));
-        let judged = |sender, directory| {
+        let verdict_of = |sender, directory| {
             let mut hello = hello(sender, 2, None);
             hello.sender.directory_id = Uuid::from_u128(directory);
-            judge(&Received::Known(hello), &own, known)
+            check_peer(&Received::Known(hello), &own, known)
         };
-        assert_eq!(judged(1, 5), Ok(()));
-        assert_eq!(judged(1, 6), Err(Refusal::OtherDirectory(1)));
-        assert_eq!(judged(3, 6), Ok(()), "a new broker");
+        assert_eq!(verdict_of(1, 5), Ok(()));
+        assert_eq!(verdict_of(1, 6), Err(Refusal::OtherDirectory(1)));
+        assert_eq!(verdict_of(3, 6), Ok(()), "a new broker");
     }
 
     #[test]
@@ -400,7 +400,7 @@ mod tests {
         let is_accepted = |claimed, known| {
             let mut hello = hello(1, 2, None);
             hello.sender.directory_id = claimed;
-            judge(&Received::Known(hello), &identity(2, None), |_| Some(known)).is_ok()
+            check_peer(&Received::Known(hello), &identity(2, None), |_| Some(known)).is_ok()
         };
         let first = Uuid::new_v4();
         assert!(is_accepted(guest::DIRECTORY_ID, first) && is_accepted(guest::DIRECTORY_ID, at(4)));

@@ -144,7 +144,7 @@ pub trait Inbox: Send + Sync + 'static {
     fn directory_of(&self, broker: i32) -> Option<Uuid>;
 
     /// Decides about a connection from or to a peer that runs an earlier release.
-    fn judge_earlier(&self, peer: i32) -> Verdict;
+    fn check_earlier(&self, peer: i32) -> Verdict;
 
     /// The peer refuses this broker for good, because of its data directory or its release.
     fn disowned(&self, by: i32, reason: &str);

@@ -103,7 +103,7 @@ impl Inbox for TestInbox {
         None
     }
 
-    fn judge_earlier(&self, peer: i32) -> Verdict {
+    fn check_earlier(&self, peer: i32) -> Verdict {
         match peer {
             TOO_OLD => Verdict::Refused("too old".to_owned()),
             _ => Verdict::Accepted,

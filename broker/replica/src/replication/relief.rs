@@ -86,9 +86,9 @@ impl Relief {
     }
 
     /// Called once a tick on a leader whose log ends at `last`.
-    pub fn judge(&mut self, last: u64, matched: impl Fn(u64) -> u64) {
+    pub fn assess(&mut self, last: u64, matched: impl Fn(u64) -> u64) {
         for replica in &mut self.replicas {
-            replica.judge(matched(replica.raft_id), last);
+            replica.assess(matched(replica.raft_id), last);
         }
     }
 
@@ -141,7 +141,7 @@ impl Relief {
     }
 
     /// Whether a witness does not stand in the way if that replica has to take over. Only
-    /// [`Self::judge`] ends this.
+    /// [`Self::assess`] ends this.
     pub fn is_electable(&self, raft_id: u64, matched: u64) -> bool {
         let mut known = self.replicas.iter().filter(|it| it.raft_id == raft_id);
         known.all(|replica| !replica.is_away() && matched >= self.asked)
@@ -174,7 +174,7 @@ impl Replica {
         self.standing == Standing::Away
     }
 
-    fn judge(&mut self, matched: u64, last: u64) {
+    fn assess(&mut self, matched: u64, last: u64) {
         self.stalled_ticks = match matched > self.matched || matched >= last {
             true => 0,
             false => self.stalled_ticks + 1,
@@ -229,7 +229,7 @@ mod tests {
         fn tick(&mut self) {
             self.last += 10;
             self.relief.tick(&[OTHER]);
-            self.relief.judge(self.last, |_| self.matched);
+            self.relief.assess(self.last, |_| self.matched);
             let held = [(1, self.last - 1), (OTHER, self.matched)];
             self.relief.advance(held.into_iter(), 1);
         }

@@ -239,7 +239,7 @@ pub enum Event {
     /// Asks whether an append of this producer would be refused if it came now. A coordinator asks
     /// before it decides what its append is to say: to take a decision back, it would have to read
     /// its log again.
-    Judge {
+    Validate {
         partition: PartitionId,
         batch: ProducerBatch,
         origin: AppendOrigin,
@@ -392,7 +392,7 @@ impl Event {
         match self {
             Self::Append(partition, _)
             | Self::BeginVerification { partition, .. }
-            | Self::Judge { partition, .. }
+            | Self::Validate { partition, .. }
             | Self::SaveCommit { partition, .. }
             | Self::BeginCompaction { partition, .. }
             | Self::SwapIn { partition, .. }

@@ -200,15 +200,15 @@ impl PartitionHandle {
         answer.await.ok().flatten()
     }
 
-    /// See [`Event::Judge`].
-    pub async fn judge(
+    /// See [`Event::Validate`].
+    pub async fn validate(
         &self,
         batch: ProducerBatch,
         origin: AppendOrigin,
         guard: Option<VerificationGuard>,
     ) -> Result<(), AppendError> {
         let (reply, answer) = oneshot::channel();
-        self.shard.send(Event::Judge {
+        self.shard.send(Event::Validate {
             partition: self.id,
             batch,
             origin,

@@ -64,20 +64,20 @@ impl Trio {
         let origin = AppendOrigin::Marker {
             transaction_version: 2,
         };
-        let judged = ProducerBatch {
+        let validated = ProducerBatch {
             kind: ProducerBatchKind::EndTransaction(marker),
             ..ProducerBatch::unsequenced(PRODUCER, producer_epoch)
         };
-        let judged = self.judge(node, judged, origin, None);
+        let validated = self.validate(node, validated, origin, None);
         let outcome = self
             .append_to(node, batch, |append| append.origin = origin)
             .try_recv()
             .unwrap();
-        assert_eq!(judged.err().as_ref(), outcome.as_ref().err());
+        assert_eq!(validated.err().as_ref(), outcome.as_ref().err());
         outcome
     }
 
-    fn judge(
+    fn validate(
         &mut self,
         node: usize,
         batch: ProducerBatch,
@@ -87,7 +87,7 @@ impl Trio {
         let (reply, mut answer) = oneshot::channel();
         let now_ms = self.now_ms;
         let node = &mut self.nodes[node];
-        let event = Event::Judge {
+        let event = Event::Validate {
             partition: node.id,
             batch,
             origin,
@@ -176,24 +176,24 @@ fn nothing_is_appended_for_a_transaction_that_its_coordinator_has_not_been_asked
 #[test]
 fn what_an_append_would_be_refused_for_is_known_before() {
     let mut trio = Trio::start(1);
-    let judge = |trio: &mut Trio, epoch, guard| {
+    let validate = |trio: &mut Trio, epoch, guard| {
         let batch = ProducerBatch::unsequenced(PRODUCER, epoch);
-        trio.judge(0, batch, AppendOrigin::Coordinator, guard)
+        trio.validate(0, batch, AppendOrigin::Coordinator, guard)
     };
     assert!(matches!(
-        judge(&mut trio, 0, None),
+        validate(&mut trio, 0, None),
         Err(AppendError::InvalidTxnState(_))
     ));
     let guard = trio.verify(0, 0);
-    assert_eq!(judge(&mut trio, 0, guard), Ok(()));
+    assert_eq!(validate(&mut trio, 0, guard), Ok(()));
     assert!(trio.marker(0, 1, 4, TransactionResult::Abort).is_ok());
     assert!(matches!(
-        judge(&mut trio, 0, guard),
+        validate(&mut trio, 0, guard),
         Err(AppendError::InvalidProducerEpoch(_))
     ));
     let batch = ProducerBatch::unsequenced(PRODUCER, 1);
     assert_eq!(
-        trio.judge(1, batch, AppendOrigin::Coordinator, None),
+        trio.validate(1, batch, AppendOrigin::Coordinator, None),
         Err(AppendError::NotLeader)
     );
 }

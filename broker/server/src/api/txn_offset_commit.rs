@@ -207,8 +207,8 @@ async fn verified(
         }
     };
     let batch = ProducerBatch::unsequenced(producer.id, producer.epoch);
-    let judged = partition.judge(batch, AppendOrigin::Coordinator, guard);
-    judged.await.map_err(|error| error.code())?;
+    let validated = partition.validate(batch, AppendOrigin::Coordinator, guard);
+    validated.await.map_err(|error| error.code())?;
     Ok(guard)
 }
 

@@ -119,9 +119,9 @@ impl Inbox for ClusterInbox {
         self.controller.read(|image| image.directory_of(broker))
     }
 
-    fn judge_earlier(&self, peer: i32) -> Verdict {
+    fn check_earlier(&self, peer: i32) -> Verdict {
         self.controller
-            .read(|image| self.cluster.earlier_peers.judge(image, peer))
+            .read(|image| self.cluster.earlier_peers.check_peer(image, peer))
     }
 
     fn disowned(&self, by: i32, reason: &str) {

@@ -194,7 +194,7 @@ impl Rewrite {
     ) -> Result<(), StorageError> {
         let (header, bytes) = (&frame.header, frame.bytes());
         let left = rules
-            .judge((segment.base_offset(), frame.position), header, &bytes)
+            .classify((segment.base_offset(), frame.position), header, &bytes)
             .map_err(|error| unreadable(segment, frame, &error))?;
         if left != Left::Nothing && header.is_control() && !header.is_internal() {
             // Readers must know an aborted transaction for as long as its marker is there: they may

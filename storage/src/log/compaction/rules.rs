@@ -111,7 +111,7 @@ impl Rules {
         }
     }
 
-    /// The deletions that have stayed in the frames judged so far.
+    /// The deletions that have stayed in the frames classified so far.
     pub(super) fn deletions(&self) -> Deletions {
         let last_ms = self.last_horizon_ms.get();
         last_ms.map_or(Deletions::None, Deletions::ExpireAt)
@@ -177,7 +177,7 @@ impl Rules {
     }
 
     /// Decides on a frame.
-    pub fn judge(
+    pub fn classify(
         &self,
         id: FrameId,
         header: &BatchHeader,
@@ -200,8 +200,8 @@ impl Rules {
         }
         let must_stay = is_last_time || is_it(self.last_batch) || self.is_last_of_producer(header);
         match header.is_control() {
-            true => self.judge_marker(header, batch, must_stay),
-            false => self.judge_records(header, batch, must_stay),
+            true => self.classify_marker(header, batch, must_stay),
+            false => self.classify_records(header, batch, must_stay),
         }
     }
 
@@ -216,7 +216,7 @@ impl Rules {
         }
     }
 
-    fn judge_marker(
+    fn classify_marker(
         &self,
         header: &BatchHeader,
         batch: &Bytes,
@@ -240,13 +240,13 @@ impl Rules {
             && header.next_offset() <= self.deletions_to
     }
 
-    fn judge_records(
+    fn classify_records(
         &self,
         header: &BatchHeader,
         batch: &Bytes,
         must_stay: bool,
     ) -> Result<Left, ReadError> {
-        let left = self.judge_keys(header, batch, must_stay)?;
+        let left = self.classify_keys(header, batch, must_stay)?;
         let has_ended = |marker: &i64| *marker > header.base_offset;
         if !header.is_transactional() || !self.ended.get(&header.producer_id).is_some_and(has_ended)
         {
@@ -259,7 +259,7 @@ impl Rules {
         })
     }
 
-    fn judge_keys(
+    fn classify_keys(
         &self,
         header: &BatchHeader,
         batch: &Bytes,

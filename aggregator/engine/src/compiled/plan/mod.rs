@@ -116,7 +116,7 @@ pub struct Plan {
     /// How far the watermark may be ahead of that clock. Only tests with made-up times set it.
     pub(crate) clock_lead_ms: i64,
     /// How long after the end of a window, in event time, its records still count. The same for the
-    /// whole life of a job, because merge must judge a replay as it did the first time.
+    /// whole life of a job, because merge must classify a replay as it did the first time.
     pub allowed_lateness_ms: i64,
     /// With a floor, `allowed_lateness_ms` is 0, because nothing waits for late records.
     has_floor: bool,

@@ -3,8 +3,8 @@
 //! The leader of a source partition does not know the job's watermark. But that is never above the
 //! partition's own, so a record that is on time by the partition's watermark is on time for the
 //! job. A [`Digester`] folds such records into rows. All others, and those that cannot be read, are
-//! *leftovers*: they travel whole, and the combiner judges them. So a digest has the same effect as
-//! its records would have had, and one that is lost or refused costs nothing but time.
+//! *leftovers*: they travel whole, and the combiner classifies them. So a digest has the same
+//! effect as its records would have had, and one that is lost or refused costs nothing but time.
 //!
 //! ```text
 //! digest   records in, filtered, rows unsigned
@@ -40,7 +40,7 @@ use crate::windowing::pane_counts::PaneCounts;
 pub struct DigestStart {
     internal_partitions: i32,
     decompressed_bytes_max: usize,
-    /// The watermark by which the combiner judges.
+    /// The watermark by which the combiner classifies.
     watermark: i64,
     sources: BTreeMap<i32, SourceStart>,
     scope: Scope,
@@ -123,7 +123,7 @@ struct Share {
 
 /// Makes a digest.
 pub struct Digester {
-    /// Has one source at a time, so that it judges by that source's watermark.
+    /// Has one source at a time, so that it classifies by that source's watermark.
     combiner: Combiner,
     sources: BTreeMap<i32, Source>,
     watermark: i64,
@@ -308,7 +308,7 @@ impl Combiner {
             && digest
                 .runs
                 .iter()
-                .all(|run| self.continues(start, run.source) && self.can_judge(run));
+                .all(|run| self.continues(start, run.source) && self.can_classify(run));
         if !fits {
             return Ok(false);
         }
@@ -342,14 +342,14 @@ impl Combiner {
 
     /// True if the partition stands where it did, and its rows are still on time.
     fn continues(&self, start: &DigestStart, partition: i32) -> bool {
-        let judged_at = self.watermark.max(self.internal_watermark_max);
+        let classified_at = self.watermark.max(self.internal_watermark_max);
         start.sources.get(&partition).is_some_and(|from| {
             self.source_start(partition) == Some(*from)
-                && judged_at <= start.watermark.max(from.watermark)
+                && classified_at <= start.watermark.max(from.watermark)
         })
     }
 
-    fn can_judge(&self, run: &Run) -> bool {
+    fn can_classify(&self, run: &Run) -> bool {
         run.leftovers.iter().all(|leftover| {
             let Ok(records) = BatchRecords::open(&leftover.batch, 0) else {
                 return false;

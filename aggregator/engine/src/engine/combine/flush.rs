@@ -42,7 +42,7 @@ impl Combiner {
             }
         }
         self.flushes += 1;
-        self.share_judged_times();
+        self.share_classified_times();
         let mut flush =
             |index, is_forced| self.flush_internal(index, is_backlog, is_forced, now_ms);
         let mut batches = Vec::from_iter(indexes.map(|index| flush(index, false)));
@@ -56,15 +56,17 @@ impl Combiner {
 
     /// Has each internal partition report at the watermarks at which any of them does. After a
     /// crash, one may be ahead of this combiner, and the others must not follow it.
-    fn share_judged_times(&mut self) {
-        let all = self.internals.iter().flat_map(|it| &it.judged_times);
+    fn share_classified_times(&mut self) {
+        let all = self.internals.iter().flat_map(|it| &it.classified_times);
         let times = all.flatten().copied().filter(|it| *it <= self.watermark);
         let times = BTreeSet::from_iter(times);
         for internal in &mut self.internals {
-            if let Some(own) = &mut internal.judged_times {
+            if let Some(own) = &mut internal.classified_times {
                 own.clear();
             }
-            times.iter().for_each(|time| internal.note_judged(*time));
+            times
+                .iter()
+                .for_each(|time| internal.note_classified(*time));
         }
     }
 
@@ -213,7 +215,7 @@ impl Combiner {
         if sole {
             // Merge goes there before it adds these rows, even if the covers do not say so: a
             // source that was idle then may hold the watermark back again.
-            internal.watermark = internal.watermark.max(internal.judged_at);
+            internal.watermark = internal.watermark.max(internal.classified_at);
         }
         internal.open_panes.close(internal.watermark);
         if let Some(time) = report_to {
@@ -287,20 +289,20 @@ impl Internal {
     }
 
     /// Notes that the next batch has a record which has arrived behind this watermark.
-    pub(super) fn note_judged(&mut self, watermark: i64) {
-        self.judged_at = self.judged_at.max(watermark);
-        if let Some(times) = &mut self.judged_times {
+    pub(super) fn note_classified(&mut self, watermark: i64) {
+        self.classified_at = self.classified_at.max(watermark);
+        if let Some(times) = &mut self.classified_times {
             times.insert(watermark);
         }
     }
 
     /// `name` gives a text that is the same for all batches of the flush.
     fn take_flush(&mut self, name: impl FnOnce() -> String) -> Option<Flush> {
-        let judged_at = Vec::from_iter(std::mem::take(self.judged_times.as_mut()?));
+        let classified_at = Vec::from_iter(std::mem::take(self.classified_times.as_mut()?));
         let ends = Vec::from_iter(self.sent.iter().map(|(at, it)| (at, it.to_offset)));
         Some(Flush {
             id: hash_text(HASH_START, &format!("{} {ends:?}", name())),
-            judged_at,
+            classified_at,
         })
     }
 }

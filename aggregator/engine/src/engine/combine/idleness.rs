@@ -10,8 +10,8 @@
 //! other partitions had come a grace period ago. This holds at all times, because a burst may also
 //! begin while some partitions are active, or just before one becomes idle.
 //!
-//! A record that arrives within the grace period after a later one is therefore judged as if its
-//! partition had never been idle. A job without idle partitions does not wait at all.
+//! A record that arrives within the grace period after a later one is therefore classified as if
+//! its partition had never been idle. A job without idle partitions does not wait at all.
 //!
 //! **Mirrors.** A copy of another cluster's partition may lack records that the original has. Its
 //! idle timeout and grace period end only when the copy is known to be complete up to that time.

@@ -101,7 +101,7 @@ impl Combiner {
                     internal.open_panes.add(pane);
                 }
                 if let RowTime::At(time) = time {
-                    internal.note_judged(time);
+                    internal.note_classified(time);
                 }
                 internal.open_panes.have_changed |= is_tagged;
                 internal.has_data = true;

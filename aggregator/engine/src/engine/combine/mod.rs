@@ -19,15 +19,15 @@
 //!
 //! **Lateness.** The combiner's watermark is the minimum over its active partitions, or the
 //! greatest if all are idle. If all windows of a record were over at that watermark (less the job's
-//! allowed lateness) when the record arrived, the whole record goes to merge, which judges it by
-//! the watermark of the whole job. All other records are folded into rows. If some of a record's
+//! allowed lateness) when the record arrived, the whole record goes to merge, which classifies it
+//! by the watermark of the whole job. All other records are folded into rows. If some of a record's
 //! windows were over, its row says so ([`RowTime::At`]), and merge closes these windows before it
 //! adds the row. So no window gets a record that came after its end, wherever the flushes fall.
 //!
 //! This is safe only if merge never closes a window into which combine still folds records. With
 //! all of the job's partitions in one combiner that holds, because merge's watermark follows from
 //! the covers: for each internal partition, the combiner tracks the watermark that its covers lead
-//! to, and it judges by the greater of the two. With several combiners it could fail for a
+//! to, and it classifies by the greater of the two. With several combiners it could fail for a
 //! partition that merge does not wait for, because the partition was just assigned or is marked
 //! idle. So a combiner that lacks a partition sends all records to merge whole.
 //!
@@ -330,9 +330,9 @@ struct Internal {
     /// When merge was last told to report open windows.
     early_at_ms: Option<i64>,
     /// The latest watermark that rows and candidates name at which they arrived.
-    judged_at: i64,
+    classified_at: i64,
     /// All such watermarks of the next batch, if the job aligns its barriers.
-    judged_times: Option<BTreeSet<i64>>,
+    classified_times: Option<BTreeSet<i64>>,
     /// Merge was told to report the windows that are over at this time.
     told_to_report: i64,
     /// True if rows since then may have changed the windows of other panes than their own.
@@ -353,8 +353,8 @@ impl Combiner {
         let counting = Counting::new(&job);
         let internals = (0..config.internal_partition_count).map(|_| Internal {
             watermark: WATERMARK_MIN,
-            judged_at: WATERMARK_MIN,
-            judged_times: job
+            classified_at: WATERMARK_MIN,
+            classified_times: job
                 .stages
                 .as_ref()
                 .filter(|it| it.aligns(1))
@@ -438,7 +438,7 @@ impl Combiner {
             .and_then(|index| self.internals.get_mut(index))
             .ok_or(CombineError::UnknownInternalPartition(internal_partition))?;
         internal.sent = covers.into_iter().collect();
-        let may_hold_back = marks_backlogs || internal.judged_times.is_some();
+        let may_hold_back = marks_backlogs || internal.classified_times.is_some();
         internal.is_holding_back = may_hold_back && !internal.sent.is_empty();
         internal.awaits_producers = self.has_group_time && !internal.sent.is_empty();
         internal.watermark = internal.watermark.max(watermark);

@@ -34,8 +34,8 @@
 //! watermark. A group that has not changed since its last report is not reported again.
 //!
 //! **Lateness.** A candidate is late if all its windows were over when it arrived. The watermark at
-//! that moment is the one by which its combiner judged it, lowered to what the merger knows of the
-//! sources of other combiners. A candidate that is not late is added as a row.
+//! that moment is the one by which its combiner classified it, lowered to what the merger knows of
+//! the sources of other combiners. A candidate that is not late is added as a row.
 //!
 //! A window gets records until the watermark is past its end by the job's allowed lateness. If some
 //! come after its report, their groups are reported again at once. With `auto`, a floor takes the
@@ -496,7 +496,7 @@ impl Merger {
                     }
                 }
                 Partial::LateCandidate(candidate) => {
-                    let time = candidate.judged_at.min(others);
+                    let time = candidate.classified_at.min(others);
                     let order = (time, candidate.row.order, 0);
                     timed.push((order, Step::candidate(candidate)));
                 }
@@ -505,7 +505,7 @@ impl Merger {
                 }
                 Partial::Straggler(straggler) => {
                     timed.push((
-                        (straggler.judged_at.min(others), 0, 0),
+                        (straggler.classified_at.min(others), 0, 0),
                         Step::Straggler(straggler),
                     ));
                 }
@@ -525,7 +525,7 @@ impl Merger {
             groups: timed.len(),
         };
         self.begin_steps(size_before, waiting);
-        for time in marks.flush.iter().flat_map(|flush| &flush.judged_at) {
+        for time in marks.flush.iter().flat_map(|flush| &flush.classified_at) {
             let time = others.min(*time);
             timed.push(((time, 0, 0), Step::Advance(time)));
         }

@@ -101,7 +101,7 @@ impl Builder {
         self
     }
 
-    fn candidate(mut self, judged_at: i64, start: i64, group: &str, offset: i64) -> Builder {
+    fn candidate(mut self, classified_at: i64, start: i64, group: &str, offset: i64) -> Builder {
         let record = SourceRecord {
             source_partition: 0,
             offset,
@@ -111,7 +111,7 @@ impl Builder {
             headers: Vec::new(),
         };
         let bytes = encode_late_candidate(
-            judged_at,
+            classified_at,
             0,
             start,
             window(start),

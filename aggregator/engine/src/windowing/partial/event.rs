@@ -30,8 +30,8 @@ pub struct Events<'a> {
 /// An event that was behind the watermark when it came. Merge decides whether it is late.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Straggler {
-    /// See [`super::LateCandidate::judged_at`].
-    pub judged_at: i64,
+    /// See [`super::LateCandidate::classified_at`].
+    pub classified_at: i64,
     pub event_time: i64,
     pub payload: Box<[u8]>,
     pub record: SourceRecord,
@@ -148,7 +148,7 @@ impl Straggler {
 
     pub fn encode(&self) -> Bytes {
         let mut out = vec![KIND_STRAGGLER];
-        put_signed(&mut out, self.judged_at);
+        put_signed(&mut out, self.classified_at);
         put_signed(&mut out, self.event_time);
         put_bytes(&mut out, &self.payload);
         put_source_record(&mut out, &self.record);
@@ -157,7 +157,7 @@ impl Straggler {
 
     pub(super) fn decode(mut reader: Reader<'_>) -> Result<Straggler, CodecError> {
         let straggler = Straggler {
-            judged_at: reader.signed()?,
+            classified_at: reader.signed()?,
             event_time: reader.signed()?,
             payload: reader.bytes()?.into(),
             record: read_source_record(&mut reader)?,

@@ -5,7 +5,8 @@
 //! header              level u8 | combiner signed32 | source partition count signed32
 //!                     | from level 2 on: watermark limit signed
 //!                     | records that follow unsigned | covers: count, then each
-//! late candidate      u8 = 2 | judged at signed | event time signed | its row | the source record
+//! late candidate      u8 = 2 | classified at signed | event time signed | its row
+//!                     | the source record
 //! ```
 
 use super::{
@@ -48,7 +49,7 @@ pub(crate) fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
         return super::decode_partial(bytes);
     }
     let candidate = LateCandidate {
-        judged_at: reader.signed()?,
+        classified_at: reader.signed()?,
         event_time: reader.signed()?,
         row: read_row(&mut reader, RowTime::First, 0)?,
         record: read_source_record(&mut reader)?,

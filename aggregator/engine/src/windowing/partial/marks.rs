@@ -157,22 +157,24 @@ pub(crate) struct Flush {
     pub id: u64,
     /// The watermarks at which the stragglers of any of the batches have arrived. Each partition
     /// reports at all of them.
-    pub judged_at: Vec<i64>,
+    pub classified_at: Vec<i64>,
 }
 
 impl Flush {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         put_flush_id(out, self.id);
-        put_unsigned(out, self.judged_at.len() as u64);
-        self.judged_at.iter().for_each(|it| put_signed(out, *it));
+        put_unsigned(out, self.classified_at.len() as u64);
+        self.classified_at
+            .iter()
+            .for_each(|it| put_signed(out, *it));
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Flush, CodecError> {
         let id = read_flush_id(reader)?;
-        let judged_at = (0..reader.count()?).map(|_| reader.signed());
+        let classified_at = (0..reader.count()?).map(|_| reader.signed());
         Ok(Flush {
             id,
-            judged_at: judged_at.collect::<Result<_, _>>()?,
+            classified_at: classified_at.collect::<Result<_, _>>()?,
         })
     }
 }

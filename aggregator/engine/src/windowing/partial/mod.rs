@@ -22,14 +22,14 @@
 //! record 1…  u8 = 1   rows until the record's end, each
 //!                       pane start signed | pane length unsigned | group bytes
 //!                       | accumulators bytes (see accumulator)
-//!            u8 = 2   a late candidate: judged at signed | order unsigned | event time signed
+//!            u8 = 2   a late candidate: classified at signed | order unsigned | event time signed
 //!                     | its row as above | the source record
 //!            u8 = 3   a dead letter: reason bytes | the source record
 //!            u8 = 4   rows with a time until the record's end, each
 //!                       watermark signed | order unsigned | a row as above
 //!            u8 = 5   events of a flow until the record's end, each
 //!                       position | follows a gap u8 | payload bytes
-//!            u8 = 6   a straggler: judged at signed | event time signed | payload bytes
+//!            u8 = 6   a straggler: classified at signed | event time signed | payload bytes
 //!                     | the source record
 //!            u8 = 7   events with deltas until the record's end, each
 //!                       payload length * 4 + flags (1 follows a gap, 2 has a source) unsigned
@@ -160,9 +160,9 @@ pub struct RowBytes<'a> {
 /// all.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LateCandidate<'a> {
-    /// The watermark by which the combiner judged the record: the minimum over its sources when the
-    /// record arrived, or merge's watermark if that was known to be higher.
-    pub judged_at: i64,
+    /// The watermark by which the combiner classified the record: the minimum over its sources when
+    /// the record arrived, or merge's watermark if that was known to be higher.
+    pub classified_at: i64,
     pub event_time: i64,
     pub row: RowBytes<'a>,
     pub record: SourceRecord,
@@ -469,7 +469,7 @@ pub(crate) fn read_source_record(reader: &mut Reader<'_>) -> Result<SourceRecord
 /// Encodes a late candidate. The function `accumulators` appends the accumulators of its row, which
 /// holds this record alone.
 pub fn encode_late_candidate(
-    judged_at: i64,
+    classified_at: i64,
     order: usize,
     event_time: i64,
     pane: Window,
@@ -478,7 +478,7 @@ pub fn encode_late_candidate(
     record: &SourceRecord,
 ) -> Bytes {
     let mut out = vec![KIND_LATE_CANDIDATE];
-    put_signed(&mut out, judged_at);
+    put_signed(&mut out, classified_at);
     put_unsigned(&mut out, order as u64);
     put_signed(&mut out, event_time);
     put_row(&mut out, pane, group, accumulators);
@@ -580,14 +580,14 @@ pub fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
             are_timed: kind == KIND_TIMED_ROWS,
         })),
         KIND_LATE_CANDIDATE => {
-            let judged_at = reader.signed()?;
+            let classified_at = reader.signed()?;
             let order = reader.unsigned()?;
             let event_time = reader.signed()?;
-            let row = read_row(&mut reader, RowTime::At(judged_at), order)?;
+            let row = read_row(&mut reader, RowTime::At(classified_at), order)?;
             let record = read_source_record(&mut reader)?;
             reader.finish()?;
             Ok(Partial::LateCandidate(LateCandidate {
-                judged_at,
+                classified_at,
                 event_time,
                 row,
                 record,
@@ -749,7 +749,7 @@ mod tests {
                     rows.extend(packed.iter().map(Result::unwrap));
                 }
                 Partial::LateCandidate(late) => {
-                    assert_eq!((late.judged_at, late.record), (9, record()))
+                    assert_eq!((late.classified_at, late.record), (9, record()))
                 }
                 Partial::DeadLetter(letter) => assert_eq!(
                     (letter.reason.as_str(), letter.record),

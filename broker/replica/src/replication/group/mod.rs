@@ -335,7 +335,7 @@ impl RaftGroup {
         }
         self.ticks += 1;
         self.observe_followers();
-        self.judge_replicas();
+        self.assess_replicas();
         self.consider_rest();
         if self.ticks.is_multiple_of(ELECTION_TICKS as u64) {
             self.tell_again_where_to_begin();

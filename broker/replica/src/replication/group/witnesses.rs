@@ -15,7 +15,7 @@ impl RaftGroup {
     }
 
     /// To be called at each tick: decides which replicas are away.
-    pub(super) fn judge_replicas(&mut self) {
+    pub(super) fn assess_replicas(&mut self) {
         if !self.has_witness() {
             self.relief.tick(&[]);
             return;
@@ -28,7 +28,7 @@ impl RaftGroup {
             return;
         }
         let matched = |id| raft.prs().get(id).map_or(0, |progress| progress.matched);
-        self.relief.judge(raft.raft_log.last_index(), matched);
+        self.relief.assess(raft.raft_log.last_index(), matched);
         if self.relief.is_in_doubt() {
             self.call_witnesses();
         }

@@ -266,18 +266,18 @@ impl Shard {
                 // Whoever asked may have gone away.
                 let _ = reply.send(guard);
             }
-            Event::Judge {
+            Event::Validate {
                 partition,
                 batch,
                 origin,
                 guard,
                 reply,
             } => {
-                let judged = match self.partition(partition) {
-                    Some(partition) => partition.judge(&batch, origin, guard),
+                let validated = match self.partition(partition) {
+                    Some(partition) => partition.validate(&batch, origin, guard),
                     None => Err(AppendError::UnknownPartition),
                 };
-                let _ = reply.send(judged);
+                let _ = reply.send(validated);
             }
             Event::SaveCommit { partition, reply } => {
                 let _ = reply.send(self.save_commit(partition));

@@ -225,8 +225,8 @@ impl Partition {
         self.verifications.begin(wanted, tip, now_ms)
     }
 
-    /// See [`crate::shard::event::Event::Judge`].
-    pub fn judge(
+    /// See [`crate::shard::event::Event::Validate`].
+    pub fn validate(
         &self,
         batch: &ProducerBatch,
         origin: AppendOrigin,

@@ -143,7 +143,7 @@ impl Combiner {
         if !waits && self.send_changes(fold, record, (event_time, payload)) {
             return;
         }
-        let is_behind = |judged_at| waits && (event_time <= judged_at || fold.always_whole);
+        let is_behind = |classified_at| waits && (event_time <= classified_at || fold.always_whole);
         self.send_event(
             fold, record, partition, watermark, event_time, payload, is_behind,
         );
@@ -213,9 +213,9 @@ impl Combiner {
         let Some(internal) = self.internals.get_mut(partition as usize) else {
             return;
         };
-        let judged_at = watermark.max(internal.watermark);
+        let classified_at = watermark.max(internal.watermark);
         let encoded = Straggler {
-            judged_at,
+            classified_at,
             event_time,
             payload: payload.into(),
             record,
@@ -223,7 +223,7 @@ impl Combiner {
         .encode();
         self.encoded_bytes += encoded.len();
         internal.builder.add_encoded(encoded);
-        internal.note_judged(judged_at);
+        internal.note_classified(classified_at);
         (internal.has_data, internal.open_panes.have_changed) = (true, true);
         self.counters.rows_out += 1;
     }

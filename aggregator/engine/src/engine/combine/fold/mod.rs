@@ -132,11 +132,11 @@ fn may_meet_closed_session(pane: &Pane, late_at: i64) -> bool {
 }
 
 /// How a record that is late for some of its windows goes to merge.
-enum Judgement {
+enum Classification {
     Row(RowTime),
     /// Whole, because it is late for all of its windows, or may be.
     Candidate {
-        judged_at: i64,
+        classified_at: i64,
     },
 }
 
@@ -465,8 +465,8 @@ impl Combiner {
         if is_ahead && !self.pending.keeps_latest() {
             return self.add_from_the_future(fold, record, wanted, group);
         }
-        // The record is judged by the watermark before its own event time, because Flink's operator
-        // sees the record first. It could not close its own window anyway.
+        // The record is classified by the watermark before its own event time, because Flink's
+        // operator sees the record first. It could not close its own window anyway.
         let watermark = self.watermark;
         if !is_ahead {
             self.observe(fold, event_time);
@@ -515,11 +515,17 @@ impl Combiner {
             if self.leaves_over(record, fold.state.watermark, fold.skew_ms) {
                 return;
             }
-            match self.judge(fold, watermark, &pane, group) {
-                Judgement::Row(time) => self.row(fold, record.offset, &pane, time, group),
-                Judgement::Candidate { judged_at } => {
+            match self.classify(fold, watermark, &pane, group) {
+                Classification::Row(time) => self.row(fold, record.offset, &pane, time, group),
+                Classification::Candidate { classified_at } => {
                     return self.add_late_candidate(
-                        fold, record, scratch, judged_at, event_time, &pane, group,
+                        fold,
+                        record,
+                        scratch,
+                        classified_at,
+                        event_time,
+                        &pane,
+                        group,
                     );
                 }
             }
@@ -631,17 +637,18 @@ impl Combiner {
 
     /// Decides how a record goes to merge whose first window was over, as far as the greatest
     /// watermark of all internal partitions tells.
-    fn judge(&self, fold: &Fold, watermark: i64, pane: &Pane, group: &[u8]) -> Judgement {
+    fn classify(&self, fold: &Fold, watermark: i64, pane: &Pane, group: &[u8]) -> Classification {
         let partition = self.partition_of_group(fold, group);
         let internal = self.internals.get(partition as usize);
-        let judged_at = internal.map_or(watermark, |internal| watermark.max(internal.watermark));
-        let late_at = self.late_at(judged_at);
+        let classified_at =
+            internal.map_or(watermark, |internal| watermark.max(internal.watermark));
+        let late_at = self.late_at(classified_at);
         if fold.always_whole || pane.last.is_closed_at(late_at) {
-            return Judgement::Candidate { judged_at };
+            return Classification::Candidate { classified_at };
         }
         if fold.sessions.is_some() {
-            return Judgement::Row(match may_meet_closed_session(pane, late_at) {
-                true => RowTime::At(judged_at),
+            return Classification::Row(match may_meet_closed_session(pane, late_at) {
+                true => RowTime::At(classified_at),
                 false => RowTime::First,
             });
         }
@@ -651,7 +658,7 @@ impl Combiner {
             .last_ending_by(pane, late_at.saturating_add(1));
         // The watermark at which the last of these windows closed stands for all up to now. So
         // records that missed the same windows share a row.
-        Judgement::Row(closed.map_or(RowTime::First, |window| {
+        Classification::Row(closed.map_or(RowTime::First, |window| {
             let lateness = fold.job.allowed_lateness_ms;
             RowTime::At(window.max_timestamp().saturating_add(lateness))
         }))
@@ -664,7 +671,7 @@ impl Combiner {
         fold: &Fold,
         record: &RecordRef<'_>,
         scratch: &Scratch<'_>,
-        judged_at: i64,
+        classified_at: i64,
         event_time: i64,
         pane: &Pane,
         group: &[u8],
@@ -679,7 +686,7 @@ impl Combiner {
         let accumulators = accumulators_of(&self.job, self.pending.layout(), scratch);
         let whole = source_record(fold.source_partition, record, self.job.keeps_late_records());
         let encoded = encode_late_candidate(
-            judged_at,
+            classified_at,
             self.pending.len(),
             event_time,
             self.pending.sent_span(pane, event_time),
@@ -692,7 +699,7 @@ impl Combiner {
         );
         self.encoded_bytes += encoded.len();
         internal.builder.add_encoded(encoded);
-        internal.note_judged(judged_at);
+        internal.note_classified(classified_at);
         if fold.sessions.is_some() || self.pending.tag().is_some() {
             internal.open_panes.reopen();
         }

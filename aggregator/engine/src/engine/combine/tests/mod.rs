@@ -74,8 +74,10 @@ fn describe(batches: &[PartialBatch]) -> Vec<String> {
                     format!("{}/{group}{at}", row.pane.start())
                 })),
                 Partial::LateCandidate(LateCandidate {
-                    record, judged_at, ..
-                }) => out.push(format!("late {} at {judged_at}", record.offset)),
+                    record,
+                    classified_at,
+                    ..
+                }) => out.push(format!("late {} at {classified_at}", record.offset)),
                 Partial::DeadLetter(letter) => {
                     out.push(format!("bad {} {}", letter.record.offset, letter.reason))
                 }

@@ -97,7 +97,7 @@ impl Merger {
         others: i64,
         outputs: &mut Outputs,
     ) -> Result<(), CodecError> {
-        let watermark = self.watermark.max(candidate.judged_at.min(others));
+        let watermark = self.watermark.max(candidate.classified_at.min(others));
         let window = candidate.row.pane;
         if !window.is_closed_at(watermark) {
             return self.add_rows(&[candidate.row]);
@@ -169,9 +169,9 @@ mod tests {
         out
     }
 
-    fn candidate(judged_at: i64, start: i64) -> Vec<u8> {
+    fn candidate(classified_at: i64, start: i64) -> Vec<u8> {
         let mut out = vec![2];
-        put_signed(&mut out, judged_at);
+        put_signed(&mut out, classified_at);
         put_signed(&mut out, start);
         // The source record has no key, value or headers.
         [with_row(out, start, "late"), vec![0; 6]].concat()
