@@ -87,7 +87,7 @@ impl Cause {
 /// Whether a job can use its recent records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Sight {
+pub enum InputHealth {
     Sees,
     Blind,
     /// The job has read too few records since it started on its broker.
@@ -135,11 +135,11 @@ impl Streak {
         self.used_to_succeed(cause) && cause.is_reached(self.failures, self.duration_ms())
     }
 
-    pub fn sight(&self, cause: Cause) -> Sight {
+    pub fn input_health(&self, cause: Cause) -> InputHealth {
         match self.failures {
-            0 if self.successes > 0 => Sight::Sees,
-            _ if self.is_blind(cause) => Sight::Blind,
-            _ => Sight::Unknown,
+            0 if self.successes > 0 => InputHealth::Sees,
+            _ if self.is_blind(cause) => InputHealth::Blind,
+            _ => InputHealth::Unknown,
         }
     }
 }

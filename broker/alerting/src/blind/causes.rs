@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use streamgauge_engine::health::Sight;
+use streamgauge_engine::health::InputHealth;
 use streamgauge_jobs::status::{JobState, JobSummary};
 
 use crate::alert::Change;
@@ -74,5 +74,5 @@ fn has_disproved(job: &JobSummary, cause: &str) -> bool {
         let mut possible = progress.possible_causes.iter();
         !possible.any(|it| cause.starts_with(it.as_str()))
     });
-    job.sight == Sight::Sees && is_ruled_out
+    job.input_health == InputHealth::Sees && is_ruled_out
 }

@@ -12,7 +12,7 @@ use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::decode::PathStep;
-use streamgauge_engine::health::Sight;
+use streamgauge_engine::health::InputHealth;
 use streamgauge_engine::plan::Plan;
 use streamgauge_jobs::status::JobSummary;
 use streamgauge_jobs::status::progress::Progress;
@@ -119,7 +119,7 @@ pub(super) fn as_needed<'j>(
         progress.blind_causes.retain(matters);
         progress.possible_causes.retain(matters);
         if progress.blind_causes.is_empty() {
-            (job.sight, job.blindness) = (Sight::Sees, None);
+            (job.input_health, job.blindness) = (InputHealth::Sees, None);
         }
     }
     Cow::Owned(job)

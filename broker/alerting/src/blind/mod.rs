@@ -30,7 +30,7 @@ use streamgauge_cluster::built_in_alert;
 use streamgauge_engine::alert::rule_title;
 use streamgauge_engine::blindness::Cause;
 use streamgauge_engine::declaration::{Declaration, Rule};
-use streamgauge_engine::health::{Sight, rule_error_summary};
+use streamgauge_engine::health::{InputHealth, rule_error_summary};
 use streamgauge_jobs::status::{Blindness, JobSummary};
 
 use super::alert::{ALERT, Change, State, bounds};
@@ -254,7 +254,7 @@ fn find_in_job<'j>(monitor: &Monitor, job: &'j JobSummary) -> Option<Finding<'j>
         return Some(Finding::new(name, Cause::Misfit, reason.clone()));
     }
     let Blindness { fates, text } =
-        (job.blindness.as_ref()).filter(|_| job.sight == Sight::Blind)?;
+        (job.blindness.as_ref()).filter(|_| job.input_health == InputHealth::Blind)?;
     let percent = fates.lost().saturating_mul(100) / fates.records.max(1);
     let groups = job.progress.as_ref().map_or(&[][..], |it| &it.blind_groups);
     let reason = with_groups(format!("in job {name}, {text}"), groups);
@@ -329,7 +329,7 @@ fn has_recovered(monitor: &Monitor, chain: &[&JobSummary], before: &Change) -> b
     let (mut jobs, progress) = (chain.iter(), own.progress.as_ref());
     match cause_of(before) {
         Some(Cause::UnusableRecords) => {
-            jobs.all(|job| job.topic != before.source || job.sight == Sight::Sees)
+            jobs.all(|job| job.topic != before.source || job.input_health == InputHealth::Sees)
         }
         Some(Cause::NoValue) => progress.is_some_and(|it| it.blind_rules.is_some()),
         Some(Cause::FailingRule) => progress.is_some_and(|it| it.failing_rules.is_some()),

@@ -13,9 +13,9 @@ const RULES: &str = "topic: alerts\nfrom: { topic: hours }\nnotify: [ops]\nrules
                      - { alert: Many, expr: n > 5, labels: { severity: page } }\n\
                      - { alert: Few, expr: n < 1, notify: [shop] }\n";
 
-/// access -> minutes -> hours -> alerts, where `minutes` has this sight.
-fn jobs(sight: Sight) -> Jobs {
-    let job = |topic: &str, source: &str, sight| {
+/// access -> minutes -> hours -> alerts, where `minutes` has this input health.
+fn jobs(input_health: InputHealth) -> Jobs {
+    let job = |topic: &str, source: &str, input_health| {
         let fates = Fates {
             records: 5,
             unreadable: 5,
@@ -25,18 +25,18 @@ fn jobs(sight: Sight) -> Jobs {
             topic: topic.to_owned(),
             source_topic: source.to_owned(),
             state: JobState::Running,
-            sight,
-            blindness: (sight == Sight::Blind).then(|| Blindness::new(fates, None)),
+            input_health,
+            blindness: (input_health == InputHealth::Blind).then(|| Blindness::new(fates, None)),
             progress: serde_json::from_value(json!({ "stalled_ms": 0 })).unwrap(),
             ..JobSummary::default()
         };
         (topic.to_owned(), summary)
     };
     Jobs::from([
-        job("minutes", "access", sight),
-        job("hours", "minutes", Sight::Unknown),
-        job("alerts", "hours", Sight::Unknown),
-        job("unrelated", "access", Sight::Blind),
+        job("minutes", "access", input_health),
+        job("hours", "minutes", InputHealth::Unknown),
+        job("alerts", "hours", InputHealth::Unknown),
+        job("unrelated", "access", InputHealth::Blind),
     ])
 }
 
@@ -54,8 +54,8 @@ fn step(rules: &str, jobs: &Jobs, firing: &[Arc<Change>], now_ms: i64) -> Vec<Ar
 
 #[test]
 fn each_rule_alerts_its_own_receivers_of_a_blind_job_further_up() {
-    assert_eq!(step(RULES, &jobs(Sight::Sees), &[], 0), []);
-    let firing = step(RULES, &jobs(Sight::Blind), &[], 0);
+    assert_eq!(step(RULES, &jobs(InputHealth::Sees), &[], 0), []);
+    let firing = step(RULES, &jobs(InputHealth::Blind), &[], 0);
     let receivers: Vec<_> = firing.iter().map(|one| one.notify.concat()).collect();
     assert_eq!(receivers, ["ops", "shop"]);
     assert_eq!(firing[0].label("severity"), Some("page"));
@@ -67,11 +67,15 @@ fn each_rule_alerts_its_own_receivers_of_a_blind_job_further_up() {
 
 #[test]
 fn only_a_job_that_is_known_to_see_resolves_the_alert() {
-    let firing = step(RULES, &jobs(Sight::Blind), &[], 0);
-    for unchanged in [jobs(Sight::Blind), jobs(Sight::Unknown), Jobs::new()] {
+    let firing = step(RULES, &jobs(InputHealth::Blind), &[], 0);
+    for unchanged in [
+        jobs(InputHealth::Blind),
+        jobs(InputHealth::Unknown),
+        Jobs::new(),
+    ] {
         assert_eq!(step(RULES, &unchanged, &firing, 60_000), []);
     }
-    let over = step(RULES, &jobs(Sight::Sees), &firing, 60_000);
+    let over = step(RULES, &jobs(InputHealth::Sees), &firing, 60_000);
     assert_eq!(over.len(), 2);
     assert_eq!(over[0].state, State::Resolved);
     assert_eq!(over[0].fingerprint(), firing[0].fingerprint());
@@ -79,14 +83,22 @@ fn only_a_job_that_is_known_to_see_resolves_the_alert() {
 
 #[test]
 fn an_alert_that_is_written_again_keeps_its_beginning() {
-    let firing = step(RULES, &jobs(Sight::Blind), &[], 7);
-    let again = step(RULES, &jobs(Sight::Blind), &firing, 7 + REPEAT_AFTER_MS);
+    let firing = step(RULES, &jobs(InputHealth::Blind), &[], 7);
+    let again = step(
+        RULES,
+        &jobs(InputHealth::Blind),
+        &firing,
+        7 + REPEAT_AFTER_MS,
+    );
     assert_eq!(again[0].began_at(), Time::new(7));
 }
 
 #[test]
 fn a_declaration_turns_the_alert_off() {
-    let (off, blind) = (format!("{RULES}blind_alert: false\n"), jobs(Sight::Blind));
+    let (off, blind) = (
+        format!("{RULES}blind_alert: false\n"),
+        jobs(InputHealth::Blind),
+    );
     assert_eq!(step(&off, &blind, &[], 0), []);
     let over = step(&off, &blind, &step(RULES, &blind, &[], 0), 1);
     assert!(over.len() == 2 && over.iter().all(|one| one.state.is_over()));
@@ -94,14 +106,14 @@ fn a_declaration_turns_the_alert_off() {
 
 #[test]
 fn jobs_that_read_each_other_are_listed_once() {
-    let mut jobs = jobs(Sight::Sees);
+    let mut jobs = jobs(InputHealth::Sees);
     jobs.get_mut("minutes").unwrap().joined_topics = vec!["hours".to_owned()];
     assert_eq!(chain("alerts", &jobs).len(), 3);
 }
 
 /// The same jobs, of which one reports this progress.
-fn reporting(sight: Sight, job: &str, mut progress: Value) -> Jobs {
-    let mut jobs = jobs(sight);
+fn reporting(input_health: InputHealth, job: &str, mut progress: Value) -> Jobs {
+    let mut jobs = jobs(input_health);
     progress["stalled_ms"] = json!(0);
     jobs.get_mut(job).unwrap().progress = serde_json::from_value(progress).unwrap();
     jobs
@@ -112,7 +124,7 @@ fn receivers_hear_of_any_late_record_or_with_a_bound_of_one_percent() {
     let with = |late: u64, has_bound: bool| {
         let share = json!({ "late": late, "records": 1_000 });
         reporting(
-            Sight::Sees,
+            InputHealth::Sees,
             "minutes",
             json!({ "recently_late": share, "tolerates_late_records": has_bound }),
         )
@@ -131,13 +143,14 @@ fn receivers_hear_of_any_late_record_or_with_a_bound_of_one_percent() {
     );
     assert_eq!(firing[1].notify, ["shop"]);
     assert_eq!(step(RULES, &with(9, true), &firing, 1), []);
-    let over = step(RULES, &jobs(Sight::Sees), &firing, 2);
+    let over = step(RULES, &jobs(InputHealth::Sees), &firing, 2);
     assert!(over.len() == 2 && over.iter().all(|it| it.state.is_over()));
 }
 
 #[test]
 fn a_rule_without_a_value_names_its_groups_and_stays_blind_through_a_restart() {
-    let with = |rules: Value| reporting(Sight::Sees, "alerts", json!({ "blind_rules": rules }));
+    let with =
+        |rules: Value| reporting(InputHealth::Sees, "alerts", json!({ "blind_rules": rules }));
     let firing = step(
         RULES,
         &with(json!({ "Few": { "reason": "no n", "groups": ["a"] } })),
@@ -175,7 +188,7 @@ fn a_vanished_field_makes_only_the_rules_blind_that_depend_on_it() {
     for (field, rule) in [("v", "Many"), ("coupon", "Few")] {
         let progress = json!({ "blind_causes": [format!("missing field `{field}`")] });
         let (jobs, mut monitor) = (
-            reporting(Sight::Blind, "minutes", progress),
+            reporting(InputHealth::Blind, "minutes", progress),
             Monitor::default(),
         );
         monitor.observe(&jobs, 0);
@@ -219,7 +232,7 @@ struct World {
 
 impl World {
     fn jobs(&mut self, at: usize, behaviour: Behaviour) -> Jobs {
-        let mut jobs = jobs(Sight::Sees);
+        let mut jobs = jobs(InputHealth::Sees);
         for (index, name) in CHAIN.iter().enumerate() {
             let behaviour = if index == at {
                 behaviour
@@ -410,7 +423,7 @@ fn a_rule_without_the_alert_is_not_called_healthy() {
 fn with_causes(mut jobs: Jobs, blind: &[&str], possible: &[&str]) -> Jobs {
     let job = jobs.get_mut("minutes").unwrap();
     if !blind.is_empty() {
-        (job.sight, job.blindness) = (Sight::Blind, Some(Blindness::default()));
+        (job.input_health, job.blindness) = (InputHealth::Blind, Some(Blindness::default()));
     }
     if let Some(progress) = &mut job.progress {
         progress.blind_causes = blind.iter().map(|it| it.to_string()).collect();
@@ -441,7 +454,7 @@ proptest! {
             }
             for _ in 0..polls {
                 let mut jobs = world.jobs(0, standstill);
-                jobs.get_mut("minutes").unwrap().sight = Sight::Unknown;
+                jobs.get_mut("minutes").unwrap().input_health = InputHealth::Unknown;
                 world.poll(&rules, &jobs);
             }
             pass(&mut world, 20, Behaviour::Works, &[], &["b", "optional"]);
@@ -506,9 +519,9 @@ fn a_reset_under_a_future_watermark_resolves_only_once_the_jobs_after_it_are_bac
 
 #[test]
 fn the_end_of_the_alert_names_the_job_and_the_cause() {
-    let firing = step(RULES, &jobs(Sight::Blind), &[], 0);
+    let firing = step(RULES, &jobs(InputHealth::Blind), &[], 0);
     assert_eq!(
-        step(RULES, &jobs(Sight::Sees), &firing, 1)[0].summary(),
+        step(RULES, &jobs(InputHealth::Sees), &firing, 1)[0].summary(),
         "Rule Many is evaluated again (before: in job minutes, all of the last 5 records are \
          unreadable)"
     );

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_engine::alert::Coverage;
 use streamgauge_engine::blindness::{Cause, NAMED_GROUPS_MAX, Streak};
 use streamgauge_engine::combine::{BlindGroup, CombinerCounters};
-use streamgauge_engine::health::{Sight, Warning, WarningKind, count_text};
+use streamgauge_engine::health::{InputHealth, Warning, WarningKind, count_text};
 use streamgauge_engine::plan::Plan;
 
 use super::{Blindness, JobStatus};
@@ -100,11 +100,13 @@ impl BlindSpots {
     }
 
     /// A job without tables has no lookups to wait for.
-    pub(super) fn sight_of_lookups(&self, plan: &Plan) -> Sight {
+    pub(super) fn input_health_of_lookups(&self, plan: &Plan) -> InputHealth {
         let has_tables = || plan.inputs().iter().any(|(_, time)| time.is_none());
-        match self.lookups.streak.sight(Cause::MissedLookups) {
-            Sight::Unknown if self.lookups.streak.failures == 0 && !has_tables() => Sight::Sees,
-            sight => sight,
+        match self.lookups.streak.input_health(Cause::MissedLookups) {
+            InputHealth::Unknown if self.lookups.streak.failures == 0 && !has_tables() => {
+                InputHealth::Sees
+            }
+            input_health => input_health,
         }
     }
 
@@ -112,7 +114,7 @@ impl BlindSpots {
     pub fn may_still_miss(&self, plan: &Plan) -> bool {
         !self.lookups.has_recovered
             && !self.lookups.streak.used_to_succeed(Cause::MissedLookups)
-            && self.sight_of_lookups(plan) != Sight::Sees
+            && self.input_health_of_lookups(plan) != InputHealth::Sees
     }
 
     pub fn set_coverage(&mut self, internal_partition: i32, coverage: Vec<Coverage>) {
@@ -168,11 +170,11 @@ impl BlindSpots {
         groups.map(|it| it.columns.clone()).collect()
     }
 
-    pub(super) fn sight_of_groups(&self) -> Sight {
+    pub(super) fn input_health_of_groups(&self) -> InputHealth {
         match self.groups.as_deref() {
-            None => Sight::Unknown,
-            Some([]) => Sight::Sees,
-            Some(_) => Sight::Blind,
+            None => InputHealth::Unknown,
+            Some([]) => InputHealth::Sees,
+            Some(_) => InputHealth::Blind,
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::health::{Progress, Recent, Sight};
+use streamgauge_engine::health::{InputHealth, Progress, Recent};
 use streamgauge_engine::merge::RESULT_TOO_LARGE;
 
 use super::{Blindness, MergeStatus};
@@ -53,8 +53,8 @@ impl DroppedResults {
         }
     }
 
-    pub fn sight(&self) -> Sight {
-        self.recent.sight()
+    pub fn input_health(&self) -> InputHealth {
+        self.recent.input_health()
     }
 
     pub fn update(&mut self, merges: &BTreeMap<i32, MergeStatus>, now_ms: i64) {
@@ -103,7 +103,7 @@ mod tests {
             ..MergeStatus::default()
         };
         job.update(&BTreeMap::from([(0, merge)]), second * 1_000);
-        job.sight() == Sight::Blind
+        job.input_health() == InputHealth::Blind
     }
 
     #[test]

@@ -7,7 +7,7 @@ use streamgauge_engine::blindness::Cause;
 use streamgauge_engine::combine::CombinerCounters;
 use streamgauge_engine::decode::DecodeError;
 use streamgauge_engine::health::{
-    self, Conditions, Fates, Progress, Recent, Sight, VanishedFields, Warning, WarningKind,
+    self, Conditions, Fates, InputHealth, Progress, Recent, VanishedFields, Warning, WarningKind,
 };
 use streamgauge_engine::merge::RESULT_TOO_LARGE;
 use streamgauge_engine::plan::Plan;
@@ -130,7 +130,10 @@ impl Health {
         let (at_ms, examined) = self.examined.unwrap_or((now_ms, 0));
         let rows = counters.records_in;
         let is_healthy = self.healthy_examinations >= HEALTHY_EXAMINATIONS
-            && self.vanished.sights().all(|(_, it)| it == Sight::Sees);
+            && self
+                .vanished
+                .input_healths()
+                .all(|(_, it)| it == InputHealth::Sees);
         let is_time = now_ms - at_ms
             >= if is_healthy {
                 HEALTHY_INTERVAL_MS
@@ -205,8 +208,8 @@ impl Health {
         });
         self.dropped.update(&status.merges, now_ms);
         self.blind_spots.update(status, plan, counters, now_ms);
-        let blind = self.signals(plan).find(|it| it.1 == Sight::Blind);
-        status.sight = blind.map_or(self.recent.sight(), |_| Sight::Blind);
+        let blind = self.signals(plan).find(|it| it.1 == InputHealth::Blind);
+        status.input_health = blind.map_or(self.recent.input_health(), |_| InputHealth::Blind);
         status.blindness = match blind.map(|it| it.0) {
             Some(Cause::DroppedResults) => Some(self.dropped.blindness(now_ms)),
             Some(Cause::FutureWatermark) => self.late_results.map(|it| ahead::blindness(plan, it)),
@@ -220,32 +223,41 @@ impl Health {
 
     /// All signals of the job, each with its verdict and its field, if any. The status reports the
     /// first one that is blind.
-    fn signals(&self, plan: &Plan) -> impl Iterator<Item = (Cause, Sight, &str)> {
-        let (of_records, spots) = (self.recent.sight(), &self.blind_spots);
+    fn signals(&self, plan: &Plan) -> impl Iterator<Item = (Cause, InputHealth, &str)> {
+        let (of_records, spots) = (self.recent.input_health(), &self.blind_spots);
         // While the whole job is blind, its groups are no further cause.
-        let of_part = |sight| match of_records {
-            Sight::Blind => Sight::Unknown,
-            _ => sight,
+        let of_part = |input_health| match of_records {
+            InputHealth::Blind => InputHealth::Unknown,
+            _ => input_health,
         };
-        let of_watermark = self.late_results.map_or(Sight::Sees, |_| Sight::Blind);
+        let of_watermark = self
+            .late_results
+            .map_or(InputHealth::Sees, |_| InputHealth::Blind);
         let whole = [
             (Cause::UnusableRecords, of_records, ""),
-            (Cause::DroppedResults, self.dropped.sight(), ""),
+            (Cause::DroppedResults, self.dropped.input_health(), ""),
             (Cause::FutureWatermark, of_watermark, ""),
             (
                 Cause::MissedLookups,
-                of_part(spots.sight_of_lookups(plan)),
+                of_part(spots.input_health_of_lookups(plan)),
                 "",
             ),
-            (Cause::LostGroup, of_part(spots.sight_of_groups()), ""),
+            (
+                Cause::LostGroup,
+                of_part(spots.input_health_of_groups()),
+                "",
+            ),
         ];
-        let fields = self.vanished.sights();
-        (whole.into_iter()).chain(fields.map(|(field, sight)| (Cause::MissingField, sight, field)))
+        let fields = self.vanished.input_healths();
+        (whole.into_iter())
+            .chain(fields.map(|(field, input_health)| (Cause::MissingField, input_health, field)))
     }
 
     /// Alerts store these names, so they must not change.
     pub fn report_causes(&self, progress: &mut progress::Progress, plan: &Plan) {
-        for (cause, sight, field) in self.signals(plan).filter(|it| it.1 != Sight::Sees) {
+        for (cause, input_health, field) in
+            self.signals(plan).filter(|it| it.1 != InputHealth::Sees)
+        {
             let name = match cause {
                 Cause::UnusableRecords => "unreadable or late records".to_owned(),
                 Cause::DroppedResults => self.dropped.cause(),
@@ -254,7 +266,8 @@ impl Health {
                 Cause::MissingField => format!("{}`{field}`", progress::Progress::MISSING_FIELD),
                 _ => continue,
             };
-            (progress.blind_causes).extend((sight == Sight::Blind).then(|| name.clone()));
+            (progress.blind_causes)
+                .extend((input_health == InputHealth::Blind).then(|| name.clone()));
             progress.possible_causes.insert(match cause {
                 Cause::DroppedResults => self.dropped.possible_cause(self.may_be_silent),
                 _ => name,
@@ -322,10 +335,10 @@ impl Health {
         let has_read_none = status.combine.watermark_ms == i64::MIN
             && fates.records > 0
             && fates.lost() == fates.records;
-        match self.recent.sight() {
-            Sight::Sees => None,
-            Sight::Unknown if !has_read_none => self.recalled.clone(),
-            Sight::Blind | Sight::Unknown => {
+        match self.recent.input_health() {
+            InputHealth::Sees => None,
+            InputHealth::Unknown if !has_read_none => self.recalled.clone(),
+            InputHealth::Blind | InputHealth::Unknown => {
                 let reason = self.reasons.iter().max_by_key(|(_, count)| **count);
                 let reason = reason.map(|(reason, _)| cause(reason, &remedy_for(plan, reason)));
                 Some(Blindness::new(fates, reason))

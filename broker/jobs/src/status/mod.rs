@@ -32,7 +32,7 @@ use streamgauge_engine::combine::partitioner::partition_for_key;
 use streamgauge_engine::combine::tally::Disorder;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::{
-    Conditions, Counts, SampledFields, Sight, Warning, WarningKind, failing_rules, of_records,
+    Conditions, Counts, InputHealth, SampledFields, Warning, WarningKind, failing_rules, of_records,
 };
 use streamgauge_engine::merge::{LateRecord, MergeObserved};
 use streamgauge_engine::plan::Plan;
@@ -143,7 +143,8 @@ pub struct JobStatus {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_rules: bool,
     /// Whether the job can use its recent records. The alerts of blind rules go by this.
-    pub sight: Sight,
+    #[serde(rename = "sight")]
+    pub input_health: InputHealth,
     /// Set while most recent records are unreadable or late.
     pub blindness: Option<Blindness>,
     /// Why the results are probably not what the declaration means, the most serious first.
@@ -277,7 +278,8 @@ pub struct JobSummary {
     pub limit_use: Option<LimitUse>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub joined_topics: Vec<String>,
-    pub sight: Sight,
+    #[serde(rename = "sight")]
+    pub input_health: InputHealth,
     pub blindness: Option<Blindness>,
     /// The serious warnings, without what they quote of records: whoever may list a job need not
     /// have the right to read its source.
@@ -353,7 +355,7 @@ impl JobStatus {
             missed_records: self.missed_records,
             limit_use: limits::nearest(self),
             joined_topics: self.joined_topics.clone(),
-            sight: self.sight,
+            input_health: self.input_health,
             blindness: self.blindness.clone(),
             warnings: warnings.collect(),
             progress: self.progress.clone(),
@@ -747,7 +749,7 @@ impl StatusCell {
         self.change(|Kept { status, health, .. }| {
             status.unreadable.clear();
             status.latest_late = None;
-            (status.sight, status.blindness) = (Sight::Unknown, None);
+            (status.input_health, status.blindness) = (InputHealth::Unknown, None);
             // Without positions, the job counts as not yet started.
             status.sources.clear();
             *health = Health::default();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_engine::health::{self, Sight, Warning, WarningKind};
+use streamgauge_engine::health::{self, InputHealth, Warning, WarningKind};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::trial::Trial;
 use streamgauge_process::{blocking, clock};
@@ -60,7 +60,7 @@ async fn recall(cluster: &dyn JobCluster, cell: &StatusCell) {
         }
         let plan = Arc::clone(&kept.askable.as_ref()?.plan);
         kept.health.has_recalled = true;
-        (kept.status.sight == Sight::Unknown).then(|| (plan, kept.status.clone()))
+        (kept.status.input_health == InputHealth::Unknown).then(|| (plan, kept.status.clone()))
     });
     let Some((plan, status)) = due else {
         return;

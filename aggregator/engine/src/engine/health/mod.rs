@@ -37,7 +37,7 @@ use crate::types::blindness::Cause;
 use crate::types::message::{Message, with_help};
 use sites::{Sampler, sample_values, sites};
 
-pub use crate::types::blindness::Sight;
+pub use crate::types::blindness::InputHealth;
 pub use bounds::aggregates_window_bounds;
 pub(crate) use bounds::misused as misused_bound;
 pub use columns::unknown_columns;

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::blindness::{Cause, Sight};
+use crate::types::blindness::{Cause, InputHealth};
 
 /// All records of this last stretch of time are recent.
 const RECENT_MS: i64 = 5_000;
@@ -97,7 +97,7 @@ struct Span {
 pub struct Recent {
     /// The newest first.
     spans: VecDeque<Span>,
-    sight: Sight,
+    input_health: InputHealth,
 }
 
 impl Recent {
@@ -118,8 +118,8 @@ impl Recent {
         self.assess(now_ms);
     }
 
-    pub fn sight(&self) -> Sight {
-        self.sight
+    pub fn input_health(&self) -> InputHealth {
+        self.input_health
     }
 
     /// What became of the recent records.
@@ -164,19 +164,19 @@ impl Recent {
         let usable = latest.records.saturating_sub(latest.lost());
         // A recovery takes as much evidence as the fault.
         if Cause::UnusableRecords.is_reached(usable, 0) && latest.lost() <= latest.records / 5 {
-            if self.sight == Sight::Blind {
+            if self.input_health == InputHealth::Blind {
                 self.forget_before(latest.records);
             }
-            self.sight = Sight::Sees;
+            self.input_health = InputHealth::Sees;
             return;
         }
         let fates = self.fates(now_ms);
         if fates.is_mostly_lost() && !fates.is_stray() {
-            self.sight = Sight::Blind;
+            self.input_health = InputHealth::Blind;
         } else if let Some(spans) = self.lost_run() {
             // The reported share is then that of the run.
             self.spans.truncate(spans);
-            self.sight = Sight::Blind;
+            self.input_health = InputHealth::Blind;
         }
     }
 
@@ -228,7 +228,7 @@ mod tests {
 
     /// Plays steps such as `900u` (unreadable), `5g` (good), `3c` (late candidates), `3l` (merge
     /// finds them late) and `60s` (silence). Each step with records takes 100 ms.
-    fn sights(script: &str) -> Vec<Sight> {
+    fn input_healths(script: &str) -> Vec<InputHealth> {
         let (mut recent, mut now_ms) = (Recent::default(), 0);
         let steps = script.split(' ').map(|step| {
             let (count, what) = step.split_at(step.len() - 1);
@@ -242,20 +242,20 @@ mod tests {
                 late: of("l"),
             };
             recent.note(progress, now_ms);
-            recent.sight()
+            recent.input_health()
         });
         steps.collect()
     }
 
-    fn check(script: &str, expected: Sight) {
-        assert_eq!(sights(script).last(), Some(&expected), "{script}");
+    fn check(script: &str, expected: InputHealth) {
+        assert_eq!(input_healths(script).last(), Some(&expected), "{script}");
     }
 
     #[test]
     fn a_job_that_loses_most_records_is_blind_at_once_and_through_any_silence() {
         for script in ["900u", "5u", "1u 1u 1u", "5c 5l", "2g 2u 2c 2l"] {
-            check(script, Sight::Blind);
-            check(&format!("{script} 86400s"), Sight::Blind);
+            check(script, InputHealth::Blind);
+            check(&format!("{script} 86400s"), InputHealth::Blind);
         }
     }
 
@@ -270,47 +270,54 @@ mod tests {
             "100000g 500u 100000g",
             "50c 60s",
         ] {
-            assert!(!sights(script).contains(&Sight::Blind), "{script}");
+            assert!(
+                !input_healths(script).contains(&InputHealth::Blind),
+                "{script}"
+            );
         }
     }
 
     #[test]
     fn good_records_of_the_past_do_not_hide_bad_ones() {
-        check("1000000g 900u", Sight::Sees);
-        check("1000000g 900u 5s", Sight::Blind);
-        check("1000000g 600s 5u", Sight::Blind);
+        check("1000000g 900u", InputHealth::Sees);
+        check("1000000g 900u 5s", InputHealth::Blind);
+        check("1000000g 600s 5u", InputHealth::Blind);
     }
 
     #[test]
     fn a_job_sees_again_with_a_few_good_records_and_stays_so() {
-        check("900u 10s 1g", Sight::Blind);
-        check("900u 5g 5s", Sight::Sees);
-        check("900u 10s 4g 1u 10s", Sight::Sees);
-        check("900u 10s 5g 1u 1u 10s", Sight::Sees);
-        check("900u 10s 5g 10s 9u", Sight::Blind);
+        check("900u 10s 1g", InputHealth::Blind);
+        check("900u 5g 5s", InputHealth::Sees);
+        check("900u 10s 4g 1u 10s", InputHealth::Sees);
+        check("900u 10s 5g 1u 1u 10s", InputHealth::Sees);
+        check("900u 10s 5g 10s 9u", InputHealth::Blind);
     }
 
     #[test]
     fn a_slow_source_is_blind_once_all_its_records_are_lost_for_half_a_minute() {
         let after_good = |steps: &str, times: usize| format!("1000g 9s{}", steps.repeat(times));
-        check(&after_good(" 1c 1l 3s", 8), Sight::Sees);
-        check(&after_good(" 1c 1l 3s", 11), Sight::Blind);
-        check(&after_good(" 1u 20s", 4), Sight::Sees);
-        check(&after_good(" 1u 20s", 5), Sight::Blind);
-        check(&after_good(" 1u 3s 1u 3s 1g 3s", 10), Sight::Sees);
-        check(&(after_good(" 1u 3s", 11) + " 9s 5g"), Sight::Sees);
+        check(&after_good(" 1c 1l 3s", 8), InputHealth::Sees);
+        check(&after_good(" 1c 1l 3s", 11), InputHealth::Blind);
+        check(&after_good(" 1u 20s", 4), InputHealth::Sees);
+        check(&after_good(" 1u 20s", 5), InputHealth::Blind);
+        check(&after_good(" 1u 3s 1u 3s 1g 3s", 10), InputHealth::Sees);
+        check(&(after_good(" 1u 3s", 11) + " 9s 5g"), InputHealth::Sees);
     }
 
     #[test]
     fn records_that_may_be_late_are_no_recovery() {
-        let sights = sights("9c 9l 60s 9c 60s 9l");
-        assert!(sights[1..].iter().all(|sight| *sight == Sight::Blind));
+        let input_healths = input_healths("9c 9l 60s 9c 60s 9l");
+        assert!(
+            input_healths[1..]
+                .iter()
+                .all(|input_health| *input_health == InputHealth::Blind)
+        );
     }
 
     #[test]
     fn late_records_that_merge_replays_are_not_recent() {
-        check("900l", Sight::Unknown);
-        check("5g 900l", Sight::Sees);
+        check("900l", InputHealth::Unknown);
+        check("5g 900l", InputHealth::Sees);
     }
 
     #[test]

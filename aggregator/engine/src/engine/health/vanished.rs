@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::OnceLock;
 
 use super::fields::{listing, paths};
-use super::{SampleField, Sight, Warning, WarningKind, fields_of, sample_as_json};
+use super::{InputHealth, SampleField, Warning, WarningKind, fields_of, sample_as_json};
 use crate::compiled::observed::Sample;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::CombinerCounters;
@@ -172,14 +172,16 @@ impl VanishedFields {
     }
 
     /// Each watched field: `Blind` if it has vanished, and `Sees` if its latest sample has it.
-    pub fn sights(&self) -> impl Iterator<Item = (&str, Sight)> {
+    pub fn input_healths(&self) -> impl Iterator<Item = (&str, InputHealth)> {
         let inputs = self.before.inputs.iter().enumerate();
         inputs.flat_map(move |(at, input)| {
             input.fields.iter().map(move |(field, _)| {
                 let history = self.histories.get(&(at, field.clone())).copied();
                 (
                     &**field,
-                    history.unwrap_or_default().sight(Cause::MissingField),
+                    history
+                        .unwrap_or_default()
+                        .input_health(Cause::MissingField),
                 )
             })
         })
@@ -248,14 +250,17 @@ mod tests {
 
     #[test]
     fn a_field_is_known_to_be_there_only_while_the_latest_sample_has_it() {
-        for (records, sight) in [
-            ("-".repeat(60), Sight::Unknown),
-            ("tt--".to_owned(), Sight::Unknown),
-            ("--t".to_owned(), Sight::Sees),
-            ("t".repeat(20) + &"-".repeat(31), Sight::Blind),
+        for (records, input_health) in [
+            ("-".repeat(60), InputHealth::Unknown),
+            ("tt--".to_owned(), InputHealth::Unknown),
+            ("--t".to_owned(), InputHealth::Sees),
+            ("t".repeat(20) + &"-".repeat(31), InputHealth::Blind),
         ] {
             let vanished = watch("max(temp)", &records);
-            assert_eq!(Vec::from_iter(vanished.sights()), [("temp", sight)]);
+            assert_eq!(
+                Vec::from_iter(vanished.input_healths()),
+                [("temp", input_health)]
+            );
         }
     }
 
