@@ -26,7 +26,7 @@ use crate::spec::{JobContext, JobSpec};
 use crate::state::internal::StartMark;
 use crate::status::StatusCell;
 use crate::status::pauses::Pauses;
-use crate::status::requests::UsualQuestion;
+use crate::status::requests::ForecastRequest;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -159,7 +159,7 @@ impl MergeSetup {
         logs: MergeLogs,
         links: MergeLinks,
         requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
-        questions: mpsc::Receiver<UsualQuestion>,
+        questions: mpsc::Receiver<ForecastRequest>,
         stop: watch::Receiver<bool>,
     ) -> MergeTask {
         let (spec, schema) = (&self.spec, self.schema_id.zip(job.plan.avro.clone()));

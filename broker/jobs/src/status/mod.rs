@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use serde::{Deserialize, Serialize};
 use streamgauge_cluster::controller::job_gaps::JobGaps;
-use streamgauge_engine::alert::Usual;
+use streamgauge_engine::alert::Forecast;
 use streamgauge_engine::combine::CombinerCounters;
 use streamgauge_engine::combine::broadcast::Fallback;
 use streamgauge_engine::combine::partitioner::partition_for_key;
@@ -49,7 +49,7 @@ use crate::status::advice::{
 use crate::status::limits::LimitStatus;
 use crate::status::progress::{MergeProgress, Progress, Sample, Tracker};
 use crate::status::reminder::{Reminder, Reminding};
-use crate::status::requests::{Inbox, UsualQuestion};
+use crate::status::requests::{ForecastRequest, Inbox};
 use health::Health;
 use streamgauge_process::{clock, logging};
 
@@ -422,7 +422,7 @@ mod watermark {
 pub(super) struct Askable {
     pub plan: Arc<Plan>,
     /// By internal partition.
-    pub merges: Vec<mpsc::Sender<UsualQuestion>>,
+    pub merges: Vec<mpsc::Sender<ForecastRequest>>,
 }
 
 /// The status of a job, shared by its tasks.
@@ -845,7 +845,7 @@ impl StatusRegistry {
         alert: &str,
         group: &str,
         starts_ms: &[i64],
-    ) -> Option<Vec<Usual>> {
+    ) -> Option<Vec<Forecast>> {
         let askable = {
             let jobs = self.jobs.read().unwrap_or_else(PoisonError::into_inner);
             let (_, cell) = jobs.iter().find(|((topic, _), _)| topic == alert_topic)?;
@@ -856,7 +856,7 @@ impl StatusRegistry {
         let partition = partition_for_key(askable.plan.group_key(&group).as_bytes(), count);
         let merge = askable.merges.get(usize::try_from(partition).ok()?)?;
         let (reply, answer) = oneshot::channel();
-        let question = UsualQuestion {
+        let question = ForecastRequest {
             group,
             alert: alert.to_owned(),
             starts_ms: starts_ms.to_owned(),

@@ -3,19 +3,19 @@
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use streamgauge_engine::alert::Usual;
+use streamgauge_engine::alert::Forecast;
 use tokio::sync::{mpsc, oneshot};
 
 /// The first byte of a response to another broker.
 pub const DONE: u8 = 0;
 const FAILED: u8 = 1;
 
-/// A question about what is usual for a group; see `Merger::usual_at`.
-pub struct UsualQuestion {
+/// A question about what is usual for a group; see `Merger::forecast_at`.
+pub struct ForecastRequest {
     pub group: Vec<u8>,
     pub alert: String,
     pub starts_ms: Vec<i64>,
-    pub reply: oneshot::Sender<Option<Vec<Usual>>>,
+    pub reply: oneshot::Sender<Option<Vec<Forecast>>>,
 }
 
 type Letter = (Bytes, oneshot::Sender<Result<Vec<u8>, String>>);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_engine::alert::Usual;
+use streamgauge_engine::alert::Forecast;
 use streamgauge_engine::version::Begin;
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::{Instant, sleep};
@@ -205,7 +205,7 @@ fn a_job_that_runs_says_what_is_usual_for_a_group() {
             known = usual("Odd", "a").await;
         }
         let known = known.unwrap();
-        assert!(matches!(known[..], [Usual::Learning { left_ms: 1.. }]));
+        assert!(matches!(known[..], [Forecast::Learning { left_ms: 1.. }]));
         assert_eq!(usual("Odd", "b").await, None);
         assert_eq!(usual("Stopped", "a").await, None);
     });

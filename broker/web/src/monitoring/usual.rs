@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::alert::Usual;
+use streamgauge_engine::alert::Forecast;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 
@@ -30,18 +30,18 @@ pub(super) struct UsualAt {
 }
 
 impl UsualAt {
-    fn new(start_ms: i64, usual: Usual) -> UsualAt {
+    fn new(start_ms: i64, usual: Forecast) -> UsualAt {
         let unknown = UsualAt {
             start_ms,
             ..UsualAt::default()
         };
         match usual {
-            Usual::Sparse => unknown,
-            Usual::Learning { left_ms } => UsualAt {
+            Forecast::Sparse => unknown,
+            Forecast::Learning { left_ms } => UsualAt {
                 learning_ms: Some(left_ms),
                 ..unknown
             },
-            Usual::Band(band) => UsualAt {
+            Forecast::Band(band) => UsualAt {
                 usual: Some(band.usual),
                 lower: Some(band.lower),
                 upper: Some(band.upper),
@@ -157,14 +157,14 @@ mod tests {
 
     #[test]
     fn a_rule_that_still_learns_says_how_long() {
-        let learning = UsualAt::new(5, Usual::Learning { left_ms: 60_000 });
+        let learning = UsualAt::new(5, Forecast::Learning { left_ms: 60_000 });
         assert_eq!((learning.learning_ms, learning.usual), (Some(60_000), None));
         let band = Band {
             usual: 10.0,
             lower: 5.5,
             upper: 16.0,
         };
-        let known = serde_json::to_string(&UsualAt::new(5, Usual::Band(band))).unwrap();
+        let known = serde_json::to_string(&UsualAt::new(5, Forecast::Band(band))).unwrap();
         assert_eq!(
             known,
             r#"{"start_ms":5,"usual":10.0,"lower":5.5,"upper":16.0,"learning_ms":null}"#

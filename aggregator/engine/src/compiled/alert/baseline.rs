@@ -11,7 +11,7 @@ const WEEK_MS: i64 = 7 * 86_400_000;
 
 /// The usual value at a time, and the band around it.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Usual {
+pub enum Forecast {
     /// So long until there is a band.
     Learning {
         left_ms: i64,
@@ -81,13 +81,18 @@ impl Model {
         }
     }
 
-    pub fn usual(&self, baseline: Option<&Baseline>, window: Window, sensitivity: f64) -> Usual {
+    pub fn forecast(
+        &self,
+        baseline: Option<&Baseline>,
+        window: Window,
+        sensitivity: f64,
+    ) -> Forecast {
         match (self, baseline) {
             (Model::Seasonal(season), Some(Baseline::Seasonal(it))) => {
-                it.usual(season, window, sensitivity)
+                it.forecast(season, window, sensitivity)
             }
-            (_, Some(Baseline::Extremes(it))) => it.usual(window, sensitivity),
-            _ => Usual::Learning {
+            (_, Some(Baseline::Extremes(it))) => it.forecast(window, sensitivity),
+            _ => Forecast::Learning {
                 left_ms: self.learning_ms(),
             },
         }

@@ -11,7 +11,7 @@
 //! group, unless an alert fires on the silence itself. That one stays until the group has a result
 //! again.
 
-use super::baseline::{Baseline, Usual};
+use super::baseline::{Baseline, Forecast};
 use super::change::{DATA_STOPPED, State};
 use super::columns::Columns;
 use super::history::{History, Verdicts};
@@ -141,13 +141,13 @@ impl RuleEvaluator {
             Some(_) if result.is_some() => self.seen_to = self.seen_to.max(window.end()),
             Some(_) => {}
         }
-        let usuals = self.usuals(rules, window);
+        let forecasts = self.forecasts(rules, window);
         look(
             rules,
             group,
             window,
             result,
-            &usuals,
+            &forecasts,
             |context, verdicts| {
                 let mut verdicts = self.for_phases(rules, verdicts);
                 // Sessions and single rows come at any time, so none of them is missing.
@@ -201,7 +201,7 @@ impl RuleEvaluator {
             group,
             window,
             result,
-            &self.usuals(rules, window),
+            &self.forecasts(rules, window),
             |_, verdicts| self.for_phases(rules, verdicts),
         )
     }
@@ -389,24 +389,29 @@ impl RuleEvaluator {
 
     /// What is usual in the windows that begin at these times, by the rule of an alert. `None` if
     /// the rule does not go by that.
-    pub fn usual_at(&self, rules: &Rules, alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
+    pub fn forecast_at(
+        &self,
+        rules: &Rules,
+        alert: &str,
+        starts_ms: &[i64],
+    ) -> Option<Vec<Forecast>> {
         let mut known = rules.iter().zip(&self.alerts);
         let (rule, alert) = known.find(|(rule, _)| rule.alert == alert && rule.goes_by_usual())?;
-        let usual = starts_ms.iter().map(|start_ms| {
+        let forecast = starts_ms.iter().map(|start_ms| {
             let window = Window::new(*start_ms, start_ms.saturating_add(1))?;
-            alert.usual(rule, window)
+            alert.forecast(rule, window)
         });
-        usual.collect()
+        forecast.collect()
     }
 
     /// What is usual in a window, for each rule that needs to know. Empty if none does.
-    fn usuals(&self, rules: &Rules, window: Window) -> Vec<Option<Usual>> {
+    fn forecasts(&self, rules: &Rules, window: Window) -> Vec<Option<Forecast>> {
         if !rules.iter().any(Rule::goes_by_usual) {
             return Vec::new();
         }
         let alerts = rules.iter().zip(&self.alerts);
         alerts
-            .map(|(rule, alert)| alert.usual(rule, window))
+            .map(|(rule, alert)| alert.forecast(rule, window))
             .collect()
     }
 
@@ -473,7 +478,7 @@ impl RuleEvaluator {
                 deciding: &[],
                 is_silent: true,
                 has_failure: false,
-                usuals: &[],
+                forecasts: &[],
             };
             for (rule, alert) in rules.iter().zip(&mut before) {
                 alert.end(&context, rule, Some(later.end_reason(rule)), emitted);
@@ -704,7 +709,7 @@ pub(super) fn look<T>(
     group: &[u8],
     window: Window,
     result: Option<&str>,
-    usuals: &[Option<Usual>],
+    forecasts: &[Option<Forecast>],
     then: impl FnOnce(&EvalContext<'_>, Verdicts) -> T,
 ) -> T {
     if let Some(rows) = result.filter(|_| rules.columns.has_simultaneous_rows) {
@@ -732,11 +737,11 @@ pub(super) fn look<T>(
         deciding: &[],
         is_silent: result.is_none(),
         has_failure,
-        usuals,
+        forecasts,
     };
     let mut verdicts = Verdicts::OVER;
     for (at, rule) in rules.iter().enumerate() {
-        verdicts.set(at, rule.evaluate(context.row(rule), context.usual(rule)));
+        verdicts.set(at, rule.evaluate(context.row(rule), context.forecast(rule)));
     }
     then(&context, verdicts)
 }
@@ -768,9 +773,9 @@ impl Alert {
         }
     }
 
-    fn usual(&self, rule: &Rule, window: Window) -> Option<Usual> {
+    fn forecast(&self, rule: &Rule, window: Window) -> Option<Forecast> {
         let model = rule.model()?;
-        Some(model.usual(self.baseline.as_deref(), window, rule.sensitivity()))
+        Some(model.forecast(self.baseline.as_deref(), window, rule.sensitivity()))
     }
 
     /// Learns what is usual. Revised results come too late for that.

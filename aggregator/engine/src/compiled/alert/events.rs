@@ -81,7 +81,7 @@ impl Rules {
             deciding: &[],
             is_silent: false,
             has_failure,
-            usuals: &[],
+            forecasts: &[],
         };
         for rule in rules().filter(|rule| rule.verdict(Some(&row), None) == Verdict::Holds) {
             let transition = Transition {

@@ -15,7 +15,7 @@
 
 use std::collections::VecDeque;
 
-use super::baseline::{Band, Usual};
+use super::baseline::{Band, Forecast};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 use crate::windowing::window::Window;
 
@@ -96,7 +96,7 @@ impl Extremes {
     }
 
     /// The band of the next window. Any other window gets the range of the value alone.
-    pub fn usual(&self, window: Window, sensitivity: f64) -> Usual {
+    pub fn forecast(&self, window: Window, sensitivity: f64) -> Forecast {
         let at_ms = window.start();
         let left_ms = match self.windows {
             0 => LEARNING_MS,
@@ -107,7 +107,7 @@ impl Extremes {
                 self.last_ms.saturating_sub(self.begun_ms) / i64::from(self.windows.max(2) - 1);
             let windows_left = i64::from(LEARNING_WINDOWS.saturating_sub(self.windows));
             let left_ms = left_ms.max(windows_left.saturating_mul(step_ms));
-            return Usual::Learning { left_ms };
+            return Forecast::Learning { left_ms };
         }
         let first_day = at_ms.max(self.last_ms).div_euclid(DAY_MS) - DAYS;
         let days = self.days.iter().filter(|(day, _)| *day > first_day);
@@ -133,9 +133,9 @@ impl Extremes {
                 [lower, upper].map(|it| it.max(least).min(most))
             }));
         }
-        band.map_or(Usual::Sparse, |[lower, upper]| {
+        band.map_or(Forecast::Sparse, |[lower, upper]| {
             let usual = of_hour.unwrap_or(self.signals[1]);
-            Usual::Band(Band {
+            Forecast::Band(Band {
                 usual,
                 lower,
                 upper,
@@ -150,8 +150,8 @@ impl Extremes {
             return;
         }
         let at_ms = window.start();
-        let is_unusual = matches!(self.usual(window, sensitivity),
-            Usual::Band(band) if value < band.lower || value > band.upper);
+        let is_unusual = matches!(self.forecast(window, sensitivity),
+            Forecast::Band(band) if value < band.lower || value > band.upper);
         if self.windows == 0 {
             self.begun_ms = at_ms;
         }

@@ -59,7 +59,7 @@ use columns::Columns;
 use rule::{Mistakes, Silence};
 
 pub use backtest::{PastResult, backtest, backtest_within};
-pub use baseline::{Band, Usual};
+pub use baseline::{Band, Forecast};
 pub use evaluator::{AlertRecord, RuleEvaluator};
 pub use rule::{Limit, Rule, rule_title};
 pub use state::{AlertState, Patience, Phase, Verdict};

@@ -6,7 +6,7 @@ use indexmap::IndexMap;
 
 use super::Rules;
 use super::annotation::Values;
-use super::baseline::Usual;
+use super::baseline::Forecast;
 use super::change::{Change, State, Verbatim, text};
 use super::digits::Thresholds;
 use super::evaluator::AlertRecord;
@@ -36,7 +36,7 @@ pub(super) struct EvalContext<'s> {
     /// True if some rule cannot be evaluated on the result.
     pub has_failure: bool,
     /// What is usual at this time, by rule. Empty if no rule asks.
-    pub usuals: &'s [Option<Usual>],
+    pub forecasts: &'s [Option<Forecast>],
 }
 
 /// A change to be written.
@@ -56,14 +56,14 @@ impl<'s> EvalContext<'s> {
     }
 
     /// What is usual at this time for the value of a rule.
-    pub fn usual(&self, rule: &Rule) -> Option<&'s Usual> {
-        self.usuals.get(rule.position)?.as_ref()
+    pub fn forecast(&self, rule: &Rule) -> Option<&'s Forecast> {
+        self.forecasts.get(rule.position)?.as_ref()
     }
 
     /// The numbers of the rule's band, if it has one, with their names.
     fn band(&self, rule: &Rule) -> impl Iterator<Item = (&'static str, Value<'static>)> + use<> {
-        let numbers = match self.usual(rule) {
-            Some(Usual::Band(band)) => [band.usual, band.lower, band.upper].to_vec(),
+        let numbers = match self.forecast(rule) {
+            Some(Forecast::Band(band)) => [band.usual, band.lower, band.upper].to_vec(),
             _ => Vec::new(),
         };
         BAND.into_iter().zip(numbers.into_iter().map(rounded))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::annotation::Names;
-use super::baseline::{Model, Usual};
+use super::baseline::{Forecast, Model};
 use super::bounds::label;
 use super::columns::Columns;
 use super::state::{Patience, Phase, Verdict};
@@ -486,7 +486,7 @@ impl Rule {
 
     /// What the rule says of a group's result in a window. Without records there is none, unless
     /// the rule looks at zeros instead.
-    pub(super) fn evaluate(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
+    pub(super) fn evaluate(&self, result: Option<&Row<'_>>, usual: Option<&Forecast>) -> Verdict {
         match self.is_of_events {
             true => Verdict::Over,
             false => self.verdict(result, usual),
@@ -504,7 +504,7 @@ impl Rule {
     }
 
     /// Like [`Rule::evaluate`], also for a rule on events.
-    pub(super) fn verdict(&self, result: Option<&Row<'_>>, usual: Option<&Usual>) -> Verdict {
+    pub(super) fn verdict(&self, result: Option<&Row<'_>>, usual: Option<&Forecast>) -> Verdict {
         let Some(row) = result else {
             return match self.waits_for_rows {
                 true => Verdict::Unknown,
@@ -514,7 +514,7 @@ impl Rule {
         let holds = match &self.condition {
             Condition::Threshold { holds, .. } => truth(holds, row),
             Condition::Anomaly { direction, .. } => self.number(result).map(|value| match usual {
-                Some(Usual::Band(band)) => {
+                Some(Forecast::Band(band)) => {
                     value < band.lower && *direction != Direction::Above
                         || value > band.upper && *direction != Direction::Below
                 }

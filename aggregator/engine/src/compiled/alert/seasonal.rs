@@ -15,7 +15,7 @@
 //!
 //! Numbers are kept in 16 bits. A group takes some 2 KB.
 
-use super::baseline::{Band, Usual};
+use super::baseline::{Band, Forecast};
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned};
 use crate::windowing::window::Window;
 
@@ -162,10 +162,10 @@ fn median(numbers: &mut [f64]) -> Option<f64> {
 
 impl Seasonal {
     /// The usual value in a window, with a band of `sensitivity` deviations to each side.
-    pub fn usual(&self, season: &Season, window: Window, sensitivity: f64) -> Usual {
+    pub fn forecast(&self, season: &Season, window: Window, sensitivity: f64) -> Forecast {
         let learning_ms = season.learning_ms();
         let Some(begun_ms) = self.begun_ms else {
-            return Usual::Learning {
+            return Forecast::Learning {
                 left_ms: learning_ms,
             };
         };
@@ -173,11 +173,11 @@ impl Seasonal {
             .saturating_add(learning_ms)
             .saturating_sub(window.start());
         if left_ms > 0 {
-            return Usual::Learning { left_ms };
+            return Forecast::Learning { left_ms };
         }
         match self.band(season, window.start(), sensitivity) {
-            Some(band) => Usual::Band(band),
-            None => Usual::Sparse,
+            Some(band) => Forecast::Band(band),
+            None => Forecast::Sparse,
         }
     }
 

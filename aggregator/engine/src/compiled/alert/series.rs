@@ -7,7 +7,7 @@ pub(super) mod random;
 
 use std::f64::consts::TAU;
 
-use super::baseline::Usual;
+use super::baseline::Forecast;
 use super::seasonal::{Season, Seasonal};
 use crate::windowing::window::Window;
 use random::Random;
@@ -218,13 +218,13 @@ fn add_score(series: &Series, sensitivity: f64, seed: u64, score: &mut Score) {
         }
         let value = (series.value)(&mut random, usual);
         let window = Window::new(time_ms, time_ms + WINDOW_MS).unwrap();
-        let found = baseline.usual(&season, window, sensitivity);
+        let found = baseline.forecast(&season, window, sensitivity);
         let is_unusual = match found {
-            Usual::Band(band) => value < band.lower || value > band.upper,
+            Forecast::Band(band) => value < band.lower || value > band.upper,
             _ => false,
         };
         score.days += match found {
-            Usual::Learning { .. } => 0.0,
+            Forecast::Learning { .. } => 0.0,
             _ => WINDOW_MS as f64 / DAY_MS as f64,
         };
         unusual_for = if is_unusual { unusual_for + 1 } else { 0 };
@@ -269,7 +269,7 @@ fn a_season_and_a_half_day_are_learned_before_anything_is_evaluated() {
     let mut left = Vec::new();
     for hour in 0..40 {
         let window = Window::new(hour * HOUR_MS, (hour + 1) * HOUR_MS).unwrap();
-        if let Usual::Learning { left_ms } = baseline.usual(&season, window, 4.0) {
+        if let Forecast::Learning { left_ms } = baseline.forecast(&season, window, 4.0) {
             left.push(left_ms / HOUR_MS);
         }
         baseline.learn(&season, window, 50.0);
@@ -287,7 +287,7 @@ fn the_usual_night_of_a_shop_that_closes_abruptly_is_within_the_band() {
             let is_open = (closes_ms - 12 * HOUR_MS..closes_ms).contains(&(time_ms % DAY_MS));
             let value = if is_open { 500.0 } else { 0.0 };
             let window = Window::new(time_ms, time_ms + 10 * MINUTE_MS).unwrap();
-            if let Usual::Band(band) = baseline.usual(&season, window, 3.0) {
+            if let Forecast::Band(band) = baseline.forecast(&season, window, 3.0) {
                 assert!(value >= band.lower, "{closes_ms}: at {time_ms}");
             }
             baseline.learn(&season, window, value);
@@ -307,7 +307,7 @@ fn a_level_that_has_changed_for_good_is_usual_after_half_a_day() {
         let factor = if time_ms < change_ms { 1.0 } else { 2.0 };
         let value = random.count(100.0 * weekly(time_ms) * factor + 5.0);
         let window = Window::new(time_ms, time_ms + WINDOW_MS).unwrap();
-        if let Usual::Band(band) = baseline.usual(&season, window, 4.0)
+        if let Forecast::Band(band) = baseline.forecast(&season, window, 4.0)
             && value > band.upper
         {
             last_unusual_ms = time_ms;
@@ -332,7 +332,7 @@ fn temperatures_below_zero_have_a_band_too() {
         let time_ms = number * WINDOW_MS;
         let window = Window::new(time_ms, time_ms + WINDOW_MS).unwrap();
         let value = 8.0 * (daily(time_ms) - 0.5) + 0.3 * random.normal();
-        if let Usual::Band(band) = baseline.usual(&season, window, 4.0) {
+        if let Forecast::Band(band) = baseline.forecast(&season, window, 4.0) {
             unusual += u32::from(value < band.lower || value > band.upper);
             assert!(band.upper < value + 6.0, "{band:?}");
         }
@@ -357,7 +357,7 @@ fn a_baseline_goes_on_where_another_has_stopped() {
         for baseline in [&mut baseline, &mut other] {
             baseline.learn(&season, window, (hour % 24) as f64 + 3.0);
         }
-        let usual = baseline.usual(&season, window, 4.0);
-        assert_eq!(usual, other.usual(&season, window, 4.0));
+        let usual = baseline.forecast(&season, window, 4.0);
+        assert_eq!(usual, other.forecast(&season, window, 4.0));
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn look<T>(
         deciding: &deciding,
         is_silent: false,
         has_failure,
-        usuals: &[],
+        forecasts: &[],
     };
     then(&context, verdicts)
 }

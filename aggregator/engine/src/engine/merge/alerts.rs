@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::group::{Archive, GroupReporter, GroupWindows, Shared};
 use super::state::{StateReader, StateWriter};
 use crate::compiled::alert::{
-    Coverage, Rule, RuleEvaluator, Rules, Target, Timing, Usual, Visibility,
+    Coverage, Forecast, Rule, RuleEvaluator, Rules, Target, Timing, Visibility,
 };
 use crate::types::codec::CodecError;
 use crate::types::value::Value;
@@ -257,8 +257,13 @@ impl GroupWindows for AlertsOfGroup {
         panes.extend(last.map(|pane| pane.span));
     }
 
-    fn usual_at(&self, rules: &Arc<Rules>, alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
-        self.evaluator.usual_at(rules, alert, starts_ms)
+    fn forecast_at(
+        &self,
+        rules: &Arc<Rules>,
+        alert: &str,
+        starts_ms: &[i64],
+    ) -> Option<Vec<Forecast>> {
+        self.evaluator.forecast_at(rules, alert, starts_ms)
     }
 
     fn add_coverage(&self, rules: &Arc<Rules>, name: &[u8], to: &mut Vec<Coverage>) {

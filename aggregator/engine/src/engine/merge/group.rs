@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::operator::{Report, Reported, Reporter};
 use super::sessions::ClosedSession;
 use super::state::{StateReader, StateWriter};
-use crate::compiled::alert::{AlertRecord, BatchTimes, Coverage, Rules, Usual};
+use crate::compiled::alert::{AlertRecord, BatchTimes, Coverage, Forecast, Rules};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
@@ -94,13 +94,13 @@ pub(super) trait GroupWindows: Debug + Send {
     /// Adds the panes that hold rows and have windows left to report.
     fn open_panes(&self, assigner: &Self::Assigner, panes: &mut BTreeSet<Window>);
 
-    /// See [`super::operator::Operator::usual_at`].
-    fn usual_at(
+    /// See [`super::operator::Operator::forecast_at`].
+    fn forecast_at(
         &self,
         _assigner: &Self::Assigner,
         _alert: &str,
         _starts_ms: &[i64],
-    ) -> Option<Vec<Usual>> {
+    ) -> Option<Vec<Forecast>> {
         None
     }
 

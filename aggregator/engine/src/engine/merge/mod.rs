@@ -90,7 +90,7 @@ use thiserror::Error;
 use super::combine::SourceCover;
 use super::snapshot::SnapshotWriter;
 use super::version::Scope;
-use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Forecast, Rules};
 pub use crate::compiled::failures::{ChangeFaults, Failures};
 use crate::compiled::observed::Observed;
 use crate::compiled::plan::Plan;
@@ -666,8 +666,13 @@ impl Merger {
 
     /// What is usual for a group in the windows that begin at these times, by the rule of an alert.
     /// `None` if the rule does not go by that, or the group is not known.
-    pub fn usual_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
-        self.operator.usual_at(group, alert, starts_ms)
+    pub fn forecast_at(
+        &self,
+        group: &[u8],
+        alert: &str,
+        starts_ms: &[i64],
+    ) -> Option<Vec<Forecast>> {
+        self.operator.forecast_at(group, alert, starts_ms)
     }
 
     /// Restricts the outputs from here on. Snapshots do not have the scope.

@@ -11,7 +11,7 @@ use super::exchange::{Item, Outbox};
 use super::store::{Backing, Cache, Cached};
 use super::usage::MergeObserved;
 use super::windows::PaneSpill;
-use crate::compiled::alert::{BatchTimes, Coverage, Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Forecast, Rules};
 use crate::compiled::failures::Inaccuracy;
 use crate::compiled::flow::Written;
 use crate::compiled::observed::Observed;
@@ -165,9 +165,14 @@ pub trait Operator: Debug + Send {
         0
     }
 
-    /// See [`crate::compiled::alert::RuleEvaluator::usual_at`]. `None` for groups that are not
+    /// See [`crate::compiled::alert::RuleEvaluator::forecast_at`]. `None` for groups that are not
     /// known.
-    fn usual_at(&self, _group: &[u8], _alert: &str, _starts_ms: &[i64]) -> Option<Vec<Usual>> {
+    fn forecast_at(
+        &self,
+        _group: &[u8],
+        _alert: &str,
+        _starts_ms: &[i64],
+    ) -> Option<Vec<Forecast>> {
         None
     }
 

@@ -38,7 +38,7 @@ use crate::state::checkpoint::{CheckpointPolicy, Checkpoints};
 use crate::state::internal::{Fence, StartMark};
 use crate::state::scan::{Found, scan};
 use crate::status::limits::DiskUse;
-use crate::status::requests::UsualQuestion;
+use crate::status::requests::ForecastRequest;
 use relief::Pause;
 
 /// How often a task that waits for memory checks whether other jobs have freed some.
@@ -67,7 +67,7 @@ pub struct MergeTask {
     pub clock: Clock,
     pub requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
     /// From people who look at charts.
-    pub questions: mpsc::Receiver<UsualQuestion>,
+    pub questions: mpsc::Receiver<ForecastRequest>,
     pub links: MergeLinks,
     pub limits: Limits,
     pub broker_id: i32,
@@ -248,9 +248,9 @@ impl Running {
                     self.waiting.push((self.task.log.appended_end(), reply));
                 }
                 Some(question) = self.task.questions.recv() => {
-                    let UsualQuestion { group, alert, starts_ms, reply } = question;
+                    let ForecastRequest { group, alert, starts_ms, reply } = question;
                     // Whoever has asked may be gone.
-                    drop(reply.send(self.merger.usual_at(&group, &alert, &starts_ms)));
+                    drop(reply.send(self.merger.forecast_at(&group, &alert, &starts_ms)));
                 }
                 answered = self.outputs.next_answer(), if !self.outputs.is_drained() => answered?,
                 changed = answer_of(&mut self.changing_rules), if self.changing_rules.is_some() => {

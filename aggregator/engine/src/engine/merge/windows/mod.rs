@@ -18,7 +18,7 @@ use super::order::KeyedGroups;
 use super::shortcut::Shortcut;
 use super::state::{StateReader, StateWriter};
 use super::unsaved::{Next, Unsaved};
-use crate::compiled::alert::{BatchTimes, Coverage, HELD_FOR_PRODUCERS, Rules, Usual};
+use crate::compiled::alert::{BatchTimes, Coverage, Forecast, HELD_FOR_PRODUCERS, Rules};
 use crate::types::codec::{CodecError, Reader, put_bytes};
 use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
@@ -644,11 +644,11 @@ impl<G: GroupWindows, A: Archive> Operator for Windows<G, A> {
         self.groups.reserved_bytes()
     }
 
-    fn usual_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Usual>> {
+    fn forecast_at(&self, group: &[u8], alert: &str, starts_ms: &[i64]) -> Option<Vec<Forecast>> {
         // While the rules change, some groups have the old ones.
         let id = self.groups.find(group).filter(|_| self.changing.is_none());
         let group = self.groups.loose(id?)?;
-        group.usual_at(&self.shared.assigner, alert, starts_ms)
+        group.forecast_at(&self.shared.assigner, alert, starts_ms)
     }
 
     fn change_rules(&mut self, rules: &Arc<Rules>, reporter: &mut dyn Reporter) {
