@@ -1,9 +1,9 @@
-//! The rules for when a group's receiver is told next.
+//! The rules for when a group's receiver is notified next.
 //!
 //! A group needs a message if an alert fires that its receiver has not heard of, or if one is over
-//! that the receiver still takes for firing. Such news wait for `group_wait`, so that alerts which
-//! come together are told together, and until `group_interval` has passed since the last message.
-//! Without news, the message is repeated after `repeat_interval`.
+//! that the receiver still takes for firing. Such changes wait for `group_wait`, so that alerts
+//! which come together are sent together, and until `group_interval` has passed since the last
+//! message. Without changes, the message is repeated after `repeat_interval`.
 
 use std::collections::BTreeSet;
 
@@ -22,12 +22,12 @@ const PAUSE_MS_MAX: i64 = 5 * 60_000;
 
 /// What the receiver of a group knows. This is kept in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
+pub struct NotifiedAlerts {
     /// The alerts that the receiver takes for firing.
     pub firing: BTreeSet<AlertId>,
     /// Alerts that the receiver may take for firing or not, because a message about them may have
-    /// arrived or not. If such an alert fires, the receiver is told again, and if it is over, the
-    /// receiver is told that.
+    /// arrived or not. If such an alert fires, the receiver is notified again, and if it is over,
+    /// the receiver is notified of that.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub maybe: BTreeSet<AlertId>,
     /// Those of `maybe` that fired and resolved without a message.
@@ -64,17 +64,17 @@ pub struct Member {
     pub hush: Hush,
 }
 
-impl Told {
+impl NotifiedAlerts {
     /// Whether the receiver has to hear when the alert is over.
     pub fn awaits_end(&self, id: AlertId) -> bool {
         self.firing.contains(&id) || self.maybe.contains(&id)
     }
 
     /// The alerts that the receiver may consider firing, without timestamps and retry counts.
-    pub(crate) fn awaited(&self) -> Told {
-        Told {
+    pub(crate) fn awaited(&self) -> NotifiedAlerts {
+        NotifiedAlerts {
             maybe: &self.firing | &self.maybe,
-            ..Told::default()
+            ..NotifiedAlerts::default()
         }
     }
 
@@ -134,14 +134,14 @@ impl Told {
                 }
                 Hush::Over(ended_at) => ended_at,
             };
-            let is_told = self.firing.contains(&member.id);
+            let is_notified = self.firing.contains(&member.id);
             let is_news = match member.is_firing {
-                true => !is_told,
+                true => !is_notified,
                 false => self.awaits_end(member.id),
             };
             if is_news {
                 news_at = news_at.min(member.changed_at + policy.group_wait_ms);
-            } else if is_told {
+            } else if is_notified {
                 // Whoever silenced the alert wanted to hear of it again at the end.
                 let again_at = ended_at.filter(|ended_at| *ended_at > self.at);
                 news_at = news_at.min(again_at.unwrap_or(NEVER));

@@ -19,9 +19,9 @@ impl State {
         }
         for key in groups {
             if let Some(group) = self.groups.get(&key) {
-                let mut told = group.told.clone();
-                told.retain(|id| self.is_built_in(id));
-                records.push(Record::Told(key, Some(told)));
+                let mut notified = group.notified.clone();
+                notified.retain(|id| self.is_built_in(id));
+                records.push(Record::Notified(key, Some(notified)));
             }
         }
         let silences = self.silences.iter().filter(|it| now_ms < it.1.ends_at);
@@ -36,13 +36,13 @@ impl State {
         for record in records {
             let record = match record {
                 Record::Alert(..) => record,
-                Record::Told(key, Some(theirs)) => {
+                Record::Notified(key, Some(theirs)) => {
                     let group = self.groups.get(&key);
-                    let mut told = group.map(|it| it.told.clone()).unwrap_or_default();
-                    told.firing.extend(theirs.firing);
-                    told.maybe.extend(theirs.maybe);
-                    told.at = told.at.max(theirs.at);
-                    Record::Told(key, Some(told))
+                    let mut notified = group.map(|it| it.notified.clone()).unwrap_or_default();
+                    notified.firing.extend(theirs.firing);
+                    notified.maybe.extend(theirs.maybe);
+                    notified.at = notified.at.max(theirs.at);
+                    Record::Notified(key, Some(notified))
                 }
                 Record::Silence(_, Some(silence))
                     if self.takes_silences() && !self.has_silence(&silence) =>

@@ -1,4 +1,4 @@
-//! Tells people of alerts.
+//! Notifies receivers of alerts.
 //!
 //! ```text
 //! alert topics -> reader -> state -> messages -> receivers
@@ -9,7 +9,7 @@
 //!
 //! One broker of the cluster does this: the leader of the only partition of `__alert_state`. The
 //! topic is created with the first alert topic, alert, silence, route or heartbeat.
-//! It has the positions in the alert topics, what each receiver has been told, and the silences.
+//! It has the positions in the alert topics, what each receiver was notified of, and the silences.
 //! `machine` runs [`state`] over it, as [`streamgauge_coordinators::coordinator`] runs the
 //! coordinators of groups, so that a new leader goes on where the last one was.
 //!

@@ -51,7 +51,7 @@ impl Severity {
     }
 }
 
-/// What a receiver is told. The formats of the receivers are made from this.
+/// A notification. The formats of the receivers are made from this.
 pub struct Message {
     pub receiver: String,
     /// What the alerts have in common by the receiver's `group_by`.

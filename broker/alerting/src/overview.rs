@@ -25,7 +25,7 @@ pub struct Overview {
     pub silences: BTreeMap<u64, Silence>,
     /// Those that are configured, and those that alerts name although they are not.
     pub receivers: BTreeMap<String, Health>,
-    /// Alerts that found no room, and of which nobody is told.
+    /// Alerts that found no room, and of which nobody is notified.
     pub left_out: u64,
 }
 
@@ -37,7 +37,7 @@ pub struct Shown {
     /// The silence that lasts longest.
     pub silence: Option<u64>,
     /// The receivers that know of the alert, each with the time of the last message.
-    pub told: BTreeMap<String, i64>,
+    pub notified: BTreeMap<String, i64>,
     pub recipients: Recipients,
     /// The URL of the alert's runbook.
     pub runbook: Option<String>,
@@ -96,19 +96,20 @@ impl State {
         let alerts = shown.filter_map(|(.., id, silence)| {
             let alert = self.alerts.get(id)?;
             let destinations = self.destinations(&alert.change).into_iter();
-            let told = destinations.filter_map(|to| {
+            let notified = destinations.filter_map(|to| {
                 let key = self.group_at(to, &alert.change)?;
-                let told = &self.groups.get(&key)?.told;
-                told.firing
+                let notified = &self.groups.get(&key)?.notified;
+                notified
+                    .firing
                     .contains(id)
-                    .then(|| (to.name.to_owned(), told.at))
+                    .then(|| (to.name.to_owned(), notified.at))
             });
             Some(Shown {
                 topic: alert.topic.clone(),
                 can_dismiss: alert.can_be_dismissed(),
                 change: Arc::clone(&alert.change),
                 silence,
-                told: told.collect(),
+                notified: notified.collect(),
                 recipients: self.recipients(Some(*id), &alert.change, now_ms),
                 runbook: runbook(&alert.change),
             })
@@ -168,13 +169,13 @@ impl State {
             let Some(health) = receivers.get_mut(&key.receiver) else {
                 continue;
             };
-            if group.told.error.is_some() || group.due_at <= now_ms {
+            if group.notified.error.is_some() || group.due_at <= now_ms {
                 health.waiting += 1;
             }
-            if group.told.error.is_some() {
-                health.error.clone_from(&group.told.error);
+            if group.notified.error.is_some() {
+                health.error.clone_from(&group.notified.error);
                 // The failure may be from before this broker has taken over.
-                health.failing_since.get_or_insert(group.told.tried_at);
+                health.failing_since.get_or_insert(group.notified.tried_at);
             }
         }
         receivers

@@ -1,4 +1,4 @@
-//! When a receiver is told, with the names and meaning of Alertmanager's settings.
+//! When a receiver is notified, with the names and meaning of Alertmanager's settings.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub const REFRESHED_FOR_MS: i64 = 4 * REFRESH_INTERVAL_MS;
 /// An Alertmanager hears of a resolved alert for this long, in case that it was not there.
 pub const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
 
-/// How one receiver wants to be told.
+/// How one receiver wants to be notified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     pub manner: Manner,

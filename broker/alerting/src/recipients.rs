@@ -244,10 +244,10 @@ impl State {
         let group = key.as_ref().and_then(|key| self.groups.get(key));
         let due_at = key.as_ref().map(|key| self.next_attempt(key));
         let until = due_at.filter(|at| (now_ms + 1..NEVER).contains(at));
-        match group.map(|group| &group.told) {
-            Some(told) if told.firing.contains(&id) => (Status::Sent, None, None),
-            Some(told) if told.error.is_some() => {
-                let reason = told.error.as_ref().map(|it| format!("failing: {it}"));
+        match group.map(|group| &group.notified) {
+            Some(notified) if notified.firing.contains(&id) => (Status::Sent, None, None),
+            Some(notified) if notified.error.is_some() => {
+                let reason = notified.error.as_ref().map(|it| format!("failing: {it}"));
                 (Status::Failing, reason, None)
             }
             _ => (Status::Waiting, Some("waiting".to_owned()), until),

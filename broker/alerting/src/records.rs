@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! {"alert":"81ac9c0d3f5b7e12"}                              an alert that fires, is pending, or is
-//!                                                           over and somebody is still to be told
+//!                                                           over and a notification is pending
 //! {"told":{"receiver":"ops","labels":{"alertname":"…"}}}    what a receiver knows of a group
 //! {"position":{"topic":"…","partition":0}}                  the next offset of an alert topic
 //! {"backfilled":"…"}                                        the end of a topic's history, once read
@@ -27,7 +27,7 @@ use streamgauge_process::logging;
 use uuid::Uuid;
 
 use super::alert::{AlertId, Change};
-use super::due::Told;
+use super::due::NotifiedAlerts;
 use super::posted::{self, Posting};
 use super::silence::Silence;
 
@@ -95,7 +95,7 @@ impl Alert {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
     Alert(AlertId, Option<Alert>),
-    Told(GroupKey, Option<Told>),
+    Notified(GroupKey, Option<NotifiedAlerts>),
     Position(Place, Option<i64>),
     Silence(u64, Option<Silence>),
     /// In milliseconds since the epoch.
@@ -109,7 +109,8 @@ pub enum Record {
 #[serde(rename_all = "snake_case")]
 enum Key {
     Alert(AlertId),
-    Told(GroupKey),
+    #[serde(rename = "told")]
+    Notified(GroupKey),
     Position(Place),
     Silence(u64),
     Sent(String),
@@ -142,7 +143,7 @@ impl LogRecord for Record {
     fn encode_key(&self) -> Bytes {
         json(&match self {
             Self::Alert(id, _) => Key::Alert(*id),
-            Self::Told(group, _) => Key::Told(group.clone()),
+            Self::Notified(group, _) => Key::Notified(group.clone()),
             Self::Position(place, _) => Key::Position(*place),
             Self::Silence(id, _) => Key::Silence(*id),
             Self::Sent(receiver, _) => Key::Sent(receiver.clone()),
@@ -154,7 +155,7 @@ impl LogRecord for Record {
     fn encode_value(&self) -> Option<Bytes> {
         match self {
             Self::Alert(_, value) | Self::Dismissed(_, value) => value.as_ref().map(json),
-            Self::Told(_, value) => value.as_ref().map(json),
+            Self::Notified(_, value) => value.as_ref().map(json),
             Self::Position(_, value) => value.as_ref().map(json),
             Self::Silence(_, value) => value.as_ref().map(json),
             Self::Sent(_, value) | Self::Backfilled(_, value) => value.as_ref().map(json),
@@ -167,7 +168,7 @@ impl LogRecord for Record {
         let read = || -> Result<Record, serde_json::Error> {
             Ok(match serde_json::from_slice(key)? {
                 Key::Alert(id) => Record::Alert(id, read_value(value)?),
-                Key::Told(group) => Record::Told(group, read_value(value)?),
+                Key::Notified(group) => Record::Notified(group, read_value(value)?),
                 Key::Position(place) => Record::Position(place, read_value(value)?),
                 Key::Silence(id) => Record::Silence(id, read_value(value)?),
                 Key::Sent(receiver) => Record::Sent(receiver, read_value(value)?),
@@ -262,11 +263,11 @@ mod tests {
             changed_at: 5,
             change: Arc::new(change),
         };
-        let told = Told {
+        let notified = NotifiedAlerts {
             firing: [id].into(),
             at: 6,
             error: Some("down".to_owned()),
-            ..Told::default()
+            ..NotifiedAlerts::default()
         };
         let silence = Silence {
             matchers: vec![
@@ -284,8 +285,8 @@ mod tests {
             Record::Backfilled(place.topic, Some(4)),
             Record::Alert(id, Some(alert)),
             Record::Alert(id, None),
-            Record::Told(group.clone(), Some(told)),
-            Record::Told(group, None),
+            Record::Notified(group.clone(), Some(notified)),
+            Record::Notified(group, None),
             Record::Position(place, Some(9)),
             Record::Silence(3, Some(silence)),
             Record::Sent("ops".to_owned(), Some(8)),

@@ -1,5 +1,5 @@
-//! Silences: for some time, nobody is told of the alerts that they match. The alerts are evaluated
-//! and listed all the same.
+//! Silences: for some time, nobody is notified of the alerts that they match. The alerts are
+//! evaluated and listed all the same.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::alert::Change;
 use super::matcher::{Matcher, all_match};
 
 /// For how long a silence is remembered after its end. An alert that was silenced and still fires
-/// is told again when the silence ends, also if another broker has taken over meanwhile.
+/// is notified again when the silence ends, also if another broker has taken over meanwhile.
 pub const KEPT_MS: i64 = 24 * 3_600_000;
 
 /// Times are in milliseconds since the epoch.
@@ -53,7 +53,7 @@ pub enum Unstored {
 /// What the silences say about an alert at a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hush {
-    /// The alert may be told. The last silence over it ended at that time, if there was any.
+    /// The alert may be notified. The last silence over it ended at that time, if there was any.
     Over(Option<i64>),
     /// The alert is silenced between these times.
     Lasts { since: i64, until: i64 },

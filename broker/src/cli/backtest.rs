@@ -98,7 +98,7 @@ pub(super) async fn run(args: &TestArgs) -> Result<(), CommandError> {
         let report = match tested {
             Err(error @ OperationError::Invalid(_)) => {
                 report::error(error);
-                return Err(CommandError::Told);
+                return Err(CommandError::Reported);
             }
             report => report?,
         };

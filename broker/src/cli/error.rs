@@ -18,7 +18,7 @@ pub(super) enum CommandError {
     Refused(String),
     /// Every mistake has been reported already.
     #[error("failed")]
-    Told,
+    Reported,
     /// An error of `diff`, whose exit code 1 means that there are differences.
     #[error(transparent)]
     Diff(Box<CommandError>),

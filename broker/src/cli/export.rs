@@ -93,7 +93,7 @@ pub(super) fn flink(args: FlinkArgs) -> Result<(), CommandError> {
     }
     // A part of a script would look like the whole.
     if scripts.len() < declarations.len() {
-        return Err(CommandError::Told);
+        return Err(CommandError::Reported);
     }
     print(&scripts.join("\n"))
 }

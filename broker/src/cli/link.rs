@@ -340,6 +340,6 @@ fn print_dry_run(report: &PromotionReport) -> Result<(), CommandError> {
     print(&text)?;
     match report.topics.iter().all(|it| it.findings.losses.is_empty()) {
         true => Ok(()),
-        false => Err(CommandError::Told),
+        false => Err(CommandError::Reported),
     }
 }

@@ -221,7 +221,7 @@ pub fn main(commit: &str) -> ExitCode {
 fn exit_code(outcome: Result<(), CommandError>) -> ExitCode {
     match outcome {
         Ok(()) | Err(CommandError::OutputClosed) => ExitCode::SUCCESS,
-        Err(CommandError::Told) => ExitCode::FAILURE,
+        Err(CommandError::Reported) => ExitCode::FAILURE,
         Err(CommandError::Diff(error)) => {
             let _ = exit_code(Err(*error));
             ExitCode::from(2)
@@ -251,7 +251,7 @@ fn run(command: Command) -> Result<(), CommandError> {
         Command::Apply(args) => on_threads(None, apply::run(&args)),
         Command::Diff(args) => match on_threads(None, apply::diff(&args)) {
             Ok(false) => Ok(()),
-            Ok(true) => Err(CommandError::Told),
+            Ok(true) => Err(CommandError::Reported),
             Err(error) => Err(CommandError::Diff(Box::new(error))),
         },
         Command::Export(ExportCommand::Declarations(args)) => {

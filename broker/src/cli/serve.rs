@@ -181,7 +181,7 @@ pub(super) fn finish(loader: ConfigLoader) -> Result<BrokerConfig, CommandError>
             };
             report::error(with_help(problem, help.unwrap_or_default()));
         }
-        CommandError::Told
+        CommandError::Reported
     })
 }
 

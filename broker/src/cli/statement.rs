@@ -66,7 +66,7 @@ impl StatementArgs {
                 for mistake in mistakes {
                     report(&in_arguments(mistake, statement));
                 }
-                Err(CommandError::Told)
+                Err(CommandError::Reported)
             }
         }
     }

@@ -72,7 +72,7 @@ pub(super) fn run(args: &ValidateArgs) -> Result<(), CommandError> {
         }
     }
     if is_refused {
-        return Err(CommandError::Told);
+        return Err(CommandError::Reported);
     }
     let printed = print(&text);
     args.strict.check().and(printed)

@@ -387,7 +387,7 @@ fn receiver(
     };
     let target: Target = target?;
 
-    // As in Alertmanager, these two are told that an alert is over only if that is asked for.
+    // As in Alertmanager, these two are notified of resolved alerts only if that is asked for.
     let is_brief = matches!(target, Target::Slack(_) | Target::Email(_));
     let defaults = Policy::native();
     let or = |span: &Option<Span>, default: i64| span.as_ref().map_or(default, |span| span.0);

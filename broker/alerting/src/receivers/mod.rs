@@ -143,7 +143,7 @@ impl Target {
 }
 
 impl Receivers {
-    /// Nobody is told.
+    /// Nobody is notified.
     pub fn none(page_url: String) -> Receivers {
         Receivers {
             external_url: page_url,

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{State, Step};
 use crate::alert::{AlertId, Change};
-use crate::due::Told;
+use crate::due::NotifiedAlerts;
 use crate::incident;
 use crate::incident::Past;
 use crate::policy::{Manner, RESOLVED_KEPT_MS};
@@ -25,7 +25,7 @@ impl State {
         times @ (_, now_ms): (Option<Past>, i64),
         step: &mut Step,
     ) {
-        let mut tolds = BTreeMap::<GroupKey, Told>::new();
+        let mut all_notified = BTreeMap::<GroupKey, NotifiedAlerts>::new();
         for mut event in events {
             let id = AlertId::new(topic, &event);
             if !incident::is_news(&event, self.silences.values(), times)
@@ -44,18 +44,18 @@ impl State {
                     continue;
                 }
                 let stored = self.groups.get(&key);
-                let told = (tolds.entry(key))
-                    .or_insert_with(|| stored.map(|it| it.told.clone()).unwrap_or_default());
-                let is_full =
-                    told.unnotified.len() >= EXAMPLES_MAX || told.maybe.len() >= 2 * EXAMPLES_MAX;
+                let notified = (all_notified.entry(key))
+                    .or_insert_with(|| stored.map(|it| it.notified.clone()).unwrap_or_default());
+                let is_full = notified.unnotified.len() >= EXAMPLES_MAX
+                    || notified.maybe.len() >= 2 * EXAMPLES_MAX;
                 // A count needs an example to go with that no attempt has had.
-                if (is_full || !has_room) && !told.unnotified.is_empty() {
-                    told.left_out += 1;
+                if (is_full || !has_room) && !notified.unnotified.is_empty() {
+                    notified.left_out += 1;
                     continue;
                 }
                 is_wanted = true;
-                told.maybe.extend(has_room.then_some(id));
-                told.unnotified.extend(has_room.then_some(id));
+                notified.maybe.extend(has_room.then_some(id));
+                notified.unnotified.extend(has_room.then_some(id));
             }
             if is_wanted && !has_room {
                 (self.admission).leave_out(id, topic_id, &event, now_ms + RESOLVED_KEPT_MS);
@@ -70,8 +70,8 @@ impl State {
                 self.write(Record::Alert(id, Some(alert)), step);
             }
         }
-        for (key, told) in tolds {
-            self.set_told(key, told, step);
+        for (key, notified) in all_notified {
+            self.set_notified(key, notified, step);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::routes::Inhibited;
 use super::{Group, State, Step};
 use crate::alert::AlertId;
-use crate::due::{Member, NEVER, Told};
+use crate::due::{Member, NEVER, NotifiedAlerts};
 use crate::incident::HELD_MS;
 use crate::policy::Manner;
 use crate::posted::is_posted;
@@ -24,9 +24,12 @@ impl State {
     }
 
     /// Called before `next` replaces what a group's receiver knows.
-    pub(super) fn index_awaited(&mut self, key: &GroupKey, next: &Told) {
-        let nothing = Told::default();
-        let before = self.groups.get(key).map_or(&nothing, |group| &group.told);
+    pub(super) fn index_awaited(&mut self, key: &GroupKey, next: &NotifiedAlerts) {
+        let nothing = NotifiedAlerts::default();
+        let before = self
+            .groups
+            .get(key)
+            .map_or(&nothing, |group| &group.notified);
         for id in before.firing.union(&before.maybe) {
             if !next.awaits_end(*id)
                 && let Some(keys) = self.awaited_by.get_mut(id)
@@ -51,7 +54,7 @@ impl State {
     /// In the order of their ids. An alert that has left the group is a member again once it no
     /// longer fires, so that the receiver hears of its end.
     pub(super) fn members(&self, group: &Group, manner: Manner, now_ms: i64) -> Vec<Member> {
-        let awaited = group.told.firing.union(&group.told.maybe);
+        let awaited = group.notified.firing.union(&group.notified.maybe);
         let former: BTreeSet<AlertId> = awaited
             .filter(|id| !group.members.contains(id))
             .filter(|id| {
@@ -78,7 +81,7 @@ impl State {
             }
             match (self.inhibitions.targets.get(id).copied(), member.hush) {
                 // An Alertmanager would resolve an alert that it has and no longer gets.
-                _ if manner == Manner::Refreshed && group.told.awaits_end(*id) => {}
+                _ if manner == Manner::Refreshed && group.notified.awaits_end(*id) => {}
                 (Some(Inhibited::Since { since_ms, .. }), hush) => {
                     let since = match hush {
                         Hush::Lasts { since, .. } => since.min(since_ms),
@@ -120,10 +123,13 @@ impl State {
     /// A time in the future is from a fast clock, this broker's or an earlier leader's. The group's
     /// intervals would otherwise begin only then.
     fn clamp_times(&mut self, key: &GroupKey, now_ms: i64) {
-        let Some(Group { members, told, .. }) = self.groups.get_mut(key) else {
+        let Some(Group {
+            members, notified, ..
+        }) = self.groups.get_mut(key)
+        else {
             return;
         };
-        (told.at, told.tried_at) = (told.at.min(now_ms), told.tried_at.min(now_ms));
+        (notified.at, notified.tried_at) = (notified.at.min(now_ms), notified.tried_at.min(now_ms));
         for id in members.iter() {
             if let Some(alert) = self.alerts.get_mut(id) {
                 (self.inhibitions).clamp_times(&self.routing.inhibit_rules, *id, alert, now_ms);
@@ -142,20 +148,20 @@ impl State {
             return;
         };
         let members = self.members(group, policy.manner, now_ms);
-        let mut told = group.told.clone();
-        told.retain(|id| match policy.manner {
+        let mut notified = group.notified.clone();
+        notified.retain(|id| match policy.manner {
             Manner::Messages => self.alerts.contains_key(id),
             Manner::Refreshed | Manner::Discarded => group.members.contains(id),
         });
-        told.is_flooded &= told.flooded_until(&policy) > Some(now_ms);
+        notified.is_flooded &= notified.flooded_until(&policy) > Some(now_ms);
         if members.is_empty() && !self.sending.contains_key(&key) {
-            (told.tries, told.error) = (0, None);
-            if told.is_empty() {
-                told = Told::default();
+            (notified.tries, notified.error) = (0, None);
+            if notified.is_empty() {
+                notified = NotifiedAlerts::default();
             }
         }
-        if told != group.told {
-            return self.set_told(key, told, step);
+        if notified != group.notified {
+            return self.set_notified(key, notified, step);
         }
         let done = group.members.iter().copied().filter(|id| {
             let alert = self.alerts.get(id);
@@ -172,11 +178,11 @@ impl State {
         // After an outage, posted alerts may be long over. A repetition waits for their sender.
         let mut firing = members.iter().filter(|it| it.is_firing);
         if firing.all(|it| self.is_unconfirmed(it.id, now_ms)) {
-            policy.repeat_interval_ms = NEVER.saturating_sub(group.told.at);
+            policy.repeat_interval_ms = NEVER.saturating_sub(group.notified.at);
         }
-        let due_at = group.told.due_at(&policy, members.into_iter(), now_ms);
+        let due_at = group.notified.due_at(&policy, members.into_iter(), now_ms);
         let muted_until = (self.route_of(&key)).and_then(|it| it.schedule.muted_until(now_ms));
-        if group.members.is_empty() && group.told == Told::default() {
+        if group.members.is_empty() && group.notified == NotifiedAlerts::default() {
             self.groups.remove(&key);
         } else if let Some(group) = self.groups.get_mut(&key) {
             group.due_at = due_at.max(muted_until.unwrap_or(i64::MIN));

@@ -138,7 +138,7 @@ impl State {
             if is_short && policy.drops_short_alerts {
                 continue;
             }
-            let told = self.groups.get(&key).map(|group| &group.told);
+            let notified = self.groups.get(&key).map(|group| &group.notified);
             if policy.manner == Manner::Refreshed {
                 // An Alertmanager gets an alert at once, but drops one that ends within group_wait.
                 // That is right only if as little event time has passed.
@@ -152,11 +152,11 @@ impl State {
                     let notice = Arc::new(incident::unnotified(&ended));
                     self.held_incidents.insert(id, notice);
                 }
-            } else if !told.is_some_and(|told| told.awaits_end(id)) {
-                let mut told = told.cloned().unwrap_or_default();
-                told.maybe.insert(id);
-                told.unnotified.insert(id);
-                self.set_told(key, told, step);
+            } else if !notified.is_some_and(|notified| notified.awaits_end(id)) {
+                let mut notified = notified.cloned().unwrap_or_default();
+                notified.maybe.insert(id);
+                notified.unnotified.insert(id);
+                self.set_notified(key, notified, step);
                 self.incidents.insert(id, ended.clone());
             }
         }
@@ -190,7 +190,7 @@ impl State {
         (*legacy_id, change)
     }
 
-    /// Whether the alert goes on, or somebody is still to be told that it is over.
+    /// Whether the alert goes on, or its resolution is still to be notified.
     pub(super) fn is_kept(&self, id: AlertId, alert: &Alert, now_ms: i64) -> bool {
         let has = |key: &GroupKey, manner| self.manner(key) == Some(manner);
         let is_refreshed = || {

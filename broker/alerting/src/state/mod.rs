@@ -1,4 +1,4 @@
-//! What the notifier knows, and how it decides whom to tell of what.
+//! What the notifier knows, and how it decides whom to notify of what.
 //!
 //! [`State::step`] takes an event and gives records for the log and messages to send. It changes
 //! the state only through these records ([`State::apply`]), so that reading them back from the log
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::alert::{AlertId, Change};
-use super::due::{NEVER, Told};
+use super::due::{NEVER, NotifiedAlerts};
 use super::health::{Feedback, ReceiverState};
 use super::incident::Past;
 use super::legacy::LegacyIds;
@@ -144,7 +144,7 @@ pub struct Failure {
 #[derive(Debug, Default)]
 pub(super) struct Group {
     members: BTreeSet<AlertId>,
-    pub(super) told: Told,
+    pub(super) notified: NotifiedAlerts,
     pub(super) due_at: i64,
 }
 
@@ -301,10 +301,10 @@ impl State {
                     self.held_incidents.remove(&id);
                 }
             }
-            Record::Told(key, told) => {
-                let told = told.unwrap_or_default();
-                self.index_awaited(&key, &told);
-                self.groups.entry(key.clone()).or_default().told = told;
+            Record::Notified(key, notified) => {
+                let notified = notified.unwrap_or_default();
+                self.index_awaited(&key, &notified);
+                self.groups.entry(key.clone()).or_default().notified = notified;
                 self.changed.insert(key);
             }
             Record::Position(place, offset) => set(&mut self.positions, place, offset),
@@ -441,13 +441,14 @@ impl State {
     pub fn all_records(&self) -> Vec<Record> {
         let alerts = self.alerts.iter();
         let alerts = alerts.map(|(id, alert)| Record::Alert(*id, Some(alert.clone())));
-        let told = self.groups.iter().filter_map(|(key, group)| {
-            let told = match self.manner(key)? {
-                Manner::Messages => group.told.clone(),
-                Manner::Refreshed => group.told.awaited(),
+        let notified = self.groups.iter().filter_map(|(key, group)| {
+            let notified = match self.manner(key)? {
+                Manner::Messages => group.notified.clone(),
+                Manner::Refreshed => group.notified.awaited(),
                 Manner::Discarded => return None,
             };
-            (told != Told::default()).then(|| Record::Told(key.clone(), Some(told)))
+            (notified != NotifiedAlerts::default())
+                .then(|| Record::Notified(key.clone(), Some(notified)))
         });
         let silences = self.silences.iter();
         let silences = silences.map(|(id, silence)| Record::Silence(*id, Some(silence.clone())));
@@ -460,7 +461,7 @@ impl State {
         let backfilled = backfilled.map(|(topic, to_ms)| Record::Backfilled(*topic, Some(*to_ms)));
         let dismissed = self.dismissed.iter();
         let dismissed = dismissed.map(|(id, alert)| Record::Dismissed(*id, Some(alert.clone())));
-        let records = alerts.chain(told).chain(silences).chain(sent);
+        let records = alerts.chain(notified).chain(silences).chain(sent);
         let records = records.chain(backfilled).chain(dismissed);
         records.chain(positions).collect()
     }
@@ -500,21 +501,22 @@ impl State {
         self.changed.extend(self.groups.keys().cloned());
     }
 
-    fn set_told(&mut self, key: GroupKey, told: Told, step: &mut Step) {
-        let is_needed = !told.is_empty() || self.manner(&key) == Some(Manner::Refreshed);
+    fn set_notified(&mut self, key: GroupKey, notified: NotifiedAlerts, step: &mut Step) {
+        let is_needed = !notified.is_empty() || self.manner(&key) == Some(Manner::Refreshed);
         if self.manner(&key) == Some(Manner::Refreshed) {
-            let (before, awaited) = (self.groups.get(&key), told.awaited());
-            if before.map(|it| it.told.awaited()).unwrap_or_default() != awaited {
+            let (before, awaited) = (self.groups.get(&key), notified.awaited());
+            if before.map(|it| it.notified.awaited()).unwrap_or_default() != awaited {
                 let awaited = Some(awaited).filter(|it| !it.is_empty());
-                step.records.push(Record::Told(key.clone(), awaited));
+                step.records.push(Record::Notified(key.clone(), awaited));
             }
         }
-        let record = Record::Told(key.clone(), is_needed.then_some(told));
+        let record = Record::Notified(key.clone(), is_needed.then_some(notified));
         self.write_for(&key, record, step);
     }
 
-    /// Writes a record about a group. For an Alertmanager, the log has only [`Told::awaited`]:
-    /// after a change of leader it gets all alerts again, also inhibited ones that it already has.
+    /// Writes a record about a group. For an Alertmanager, the log has only
+    /// [`NotifiedAlerts::awaited`]: after a change of leader it gets all alerts again, also
+    /// inhibited ones that it already has.
     fn write_for(&mut self, key: &GroupKey, record: Record, step: &mut Step) {
         match self.manner(key) {
             Some(Manner::Refreshed) => self.apply(record),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::routes::Inhibited;
 use super::{Content, Delivery, Outcome, Reported, State, Step};
 use crate::alert::AlertId;
-use crate::due::{Member, NEVER, Told, is_refreshed};
+use crate::due::{Member, NEVER, NotifiedAlerts, is_refreshed};
 use crate::health::Feedback;
 use crate::incident;
 use crate::policy::{Manner, REFRESH_INTERVAL_MS};
@@ -46,7 +46,7 @@ impl State {
     /// Notes that a receiver works, unless one of its groups still fails.
     pub(super) fn recover(&mut self, name: &str) {
         let mut groups = self.groups.iter();
-        if !groups.any(|(key, group)| key.receiver == name && group.told.error.is_some())
+        if !groups.any(|(key, group)| key.receiver == name && group.notified.error.is_some())
             && let Some(receiver) = self.receiver_states.get_mut(name)
         {
             receiver.failing = None;
@@ -60,8 +60,9 @@ impl State {
             self.sending.remove(&key);
         }
         let group = self.groups.get(&key);
-        let mut told = group.map_or_else(Told::default, |group| group.told.clone());
-        let is_latest = told.tried_at <= outcome.tried_at;
+        let mut notified =
+            group.map_or_else(NotifiedAlerts::default, |group| group.notified.clone());
+        let is_latest = notified.tried_at <= outcome.tried_at;
         let Content {
             firing,
             over,
@@ -71,30 +72,32 @@ impl State {
         } = outcome.content;
         match outcome.result {
             Ok(()) => {
-                told.retain(|id| !has(&over, id));
-                told.maybe.retain(|id| !has(&firing, id));
-                told.unnotified.retain(|id| !has(&firing, id));
-                told.firing.extend(firing);
-                told.at = told.at.max(outcome.tried_at);
-                told.left_out = told.left_out.saturating_sub(left_out);
-                told.is_flooded = left_out > 0;
+                notified.retain(|id| !has(&over, id));
+                notified.maybe.retain(|id| !has(&firing, id));
+                notified.unnotified.retain(|id| !has(&firing, id));
+                notified.firing.extend(firing);
+                notified.at = notified.at.max(outcome.tried_at);
+                notified.left_out = notified.left_out.saturating_sub(left_out);
+                notified.is_flooded = left_out > 0;
                 if is_latest {
-                    (told.tries, told.error) = (0, None);
+                    (notified.tries, notified.error) = (0, None);
                 }
-                let sent = Record::Sent(key.receiver.clone(), Some(told.at));
+                let sent = Record::Sent(key.receiver.clone(), Some(notified.at));
                 self.write_for(&key, sent, step);
             }
             Err(failure) => {
                 if !failure.is_doubtful {
-                    told.maybe.retain(|id| !has(&new, id) && !has(&known, id));
-                    told.firing.extend(known);
+                    notified
+                        .maybe
+                        .retain(|id| !has(&new, id) && !has(&known, id));
+                    notified.firing.extend(known);
                 }
                 if is_latest {
-                    told.error = Some(failure.reason);
+                    notified.error = Some(failure.reason);
                 }
             }
         }
-        self.set_told(key, told, step);
+        self.set_notified(key, notified, step);
     }
 
     /// Whether the messages under way leave room for one of this group.
@@ -141,49 +144,50 @@ impl State {
         let (Some(group), Some(policy)) = (self.groups.get(&key), &self.policy_of(&key)) else {
             return;
         };
-        let told = &group.told;
+        let notified = &group.notified;
         let members = self.members(group, policy.manner, now_ms);
         let is_muted = (self.route_of(&key)).is_some_and(|it| it.schedule.is_muted(now_ms));
-        if is_muted || told.due_at(policy, members.iter().copied(), now_ms) > now_ms {
+        if is_muted || notified.due_at(policy, members.iter().copied(), now_ms) > now_ms {
             // A silence or a mute has begun or ended since, so the group is looked at again.
             self.changed.insert(key);
             return;
         }
-        let is_told = |member: &&Member| match policy.manner {
+        let is_notified = |member: &&Member| match policy.manner {
             Manner::Messages => {
                 let is_hushed = matches!(member.hush, silence::Hush::Lasts { .. });
-                !is_hushed && (member.is_firing || told.awaits_end(member.id))
+                !is_hushed && (member.is_firing || notified.awaits_end(member.id))
             }
             Manner::Refreshed => is_refreshed(member, now_ms),
             Manner::Discarded => false,
         };
-        let chosen = members.iter().filter(is_told);
+        let chosen = members.iter().filter(is_notified);
         let (firing, over): (Vec<&Member>, Vec<&Member>) =
             chosen.partition(|member| member.is_firing);
         let ids = |members: &[&Member]| members.iter().map(|member| member.id).collect();
         let mut content = Content {
             firing: ids(&firing),
             over: ids(&over),
-            left_out: told.left_out,
+            left_out: notified.left_out,
             ..Content::default()
         };
-        let is_unnotified = |id: &AlertId| key.is_of_events() || group.told.unnotified.contains(id);
+        let is_unnotified =
+            |id: &AlertId| key.is_of_events() || group.notified.unnotified.contains(id);
         let is_wanted = |member: &&Member| policy.send_resolved || is_unnotified(&member.id);
         let over: Vec<&Member> = over.into_iter().filter(is_wanted).collect();
-        let mut told = told.clone();
+        let mut notified = notified.clone();
         if !policy.send_resolved {
             let news = firing.iter().chain(&over).map(|member| **member);
-            if told.due_at(policy, news, now_ms) > now_ms {
+            if notified.due_at(policy, news, now_ms) > now_ms {
                 // The receiver does not want to know that alerts are over, and there is no other
                 // news.
-                told.retain(|id| !has(&content.over, id) || is_unnotified(id));
-                return self.set_told(key, told, step);
+                notified.retain(|id| !has(&content.over, id) || is_unnotified(id));
+                return self.set_notified(key, notified, step);
             }
         }
         let ids = content.firing.iter().copied();
-        content.new = ids.filter(|id| !told.awaits_end(*id)).collect();
+        content.new = ids.filter(|id| !notified.awaits_end(*id)).collect();
         let ids = content.over.iter().copied();
-        content.known = ids.filter(|id| told.firing.contains(id)).collect();
+        content.known = ids.filter(|id| notified.firing.contains(id)).collect();
         let alerts = firing.into_iter().chain(over).filter_map(|member| {
             let mut change = Arc::clone(&self.alerts.get(&member.id)?.change);
             let is_firing = member.is_firing || key.is_of_events();
@@ -207,11 +211,12 @@ impl State {
         });
         self.sending.insert(key.clone(), now_ms);
         if key.is_of_events() {
-            told.unnotified.clear();
+            notified.unnotified.clear();
         }
         // Until there is an answer, the receiver may have heard all this or nothing.
-        told.firing.retain(|id| !has(&content.over, id));
-        told.maybe
+        notified.firing.retain(|id| !has(&content.over, id));
+        notified
+            .maybe
             .extend(content.new.into_iter().chain(content.known));
         // A receiver may take an alert that a message omits for resolved, as PagerDuty does. So
         // such an alert is news again when its inhibition ends, or when it returns to the group.
@@ -221,13 +226,14 @@ impl State {
                 matches!(inhibited, Some(Inhibited::Since { .. }))
                     || members.binary_search_by_key(id, |it| it.id).is_err()
             };
-            let omitted: Vec<AlertId> = told.firing.iter().copied().filter(is_omitted).collect();
-            told.firing.retain(|id| !has(&omitted, id));
-            told.maybe.extend(omitted);
+            let omitted: Vec<AlertId> =
+                notified.firing.iter().copied().filter(is_omitted).collect();
+            notified.firing.retain(|id| !has(&omitted, id));
+            notified.maybe.extend(omitted);
         }
-        told.tries = told.tries.saturating_add(1);
-        told.tried_at = now_ms;
-        self.set_told(key, told, step);
+        notified.tries = notified.tries.saturating_add(1);
+        notified.tried_at = now_ms;
+        self.set_notified(key, notified, step);
     }
 }
 

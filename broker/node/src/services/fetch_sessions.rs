@@ -57,7 +57,7 @@ pub struct Wanted {
 
 /// The state of a partition that the client was told last. It is sent again only if it has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Told {
+pub struct SentState {
     pub high_watermark: i64,
     pub log_start_offset: i64,
 }
@@ -66,7 +66,7 @@ pub struct Told {
 #[derive(Debug, Clone)]
 pub struct Member {
     pub wanted: Wanted,
-    pub told: Option<Told>,
+    pub last_sent: Option<SentState>,
     /// Answers are in this order. A partition that is added or had records gets the highest number,
     /// so that all get a turn.
     ///
@@ -153,14 +153,18 @@ impl FetchSessions {
 
     /// Notes what an answer tells the client. Returns for each partition whether it is news to the
     /// client; records and errors always are.
-    pub fn told(&self, session_id: i32, answers: &[(FetchedPartition, Told, bool)]) -> Vec<bool> {
+    pub fn last_sent(
+        &self,
+        session_id: i32,
+        answers: &[(FetchedPartition, SentState, bool)],
+    ) -> Vec<bool> {
         let Some(session) = lock(&self.cache).session(session_id) else {
             return vec![true; answers.len()];
         };
         let mut session = lock(&session);
         answers
             .iter()
-            .map(|(key, told, is_news)| session.tell(key, *told, *is_news))
+            .map(|(key, last_sent, is_news)| session.tell(key, *last_sent, *is_news))
             .collect()
     }
 
@@ -292,7 +296,7 @@ impl Session {
             self.last_turn += 1;
             let new = Member {
                 wanted: *wanted,
-                told: None,
+                last_sent: None,
                 turn: self.last_turn,
             };
             self.members.entry(key.clone()).or_insert(new).wanted = *wanted;
@@ -304,7 +308,7 @@ impl Session {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
-    fn tell(&mut self, key: &FetchedPartition, told: Told, is_news: bool) -> bool {
+    fn tell(&mut self, key: &FetchedPartition, last_sent: SentState, is_news: bool) -> bool {
         let Some(member) = self.members.get_mut(key) else {
             return true;
         };
@@ -312,7 +316,7 @@ impl Session {
             self.last_turn += 1;
             member.turn = self.last_turn;
         }
-        member.told.replace(told) != Some(told) || is_news
+        member.last_sent.replace(last_sent) != Some(last_sent) || is_news
     }
 }
 
@@ -436,15 +440,15 @@ mod tests {
         let mut answered = Vec::new();
         for epoch in 1..=fetches as i32 {
             let (first, _) = plan.partitions[0].clone();
-            let told = Told {
+            let last_sent = SentState {
                 high_watermark: 9,
                 log_start_offset: 0,
             };
             let partitions = plan.partitions.iter();
             let answers: Vec<_> = partitions
-                .map(|(key, _)| (key.clone(), told, *key == first))
+                .map(|(key, _)| (key.clone(), last_sent, *key == first))
                 .collect();
-            sessions.told(session_id, &answers);
+            sessions.last_sent(session_id, &answers);
             let back = answered.last().filter(|_| drops).map(|index| (*index, 0));
             answered.push(first.1);
             let next = SessionRequest {
@@ -467,12 +471,12 @@ mod tests {
         let sessions = FetchSessions::new(1);
         let all = [(0, 0), (1, 0), (2, 0), (3, 0), (4, 0)];
         let id = sessions.planned(request(0, 0, &all), 0).unwrap().session_id;
-        let told = Told {
+        let last_sent = SentState {
             high_watermark: 9,
             log_start_offset: 0,
         };
-        let answers = [0, 1, 2, 3, 4].map(|index| (key(index), told, index % 2 == 0));
-        sessions.told(id, &answers);
+        let answers = [0, 1, 2, 3, 4].map(|index| (key(index), last_sent, index % 2 == 0));
+        sessions.last_sent(id, &answers);
         let next = sessions.planned(request(id, 1, &[]), 0).unwrap();
         let order: Vec<i32> = next
             .partitions
@@ -514,12 +518,12 @@ mod tests {
         let order = |session: &Session| -> Vec<i32> {
             session.members.keys().map(|(_, index)| *index).collect()
         };
-        let told = Told {
+        let last_sent = SentState {
             high_watermark: 9,
             log_start_offset: 0,
         };
         for index in [0, 1] {
-            session.tell(&key(index), told, true);
+            session.tell(&key(index), last_sent, true);
             assert_eq!(order(&session), [0, 1, 2]);
         }
         let turns = session.wanted().into_iter().map(|((_, index), _)| index);
@@ -574,15 +578,15 @@ mod tests {
     }
 
     #[test]
-    fn only_news_is_told_again() {
+    fn only_changes_are_sent_again() {
         let sessions = FetchSessions::new(1);
         let full = sessions.planned(request(0, 0, &[(0, 5)]), 0).unwrap();
         let tell = |high_watermark, is_news| {
-            let told = Told {
+            let last_sent = SentState {
                 high_watermark,
                 log_start_offset: 0,
             };
-            sessions.told(full.session_id, &[(key(0), told, is_news)])
+            sessions.last_sent(full.session_id, &[(key(0), last_sent, is_news)])
         };
         assert_eq!(tell(5, false), [true]);
         assert_eq!(tell(5, false), [false]);

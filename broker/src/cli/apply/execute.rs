@@ -46,7 +46,7 @@ pub(super) async fn run(client: &mut Client, steps: &[Step<'_>]) -> Result<(), C
                 "not applied: {}; run the command again to finish",
                 subjects(&left)
             );
-            return Err(CommandError::Told);
+            return Err(CommandError::Reported);
         }
         print_if_open(&format!("{}: {}\n", step.subject, step.outcome))?;
     }

@@ -133,7 +133,7 @@ impl Wanted {
             1 => {}
             count => eprintln!("{count} errors"),
         }
-        Err(CommandError::Told)
+        Err(CommandError::Reported)
     }
 }
 

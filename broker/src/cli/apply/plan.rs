@@ -160,7 +160,7 @@ pub(super) async fn steps<'w>(
     }
     errors.iter().for_each(report);
     eprintln!("nothing was changed");
-    Err(CommandError::Told)
+    Err(CommandError::Reported)
 }
 
 /// The broker places validation errors in the config `aggregation`, one on each line. The user

@@ -231,7 +231,7 @@ fn reported(sql: &str, error: OperationError) -> CommandError {
             errors
                 .iter()
                 .for_each(|it| report(&Message::located(Severity::Error, it, sql)));
-            CommandError::Told
+            CommandError::Reported
         }
         other => other.into(),
     }
@@ -365,5 +365,5 @@ async fn print_rows(
         (None, None) => return Ok(()),
     };
     eprintln!("Incomplete: {}.", printable(&reason));
-    Err(CommandError::Told)
+    Err(CommandError::Reported)
 }

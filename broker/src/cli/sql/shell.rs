@@ -105,7 +105,7 @@ pub(super) async fn run(args: &SqlArgs) -> Result<(), CommandError> {
             },
         };
         match done {
-            Ok(()) | Err(CommandError::Told) => {}
+            Ok(()) | Err(CommandError::Reported) => {}
             Err(CommandError::OutputClosed) => return Ok(()),
             Err(error) => report::error(error),
         }

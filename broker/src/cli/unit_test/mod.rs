@@ -77,7 +77,7 @@ pub(super) fn run(args: &UnitTestArgs) -> Result<(), CommandError> {
         }
     }
     if has_failed {
-        Err(CommandError::Told)
+        Err(CommandError::Reported)
     } else {
         Ok(())
     }

@@ -87,7 +87,7 @@ impl Now {
             "fingerprint": change.fingerprint(),
             "silenced": over,
             "notify": self.receivers.names_of(change),
-            "told": shown.told,
+            "told": shown.notified,
             "missing_receivers": missing.collect::<Vec<_>>(),
             "runbook": shown.runbook,
             "generator_url": self.generator_urls.link(change),

@@ -18,7 +18,7 @@ fn a_clock_that_was_fast_delays_no_page() {
             false => world.step(Event::Tick),
         }
         world.pass(6 * MINUTE);
-        expect(world.told(start), &[(300, "ops again +amber +elm")]);
+        expect(world.notified(start), &[(300, "ops again +amber +elm")]);
     }
 }
 

@@ -41,7 +41,7 @@ fn an_event_waits_for_no_interval_unless_it_follows_a_flood() {
         world.counts(),
         [(1, 0), (EXAMPLES_MAX, 99 - EXAMPLES_MAX), (1, 0)]
     );
-    let times = Vec::from_iter(world.told(start).into_iter().map(|it| it.0));
+    let times = Vec::from_iter(world.notified(start).into_iter().map(|it| it.0));
     assert_eq!(times, [30, 90, 390]);
     assert!(world.state.alerts.is_empty() && world.state.groups.is_empty());
 }
@@ -87,7 +87,7 @@ fn an_old_incident_is_history_only_until_the_backfill_has_ended() {
     world.restart();
     world.read_changes(world.incident("elm", MINUTE, 9 * HOUR));
     world.pass(HOUR);
-    expect(world.told(start), &[(30, "ops again -elm")]);
+    expect(world.notified(start), &[(30, "ops again -elm")]);
 }
 
 #[test]
@@ -114,5 +114,5 @@ fn a_dismissed_alert_fires_again_only_on_data() {
         (630, "ops again +elm -amber"),
         (2_430, "ops +amber again +elm"),
     ];
-    expect(world.told(start), &expected);
+    expect(world.notified(start), &expected);
 }

@@ -195,7 +195,7 @@ impl World {
     }
 
     /// What was sent since the last call: the time since then, and the text.
-    fn told(&mut self, since: i64) -> Vec<(i64, String)> {
+    fn notified(&mut self, since: i64) -> Vec<(i64, String)> {
         let sent = std::mem::take(&mut self.sent);
         let sent = sent
             .into_iter()
@@ -204,9 +204,12 @@ impl World {
     }
 }
 
-fn expect(told: Vec<(i64, String)>, expected: &[(i64, &str)]) {
-    let told: Vec<(i64, &str)> = told.iter().map(|(at, text)| (*at, text.as_str())).collect();
-    assert_eq!(told, expected);
+fn expect(notified: Vec<(i64, String)>, expected: &[(i64, &str)]) {
+    let notified: Vec<(i64, &str)> = notified
+        .iter()
+        .map(|(at, text)| (*at, text.as_str()))
+        .collect();
+    assert_eq!(notified, expected);
 }
 
 use AlertState::{Firing, Inactive, Pending, Recovering, Resolved};
@@ -219,7 +222,7 @@ fn alerts_that_come_together_share_a_message() {
     world.pass(10 * SECOND);
     world.read(&[("amber", Firing)]);
     world.pass(HOUR);
-    expect(world.told(start), &[(30, "ops +amber +elm")]);
+    expect(world.notified(start), &[(30, "ops +amber +elm")]);
 }
 
 #[test]
@@ -231,7 +234,10 @@ fn groups_have_messages_of_their_own() {
     let start = world.now;
     world.read(&[("amber", Firing), ("elm", Firing)]);
     world.pass(MINUTE);
-    expect(world.told(start), &[(30, "ops +amber"), (30, "ops +elm")]);
+    expect(
+        world.notified(start),
+        &[(30, "ops +amber"), (30, "ops +elm")],
+    );
 }
 
 #[test]
@@ -244,7 +250,7 @@ fn news_of_a_group_wait_for_its_interval_and_without_news_the_message_is_repeate
     world.pass(5 * HOUR);
     let minutes = 330;
     expect(
-        world.told(start),
+        world.notified(start),
         &[
             (30, "ops +amber"),
             (minutes, "ops again +amber +elm"),
@@ -269,7 +275,7 @@ fn reminders_are_no_news() {
 }
 
 #[test]
-fn only_alerts_that_were_told_are_resolved_loudly() {
+fn only_alerts_that_were_notified_are_resolved_loudly() {
     let mut world = World::with(Policy::default());
     let start = world.now;
     world.read(&[("amber", Firing), ("elm", Firing), ("dune", Pending)]);
@@ -279,7 +285,7 @@ fn only_alerts_that_were_told_are_resolved_loudly() {
     world.read(&[("amber", Resolved)]);
     world.pass(HOUR);
     expect(
-        world.told(start),
+        world.notified(start),
         &[(30, "ops +amber"), (330, "ops -amber")],
     );
     assert!(world.state.alerts.is_empty() && world.state.groups.is_empty());
@@ -311,7 +317,7 @@ impl World {
 }
 
 #[test]
-fn a_recent_incident_within_one_delivery_is_told_once_as_over() {
+fn a_recent_incident_within_one_delivery_is_notified_once_as_over() {
     for (send_resolved, together) in [(true, 9), (false, 9), (true, 1), (false, 1)] {
         let mut world = World::with(Policy {
             send_resolved,
@@ -336,13 +342,13 @@ fn a_recent_incident_within_one_delivery_is_told_once_as_over() {
         world.restart();
         world.read(&[("amber", Inactive)]);
         world.pass(10 * HOUR);
-        expect(world.told(start), &[(30, "ops again -amber")]);
+        expect(world.notified(start), &[(30, "ops again -amber")]);
         assert!(world.state.alerts.is_empty() && world.state.groups.is_empty());
     }
 }
 
 #[test]
-fn a_blind_rule_that_recovers_within_the_group_interval_is_told_as_over() {
+fn a_blind_rule_that_recovers_within_the_group_interval_is_notified_as_over() {
     let first = (30, "ops +amber");
     let second = (330, "ops again +amber again -elm");
     for (reason, expected) in [
@@ -360,7 +366,7 @@ fn a_blind_rule_that_recovers_within_the_group_interval_is_told_as_over() {
         end.reason = Some(reason.to_owned());
         world.read_changes(vec![end]);
         world.pass(HOUR);
-        expect(world.told(start), &expected);
+        expect(world.notified(start), &expected);
     }
 }
 
@@ -380,7 +386,7 @@ fn a_receiver_may_not_want_to_hear_that_alerts_are_over() {
     world.pass(10 * MINUTE);
     world.read(&[("amber", Resolved)]);
     world.pass(10 * MINUTE);
-    expect(world.told(start), &[(30, "ops +amber")]);
+    expect(world.notified(start), &[(30, "ops +amber")]);
     assert!(world.state.groups.is_empty());
     world.read(&[("amber", Firing)]);
     world.pass(MINUTE);
@@ -395,13 +401,13 @@ fn a_silenced_alert_is_not_sent_until_the_silence_ends() {
     world.read(&[("amber", Firing), ("elm", Firing)]);
     world.pass(2 * HOUR);
     expect(
-        world.told(start),
+        world.notified(start),
         &[(30, "ops +amber"), (3_600, "ops again +amber +elm")],
     );
 }
 
 #[test]
-fn an_alert_that_was_told_is_told_again_after_its_silence() {
+fn an_alert_that_was_notified_is_notified_again_after_its_silence() {
     let mut world = World::with(Policy::default());
     world.read(&[("amber", Firing), ("elm", Firing)]);
     world.pass(MINUTE);
@@ -411,7 +417,10 @@ fn an_alert_that_was_told_is_told_again_after_its_silence() {
     world.pass(HOUR);
     world.read(&[("elm", Resolved)]);
     world.pass(6 * HOUR);
-    expect(world.told(start), &[(6 * 3_600, "ops again +amber -elm")]);
+    expect(
+        world.notified(start),
+        &[(6 * 3_600, "ops again +amber -elm")],
+    );
 }
 
 #[test]
@@ -429,7 +438,7 @@ fn a_silence_can_be_ended() {
 }
 
 #[test]
-fn after_a_restart_nothing_is_told_twice_and_nothing_is_lost() {
+fn after_a_restart_nothing_is_notified_twice_and_nothing_is_lost() {
     let mut world = World::with(Policy::default());
     let start = world.now;
     world.read(&[("amber", Firing)]);
@@ -443,7 +452,7 @@ fn after_a_restart_nothing_is_told_twice_and_nothing_is_lost() {
     world.restart();
     world.pass(10 * MINUTE);
     expect(
-        world.told(start),
+        world.notified(start),
         &[
             (30, "ops +amber"),
             (330, "ops again +amber +elm"),
@@ -473,7 +482,7 @@ fn nothing_is_sent_before_the_topics_have_been_read_to_their_end() {
 }
 
 #[test]
-fn the_end_of_an_alert_is_told_if_its_message_may_have_arrived() {
+fn the_end_of_an_alert_is_notified_if_its_message_may_have_arrived() {
     for (fate, expected) in [
         (Fate::ArrivesUnheard, &["ops +amber", "ops -amber"][..]),
         (Fate::Refused, &[]),
@@ -493,7 +502,7 @@ fn the_end_of_an_alert_is_told_if_its_message_may_have_arrived() {
 }
 
 #[test]
-fn an_alert_that_fires_again_is_told_again_if_its_end_may_have_arrived() {
+fn an_alert_that_fires_again_is_notified_again_if_its_end_may_have_arrived() {
     let mut world = World::with(Policy::default());
     world.read(&[("amber", Firing)]);
     world.pass(10 * MINUTE);
@@ -526,7 +535,7 @@ fn a_receiver_that_is_down_is_tried_with_growing_pauses_and_holds_up_nobody() {
         changes: vec![both],
     });
     world.pass(10 * MINUTE);
-    expect(world.told(start), &[(30, "pager +amber")]);
+    expect(world.notified(start), &[(30, "pager +amber")]);
     let overview = world.state.overview(10, world.now);
     assert_eq!(
         overview.receivers["ops"].error.as_deref(),
@@ -537,7 +546,7 @@ fn a_receiver_that_is_down_is_tried_with_growing_pauses_and_holds_up_nobody() {
         .state
         .groups
         .values()
-        .map(|group| group.told.tries)
+        .map(|group| group.notified.tries)
         .max();
     assert!(
         tries.is_some_and(|tries| (5..12).contains(&tries)),
@@ -563,9 +572,9 @@ fn an_alertmanager_hears_of_everything_again_and_again() {
     world.pass(90 * SECOND);
     world.read(&[("amber", Resolved)]);
     world.pass(HOUR);
-    let told = world.told(start);
+    let notified = world.notified(start);
     expect(
-        told[..4].to_vec(),
+        notified[..4].to_vec(),
         &[
             (0, "ops +amber"),
             (60, "ops again +amber"),
@@ -573,7 +582,7 @@ fn an_alertmanager_hears_of_everything_again_and_again() {
             (150, "ops again -amber"),
         ],
     );
-    assert_eq!(told.len(), 2 + 15);
+    assert_eq!(notified.len(), 2 + 15);
     assert_eq!(world.state.alerts.len(), 1, "only the pending one");
 }
 
@@ -657,7 +666,7 @@ fn alerts_of_a_deleted_topic_are_over() {
 }
 
 #[test]
-fn an_alert_without_its_receiver_is_told_once_the_receiver_is_there() {
+fn an_alert_without_its_receiver_is_notified_once_the_receiver_is_there() {
     let mut world = World::new(&[]);
     world.read(&[("amber", Firing)]);
     world.pass(HOUR);
@@ -751,7 +760,7 @@ fn there_is_a_bound_on_alerts() {
 }
 
 #[test]
-fn large_alerts_lose_their_details_and_are_still_told() {
+fn large_alerts_lose_their_details_and_are_still_notified() {
     let mut world = World::with(Policy::default());
     let changes = (0..ALERTS_MAX).map(|number| {
         let mut large = change(&format!("shop-{number}"), Firing);

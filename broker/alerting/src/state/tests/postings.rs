@@ -71,7 +71,7 @@ fn the_resends_of_a_pair_write_nothing_and_outlast_outages() {
     assert_eq!(records.first(), records.last());
     world.pass(HOUR);
     expect(
-        world.told(start),
+        world.notified(start),
         &[(30, "ops +amber"), (183 * 60 + 30, "ops -amber")],
     );
 }
@@ -90,7 +90,7 @@ fn a_twin_that_repeats_its_resolution_does_not_end_what_the_other_sees() {
     world.post(&[alert("amber", Some(start), Some(world.now))]);
     world.pass(HOUR);
     expect(
-        world.told(start),
+        world.notified(start),
         &[(30, "ops +amber"), (930, "ops -amber")],
     );
 }
@@ -101,7 +101,10 @@ fn an_alert_that_began_long_ago_does_not_wait_for_its_group() {
     let start = world.now;
     world.post(&[alert("amber", Some(start - MINUTE), Some(start + SECOND))]);
     world.pass(HOUR);
-    expect(world.told(start), &[(0, "ops +amber"), (300, "ops -amber")]);
+    expect(
+        world.notified(start),
+        &[(0, "ops +amber"), (300, "ops -amber")],
+    );
 }
 
 #[test]
@@ -117,7 +120,7 @@ fn after_a_long_outage_only_what_is_posted_again_is_repeated() {
     world.post(&[alert("elm", None, None)]);
     world.pass(HOUR);
     expect(
-        world.told(start),
+        world.notified(start),
         &[
             (60, "ops again +elm"),
             (330, "ops -amber"),

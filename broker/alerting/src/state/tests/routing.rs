@@ -110,15 +110,15 @@ route:
         [waiting(10 * SECOND), waiting(MINUTE)]
     );
     world.pass(HOUR);
-    let mut told = world.told(start);
-    told.sort();
+    let mut notified = world.notified(start);
+    notified.sort();
     let expected = [
         (10, "pager +db-page"),
         (30, "ops +web-ticket"),
         (60, "ops +db-page"),
         (60, "ops +db-ticket"),
     ];
-    expect(told, &expected);
+    expect(notified, &expected);
     assert_eq!(world.status("test-page")[0].0, Status::Discarded);
     assert_eq!(world.status("web-ticket")[0].0, Status::Sent);
 }
@@ -143,7 +143,7 @@ fn a_page_does_not_wait_behind_a_ticket() {
     world.set(&["db-page"], Firing);
     world.pass(MINUTE);
     let expected = [(30, "ops +db-ticket"), (100, "ops +db-page")];
-    expect(world.told(start), &expected);
+    expect(world.notified(start), &expected);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_reload_repeats_nothing_and_a_former_receiver_hears_of_the_end() {
         (18_010, "pager -db-page"),
         (18_030, "ops -db-page"),
     ];
-    expect(world.told(start), &expected);
+    expect(world.notified(start), &expected);
     assert!(world.keeps_nothing());
 }
 
@@ -201,7 +201,7 @@ fn an_inhibited_alert_is_sent_only_if_it_outlasts_its_source() {
     world.end("db-ticket", HOUR);
     world.pass(HOUR);
     expect(
-        world.told(start),
+        world.notified(start),
         &[(30, "ops +db-page"), (3_630, "ops -db-page")],
     );
     assert!(world.keeps_nothing());
@@ -213,7 +213,7 @@ fn an_inhibited_alert_is_sent_only_if_it_outlasts_its_source() {
     world.pass(HOUR);
     world.set(&["db-page"], Resolved);
     world.pass(HOUR);
-    expect(world.told(start), &[(3_630, "ops +db-ticket")]);
+    expect(world.notified(start), &[(3_630, "ops +db-ticket")]);
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn an_alert_that_was_sent_before_its_inhibition_is_resolved_or_sent_again() {
             (3_630, "ops +db-page"),
             (7_230, last),
         ];
-        expect(world.told(start), &expected);
+        expect(world.notified(start), &expected);
     }
 }
 
@@ -250,12 +250,12 @@ fn an_alert_that_a_message_has_omitted_is_news_after_its_inhibition() {
     // This message closes the group's incident in PagerDuty.
     world.set(&["web-ticket"], Resolved);
     world.pass(HOUR);
-    assert_eq!(world.told(0).last().unwrap().1, "ops -web-ticket");
+    assert_eq!(world.notified(0).last().unwrap().1, "ops -web-ticket");
     world.restart();
     world.set(&["db-page"], Resolved);
     let start = world.now;
     world.pass(HOUR);
-    expect(world.told(start), &[(30, "ops again +db-ticket")]);
+    expect(world.notified(start), &[(30, "ops again +db-ticket")]);
 }
 
 #[test]
@@ -358,11 +358,11 @@ fn a_late_incident_is_dropped_only_if_a_source_fired_throughout() {
                 world.read_changes(changes[..first_read].to_vec());
                 world.read_changes(changes[first_read..].to_vec());
                 world.pass(HOUR);
-                let told = world.told(0);
-                let has_ticket = told.iter().any(|it| it.1.contains(&ticket));
+                let notified = world.notified(0);
+                let has_ticket = notified.iter().any(|it| it.1.contains(&ticket));
                 assert_eq!(
                     has_ticket, is_sent,
-                    "{began} {ended:?} {first_read}: {told:?}"
+                    "{began} {ended:?} {first_read}: {notified:?}"
                 );
             }
         }
@@ -378,12 +378,12 @@ fn an_alert_that_its_former_group_has_omitted_is_news_when_it_returns() {
     // This message closes the group's incident in PagerDuty.
     world.set(&["web-page"], Resolved);
     world.pass(HOUR);
-    assert_eq!(world.told(0).last().unwrap().1, "ops -web-page");
+    assert_eq!(world.notified(0).last().unwrap().1, "ops -web-page");
     world.restart();
     let start = world.now;
     world.reload(&[ALL_TO_OPS]);
     world.pass(HOUR);
-    expect(world.told(start), &[(0, "ops again +db-page")]);
+    expect(world.notified(start), &[(0, "ops again +db-page")]);
 }
 
 #[test]
@@ -407,7 +407,7 @@ fn a_mute_holds_notifications_until_it_ends_and_drops_what_began_and_ended_in_it
     assert_eq!(world.status("b-page"), [muted]);
     world.pass(2 * HOUR);
     let expected = [(3_630, "ops +a-page"), (4 * 3_600, "ops +b-page -a-page")];
-    expect(world.told(0), &expected);
+    expect(world.notified(0), &expected);
 }
 
 const FILES: [&[&str]; 5] = [

@@ -31,7 +31,7 @@ proptest! {
         world.pass(restart * MINUTE);
         world.restart();
         world.pass((220 - restart) * MINUTE);
-        expect(world.told(start), &[(30, "ops +amber"), (end * 60, "ops again +amber")]);
+        expect(world.notified(start), &[(30, "ops +amber"), (end * 60, "ops again +amber")]);
     }
 }
 
@@ -44,7 +44,7 @@ fn a_planned_silence_holds_back_an_alert_that_begins_in_it() {
     world.pass(HOUR);
     world.read(&[("amber", Firing)]);
     world.pass(2 * HOUR);
-    expect(world.told(start), &[(7_200, "ops +amber")]);
+    expect(world.notified(start), &[(7_200, "ops +amber")]);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_silence_that_is_ended_before_its_start_has_no_effect_and_is_listed_for_a_da
     world.pass(HOUR);
     world.read(&[("amber", Firing)]);
     world.pass(2 * HOUR);
-    expect(world.told(start), &[(3_630, "ops +amber")]);
+    expect(world.notified(start), &[(3_630, "ops +amber")]);
     let listed = |now_ms| world.state.kept_silences(now_ms).len();
     assert_eq!(listed(start + silence::KEPT_MS - 1), 1);
     assert_eq!(listed(start + silence::KEPT_MS), 0);

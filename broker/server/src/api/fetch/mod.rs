@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_node::services::fetch_sessions::{
-    FINAL_EPOCH, FetchedPartition, Member, Members, NO_SESSION, Plan, SessionRequest, Told,
+    FINAL_EPOCH, FetchedPartition, Member, Members, NO_SESSION, Plan, SentState, SessionRequest,
     TopicKey, Wanted,
 };
 use streamgauge_process::clock;
@@ -370,9 +370,9 @@ async fn read_until_enough(
 fn is_quiet(context: &Context, view: &PartitionView, limits: &Limits, member: &Member) -> bool {
     let wanted = &member.wanted;
     is_at_end(context, view, limits, wanted, wanted.fetch_offset)
-        && member.told.is_some_and(|told| {
-            told.high_watermark == view.high_watermark()
-                && told.log_start_offset == view.log_start_offset()
+        && member.last_sent.is_some_and(|last_sent| {
+            last_sent.high_watermark == view.high_watermark()
+                && last_sent.log_start_offset == view.log_start_offset()
         })
 }
 
@@ -513,7 +513,7 @@ async fn read_part(
     }
 }
 
-fn told(aborted: &AbortedTransaction) -> fetch_response::AbortedTransaction {
+fn last_sent(aborted: &AbortedTransaction) -> fetch_response::AbortedTransaction {
     fetch_response::AbortedTransaction {
         producer_id: aborted.producer_id,
         first_offset: aborted.first_offset,
@@ -576,16 +576,16 @@ fn check_epoch(view: &PartitionView, current_leader_epoch: i32) -> Result<(), Er
 
 fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) -> FetchResponse {
     let answers = parts.iter().map(|part| {
-        let told = Told {
+        let last_sent = SentState {
             high_watermark: part.answer.high_watermark,
             log_start_offset: part.answer.log_start_offset,
         };
         let is_news = part.failed() || part.is_sent_elsewhere() || part.bytes > 0;
-        (part.key.clone(), told, is_news)
+        (part.key.clone(), last_sent, is_news)
     });
     let news = match plan.session_id {
         NO_SESSION => vec![true; parts.len()],
-        id => (context.broker.fetch_sessions).told(id, &Vec::from_iter(answers)),
+        id => (context.broker.fetch_sessions).last_sent(id, &Vec::from_iter(answers)),
     };
     let mut answered: Vec<FetchTopic> = Vec::new();
     let (mut hinted, mut last_topic) = (BTreeSet::new(), None);
@@ -595,7 +595,7 @@ fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) ->
         }
         hinted.extend(part.answer.current_leader.as_ref().map(|led| led.leader_id));
         if let Some(listed) = &mut part.answer.aborted_transactions {
-            listed.extend(part.aborted.iter().map(told));
+            listed.extend(part.aborted.iter().map(last_sent));
         }
         let topic = part.key.0;
         if let Some(last) = answered.last_mut()

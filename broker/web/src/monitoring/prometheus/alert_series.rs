@@ -161,7 +161,7 @@ mod tests {
             topic: "alerts".to_owned(),
             change,
             silence: None,
-            told: BTreeMap::new(),
+            notified: BTreeMap::new(),
         });
         let history = history.spans(i64::MIN, i64::MAX).into_values().flatten();
         let expected = [
