@@ -9,7 +9,7 @@ use streamgauge_engine::declaration::Limits;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::migrate::upstream_jobs;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Duty, Gate, Version};
+use streamgauge_engine::version::{Gate, HandoverPhase, Version};
 use streamgauge_replica::topics::{aggregation_topic, staging_topic};
 
 use crate::config::JobsConfig;
@@ -39,7 +39,8 @@ pub struct JobSpec {
     pub late: Option<TopicInfo>,
     pub dead_letter: Option<TopicInfo>,
     pub version: Version,
-    pub duty: Duty,
+    #[serde(rename = "duty")]
+    pub phase: HandoverPhase,
     pub gate: Gate,
     /// Higher limits of the newest version count, because only that one can be changed.
     pub limits: Limits,

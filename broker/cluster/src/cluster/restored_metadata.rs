@@ -248,7 +248,7 @@ mod tests {
     use streamgauge_config::{
         AGGREGATION, AGGREGATION_RESET, CORDONED_BROKERS, ConfigImage, ConfigMap,
     };
-    use streamgauge_engine::version::Duty;
+    use streamgauge_engine::version::HandoverPhase;
 
     use super::*;
     use crate::cluster::job_versions::with_versions;
@@ -344,7 +344,7 @@ mod tests {
             let reading = |image: &Image| {
                 let versions = image.versions_of(topic_id).unwrap();
                 let all = versions.all().iter();
-                let reading = all.filter(|it| versions.duty(it.number) != Duty::End);
+                let reading = all.filter(|it| versions.phase(it.number) != HandoverPhase::End);
                 Vec::from_iter(reading.map(|it| (it.number, it.begin.clone(), it.clears_topic())))
             };
             let earliest = Begin::Reset(Position::Earliest);

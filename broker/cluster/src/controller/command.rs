@@ -38,7 +38,7 @@ pub enum Command {
         topic_id: Uuid,
         count: i64,
     },
-    /// A version of a job has done the duty that it has in this epoch.
+    /// A version of a job has completed the handover phase that it has in this epoch.
     JobStep {
         #[serde(with = "base64")]
         topic_id: Uuid,

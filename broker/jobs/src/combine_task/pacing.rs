@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::version::{Duty, Gate};
+use streamgauge_engine::version::{Gate, HandoverPhase};
 use tokio::sync::Notify;
 
 use super::{CombineTask, QUIET_TICK_MS, Running, WAIT_MS_MAX};
@@ -42,8 +42,9 @@ pub(super) struct Pacing {
 impl Pacing {
     pub fn new(task: &CombineTask, combiner: &Combiner, has_mirrors: bool, now_ms: i64) -> Pacing {
         let spec = &task.spec;
-        let is_steady =
-            spec.duty == Duty::Run && spec.gate == Gate::Open && spec.version.end.is_none();
+        let is_steady = spec.phase == HandoverPhase::Run
+            && spec.gate == Gate::Open
+            && spec.version.end.is_none();
         let input = spec.inputs.first().filter(|_| is_steady && !has_mirrors);
         let of_records = input.filter(|it| matches!(it.time, TimeSpec::Records | TimeSpec::Append));
         let watched = of_records.zip(combiner.deferrable_time());

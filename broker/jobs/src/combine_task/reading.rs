@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use streamgauge_engine::combine::{Added, CombineError, Combiner};
 use streamgauge_engine::flow::split_source;
-use streamgauge_engine::version::Duty;
+use streamgauge_engine::version::HandoverPhase;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
@@ -78,7 +78,7 @@ impl Running<'_> {
             .times
             .note_unread(&mut self.combiner, &available, now_ms)
             .map_err(combine_error)?;
-        if self.task.spec.duty != Duty::Finish {
+        if self.task.spec.phase != HandoverPhase::Finish {
             self.delegation
                 .ask(
                     &mut self.combiner,

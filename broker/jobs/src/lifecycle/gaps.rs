@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_engine::incomplete::{Incomplete, Loss};
-use streamgauge_engine::version::{Begin, Duty, Position};
+use streamgauge_engine::version::{Begin, HandoverPhase, Position};
 use streamgauge_process::logging;
 use tokio::time::{Instant, sleep};
 
@@ -139,7 +139,7 @@ impl Gaps<'_> {
         let version = &self.spec.version;
         let is_reset = matches!(&version.begin, Begin::Reset(from) if *from != Position::Latest);
         let replaces = version.clears_topic() || !self.job.plan.writes_records() || self.has_keys();
-        if !is_reset || self.spec.duty != Duty::Run || version.is_staging() || !replaces {
+        if !is_reset || self.spec.phase != HandoverPhase::Run || version.is_staging() || !replaces {
             return None;
         }
         let from_ms = match version.clears_topic() || self.reads_all() {

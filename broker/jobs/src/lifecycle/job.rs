@@ -1,5 +1,5 @@
 //! Runs one version of a job at its home: the combine task, the merge tasks or their places on
-//! other brokers, and the steward.
+//! other brokers, and the handover task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use futures_util::future::try_join_all;
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::in_place::is_changed;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Clearing, Duty, Gate};
+use streamgauge_engine::version::{Clearing, Gate, HandoverPhase};
 use streamgauge_process::logging;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::clear::{clear, delete_records};
+use super::handover::HandoverTask;
 use super::start_mark::start_mark;
-use super::steward::Steward;
 use crate::clock::{next_tick, progress_ms};
 use crate::combine_task::CombineTask;
 use crate::error::JobError;
@@ -221,7 +221,7 @@ async fn start(
             mark.history_to.of_inputs(&topic_ids, None),
         ),
         next_result_ms: spec.version.end.as_ref().map(|cut| cut.first_result_ms),
-        is_last: spec.duty == Duty::End,
+        is_last: spec.phase == HandoverPhase::End,
         is_staging: spec.version.is_staging(),
         declaration: Some(spec.version.declaration.clone()).filter(is_changed),
     };
@@ -234,7 +234,7 @@ async fn start(
     let derived_times = first_internal.derived_times().unwrap_or_default();
     derived_times.clear();
     let links = MergeLinks::new(&spec, plan, Arc::clone(status), derived_times);
-    let has_combine = spec.duty.reads() && spec.gate != Gate::Shut;
+    let has_combine = spec.phase.reads() && spec.gate != Gate::Shut;
     // Only a write shows whether another broker has space again. Combine ends this wait.
     links
         .pauses
@@ -272,7 +272,7 @@ async fn start(
         let release = release_rows(merges.clone(), combined, stop.clone(), stop_merges);
         tasks.spawn(release);
     }
-    let steward = Steward {
+    let handover_task = HandoverTask {
         job: job.clone(),
         spec: Arc::clone(&spec),
         start: Arc::new(mark),
@@ -294,9 +294,9 @@ async fn start(
             readers: (config.reads).join_all(spec.inputs.iter().map(|it| it.topic.topic_id), plan),
             job: job.clone(),
             scope: fence.scope,
-            watermark_max: steward.watermark_max.subscribe(),
+            watermark_max: handover_task.watermark_max.subscribe(),
             plan: Arc::clone(plan),
-            start: Arc::clone(&steward.start),
+            start: Arc::clone(&handover_task.start),
             times: SourceTimes::new(times),
             awaited: links.awaited.subscribe(),
             next_final: links.next_final.subscribe(),
@@ -317,7 +317,7 @@ async fn start(
             combine.run().await
         });
     }
-    tasks.spawn(steward.run(stop));
+    tasks.spawn(handover_task.run(stop));
     Ok(tasks)
 }
 

@@ -15,7 +15,7 @@ use streamgauge_engine::check::{
 use streamgauge_engine::declaration::Limits;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, Duty, Migration, Version};
+use streamgauge_engine::version::{Begin, HandoverPhase, Migration, Version};
 use streamgauge_replica::topics::METRICS_TOPIC;
 use streamgauge_replica::topics::{aggregation_topic, staging_topic};
 
@@ -230,7 +230,7 @@ pub async fn prepare(
             "the version before has not ended yet".to_owned(),
         ));
     }
-    let duty = topic.versions.duty(version.number);
+    let phase = topic.versions.phase(version.number);
     let has_begun = (cluster.topic(&aggregation_topic(&topic.name, version.number))).is_some();
     // The version would read the earlier rows too, or take some of the new ones for all.
     let is_rewritten = |source: &&str| {
@@ -238,7 +238,7 @@ pub async fn prepare(
         source.is_some_and(|it| it.versions.all().iter().any(Version::is_rewriting_log))
     };
     if !has_begun
-        && duty != Duty::End
+        && phase != HandoverPhase::End
         && plan.rules.is_none()
         && let Some(source) = plan.source_topics().into_iter().find(is_rewritten)
     {
@@ -287,7 +287,7 @@ pub async fn prepare(
         dead_letter,
         version: version.clone(),
         limits: limits(topic, version, plan),
-        duty,
+        phase,
         gate: topic.versions.gate(version.number),
         source_declaration,
         allowed_lateness_ms: plan.rules.as_ref().map(|_| plan.allowed_lateness_ms),

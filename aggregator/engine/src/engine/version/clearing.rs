@@ -2,11 +2,12 @@
 //!
 //! A table is recomputed into a *staging topic*, while the old version goes on writing:
 //!
-//! 1. [`Duty::CatchUp`](super::Duty): the new version reads to the end of its sources. The old one
-//!    then ends.
-//! 2. The same duty once more, so that no row is older than the last one of the old version.
-//! 3. [`Duty::Wait`](super::Duty): it copies the last row of each key to the derived topic, and
-//!    deletes the other keys there. From the next epoch on, it writes to the derived topic itself.
+//! 1. [`HandoverPhase::CatchUp`](super::HandoverPhase): the new version reads to the end of its
+//!    sources. The old one then ends.
+//! 2. The same phase once more, so that no row is older than the last one of the old version.
+//! 3. [`HandoverPhase::Wait`](super::HandoverPhase): it copies the last row of each key to the
+//!    derived topic, and deletes the other keys there. From the next epoch on, it writes to the
+//!    derived topic itself.
 //!
 //! For any other rows, the old version ends first, and the new one deletes them before it reads.
 

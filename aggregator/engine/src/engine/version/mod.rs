@@ -2,7 +2,7 @@
 //!
 //! Each version runs like a job of its own, with an internal topic and producer ids, and all write
 //! to the same derived topic. The cluster's metadata holds the [`Versions`]. They give each version
-//! a [`Duty`], and move on when a version reports a [`Step`].
+//! a [`HandoverPhase`], and move on when a version reports a [`Step`].
 //!
 //! **A change.** The old version stands still for a moment and names the [`Cut`]: its offsets, and
 //! the first start of a window after all that it has read. Both versions read on from there. Each
@@ -17,7 +17,7 @@
 //! **A reset of rows.** Both versions would write the same keys, and neither could have the last
 //! word. So only one of them writes to the derived topic at a time (`clearing.rs`).
 //!
-//! **Epochs.** A version's epoch rises whenever its duty or scope changes. Its internal log says
+//! **Epochs.** A version's epoch rises whenever its phase or scope changes. Its internal log says
 //! from where each epoch counts, and merge skips partials of earlier ones. So a broker that has not
 //! heard of a step can do no harm.
 
@@ -180,7 +180,7 @@ struct Earlier {
 /// The next thing that a version has to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "a job has few versions")]
-pub enum Duty {
+pub enum HandoverPhase {
     /// Run, for good.
     Run,
     /// Run behind the earlier versions, and report when they are reached.
@@ -201,11 +201,14 @@ pub enum Duty {
     End,
 }
 
-impl Duty {
+impl HandoverPhase {
     pub fn reads(&self) -> bool {
         !matches!(
             self,
-            Duty::NameCut(_) | Duty::NameOffsets | Duty::Wait | Duty::End
+            HandoverPhase::NameCut(_)
+                | HandoverPhase::NameOffsets
+                | HandoverPhase::Wait
+                | HandoverPhase::End
         )
     }
 }
@@ -222,7 +225,7 @@ pub enum Gate {
     Behind(Vec<u32>),
 }
 
-/// A version's report on its duty.
+/// A version's report on its phase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Step {
@@ -496,11 +499,17 @@ impl Versions {
             true => ", to move the job to the current planner",
             false => "",
         };
-        Some(match (self.duty(number), &version.begin, self.gate(number)) {
-            (Duty::NameCut(_), ..) => "determines the point at which the next version takes over".to_owned(),
-            (Duty::Pass, ..) => format!("writes the results that begin before {until}"),
-            (Duty::Close, ..) => format!("reads the last records for the results that begin before {until}"),
-            (duty, ..) if duty == Duty::End || version.end.is_some() => "ends".to_owned(),
+        Some(match (self.phase(number), &version.begin, self.gate(number)) {
+            (HandoverPhase::NameCut(_), ..) => {
+                "determines the point at which the next version takes over".to_owned()
+            }
+            (HandoverPhase::Pass, ..) => format!("writes the results that begin before {until}"),
+            (HandoverPhase::Close, ..) => {
+                format!("reads the last records for the results that begin before {until}")
+            }
+            (phase, ..) if phase == HandoverPhase::End || version.end.is_some() => {
+                "ends".to_owned()
+            }
             (_, Begin::Reset(from), _) if version.is_staging() => format!("recomputes from {from}, and replaces the earlier results once it has caught up"),
             (_, Begin::Reset(from), Gate::Open) if version.is_rewriting_log() => format!("recomputes all rows from {from}"),
             (_, _, Gate::Open) if version.is_replacing_results() => "deletes the results of earlier versions that it has not replaced".to_owned(),
@@ -570,9 +579,9 @@ impl Versions {
         }
     }
 
-    pub fn duty(&self, number: u32) -> Duty {
+    pub fn phase(&self, number: u32) -> HandoverPhase {
         let Some(at) = self.index(number) else {
-            return Duty::Wait;
+            return HandoverPhase::Wait;
         };
         let version = &self.list[at];
         let pending = self
@@ -582,11 +591,11 @@ impl Versions {
         if let (Stage::Running, Some(it)) = (&version.stage, version.recomputation)
             && (at == 0 || version.is_staging() && !version.has_caught_up())
         {
-            return it.duty();
+            return it.phase();
         }
         match &version.stage {
-            Stage::Running if version.begin == Begin::Pending => Duty::Wait,
-            Stage::Running if version.end.is_some() => Duty::Pass,
+            Stage::Running if version.begin == Begin::Pending => HandoverPhase::Wait,
+            Stage::Running if version.end.is_some() => HandoverPhase::Pass,
             Stage::Running
                 if self.heir() == Some(at)
                     && self
@@ -594,18 +603,18 @@ impl Versions {
                         .iter()
                         .any(|old| matches!(old.stage, Stage::Standing(_))) =>
             {
-                Duty::NameOffsets
+                HandoverPhase::NameOffsets
             }
             Stage::Running => match (pending, self.gate(number)) {
-                (Some(next), _) => Duty::NameCut(next.declaration.clone()),
-                (None, Gate::Behind(_)) => Duty::CatchUp,
-                (None, _) => Duty::Run,
+                (Some(next), _) => HandoverPhase::NameCut(next.declaration.clone()),
+                (None, Gate::Behind(_)) => HandoverPhase::CatchUp,
+                (None, _) => HandoverPhase::Run,
             },
-            Stage::Passed => Duty::Close,
-            Stage::Closed => Duty::NameOffsets,
-            Stage::Standing(_) => Duty::Wait,
-            Stage::Finishing(_) => Duty::Finish,
-            Stage::Ending => Duty::End,
+            Stage::Passed => HandoverPhase::Close,
+            Stage::Closed => HandoverPhase::NameOffsets,
+            Stage::Standing(_) => HandoverPhase::Wait,
+            Stage::Finishing(_) => HandoverPhase::Finish,
+            Stage::Ending => HandoverPhase::End,
         }
     }
 
@@ -635,36 +644,37 @@ impl Versions {
             return false;
         };
         let before = self.clone();
-        match (self.duty(number), step) {
-            (Duty::CatchUp, Step::Done) if self.list[at].is_staging() => {
+        match (self.phase(number), step) {
+            (HandoverPhase::CatchUp, Step::Done) if self.list[at].is_staging() => {
                 self.list[at].note_caught_up();
                 self.end_before(at);
             }
-            (Duty::CatchUp | Duty::Wait, step @ (Step::Done | Step::Offsets(_)))
-                if at == 0 && self.list[at].is_replacing_results() =>
-            {
+            (
+                HandoverPhase::CatchUp | HandoverPhase::Wait,
+                step @ (Step::Done | Step::Offsets(_)),
+            ) if at == 0 && self.list[at].is_replacing_results() => {
                 let left = &mut self.list[at].recomputation;
                 left.take_if(|_| step == Step::Done);
                 left.iter_mut().for_each(|it| it.is_sweeping = true);
             }
-            (Duty::NameCut(_), Step::Cut(cut)) => self.cut(at, cut),
-            (Duty::Pass, Step::Done) => self.list[at].enter(Stage::Passed),
-            (Duty::Close, Step::Done) => self.list[at].enter(Stage::Closed),
-            (Duty::NameOffsets, Step::Offsets(offsets)) => match self.list[at].stage {
+            (HandoverPhase::NameCut(_), Step::Cut(cut)) => self.cut(at, cut),
+            (HandoverPhase::Pass, Step::Done) => self.list[at].enter(Stage::Passed),
+            (HandoverPhase::Close, Step::Done) => self.list[at].enter(Stage::Closed),
+            (HandoverPhase::NameOffsets, Step::Offsets(offsets)) => match self.list[at].stage {
                 Stage::Closed => self.list[at].enter(Stage::Standing(offsets)),
                 _ => self.inherit(at, &offsets),
             },
-            (Duty::Finish, Step::Done) if !self.list[at].has_passed() => {
+            (HandoverPhase::Finish, Step::Done) if !self.list[at].has_passed() => {
                 self.list[at].enter(Stage::Ending)
             }
-            (Duty::Finish | Duty::End, Step::Done) => drop(self.list.remove(at)),
-            (Duty::CatchUp, Step::Done) => self.end_before(at),
+            (HandoverPhase::Finish | HandoverPhase::End, Step::Done) => drop(self.list.remove(at)),
+            (HandoverPhase::CatchUp, Step::Done) => self.end_before(at),
             (_, Step::GiveUp) if at + 1 < self.list.len() => self.give_up(at),
             _ => return false,
         }
         for at in 0..self.list.len() {
             let number = self.list[at].number;
-            self.list[at].epoch += u64::from(self.duty(number) != before.duty(number));
+            self.list[at].epoch += u64::from(self.phase(number) != before.phase(number));
         }
         true
     }

@@ -1,8 +1,8 @@
 //! The part of a reset that leaves only the new version's results among the recomputed windows.
 //!
-//! Once the earlier versions have ended, the new one has [`Duty::CatchUp`] again: it reads to the
-//! end of its sources, and looks for their stale results. If it finds any, it reports its offsets
-//! and gets [`Duty::Wait`], so that it writes nothing while it deletes them.
+//! Once the earlier versions have ended, the new one has [`HandoverPhase::CatchUp`] again: it reads
+//! to the end of its sources, and looks for their stale results. If it finds any, it reports its
+//! offsets and gets [`HandoverPhase::Wait`], so that it writes nothing while it deletes them.
 //!
 //! Results that would not simply replace the earlier ones go through a staging topic, as the rows
 //! of a table do (`clearing.rs`). They are copied while the stale ones are deleted.
@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::cut::{common_start, resets_at_windows, windows_of};
-use super::{Begin, Duty, Position, Version, Versions};
+use super::{Begin, HandoverPhase, Position, Version, Versions};
 use crate::compiled::plan::Plan;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,11 +30,11 @@ pub(super) struct Recomputation {
 }
 
 impl Recomputation {
-    pub fn duty(self) -> Duty {
+    pub fn phase(self) -> HandoverPhase {
         if self.is_sweeping {
-            Duty::Wait
+            HandoverPhase::Wait
         } else {
-            Duty::CatchUp
+            HandoverPhase::CatchUp
         }
     }
 }

@@ -99,7 +99,10 @@ fn exactly_one_version_answers_for_each_late_record() {
         assert_ne!(old && offset < 9, new, "{time} at {offset}");
     }
     step(&mut versions, 1, Step::Done);
-    assert_eq!((versions.all().len(), versions.duty(2)), (1, Duty::Run));
+    assert_eq!(
+        (versions.all().len(), versions.phase(2)),
+        (1, HandoverPhase::Run)
+    );
 }
 
 #[test]
@@ -108,13 +111,13 @@ fn a_change_during_a_reset_begins_the_reset_again() {
     add(&mut versions, Begin::Reset(Position::Earliest)).unwrap();
     add(&mut versions, Begin::Pending).unwrap();
     assert_eq!(
-        (versions.duty(1), versions.duty(2), versions.gate(3)),
-        (Duty::Run, Duty::End, Gate::Shut)
+        (versions.phase(1), versions.phase(2), versions.gate(3)),
+        (HandoverPhase::Run, HandoverPhase::End, Gate::Shut)
     );
     step(&mut versions, 2, Step::Done);
     assert_eq!(
-        (versions.duty(3), versions.gate(3)),
-        (Duty::CatchUp, Gate::Behind(vec![1]))
+        (versions.phase(3), versions.gate(3)),
+        (HandoverPhase::CatchUp, Gate::Behind(vec![1]))
     );
     assert!((0..100).any(|_| add(&mut versions, Begin::Pending).is_err()));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use streamgauge_engine::parallelism::lay_out_over;
 use streamgauge_engine::version::Begin;
-use streamgauge_engine::version::{Duty, Migration, Step, Version};
+use streamgauge_engine::version::{HandoverPhase, Migration, Step, Version};
 use streamgauge_process::logging;
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::time::Instant;
@@ -209,7 +209,7 @@ impl Supervisor {
         self.sweep_at = Some(Instant::now() + SWEEP_INTERVAL);
         let status = self.statuses.cell(key);
         let (state, has_lost_source) = status.update(|it| (it.state, it.has_read_former_source));
-        let is_stuck = topic.versions.duty(version.number) == Duty::End
+        let is_stuck = topic.versions.phase(version.number) == HandoverPhase::End
             && status.outage().is_none()
             && !matches!(state, JobState::Running | JobState::Paused);
         job.stuck_since = is_stuck.then(|| job.stuck_since.unwrap_or_else(Instant::now));

@@ -1,5 +1,5 @@
-//! Watches a version of a job until it has done its duty, and tells the controller. The
-//! aggregator's `version/mod.rs` explains duties and steps.
+//! Watches a version of a job until it has completed its handover phase, and tells the controller.
+//! The aggregator's `version/mod.rs` explains phases and steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use streamgauge_engine::catalogue;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::flow::{source_id, split_source};
 use streamgauge_engine::version::{
-    Begin, Cut, Duty, Gate, Offsets, Position, Scope, Standing, Step, cut, flow_reach_ms,
+    Begin, Cut, Gate, HandoverPhase, Offsets, Position, Scope, Standing, Step, cut, flow_reach_ms,
 };
 use streamgauge_engine::watermark::{UNORDERED, WATERMARK_MIN};
 use streamgauge_engine::window::WindowAssigner;
@@ -39,7 +39,7 @@ const REPLACING_PATIENCE: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// See the top of this file.
-pub struct Steward {
+pub struct HandoverTask {
     pub job: JobContext,
     pub spec: Arc<JobSpec>,
     pub start: Arc<StartMark>,
@@ -50,7 +50,7 @@ pub struct Steward {
     pub watermark_max: watch::Sender<i64>,
 }
 
-impl Steward {
+impl HandoverTask {
     /// Runs until it is told to stop, which follows when the controller has taken the step.
     pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<(), JobError> {
         tokio::select! {
@@ -69,7 +69,7 @@ impl Steward {
     /// version that ends updates them as a part of its step.
     async fn keep_copies_current(&self) -> Result<(), JobError> {
         if !self.spec.version.is_replacing_results()
-            && self.spec.duty != Duty::End
+            && self.spec.phase != HandoverPhase::End
             && let Some(mut copies) = Copies::open(&self.job, &self.spec)?
         {
             copies.keep_current().await?;
@@ -113,15 +113,15 @@ impl Steward {
     async fn step(&self) -> Result<Step, JobError> {
         let end = self.spec.version.end.as_ref();
         let last_result_ms = self.scope.last_end_ms.saturating_sub(1);
-        match &self.spec.duty {
-            Duty::CatchUp if self.spec.version.has_caught_up() => {
+        match &self.spec.phase {
+            HandoverPhase::CatchUp if self.spec.version.has_caught_up() => {
                 self.read_to_ends().await?;
                 if !self.spec.version.clears_topic() {
                     self.reach_stale_results().await?;
                 }
                 return Ok(Step::Offsets(Offsets::default()));
             }
-            Duty::CatchUp if self.spec.version.clears_topic() => {
+            HandoverPhase::CatchUp if self.spec.version.clears_topic() => {
                 let states = self.read_to_ends().await?;
                 let newest_ms = states.iter().filter_map(|it| it.newest_ms).max();
                 if let Some(newest_ms) = newest_ms.filter(|_| self.job.plan.waits_for_event_time())
@@ -129,8 +129,10 @@ impl Steward {
                     self.reach_soon(newest_ms).await?;
                 }
             }
-            Duty::CatchUp if self.spec.version.is_staging() => drop(self.read_to_ends().await?),
-            Duty::CatchUp if self.spec.gate == Gate::Open => {
+            HandoverPhase::CatchUp if self.spec.version.is_staging() => {
+                drop(self.read_to_ends().await?)
+            }
+            HandoverPhase::CatchUp if self.spec.gate == Gate::Open => {
                 self.read_to_ends().await?;
                 if self.reach_stale_results().await? && self.newest_stale_ms().await?.is_some() {
                     return Ok(Step::Offsets(Offsets::default()));
@@ -138,16 +140,16 @@ impl Steward {
             }
             // A copy that has begun is completed. Otherwise a deposed broker could go on with it
             // after the next version's.
-            Duty::End if self.is_copying() => self.replace().await?,
-            Duty::Wait if self.spec.version.is_sweeping() => self.replace().await?,
-            Duty::Run | Duty::Wait => std::future::pending().await,
-            Duty::NameCut(next) => {
+            HandoverPhase::End if self.is_copying() => self.replace().await?,
+            HandoverPhase::Wait if self.spec.version.is_sweeping() => self.replace().await?,
+            HandoverPhase::Run | HandoverPhase::Wait => std::future::pending().await,
+            HandoverPhase::NameCut(next) => {
                 return Ok(Step::Cut(self.cut(next, &self.states(|_| true).await?)));
             }
-            Duty::NameOffsets => {
+            HandoverPhase::NameOffsets => {
                 return Ok(Step::Offsets(self.offsets(&self.states(|_| true).await?)));
             }
-            Duty::Pass => {
+            HandoverPhase::Pass => {
                 // If all results of a group have one key, none may follow the next version's.
                 let next = end.filter(|_| !self.job.plan.keeps_latest_only());
                 let time_ms = next.map_or(last_result_ms, |cut| {
@@ -155,7 +157,7 @@ impl Steward {
                 });
                 self.reach(time_ms, |_| true).await?;
             }
-            Duty::Close => {
+            HandoverPhase::Close => {
                 let plan = &self.job.plan;
                 let closed_at = last_result_ms.saturating_add(plan.allowed_lateness_ms);
                 // A join takes records that are behind the watermark by a part of its interval.
@@ -167,18 +169,18 @@ impl Steward {
                 };
                 self.reach(closed_at, is_closed).await?;
             }
-            Duty::Finish => {
+            HandoverPhase::Finish => {
                 let close_ms = end.and_then(|cut| cut.close_ms);
                 self.states(|state| close_ms <= Some(state.watermark))
                     .await?;
             }
-            Duty::End => {
+            HandoverPhase::End => {
                 self.states(|_| true).await?;
                 if let Some(mut copies) = Copies::open(&self.job, &self.spec)? {
                     copies.update().await?;
                 }
             }
-            Duty::CatchUp => self.catch_up().await,
+            HandoverPhase::CatchUp => self.catch_up().await,
         }
         Ok(Step::Done)
     }
@@ -273,7 +275,7 @@ impl Steward {
                 let positions = before.iter().map(|it| it.source_position);
                 positions.take(first_stage).min() <= Some(state.source_position)
             };
-            let is_finishing = self.spec.duty == Duty::Finish;
+            let is_finishing = self.spec.phase == HandoverPhase::Finish;
             let is_through = match before.len() < first_stage {
                 true => !is_finishing || self.has_read_all(state),
                 false => !is_finishing && !self.is_copying() || has_all(),
@@ -390,29 +392,35 @@ impl Steward {
     fn latest_ms(&self, state: &MergeState, newest_result_ms: Option<i64>) -> Option<i64> {
         let plan = &self.job.plan;
         let now_ms = (self.job.config.clock)();
-        let of_watermarks = state.covers.iter().filter_map(|(source, cover)| {
-            let watermark =
-                Some(cover.state.watermark).filter(|watermark| *watermark > WATERMARK_MIN);
-            let after = |bound_ms: i64| Some(watermark?.saturating_add(bound_ms).saturating_add(1));
-            // Another job's promises raise the watermark too, so its disorder is only a bound.
-            let of_results = match self.spec.inputs.get(split_source(*source).0)?.time {
-                TimeSpec::Results {
-                    disorder_ms: UNORDERED,
-                    ..
-                }
-                | TimeSpec::Interleaved { .. } => Some(now_ms),
-                TimeSpec::Results { disorder_ms, .. } => after(disorder_ms).min(Some(now_ms)),
-                _ => None,
-            };
-            // A result's `window_end` is a millisecond after its timestamp.
-            let of_results = newest_result_ms
-                .map(|newest_ms| newest_ms.saturating_add(1))
-                .or(of_results);
-            // The watermark may be far behind the history that was read, and events have no panes.
-            let is_held = plan.sends_events() && cover.to_offset < self.start.stored_to(*source);
-            let of_history = is_held.then_some(now_ms);
-            after(plan.max_out_of_orderness_ms).max(of_results.max(of_history))
-        });
+        let of_watermarks = state
+            .offset_ranges
+            .iter()
+            .filter_map(|(source, offset_range)| {
+                let watermark = Some(offset_range.state.watermark)
+                    .filter(|watermark| *watermark > WATERMARK_MIN);
+                let after =
+                    |bound_ms: i64| Some(watermark?.saturating_add(bound_ms).saturating_add(1));
+                // Another job's promises raise the watermark too, so its disorder is only a bound.
+                let of_results = match self.spec.inputs.get(split_source(*source).0)?.time {
+                    TimeSpec::Results {
+                        disorder_ms: UNORDERED,
+                        ..
+                    }
+                    | TimeSpec::Interleaved { .. } => Some(now_ms),
+                    TimeSpec::Results { disorder_ms, .. } => after(disorder_ms).min(Some(now_ms)),
+                    _ => None,
+                };
+                // A result's `window_end` is a millisecond after its timestamp.
+                let of_results = newest_result_ms
+                    .map(|newest_ms| newest_ms.saturating_add(1))
+                    .or(of_results);
+                // The watermark may be far behind the history that was read, and events have no
+                // panes.
+                let is_held =
+                    plan.sends_events() && offset_range.to_offset < self.start.stored_to(*source);
+                let of_history = is_held.then_some(now_ms);
+                after(plan.max_out_of_orderness_ms).max(of_results.max(of_history))
+            });
         // The bound on out-of-orderness may have been greater when these records were read.
         let of_panes = state.open_panes.iter().map(|pane| match plan.window {
             WindowAssigner::Session(_) => pane.end().saturating_sub(plan.window.reach_ms()),
