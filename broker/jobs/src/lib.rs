@@ -41,7 +41,7 @@ mod source;
 mod state;
 pub mod status;
 
-mod account;
+mod offset_stats;
 
 mod error;
 

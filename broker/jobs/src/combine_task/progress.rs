@@ -6,7 +6,7 @@ use streamgauge_cluster::cluster::vanished::STUCK_MS_MAX;
 use streamgauge_engine::watermark::least_active;
 
 use super::Running;
-use crate::account::Sent;
+use crate::offset_stats::Sent;
 use crate::status::progress::{Cursor, Sample};
 use crate::status::{CombineStatus, JobState, RecordExample, SourceStatus};
 
@@ -129,7 +129,9 @@ impl Running<'_> {
             Some((*source, sent))
         });
         let sent = sent.collect();
-        self.task.status.books(|books| books.sent = sent);
+        self.task
+            .status
+            .offset_tracker(|offset_tracker| offset_tracker.sent = sent);
     }
 
     /// Adds the combiner's new bad records to those of the job. A new combiner counts from 0, but

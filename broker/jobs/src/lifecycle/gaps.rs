@@ -48,7 +48,10 @@ impl Gaps<'_> {
             if quiet_since.elapsed() > MARK_INTERVAL_MAX {
                 interval = STORE_INTERVAL;
             }
-            let marks = || self.status.books(|books| books.incomplete());
+            let marks = || {
+                self.status
+                    .offset_tracker(|offset_tracker| offset_tracker.incomplete())
+            };
             let stored = marks();
             if self.retried(|| self.store_marks()).await {
                 // A loss among the first records of a window looks major until the others arrive.
@@ -86,7 +89,7 @@ impl Gaps<'_> {
     async fn store_missed(&self) -> Result<bool, String> {
         let missed = self
             .status
-            .books(|books| books.report(self.spec.version.number));
+            .offset_tracker(|offset_tracker| offset_tracker.report(self.spec.version.number));
         self.change(missed).await
     }
 
@@ -107,7 +110,9 @@ impl Gaps<'_> {
 
     fn incomplete(&self) -> JobGapChange {
         let (plan, version) = (&self.job.plan, &self.spec.version);
-        let (mut windows, session_ms) = self.status.books(|it| (it.incomplete(), it.session_ms()));
+        let (mut windows, session_ms) = self
+            .status
+            .offset_tracker(|it| (it.incomplete(), it.session_ms()));
         windows.add_all(&plan.affected_windows(&windows.around(0, session_ms)));
         if let Some(replaced) = self.start.replaced
             && version.replaces_by_parts()

@@ -201,7 +201,9 @@ async fn start(
     let inputs = ids.zip(plan.source_topics().into_iter().map(str::to_owned));
     let start_offsets = sources.keys().map(|it| (*it, mark.start_offset(*it)));
     let later = later_stages(plan, spec.internal.partitions);
-    status.books(|books| books.open(inputs.collect(), start_offsets.collect(), later.clone()));
+    status.offset_tracker(|offset_tracker| {
+        offset_tracker.open(inputs.collect(), start_offsets.collect(), later.clone())
+    });
     let (version, partitions) = (&spec.version, spec.internal.partitions);
     let (text, targets) = (&version.declaration, version.partitions);
     let unused = || {

@@ -58,8 +58,8 @@ use streamgauge_protocol::batch::{
 use streamgauge_protocol::varint;
 use uuid::Uuid;
 
-use crate::account::{Ledger, Losses};
 use crate::error::JobError;
+use crate::offset_stats::{Ledger, Losses};
 
 const KEY_START: &[u8] = b"start";
 const KEY_RULES: &[u8] = b"rules";

@@ -39,8 +39,8 @@ use streamgauge_engine::plan::Plan;
 use streamgauge_engine::remedy::{Evidence, is_missing_time};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
-use crate::account::{Books, Ledger, Losses, count_reason, missed_warning};
 use crate::clock::progress_ms;
+use crate::offset_stats::{Ledger, Losses, OffsetTracker, count_reason, missed_warning};
 use crate::partitions::log::Outage;
 pub(crate) use crate::status::advice::reset_advice;
 use crate::status::advice::{
@@ -53,7 +53,7 @@ use crate::status::requests::{ForecastRequest, Inbox};
 use health::Health;
 use streamgauge_process::{clock, logging};
 
-pub use crate::account::{Account, LateShare, RecordExample, UnreadableRecords};
+pub use crate::offset_stats::{Account, LateShare, RecordExample, UnreadableRecords};
 pub use blind_spots::BlindRule;
 pub use health::Blindness;
 pub use limits::LimitUse;
@@ -442,7 +442,7 @@ struct Kept {
     late: Reminder,
     askable: Option<Askable>,
     health: Health,
-    books: Books,
+    offset_tracker: OffsetTracker,
     tracker: Tracker,
     /// The tables of which combine has no copy, by their inputs.
     fallbacks: Vec<(usize, Fallback)>,
@@ -455,9 +455,9 @@ struct Kept {
 }
 
 impl Kept {
-    fn settle_books(&mut self) {
+    fn settle_offsets(&mut self) {
         let merges = &self.status.merges;
-        self.books
+        self.offset_tracker
             .settle(|it| Some(merges.get(&it)?.progress.source_position));
     }
 }
@@ -465,22 +465,25 @@ impl Kept {
 impl StatusCell {
     pub fn read(&self) -> JobStatus {
         self.change(|kept| {
-            kept.settle_books();
+            kept.settle_offsets();
             let mut status = kept.status.clone();
             if let Some(Askable { plan, .. }) = &kept.askable {
                 status.warnings = kept.health.warnings(&status, plan);
             }
             let accounts = status.sources.iter().filter_map(|(source, position)| {
-                Some((*source, kept.books.account(*source, position.end_offset)?))
+                Some((
+                    *source,
+                    kept.offset_tracker.account(*source, position.end_offset)?,
+                ))
             });
             status.accounts = accounts.collect();
             status.account = Account::total(status.accounts.values());
             let total = status.account.map_or(u64::MAX, |it| it.unreadable);
-            status.unreadable = kept.books.reasons(total);
+            status.unreadable = kept.offset_tracker.reasons(total);
             let may_reset = (kept.askable.as_ref()).is_none_or(|it| it.plan.rules.is_none());
-            status.show_gaps(&kept.books.gaps(status.version), may_reset);
+            status.show_gaps(&kept.offset_tracker.gaps(status.version), may_reset);
             let plan = kept.askable.as_ref().map(|askable| &*askable.plan);
-            status.disorder = kept.books.disorder();
+            status.disorder = kept.offset_tracker.disorder();
             if let Some(plan) = plan {
                 status.has_outer_where = plan.result_filter() == "where";
                 status.has_rules = plan.rules.is_some();
@@ -532,16 +535,17 @@ impl StatusCell {
                     .blind_spots
                     .blind_rules(plan, status.merges.len());
                 let is_watched = plan.rules.is_none() && plan.late_topic.is_none();
-                progress.recently_late = Some(kept.books.recently_late(status.reported_at_ms))
-                    .filter(|it| is_watched && it.late > 0);
+                progress.recently_late =
+                    Some(kept.offset_tracker.recently_late(status.reported_at_ms))
+                        .filter(|it| is_watched && it.late > 0);
                 progress.tolerates_late_records =
                     plan.declares_bound() && !plan.keeps_closed_windows();
                 status
                     .advice
-                    .extend(advice::on_dropped(kept.books.dropped(), plan));
+                    .extend(advice::on_dropped(kept.offset_tracker.dropped(), plan));
             }
-            (progress.latest, progress.account) = (kept.books.latest(), status.account);
-            progress.filtered = Some(kept.books.filtered());
+            (progress.latest, progress.account) = (kept.offset_tracker.latest(), status.account);
+            progress.filtered = Some(kept.offset_tracker.filtered());
             if plan.is_some_and(|it| it.rules.is_some()) {
                 // Rules ignore the revisions of windows that they have evaluated.
                 progress.latest.late = 0;
@@ -559,14 +563,14 @@ impl StatusCell {
         })
     }
 
-    pub(super) fn books<T>(&self, change: impl FnOnce(&mut Books) -> T) -> T {
-        self.change(|kept| change(&mut kept.books))
+    pub(super) fn offset_tracker<T>(&self, change: impl FnOnce(&mut OffsetTracker) -> T) -> T {
+        self.change(|kept| change(&mut kept.offset_tracker))
     }
 
     pub(super) fn set_ledger(&self, internal_partition: i32, ledger: Ledger) {
         let has_missed = self.change(|kept| {
-            kept.settle_books();
-            kept.books.set_ledger(internal_partition, ledger)
+            kept.settle_offsets();
+            kept.offset_tracker.set_ledger(internal_partition, ledger)
         });
         if has_missed {
             self.missed_more.notify_one();
@@ -574,7 +578,9 @@ impl StatusCell {
     }
 
     pub(super) fn set_losses(&self, internal_partition: i32, losses: Losses) {
-        if self.books(|books| books.set_losses(internal_partition, losses)) {
+        if self
+            .offset_tracker(|offset_tracker| offset_tracker.set_losses(internal_partition, losses))
+        {
             self.marked_more.notify_one();
         }
     }

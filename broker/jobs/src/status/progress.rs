@@ -75,13 +75,13 @@ pub struct Progress {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tolerates_late_records: bool,
     /// The counts of the hour up to the job's last record.
-    pub(crate) latest: crate::account::RecentCounts,
+    pub(crate) latest: crate::offset_stats::RecentCounts,
     /// See [`JobStatus::account`]. A summary has it only here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<super::Account>,
     /// The filtered records in the period of the account.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) filtered: Option<crate::account::Filtered>,
+    pub(crate) filtered: Option<crate::offset_stats::Filtered>,
     /// [`JobStatus::reason`] with its commands in backticks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,

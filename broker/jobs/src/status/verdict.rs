@@ -8,7 +8,7 @@ use streamgauge_engine::message::Message;
 use streamgauge_engine::share::Share;
 
 use super::{Account, JobState, JobStatus, JobSummary};
-use crate::account::{Filtered, RecentCounts};
+use crate::offset_stats::{Filtered, RecentCounts};
 
 /// `Display` gives a line such as `healthy: 5 s behind, 0.1 % unreadable`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

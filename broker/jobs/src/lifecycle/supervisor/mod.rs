@@ -207,7 +207,9 @@ impl Supervisor {
                 status.keeps_earlier_results = version.keeps_earlier_results();
                 status.handover = topic.versions.describe(version.number);
             });
-            self.statuses.cell(&key).books(|books| books.gaps = gaps);
+            self.statuses
+                .cell(&key)
+                .offset_tracker(|offset_tracker| offset_tracker.gaps = gaps);
         }
         for (key, topic, version) in versions(&declared) {
             self.reconcile_job(&key, topic, version).await;

@@ -212,7 +212,7 @@ impl Running {
         let is_new = header.last_offset() >= self.merger.next_offset();
         let by_lateness = self.task.plan.late_at(self.merger.watermark());
         let late_at_ms = self.merger.floor().unwrap_or(by_lateness);
-        let first_ms = &mut self.bookkeeper.losses.first_ms;
+        let first_ms = &mut self.ledger_writer.losses.first_ms;
         self.merger.note_first_time(*first_ms);
         *first_ms =
             (self.merger).note_first_time(tallies.as_ref().and_then(Tallies::first_time_ms));
@@ -228,7 +228,8 @@ impl Running {
         if is_new && outputs.refused.is_none() {
             // An exchange has no tallies, but its rows may turn out late or unreadable.
             let of_exchange = self.task.is_later_stage.then(Tallies::default);
-            self.bookkeeper.begin(tallies.or(of_exchange), late_at_ms);
+            self.ledger_writer
+                .begin(tallies.or(of_exchange), late_at_ms);
             self.batch_at_ms = header.max_timestamp;
         }
         if self.merger.counters().batches_refused > refused_before
@@ -259,18 +260,19 @@ impl Running {
         if outputs.results.len() + outputs.late.len() + outputs.dead_letters.len() > 0 {
             self.follow_compression();
         }
-        self.bookkeeper.note(&self.task.plan, &outputs);
+        self.ledger_writer.note(&self.task.plan, &outputs);
         if self.merger.is_done() {
             let dropped = self.merger.take_dropped();
-            (self.bookkeeper).note_filtered_results(self.merger.observed().left_out_by_having);
-            self.bookkeeper.enter_losses(
+            (self.ledger_writer).note_filtered_results(self.merger.observed().left_out_by_having);
+            self.ledger_writer.enter_losses(
                 &self.task.plan,
                 &dropped,
                 self.merger.watermark(),
                 self.batch_at_ms,
             );
             let start_offset = |source| self.task.start.start_offset(source);
-            self.bookkeeper.finish(self.merger.covers(), start_offset);
+            self.ledger_writer
+                .finish(self.merger.covers(), start_offset);
         }
         let status = &self.task.links.status;
         if let Some(latest) = outputs.late.last() {

@@ -14,9 +14,9 @@ use uuid::Uuid;
 use super::cleaning::Cleaning;
 use super::runs::{Runs, random_seed};
 use super::{MergeTask, Running};
-use crate::account::Bookkeeper;
 use crate::error::JobError;
 use crate::merge::output::{OutputWriter, output_counts};
+use crate::offset_stats::LedgerWriter;
 use crate::state::checkpoint::Checkpoints;
 use crate::state::disk::replicas;
 use crate::state::internal::{CheckpointMeta, Fence, StartMark};
@@ -138,11 +138,11 @@ impl Running {
         let state_offset = checkpoint.as_ref().map_or(0, |it| it.state_offset);
         let position = merger.next_offset().max(state_offset);
         let ledger = checkpoint.as_ref().map(|it| it.ledger.clone());
-        let mut bookkeeper = Bookkeeper::new(ledger.unwrap_or_default());
+        let mut ledger_writer = LedgerWriter::new(ledger.unwrap_or_default());
         if let Some(checkpoint) = &checkpoint {
-            bookkeeper.losses.clone_from(&checkpoint.losses);
+            ledger_writer.losses.clone_from(&checkpoint.losses);
         }
-        bookkeeper.finish(merger.covers(), |source| task.start.start_offset(source));
+        ledger_writer.finish(merger.covers(), |source| task.start.start_offset(source));
         let batch_at_ms = checkpoint.as_ref().map_or(0, |it| it.batch_at_ms);
         let fence = checkpoint
             .map(|checkpoint| *checkpoint.fence)
@@ -163,7 +163,7 @@ impl Running {
             replicas: replicas(&*task.cluster, &task.plan.topic),
             cache_bytes_max: usize::MAX,
             disk: DiskUse::default(),
-            bookkeeper,
+            ledger_writer,
             position,
             batch_at_ms,
             covered_at_ms: i64::MIN,
@@ -239,8 +239,8 @@ impl Running {
             output_ends: self.outputs.ends(),
             output_generations: self.outputs.generations(),
             fence: Box::new(self.fence.clone()),
-            ledger: self.bookkeeper.ledger().clone(),
-            losses: Box::new(self.bookkeeper.losses.clone()),
+            ledger: self.ledger_writer.ledger().clone(),
+            losses: Box::new(self.ledger_writer.losses.clone()),
             layout: self.task.layout_hash(self.merger.plan(), &self.fence),
             runs: None,
         };

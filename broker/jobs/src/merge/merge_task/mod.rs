@@ -26,9 +26,9 @@ use tokio::time::Instant;
 use super::exchange::ExchangeLogs;
 use super::merge_links::{MergeLinks, MergeState};
 use super::output::{OutputLogs, OutputWriter};
-use crate::account::Bookkeeper;
 use crate::config::Clock;
 use crate::error::JobError;
+use crate::offset_stats::LedgerWriter;
 use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::{JobLog, LogError};
 use crate::safeguards::budget::Share;
@@ -86,7 +86,7 @@ struct Running {
     checkpoints: Checkpoints,
     runs: runs::Runs,
     cleaning: cleaning::Cleaning,
-    bookkeeper: Bookkeeper,
+    ledger_writer: LedgerWriter,
     /// The timestamp of the last batch.
     batch_at_ms: i64,
     /// When the coverage of the rules was last published.
@@ -206,11 +206,11 @@ impl Running {
             let progressed =
                 has_applied || has_flushed || (was_behind && !self.is_behind_with_runs());
             // A handover that follows the answer must find the version's gaps.
-            if let Some(ledger) = self.bookkeeper.take_change() {
+            if let Some(ledger) = self.ledger_writer.take_change() {
                 let status = &self.task.links.status;
                 status.set_losses(
                     self.task.internal_partition,
-                    self.bookkeeper.losses.report(),
+                    self.ledger_writer.losses.report(),
                 );
                 status.set_ledger(self.task.internal_partition, ledger);
                 self.publish_coverage();

@@ -36,12 +36,12 @@ impl Running {
                 newest_result_ms: self.merger.newest_result_ms(),
                 epoch: self.fence.epoch,
                 is_written: self.outputs.is_drained(),
-                current_at_ms: self.bookkeeper.ledger().current_at_ms(),
-                tables: self.bookkeeper.ledger().tables(),
+                current_at_ms: self.ledger_writer.ledger().current_at_ms(),
+                tables: self.ledger_writer.ledger().tables(),
                 source_position: self.merger.source_position(),
                 floor: self.merger.floor(),
-                newest_ms: self.bookkeeper.ledger().newest_ms(),
-                newest_by_source: self.bookkeeper.ledger().newest_by_source(),
+                newest_ms: self.ledger_writer.ledger().newest_ms(),
+                newest_by_source: self.ledger_writer.ledger().newest_by_source(),
                 batch_at_ms: self.batch_at_ms,
             };
             drop(reply.send(state));

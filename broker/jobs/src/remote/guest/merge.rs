@@ -13,11 +13,11 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::Host;
-use crate::account::{Ledger, Losses};
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeLinks, MergeSetup, MergeState};
 use crate::merge::opening::Opening;
 use crate::merge::writer_times::Times;
+use crate::offset_stats::{Ledger, Losses};
 use crate::spec::{JobContext, STOP_TIME_MAX};
 use crate::status::{LateExample, MergeStatus, StatusCell, UnreadableRecords};
 
@@ -261,9 +261,13 @@ impl Guest {
 
     fn news(&self) -> MergeNews {
         let (links, partition) = (&self.links, self.setup.partition);
-        let ledger = links.status.books(|books| books.ledger(partition).cloned());
-        let losses = links.status.books(|books| books.losses(partition).cloned());
-        links.status.update(|status| MergeNews {
+        let ledger = links
+            .status
+            .offset_tracker(|it| it.ledger(partition).cloned());
+        let losses = links
+            .status
+            .offset_tracker(|it| it.losses(partition).cloned());
+        links.status.update(|status| MergeUpdate {
             ledger,
             losses,
             status: status.merges.get(&partition).copied(),

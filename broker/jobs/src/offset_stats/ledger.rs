@@ -82,7 +82,7 @@ impl Ledger {
 }
 
 /// Enters a batch into the ledger once the batch has given all its outputs.
-pub struct Bookkeeper {
+pub struct LedgerWriter {
     ledger: Ledger,
     pub losses: Losses,
     batch: Option<Batch>,
@@ -110,19 +110,19 @@ enum Trouble {
     Counted,
 }
 
-impl Bookkeeper {
-    /// The first call of [`Bookkeeper::finish`] enters the offsets that the restored state has and
-    /// the ledger lacks, because an earlier release has written the checkpoint.
-    pub fn new(ledger: Ledger) -> Bookkeeper {
-        let mut bookkeeper = Bookkeeper {
+impl LedgerWriter {
+    /// The first call of [`LedgerWriter::finish`] enters the offsets that the restored state has
+    /// and the ledger lacks, because an earlier release has written the checkpoint.
+    pub fn new(ledger: Ledger) -> LedgerWriter {
+        let mut ledger_writer = LedgerWriter {
             ledger,
             batch: None,
             filtered_results: 0,
             losses: Losses::default(),
             has_changed: true,
         };
-        bookkeeper.begin(None, i64::MIN);
-        bookkeeper
+        ledger_writer.begin(None, i64::MIN);
+        ledger_writer
     }
 
     pub fn ledger(&self) -> &Ledger {
@@ -184,7 +184,8 @@ impl Bookkeeper {
         self.losses.filtered.results += count.saturating_sub(before);
     }
 
-    /// Enters the losses of the batch that was written at `at_ms`. [`Bookkeeper::finish`] is next.
+    /// Enters the losses of the batch that was written at `at_ms`. [`LedgerWriter::finish`] is
+    /// next.
     pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, watermark_ms: i64, at_ms: i64) {
         let Some(Batch {
             tallies: Some(tallies),
@@ -327,13 +328,13 @@ mod tests {
             };
             [(0, cover)].into_iter()
         };
-        let mut books = Bookkeeper::new(Ledger::default());
-        books.finish(covers(30), |_| 10);
-        books.begin(Some(Tallies::default()), i64::MIN);
-        books.finish(covers(35), |_| 10);
-        books.begin(None, i64::MIN);
-        books.finish(covers(37), |_| 10);
-        let entry = books.ledger().0[&0];
+        let mut writer = LedgerWriter::new(Ledger::default());
+        writer.finish(covers(30), |_| 10);
+        writer.begin(Some(Tallies::default()), i64::MIN);
+        writer.finish(covers(35), |_| 10);
+        writer.begin(None, i64::MIN);
+        writer.finish(covers(37), |_| 10);
+        let entry = writer.ledger().0[&0];
         assert_eq!((entry.to_offset, entry.tally.uncounted), (37, 22));
     }
 }

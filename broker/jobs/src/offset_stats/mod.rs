@@ -1,21 +1,21 @@
 //! Accounts for every offset of a job's source partitions.
 //!
-//! Each merge task keeps a [`Ledger`] of the offsets that it has applied. [`Books`] joins the
-//! ledgers with the ends of the sources, and with the job's gaps in the metadata.
+//! Each merge task keeps a [`Ledger`] of the offsets that it has applied. [`OffsetTracker`] joins
+//! the ledgers with the ends of the sources, and with the job's gaps in the metadata.
 
-mod books;
 mod ledger;
 mod losses;
 mod reasons;
+mod tracker;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use books::{Books, Sent, missed_warning};
-pub(crate) use ledger::{Bookkeeper, Ledger};
+pub(crate) use ledger::{Ledger, LedgerWriter};
 pub use losses::{Filtered, LateShare};
 pub(crate) use losses::{Losses, RecentCounts};
 pub(crate) use reasons::{Reasons, count_reason};
 pub use reasons::{RecordExample, UnreadableRecords};
+pub(crate) use tracker::{OffsetTracker, Sent, missed_warning};
 
 /// What became of the offsets of a source partition, or of all of them. The other fields add up to
 /// `end_offset`.

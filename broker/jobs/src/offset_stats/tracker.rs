@@ -19,7 +19,7 @@ const NAMED_MAX: usize = 3;
 
 /// What the job leader knows of the offsets of one version of a job.
 #[derive(Debug, Default)]
-pub struct Books {
+pub struct OffsetTracker {
     /// The id and the name of each input's topic.
     inputs: Vec<(Uuid, String)>,
     /// By source partition.
@@ -54,7 +54,7 @@ pub struct Sent {
     pub covered_to: Vec<i64>,
 }
 
-impl Books {
+impl OffsetTracker {
     /// Forgets an earlier run, because the merge tasks are about to restore their ledgers.
     pub fn open(
         &mut self,
@@ -62,12 +62,12 @@ impl Books {
         start_offsets: BTreeMap<i32, i64>,
         later: Range<i32>,
     ) {
-        *self = Books {
+        *self = OffsetTracker {
             inputs,
             start_offsets,
             later,
             gaps: Arc::clone(&self.gaps),
-            ..Books::default()
+            ..OffsetTracker::default()
         };
     }
 
