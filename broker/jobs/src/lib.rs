@@ -14,7 +14,7 @@
 //!
 //! A job's *home* is the leader of its first internal partition. The combine task runs there, but
 //! lets the leaders of the source partitions fold their records (`delegation`). Each merge task
-//! runs where its partition is led (`merge_place`). `guest` is the other side of both. While a
+//! runs where its partition is led (`merge_place`). `worker` is the other side of both. While a
 //! changed declaration takes over, each *version* runs like a job of its own (`handover`).
 //!
 //! Jobs see logs and metadata through two narrow traits ([`log::JobLog`], [`cluster::JobCluster`]).

@@ -491,7 +491,7 @@ impl Node {
     }
 
     /// Serves the request of a broker whose disk is empty. The answer comes to `answers`.
-    pub fn serve_guest(&self, from: usize, request: Bytes, answers: Sender<Bytes>) {
+    pub fn serve_joining_peer(&self, from: usize, request: Bytes, answers: Sender<Bytes>) {
         let inbox = self.start_of(|start| start.inbox.clone());
         if let (Some(life), Some(inbox)) = (&self.life, inbox) {
             let answer = inbox.request(broker_id(from), request);

@@ -18,7 +18,7 @@
 //!          13 │ nothing                    to any broker: which levels does it know?
 //!          14 │ a caller, JSON │ 0 │ as 2  to the controller
 //!          15 │ a question, JSON           to a replica of `_schemas`: `registry`
-//!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::guest`
+//!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::worker`
 //!          17 │ nothing                    to any broker, about its part of the links: `links`
 //!          18 │ a question, JSON           to any broker, about its health: `alerting::built_in`
 //!          19 │ about a share-partition    to its coordinator or its leader: `share`

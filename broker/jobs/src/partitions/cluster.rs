@@ -85,7 +85,7 @@ pub trait JobCluster: Send + Sync + 'static {
     /// is none.
     fn worker(&self, topic_id: Uuid, partition: i32) -> Option<i32>;
 
-    /// Sends a request of [`crate::remote::guest`] to another broker.
+    /// Sends a request of [`crate::remote::worker`] to another broker.
     fn ask(
         &self,
         broker: i32,

@@ -18,8 +18,8 @@ use streamgauge_process::logging;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::guest::fold::{FoldRequest, Hold};
-use super::guest::{self, Request};
+use super::worker::fold::{FoldRequest, Hold};
+use super::worker::{self, Request};
 use crate::partitions::log::JobLog;
 use crate::source::source_time::SourceTimes;
 use crate::spec::RESULT_INTERVAL_MS;
@@ -169,7 +169,7 @@ impl Delegation {
                 now_ms,
                 hold: hold.unwrap_or_default(),
             }));
-            let asking = guest::ask(
+            let asking = worker::ask(
                 &*self.job.cluster,
                 broker,
                 &request,

@@ -11,8 +11,8 @@ use streamgauge_process::logging;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::guest::merge::{HELD, MergeAnswer, MergeNews, MergeRequest};
-use super::guest::{self, Request};
+use super::worker::merge::{HELD, MergeAnswer, MergeNews, MergeRequest};
+use super::worker::{self, Request};
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeLinks, MergeLogs, MergeSetup, MergeState};
 use crate::spec::JobContext;
@@ -111,7 +111,7 @@ impl MergePlace {
             tokio::time::sleep(if shuns { SHUNNED_FOR } else { LOOK_INTERVAL }).await;
             let leader = self.other_leader();
             if let Some(leader) = leader
-                && guest::ask(&*self.job.cluster, leader, &Request::Ping, Duration::ZERO)
+                && worker::ask(&*self.job.cluster, leader, &Request::Ping, Duration::ZERO)
                     .await
                     .is_ok()
             {
@@ -157,7 +157,7 @@ impl MergePlace {
     async fn ask(&self, broker: i32, request: MergeRequest) -> Option<MergeAnswer> {
         let request = Request::Merge(request);
         for _ in 0..SILENCES_MAX {
-            match guest::ask(&*self.job.cluster, broker, &request, HELD).await {
+            match worker::ask(&*self.job.cluster, broker, &request, HELD).await {
                 Ok(answer) => return serde_json::from_slice(&answer).ok(),
                 Err(reason) => logging::debug!(
                     topic = self.setup.spec.name,

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::connection::{ConnectionError, FrameReader, FrameWriter, halves};
 use super::frame::{Answer, Frame, OVERHEAD_BYTES_MAX};
 use super::handshake::{Hello, Protocol, Received, Refusal, Verdict, check_peer};
-use super::{Limits, Shared, guest, stopped};
+use super::{Limits, Shared, joining, stopped};
 
 /// Accepts and serves other brokers until told to stop; then waits for those under way.
 pub(super) async fn run(
@@ -80,7 +80,7 @@ async fn serve(
         turn,
     } = opened;
     let Some(mut turn) = turn else {
-        let served = guest::serve(reader, writer, peer, &*shared.inbox).await;
+        let served = joining::serve(reader, writer, peer, &*shared.inbox).await;
         return served.err().unwrap_or(ConnectionError::Closed);
     };
     logging::debug!(peer, %address, "a broker connected");
@@ -103,7 +103,7 @@ struct Opened {
     peer: i32,
     reader: FrameReader,
     writer: FrameWriter,
-    /// `None` for a [`guest`], which does not replace the connection of a running broker.
+    /// `None` for a [`joining`] peer, which does not replace the connection of a running broker.
     turn: Option<Turn>,
 }
 
@@ -164,7 +164,7 @@ async fn open(
     // The peer hears that it may begin only when its older connection delivers no more. So what it
     // sends on two connections never mixes.
     let peer = sender.node_id;
-    let turn = match sender.directory_id == guest::DIRECTORY_ID {
+    let turn = match sender.directory_id == joining::DIRECTORY_ID {
         true => None,
         false => Some(registry.replace(peer).await),
     };

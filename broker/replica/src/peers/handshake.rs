@@ -19,7 +19,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::directory::replacement_epoch;
-use super::guest;
+use super::joining;
 
 /// "SGPR".
 const MAGIC: u32 = 0x5347_5052;
@@ -120,7 +120,8 @@ pub enum Refusal {
 ///
 /// A broker that comes with another directory has forgotten its votes and what it acknowledged.
 /// With its help a majority could forget it, too. So such a broker is not listened to at all,
-/// unless it is a guest, or the controller has given it a later directory than the known one.
+/// unless it is a joining peer, or the controller has given it a later directory than the known
+/// one.
 pub fn check_peer(
     hello: &Received<Hello>,
     own: &Identity,
@@ -151,7 +152,7 @@ pub fn check_peer(
         });
     }
     let claimed = hello.sender.directory_id;
-    match known(hello.sender.node_id).filter(|_| claimed != guest::DIRECTORY_ID) {
+    match known(hello.sender.node_id).filter(|_| claimed != joining::DIRECTORY_ID) {
         Some(known)
             if known != claimed && replacement_epoch(claimed) <= replacement_epoch(known) =>
         {
@@ -395,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_and_a_later_directory_are_accepted_and_an_earlier_one_is_not() {
+    fn a_joining_peer_and_a_later_directory_are_accepted_and_an_earlier_one_is_not() {
         let at = |epoch| crate::peers::directory::replacement(Uuid::new_v4(), epoch);
         let is_accepted = |claimed, known| {
             let mut hello = hello(1, 2, None);
@@ -403,7 +404,9 @@ mod tests {
             check_peer(&Received::Known(hello), &identity(2, None), |_| Some(known)).is_ok()
         };
         let first = Uuid::new_v4();
-        assert!(is_accepted(guest::DIRECTORY_ID, first) && is_accepted(guest::DIRECTORY_ID, at(4)));
+        assert!(
+            is_accepted(joining::DIRECTORY_ID, first) && is_accepted(joining::DIRECTORY_ID, at(4))
+        );
         assert!(is_accepted(at(4), first) && is_accepted(at(6), at(4)));
         for claimed in [first, at(4), at(6)] {
             assert!(!is_accepted(claimed, at(6)));

@@ -44,8 +44,8 @@ pub mod connection;
 mod dialer;
 pub mod directory;
 pub mod frame;
-pub mod guest;
 pub mod handshake;
+pub mod joining;
 mod link;
 pub mod outbox;
 #[cfg(test)]

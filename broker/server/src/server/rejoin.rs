@@ -20,8 +20,8 @@ use streamgauge_config::remote::RESTORE;
 use streamgauge_process::{ids, logging};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::peers::connection::ConnectionError;
-use streamgauge_replica::peers::guest::{self, Guest, Response};
 use streamgauge_replica::peers::handshake::Protocol;
+use streamgauge_replica::peers::joining::{self, JoiningPeer, Response};
 use streamgauge_storage::StorageError;
 use streamgauge_storage::checkpoint::MetaProperties;
 use streamgauge_storage::disk::Disk;
@@ -50,17 +50,17 @@ pub(super) async fn if_empty(
     if !is_empty(disk, directory)? {
         return Ok(());
     }
-    let guest = Guest::new(config.node_id, config.cluster_id.clone(), tls);
+    let joining_peer = JoiningPeer::new(config.node_id, config.cluster_id.clone(), tls);
     if config.voters() == [config.node_id] {
-        return check_is_alone(config, &guest, listener).await;
+        return check_is_alone(config, &joining_peer, listener).await;
     }
     let refusing = async {
         loop {
-            guest.refuse_next(listener).await;
+            joining_peer.refuse_next(listener).await;
         }
     };
     let admitted = tokio::select! {
-        admitted = ask_peers(config, &guest) => admitted?,
+        admitted = ask_peers(config, &joining_peer) => admitted?,
         () = refusing => None,
     };
     if let Some(properties) = admitted {
@@ -105,13 +105,13 @@ fn is_empty(disk: &dyn Disk, directory: &Path) -> Result<bool, ServeError> {
 /// A sole initial voter has no peer to ask, but brokers that have joined keep dialling it.
 async fn check_is_alone(
     config: &BrokerConfig,
-    guest: &Guest<'_>,
+    joining_peer: &JoiningPeer<'_>,
     listener: &TcpListener,
 ) -> Result<(), ServeError> {
     let member = async {
         loop {
-            if let Some(peer) = guest.refuse_next(listener).await
-                && peer.directory_id != guest::DIRECTORY_ID
+            if let Some(peer) = joining_peer.refuse_next(listener).await
+                && peer.directory_id != joining::DIRECTORY_ID
                 && let Some(cluster_id) = peer.cluster_id
             {
                 return (peer.node_id, cluster_id);
@@ -133,7 +133,7 @@ async fn check_is_alone(
 /// Asks until a peer has answered. Returns `None` if the broker is new.
 async fn ask_peers(
     config: &BrokerConfig,
-    guest: &Guest<'_>,
+    joining_peer: &JoiningPeer<'_>,
 ) -> Result<Option<MetaProperties>, ServeError> {
     let request = rejoin::request(config.node_id, ids::new_id());
     let mut peers = config.join_peers();
@@ -147,13 +147,13 @@ async fn ask_peers(
     loop {
         let asking: Vec<_> = peers
             .iter()
-            .map(|(peer, address)| ask(guest, *peer, address, &request))
+            .map(|(peer, address)| ask(joining_peer, *peer, address, &request))
             .collect();
         let responses = join_all(asking).await;
         let is_too_old = |it: &Result<_, _>| matches!(it, Err(ConnectionError::Release(_)));
         if responses.iter().any(is_too_old) {
             // The peer has come up since the first check.
-            upgrade_check::check(guest, &peers).await?;
+            upgrade_check::check(joining_peer, &peers).await?;
         }
         let mut has_answer = false;
         for ((&peer, address), response) in peers.iter().zip(responses) {
@@ -195,15 +195,15 @@ async fn ask_peers(
 
 /// Sends the request in the peer's protocol, unless the peer is too old for this broker.
 async fn ask(
-    guest: &Guest<'_>,
+    joining_peer: &JoiningPeer<'_>,
     peer: i32,
     address: &str,
     request: &Bytes,
 ) -> Result<Response, ConnectionError> {
-    let send = |protocol| guest.ask(peer, address, protocol, request.clone());
+    let send = |protocol| joining_peer.ask(peer, address, protocol, request.clone());
     match send(Protocol::Current).await {
         Err(ConnectionError::Version(_)) => {
-            let standing = upgrade_check::standing_of(guest, peer, address).await;
+            let standing = upgrade_check::standing_of(joining_peer, peer, address).await;
             match standing.obstacle(peer) {
                 Some(obstacle) => Err(ConnectionError::Release(obstacle)),
                 None => send(Protocol::Earlier).await,

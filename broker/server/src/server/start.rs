@@ -23,7 +23,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_node::services::lag_history::LagHistory;
 use streamgauge_process::fatal::{Failure, Failures};
 use streamgauge_process::logging;
-use streamgauge_replica::peers::guest::Guest;
+use streamgauge_replica::peers::joining::JoiningPeer;
 use streamgauge_replica::peers::{Inbox, Limits, Peers, PeersConfig};
 use streamgauge_replica::replication::group::MESSAGE_BYTES_MAX;
 use streamgauge_replica::shard::core::ShardSettings;
@@ -222,8 +222,8 @@ async fn start_guarded(
     let cluster_id = properties
         .map(|it| it.cluster_id)
         .or(config.cluster_id.clone());
-    let guest = Guest::new(config.node_id, cluster_id, peer_tls.as_ref());
-    upgrade_check::check(&guest, &peer_addresses).await?;
+    let joining_peer = JoiningPeer::new(config.node_id, cluster_id, peer_tls.as_ref());
+    upgrade_check::check(&joining_peer, &peer_addresses).await?;
 
     disk.create_dir_all(&directory)
         .map_err(|error| ServeError::Storage(StorageError::from(error)))?;
@@ -325,7 +325,8 @@ async fn start_guarded(
         peers = Some(started.clone());
         Ok(Some(Arc::new(started) as Arc<dyn Transport>))
     };
-    let mut confirmation = Confirmation::new(&guest, &peer_addresses, &cluster.earlier_peers);
+    let mut confirmation =
+        Confirmation::new(&joining_peer, &peer_addresses, &cluster.earlier_peers);
     if is_new {
         // Without metadata, the first connections to the last release would be refused.
         confirmation.ask().await;

@@ -1,8 +1,8 @@
 //! Asks the running brokers for their release and level, before this one touches its directory.
 //!
 //! Opening the logs replays journals, so a broker that cannot take part has to know that before.
-//! It asks as a [`Guest`], with an ApiVersions request. Peers that do not answer now are judged
-//! when they connect; see [`streamgauge_cluster::cluster::earlier_peers`].
+//! It asks as a [`JoiningPeer`], with an ApiVersions request. Peers that do not answer now are
+//! judged when they connect; see [`streamgauge_cluster::cluster::earlier_peers`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -21,8 +21,8 @@ use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::frame::{decode_response, encode_request};
 use streamgauge_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use streamgauge_replica::peers::connection::ConnectionError;
-use streamgauge_replica::peers::guest::{Guest, Response};
 use streamgauge_replica::peers::handshake::Protocol;
+use streamgauge_replica::peers::joining::{JoiningPeer, Response};
 use streamgauge_security::Caller;
 use tokio::time::{Instant, sleep};
 
@@ -51,14 +51,14 @@ pub(super) enum Standing {
 
 /// Fails if the running peers rule out a rolling upgrade.
 pub(super) async fn check(
-    guest: &Guest<'_>,
+    joining_peer: &JoiningPeer<'_>,
     peers: &BTreeMap<i32, String>,
 ) -> Result<(), ServeError> {
     let deadline = Instant::now() + STARTING_PATIENCE;
     loop {
         let mut asking = FuturesUnordered::new();
         for (&peer, address) in peers {
-            asking.push(async move { (peer, standing_of(guest, peer, address).await) });
+            asking.push(async move { (peer, standing_of(joining_peer, peer, address).await) });
         }
         let mut standings = BTreeMap::new();
         while let Some((peer, standing)) = asking.next().await {
@@ -82,7 +82,7 @@ pub(super) async fn check(
 /// Confirms the peers that run the last release at its level. A starting broker needs that while
 /// its own metadata is missing, or from before the level was raised.
 pub(super) struct Confirmation<'a> {
-    guest: &'a Guest<'a>,
+    joining_peer: &'a JoiningPeer<'a>,
     earlier: &'a EarlierPeers,
     /// The peers that have not reported the level yet.
     pending: BTreeMap<i32, String>,
@@ -91,12 +91,12 @@ pub(super) struct Confirmation<'a> {
 
 impl<'a> Confirmation<'a> {
     pub(super) fn new(
-        guest: &'a Guest<'a>,
+        joining_peer: &'a JoiningPeer<'a>,
         peers: &BTreeMap<i32, String>,
         earlier: &'a EarlierPeers,
     ) -> Self {
         Self {
-            guest,
+            joining_peer,
             earlier,
             pending: peers.clone(),
             ready: BTreeSet::new(),
@@ -111,17 +111,18 @@ impl<'a> Confirmation<'a> {
     }
 
     pub(super) async fn ask(&mut self) {
-        let (guest, earlier) = (self.guest, self.earlier);
+        let (joining_peer, earlier) = (self.joining_peer, self.earlier);
         let mut asking = Vec::new();
         for (&peer, address) in &self.pending {
             asking.push(async move {
-                let Standing::Ready(protocol) = standing_of(guest, peer, address).await else {
+                let Standing::Ready(protocol) = standing_of(joining_peer, peer, address).await
+                else {
                     return None;
                 };
                 if protocol == Protocol::Earlier {
                     earlier.confirm(peer);
                 }
-                let told = tell_cluster(guest, peer, address, protocol).await?;
+                let told = tell_cluster(joining_peer, peer, address, protocol).await?;
                 Some((peer, quorum::told_peers(&told)))
             });
         }
@@ -136,9 +137,15 @@ impl<'a> Confirmation<'a> {
     }
 }
 
-pub(super) async fn standing_of(guest: &Guest<'_>, peer: i32, address: &str) -> Standing {
+pub(super) async fn standing_of(
+    joining_peer: &JoiningPeer<'_>,
+    peer: i32,
+    address: &str,
+) -> Standing {
     let ask = |protocol| async move {
-        let response = guest.ask(peer, address, protocol, api_versions()).await;
+        let response = joining_peer
+            .ask(peer, address, protocol, api_versions())
+            .await;
         (Standing::of(protocol, &response), response.err())
     };
     let standing = match ask(Protocol::Current).await {
@@ -146,7 +153,7 @@ pub(super) async fn standing_of(guest: &Guest<'_>, peer: i32, address: &str) -> 
         (standing, _) => standing,
     };
     if standing != Standing::Starting
-        || tell_cluster(guest, peer, address, Protocol::Earlier)
+        || tell_cluster(joining_peer, peer, address, Protocol::Earlier)
             .await
             .is_none()
     {
@@ -214,13 +221,13 @@ fn levels_in(answer: &Bytes) -> Option<(i16, i16)> {
 
 /// Sends a request that the controllers of all releases serve.
 async fn tell_cluster(
-    guest: &Guest<'_>,
+    joining_peer: &JoiningPeer<'_>,
     peer: i32,
     address: &str,
     protocol: Protocol,
 ) -> Option<Bytes> {
     let request = ClusterRequest::Command(Command::TellCluster).encode();
-    match guest.ask(peer, address, protocol, request).await {
+    match joining_peer.ask(peer, address, protocol, request).await {
         Ok(Response::Answered(answer)) => Some(ClusterAnswer::decode(answer)?.payload),
         _ => None,
     }

@@ -54,7 +54,7 @@ impl World {
         let calm_from = self.now_ms + trouble_ms;
         let (cluster_id, directory_id) = loop {
             let asked = self.random.below(self.nodes.len() as u64) as usize;
-            self.nodes[asked].serve_guest(node, request.clone(), sender.clone());
+            self.nodes[asked].serve_joining_peer(node, request.clone(), sender.clone());
             if self.now_ms < calm_from {
                 self.trouble(200);
             } else {

@@ -28,7 +28,7 @@ use crate::clock::next_tick;
 use crate::config::JobsConfig;
 use crate::error::JobError;
 use crate::partitions::cluster::{DerivedTopic, JobCluster, TopicInfo};
-use crate::remote::guest;
+use crate::remote::worker;
 use crate::spec::{JobContext, JobSpec, fitted};
 use crate::status::verdict::PAUSED;
 use crate::status::{JobKey, JobState, StatusCell, StatusRegistry};
@@ -45,7 +45,7 @@ pub async fn supervise(
     statuses: Arc<StatusRegistry>,
     stop: watch::Receiver<bool>,
 ) {
-    let guests = guest::serve(
+    let worker_task = worker::serve(
         &statuses.inbox,
         Arc::clone(&cluster),
         config.clone(),
@@ -68,7 +68,7 @@ pub async fn supervise(
     tokio::select! {
         biased;
         () = follow_uptime => {}
-        _ = futures_util::future::join(guests, own) => {}
+        _ = futures_util::future::join(worker_task, own) => {}
     }
 }
 

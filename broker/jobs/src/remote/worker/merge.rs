@@ -76,15 +76,15 @@ pub struct MergeNews {
 }
 
 #[derive(Default)]
-pub(super) struct GuestMerges(Mutex<Kept>);
+pub(super) struct HostedMerges(Mutex<Kept>);
 
 #[derive(Default)]
 struct Kept {
-    guests: BTreeMap<u64, Arc<Guest>>,
+    hosted: BTreeMap<u64, Arc<HostedMerge>>,
     tasks: JoinSet<()>,
 }
 
-struct Guest {
+struct HostedMerge {
     setup: MergeSetup,
     links: MergeLinks,
     requests: mpsc::Sender<oneshot::Sender<MergeState>>,
@@ -102,10 +102,10 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
             id
         }
     };
-    let Some(guest) = host.merges.lock().guests.get(&id).cloned() else {
+    let Some(hosted_merge) = host.merges.lock().hosted.get(&id).cloned() else {
         return Ok(MergeAnswer::Ended(Ok(())));
     };
-    guest.asked.notify_one();
+    hosted_merge.asked.notify_one();
     let reads_outages = matches!(
         request,
         MergeRequest::News {
@@ -120,15 +120,15 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
                 held_below,
                 ..
             } => {
-                guest.links.hold_below(held_below);
+                hosted_merge.links.hold_below(held_below);
                 if is_held {
-                    drop(tokio::time::timeout(HELD, guest.links.published.notified()).await);
+                    drop(tokio::time::timeout(HELD, hosted_merge.links.published.notified()).await);
                 }
-                MergeAnswer::News(Box::new(guest.news()))
+                MergeAnswer::News(Box::new(hosted_merge.news()))
             }
             MergeRequest::State { .. } => {
                 let (reply, state) = oneshot::channel();
-                drop(guest.requests.try_send(reply));
+                drop(hosted_merge.requests.try_send(reply));
                 MergeAnswer::State(
                     tokio::time::timeout(HELD, state)
                         .await
@@ -137,14 +137,14 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
                 )
             }
             _ => {
-                guest.stop.send_replace(true);
+                hosted_merge.stop.send_replace(true);
                 std::future::pending().await
             }
         }
     };
     Ok(tokio::select! {
         biased;
-        ended = guest.ended() => MergeAnswer::Ended(match reads_outages {
+        ended = hosted_merge.ended() => MergeAnswer::Ended(match reads_outages {
             true => ended,
             false => ended.map_err(JobError::without_outage),
         }),
@@ -163,26 +163,28 @@ fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
     };
     let mut kept = host.merges.lock();
     while kept.tasks.try_join_next().is_some() {}
-    kept.guests
-        .retain(|_, guest| guest.ended.has_changed().is_ok());
+    kept.hosted
+        .retain(|_, hosted_merge| hosted_merge.ended.has_changed().is_ok());
     let mut before = Vec::new();
-    for (id, guest) in &kept.guests {
-        if guest.setup == setup && !*guest.stop.borrow() {
-            guest.asked.notify_one();
+    for (id, hosted_merge) in &kept.hosted {
+        if hosted_merge.setup == setup && !*hosted_merge.stop.borrow() {
+            hosted_merge.asked.notify_one();
             return Ok(*id);
         }
-        if (guest.setup.spec.internal, guest.setup.partition)
-            == (setup.spec.internal, setup.partition)
+        if (
+            hosted_merge.setup.spec.internal,
+            hosted_merge.setup.partition,
+        ) == (setup.spec.internal, setup.partition)
         {
-            guest.stop.send_replace(true);
-            before.push(Arc::clone(guest));
+            hosted_merge.stop.send_replace(true);
+            before.push(Arc::clone(hosted_merge));
         }
     }
     let status = Arc::new(StatusCell::default());
     status.name_topics(&plan);
     let (requests_tx, requests) = mpsc::channel(4);
     let (ended_tx, ended) = watch::channel(None);
-    let guest = Arc::new(Guest {
+    let hosted_merge = Arc::new(HostedMerge {
         links: MergeLinks::new(&setup.spec, &plan, status, Arc::default()),
         setup,
         requests: requests_tx,
@@ -191,7 +193,7 @@ fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
         ended,
     });
     let id = Uuid::new_v4().as_u128() as u64;
-    kept.guests.insert(id, Arc::clone(&guest));
+    kept.hosted.insert(id, Arc::clone(&hosted_merge));
     let job = JobContext {
         plan,
         cluster: Arc::clone(&host.cluster),
@@ -203,16 +205,16 @@ fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
         }
         let ended = tokio::select! {
             biased;
-            ended = guest.run(&job, requests) => ended,
-            () = guest.expire(&job) => Ok(()),
+            ended = hosted_merge.run(&job, requests) => ended,
+            () = hosted_merge.expire(&job) => Ok(()),
         };
-        guest.stop.send_replace(true);
+        hosted_merge.stop.send_replace(true);
         ended_tx.send_replace(Some(ended));
     });
     Ok(id)
 }
 
-impl Guest {
+impl HostedMerge {
     async fn run(
         &self,
         job: &JobContext,
@@ -283,16 +285,16 @@ impl Guest {
     }
 }
 
-impl GuestMerges {
+impl HostedMerges {
     fn lock(&self) -> MutexGuard<'_, Kept> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) async fn stop_all(&self) {
-        let Kept { guests, mut tasks } = std::mem::take(&mut *self.lock());
-        for guest in guests.values() {
-            guest.stop.send_replace(true);
-            guest.asked.notify_one();
+        let Kept { hosted, mut tasks } = std::mem::take(&mut *self.lock());
+        for hosted_merge in hosted.values() {
+            hosted_merge.stop.send_replace(true);
+            hosted_merge.asked.notify_one();
         }
         while tasks.join_next().await.is_some() {}
     }

@@ -19,11 +19,11 @@ pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// By the internal topic and the declaration of a job, each with the time of its last use.
 #[derive(Default)]
-pub(super) struct GuestTables(Mutex<HashMap<(Uuid, StoredJob), (Shared, Instant)>>);
+pub(super) struct HostedTables(Mutex<HashMap<(Uuid, StoredJob), (Shared, Instant)>>);
 
 type Shared = Arc<tokio::sync::Mutex<(Arc<Plan>, TableLoader, TableMemory)>>;
 
-impl GuestTables {
+impl HostedTables {
     pub fn expire(&self) {
         self.lock()
             .retain(|_, (_, used_at)| used_at.elapsed() < KEPT_FOR);

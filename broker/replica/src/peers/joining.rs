@@ -1,8 +1,8 @@
 //! The connections of a broker that does not take part in a cluster yet, such as one whose data
 //! directory is empty.
 //!
-//! Such a guest says hello with [`DIRECTORY_ID`]. It may send one request on a connection, and no
-//! Raft messages. It accepts no connections, so the other brokers count it as down.
+//! Such a joining peer says hello with [`DIRECTORY_ID`]. It may send one request on a connection,
+//! and no Raft messages. It accepts no connections, so the other brokers count it as down.
 
 use std::time::Duration;
 
@@ -19,30 +19,30 @@ use super::frame::{Answer, Frame};
 use super::handshake::{Hello, Identity, Protocol, Received, Verdict};
 use super::{Inbox, Limits};
 
-/// The directory id of all guests, which no directory has.
+/// The directory id of all joining peers, which no directory has.
 pub const DIRECTORY_ID: Uuid = Uuid::max();
 
 /// Pause after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// A broker that has not opened its data.
-pub struct Guest<'a> {
+pub struct JoiningPeer<'a> {
     identity: Identity,
     tls: Option<&'a PeerTls>,
     limits: Limits,
 }
 
-/// How another broker has responded to a guest.
+/// How another broker has responded to a joining peer.
 #[derive(Debug)]
 pub enum Response {
     Answered(Bytes),
-    /// The other broker is a guest too, or its settings contradict this one's.
+    /// The other broker is a joining peer too, or its settings contradict this one's.
     Refused(String),
-    /// A release from before there were guests knows the guest's node id.
+    /// A release from before there were joining peers knows the joining peer's node id.
     Disowned(String),
 }
 
-impl<'a> Guest<'a> {
+impl<'a> JoiningPeer<'a> {
     /// `cluster_id` is the one in the broker's settings.
     pub fn new(node_id: i32, cluster_id: Option<String>, tls: Option<&'a PeerTls>) -> Self {
         let identity = Identity {
@@ -116,7 +116,7 @@ impl<'a> Guest<'a> {
     }
 }
 
-/// Answers the one request of a guest.
+/// Answers the one request of a joining peer.
 pub(super) async fn serve(
     mut reader: FrameReader,
     mut writer: FrameWriter,

@@ -28,8 +28,8 @@ use crate::config::JobsConfig;
 use crate::partitions::cluster::JobCluster;
 use crate::status::requests::{DONE, Inbox};
 use fold::FoldRequest;
-use merge::{GuestMerges, MergeRequest};
-use tables::GuestTables;
+use merge::{HostedMerges, MergeRequest};
+use tables::HostedTables;
 
 /// How long a request may take, beside the time for which it asks to be held.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -71,8 +71,8 @@ struct Host {
     config: JobsConfig,
     /// Identifies this broker's plans in the catalogue, since they cache its registry's schemas.
     identity: Arc<()>,
-    merges: GuestMerges,
-    tables: GuestTables,
+    merges: HostedMerges,
+    tables: HostedTables,
 }
 
 /// Serves requests until it is told to stop, then stops the merge tasks cleanly.
@@ -87,8 +87,8 @@ pub async fn serve(
         cluster,
         config,
         identity: Arc::default(),
-        merges: GuestMerges::default(),
-        tables: GuestTables::default(),
+        merges: HostedMerges::default(),
+        tables: HostedTables::default(),
     });
     let mut answering = JoinSet::new();
     let mut expiry = tokio::time::interval(tables::KEPT_FOR / 4);
