@@ -412,7 +412,7 @@ impl Storage for LogStorage {
 
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let start = self.log.start();
-        let data = match super::start_here::encode(&self.log, &self.membership) {
+        let data = match super::raft_snapshot::encode(&self.log, &self.membership) {
             Ok(data) => data,
             Err(error) => {
                 logging::warn!(%error, "a replica that is far behind cannot be told where to begin");

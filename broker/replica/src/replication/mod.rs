@@ -5,14 +5,14 @@
 //! requests, of threads or of clocks.
 
 pub mod backlog;
+mod failover;
 mod followers;
 pub mod group;
 pub mod hibernation;
 pub mod log_storage;
 pub mod membership;
 mod raft_logger;
-mod relief;
-pub mod start_here;
+pub mod raft_snapshot;
 pub mod throttle;
 pub mod wire;
 pub mod witness;

@@ -2,8 +2,8 @@
 //!
 //! Two Raft logs that end in the same term and index are the same. So a witness keeps only the end
 //! of the log that it has acknowledged, and is in all else a follower that never stands for
-//! election. [`super::relief`] decides when the leader asks for an acknowledgement. The leader then
-//! names an entry of its own term in `index` and `log_term` of a heartbeat, which Raft leaves
+//! election. [`super::failover`] decides when the leader asks for an acknowledgement. The leader
+//! then names an entry of its own term in `index` and `log_term` of a heartbeat, which Raft leaves
 //! empty.
 //!
 //! A witness forgets nothing while its topic exists, even if the group goes on without it. So it

@@ -22,7 +22,7 @@ impl RaftGroup {
         let raft = &self.raw.raft;
         if self.drawn_for != (raft.term, raft.state) {
             self.followers.clear();
-            self.relief.begin_term();
+            self.failover.begin_term();
             self.draw_election_timeout();
         }
     }
@@ -56,7 +56,7 @@ impl RaftGroup {
     pub fn lost(&mut self, raft_id: u64) {
         self.followers.lost(raft_id);
         self.followers.lost(witness_id(broker_id(raft_id)));
-        self.relief.lost(raft_id);
+        self.failover.lost(raft_id);
         if self.raw.raft.leader_id != raft_id {
             return;
         }

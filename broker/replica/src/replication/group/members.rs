@@ -109,7 +109,7 @@ impl RaftGroup {
         raft.prs().get(raft_id).is_some_and(|progress| {
             let positions = positions(raft, progress);
             self.followers.is_in_sync(raft_id, positions, self.ticks)
-                && self.relief.is_electable(raft_id, progress.matched)
+                && self.failover.is_electable(raft_id, progress.matched)
         })
     }
 

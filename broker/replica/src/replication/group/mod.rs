@@ -20,11 +20,11 @@ use streamgauge_storage::log::Log;
 use streamgauge_storage::log::remote::RemoteLog;
 use streamgauge_storage::{RaftIndex, StorageError, Term};
 
+use super::failover::WitnessFailover;
 use super::followers::Followers;
 use super::log_storage::{InternalKind, LogStorage, NotABatch};
 use super::membership::{Membership, Target};
-use super::relief::Relief;
-use super::start_here::{StartHere, StartHereError};
+use super::raft_snapshot::{RaftSnapshot, RaftSnapshotError};
 use super::{is_witness, raft_logger};
 
 mod assignment;
@@ -89,7 +89,7 @@ pub enum GroupError {
     #[error("this replica's log cannot be read: {0}")]
     Unreadable(StorageError),
     #[error(transparent)]
-    StartHere(#[from] StartHereError),
+    RaftSnapshot(#[from] RaftSnapshotError),
     #[error("the group's state could not be saved: {0}")]
     State(String),
     #[error("raft found the log at odds with the group's: {0}")]
@@ -120,7 +120,7 @@ pub struct Progress {
     /// The last state of the remote store that was committed in this turn.
     pub remote: Option<Box<RemoteLog>>,
     /// The log has been replaced by an empty one that begins here.
-    pub started_anew: Option<Box<StartHere>>,
+    pub started_anew: Option<Box<RaftSnapshot>>,
 }
 
 /// A batch that a follower has written: the parts that concern its producer.
@@ -164,7 +164,7 @@ pub struct RaftGroup {
     started_in: Option<(u64, u64)>,
     /// While leading: when each follower was last heard from, and how well it keeps up.
     followers: Followers,
-    relief: Relief,
+    failover: WitnessFailover,
     ticks: u64,
     /// State of the generator for election timeouts. It starts from a seed, so that a simulated run
     /// can be repeated.
@@ -302,7 +302,7 @@ impl RaftGroup {
             held_back: VecDeque::new(),
             started_in: None,
             followers: Followers::default(),
-            relief: Relief::default(),
+            failover: WitnessFailover::default(),
             ticks: 0,
             random: (seed ^ raft_id.rotate_left(32)) | 1,
             drawn_for: (0, StateRole::Follower),
@@ -411,7 +411,7 @@ impl RaftGroup {
                         self.followers.compacted(from, offset);
                     }
                 }
-                self.heard_for_relief(from);
+                self.heard_for_failover(from);
                 self.heard_of_rest(from, term, mark);
                 Ok(())
             }

@@ -10,7 +10,7 @@ use super::super::log_storage::{
     InternalKind, NotABatch, first_offset, internal_kind, to_log_entries,
 };
 use super::super::membership::Membership;
-use super::super::start_here::StartHere;
+use super::super::raft_snapshot::RaftSnapshot;
 use super::{GroupError, Progress, RaftGroup, Replicated};
 
 impl RaftGroup {
@@ -26,7 +26,7 @@ impl RaftGroup {
         let snapshot = self.raw.snap()?;
         let metadata = snapshot.get_metadata();
         let (index, term) = (RaftIndex(metadata.index), Term(metadata.term));
-        let start = StartHere::decode(index, term, &snapshot.data, now_ms).ok()?;
+        let start = RaftSnapshot::decode(index, term, &snapshot.data, now_ms).ok()?;
         Some(Membership {
             conf: metadata.get_conf_state().clone(),
             index: start.conf_index,
@@ -127,10 +127,10 @@ impl RaftGroup {
     }
 
     /// Replaces the log by an empty one that begins where the leader says.
-    fn start_anew(&mut self, snapshot: &Snapshot, now_ms: i64) -> Result<StartHere, GroupError> {
+    fn start_anew(&mut self, snapshot: &Snapshot, now_ms: i64) -> Result<RaftSnapshot, GroupError> {
         let metadata = snapshot.get_metadata();
         let (index, term) = (RaftIndex(metadata.index), Term(metadata.term));
-        let start = StartHere::decode(index, term, &snapshot.data, now_ms)?;
+        let start = RaftSnapshot::decode(index, term, &snapshot.data, now_ms)?;
         let storage = self.raw.mut_store();
         if let Some(remote) = start.remote.clone() {
             storage.log.keep_remote(remote);

@@ -1,5 +1,6 @@
-//! A replica's dealings with the witness of its group; see [`super::super::relief`] for the rules.
-//! A partition that moves may have two witnesses, one among the old voters and one among the new.
+//! A replica's dealings with the witness of its group; see [`super::super::failover`] for the
+//! rules. A partition that moves may have two witnesses, one among the old voters and one among the
+//! new.
 
 use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
@@ -17,29 +18,29 @@ impl RaftGroup {
     /// To be called at each tick: decides which replicas are away.
     pub(super) fn assess_replicas(&mut self) {
         if !self.has_witness() {
-            self.relief.tick(&[]);
+            self.failover.tick(&[]);
             return;
         }
         let raft = &self.raw.raft;
         let mut others = membership::voters(&self.membership().conf);
         others.retain(|id| *id != raft.id && !is_witness(*id));
-        self.relief.tick(&others);
+        self.failover.tick(&others);
         if !self.is_leader() {
             return;
         }
         let matched = |id| raft.prs().get(id).map_or(0, |progress| progress.matched);
-        self.relief.assess(raft.raft_log.last_index(), matched);
-        if self.relief.is_in_doubt() {
+        self.failover.assess(raft.raft_log.last_index(), matched);
+        if self.failover.is_in_doubt() {
             self.call_witnesses();
         }
         self.ask_witnesses();
     }
 
     /// To be called when Raft has taken a message.
-    pub(super) fn heard_for_relief(&mut self, from: u64) {
+    pub(super) fn heard_for_failover(&mut self, from: u64) {
         match is_witness(from) {
-            true => self.relief.heard_witness(),
-            false => self.relief.heard(from),
+            true => self.failover.heard_witness(),
+            false => self.failover.heard(from),
         }
         self.ask_witnesses();
     }
@@ -55,7 +56,7 @@ impl RaftGroup {
             .iter()
             .filter(|(id, _)| !is_witness(**id) && members.conf().voters().contains(**id))
             .map(|(id, progress)| (*id, progress.matched));
-        if self.relief.advance(held, term_start.0) {
+        if self.failover.advance(held, term_start.0) {
             self.call_witnesses();
         }
     }
@@ -79,7 +80,7 @@ impl RaftGroup {
     /// Keeps records away from witnesses, and names in their heartbeats the entry that they have
     /// yet to acknowledge.
     pub(super) fn address_witnesses(&mut self, messages: &mut Vec<Message>) {
-        let asked = self.relief.asked();
+        let asked = self.failover.asked();
         let raft = &mut self.raw.raft;
         messages.retain_mut(|message| {
             if !is_witness(message.to) {

@@ -21,7 +21,7 @@ const LAG_TICKS_MAX: u64 = 300;
 
 /// A new leader waits for so many ticks until a replica has caught up. So does a leader for a
 /// replica that returns.
-const TRIAL_TICKS_MAX: u64 = 20;
+const CATCH_UP_TICKS_MAX: u64 = 20;
 
 /// A replica returns once it is at most so many ticks behind. Commits wait for it from then on.
 /// Under steady writes, it might otherwise never draw level with the witness.
@@ -30,7 +30,7 @@ const NEAR_TICKS_MAX: u64 = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
     /// Commits wait for the replica, which has yet to catch up.
-    OnTrial,
+    CatchingUp,
     Steady,
     /// The leader may be the one that is cut off. It has to hear from the witness first.
     Overdue {
@@ -55,13 +55,13 @@ struct Replica {
 
 /// A replica's knowledge of the other replicas, in a group with a witness.
 #[derive(Debug, Default)]
-pub struct Relief {
+pub struct WitnessFailover {
     replicas: Vec<Replica>,
     /// The last entry that this leader has asked the witness to acknowledge; 0 if there is none.
     asked: u64,
 }
 
-impl Relief {
+impl WitnessFailover {
     /// Called when term or role change. A new leader remembers only who has fallen silent.
     pub fn begin_term(&mut self) {
         self.asked = 0;
@@ -161,7 +161,7 @@ impl Replica {
     fn new(raft_id: u64) -> Self {
         Self {
             raft_id,
-            standing: Standing::OnTrial,
+            standing: Standing::CatchingUp,
             silent_ticks: 0,
             matched: 0,
             stalled_ticks: 0,
@@ -184,9 +184,11 @@ impl Replica {
         let works = self.silent_ticks <= SILENCE_TICKS_MAX && self.stalled_ticks <= STALL_TICKS_MAX;
         let has_caught_up = matched >= *self.goal.get_or_insert(last) && works;
         self.standing = match self.standing {
-            Standing::Away if has_caught_up => Standing::OnTrial,
+            Standing::Away if has_caught_up => Standing::CatchingUp,
             _ if has_caught_up => Standing::Steady,
-            Standing::OnTrial if works && self.goal_ticks <= TRIAL_TICKS_MAX => Standing::OnTrial,
+            Standing::CatchingUp if works && self.goal_ticks <= CATCH_UP_TICKS_MAX => {
+                Standing::CatchingUp
+            }
             Standing::Steady if works && self.goal_ticks <= LAG_TICKS_MAX => Standing::Steady,
             Standing::Away | Standing::Overdue { is_confirmed: true } => Standing::Away,
             _ => Standing::Overdue {
@@ -210,7 +212,7 @@ mod tests {
     /// A leader that writes ten entries in each tick, and has synced all but the last.
     #[derive(Default)]
     struct Leader {
-        relief: Relief,
+        failover: WitnessFailover,
         last: u64,
         matched: u64,
     }
@@ -220,22 +222,22 @@ mod tests {
         fn run(&mut self, ticks: u64, holds: impl Fn(&Self) -> u64) {
             for _ in 0..ticks {
                 self.matched = holds(self);
-                self.relief.heard(OTHER);
-                self.relief.heard_witness();
+                self.failover.heard(OTHER);
+                self.failover.heard_witness();
                 self.tick();
             }
         }
 
         fn tick(&mut self) {
             self.last += 10;
-            self.relief.tick(&[OTHER]);
-            self.relief.assess(self.last, |_| self.matched);
+            self.failover.tick(&[OTHER]);
+            self.failover.assess(self.last, |_| self.matched);
             let held = [(1, self.last - 1), (OTHER, self.matched)];
-            self.relief.advance(held.into_iter(), 1);
+            self.failover.advance(held.into_iter(), 1);
         }
 
         fn has_successor(&self) -> bool {
-            self.relief.is_electable(OTHER, self.matched)
+            self.failover.is_electable(OTHER, self.matched)
         }
     }
 
@@ -249,7 +251,7 @@ mod tests {
     fn the_witness_is_not_asked_while_the_replica_is_a_little_behind() {
         let mut leader = healthy();
         leader.run(2 * LAG_TICKS_MAX, |it| it.matched.max(it.last - 250));
-        assert_eq!(leader.relief.asked(), FIRST_ASKED);
+        assert_eq!(leader.failover.asked(), FIRST_ASKED);
         assert!(leader.has_successor());
     }
 
@@ -258,7 +260,7 @@ mod tests {
         for (ticks, pace) in [(STALL_TICKS_MAX + 3, 0), (3 * LAG_TICKS_MAX, 1)] {
             let mut leader = healthy();
             leader.run(ticks, |leader| leader.matched + pace);
-            assert_eq!(leader.relief.asked(), leader.last - 1);
+            assert_eq!(leader.failover.asked(), leader.last - 1);
             assert!(!leader.has_successor());
         }
     }
@@ -266,21 +268,21 @@ mod tests {
     #[test]
     fn a_leader_that_hears_nobody_asks_for_nothing() {
         let mut leader = healthy();
-        leader.relief.lost(OTHER);
+        leader.failover.lost(OTHER);
         (0..100).for_each(|_| leader.tick());
-        assert_eq!(leader.relief.asked(), FIRST_ASKED);
-        leader.relief.heard_witness();
+        assert_eq!(leader.failover.asked(), FIRST_ASKED);
+        leader.failover.heard_witness();
         leader.tick();
-        assert_eq!(leader.relief.asked(), leader.last - 1);
+        assert_eq!(leader.failover.asked(), leader.last - 1);
     }
 
     #[test]
     fn a_new_leader_does_not_wait_for_a_replica_that_is_far_behind() {
         let mut leader = healthy();
         (leader.last, leader.matched) = (1_000_000, 0);
-        leader.relief.begin_term();
-        leader.run(TRIAL_TICKS_MAX + 2, |leader| leader.matched + 100);
-        assert_eq!(leader.relief.asked(), leader.last - 1);
+        leader.failover.begin_term();
+        leader.run(CATCH_UP_TICKS_MAX + 2, |leader| leader.matched + 100);
+        assert_eq!(leader.failover.asked(), leader.last - 1);
     }
 
     #[test]
@@ -289,7 +291,7 @@ mod tests {
         leader.run(100, |leader| leader.matched);
         for _ in 0..4 * NEAR_TICKS_MAX {
             leader.run(1, |leader| leader.last - 30);
-            let is_level = leader.matched >= leader.relief.asked();
+            let is_level = leader.matched >= leader.failover.asked();
             assert_eq!(leader.has_successor(), is_level);
         }
         assert!(leader.has_successor());

@@ -28,7 +28,7 @@ const FIXED_BYTES: usize = 1 + 5 * 8;
 
 /// Where a replica is to begin.
 #[derive(Debug, Clone)]
-pub struct StartHere {
+pub struct RaftSnapshot {
     pub start: LogStart,
     pub log_start_offset: i64,
     /// The last membership change that the snapshot's membership includes.
@@ -42,7 +42,7 @@ pub struct StartHere {
 
 /// Why such a message is not usable.
 #[derive(Debug, thiserror::Error)]
-pub enum StartHereError {
+pub enum RaftSnapshotError {
     #[error("the leader's place to begin is not readable")]
     Unreadable,
     #[error("the producers in it are not readable: {0}")]
@@ -72,23 +72,23 @@ pub fn encode(log: &Log, membership: &Membership) -> Result<Vec<u8>, StorageErro
     Ok(bytes)
 }
 
-impl StartHere {
+impl RaftSnapshot {
     /// Reads the message's data. `index` and `term` come from the snapshot's metadata.
     pub fn decode(
         index: RaftIndex,
         term: Term,
         data: &[u8],
         now_ms: i64,
-    ) -> Result<Self, StartHereError> {
+    ) -> Result<Self, RaftSnapshotError> {
         let Some((&version @ (VERSION | TIERED_VERSION), mut rest)) = data.split_first() else {
-            return Err(StartHereError::Unreadable);
+            return Err(RaftSnapshotError::Unreadable);
         };
         let mut number = || {
             let (number, after) = rest
                 .split_first_chunk::<8>()
-                .ok_or(StartHereError::Unreadable)?;
+                .ok_or(RaftSnapshotError::Unreadable)?;
             rest = after;
-            Ok::<_, StartHereError>(i64::from_be_bytes(*number))
+            Ok::<_, RaftSnapshotError>(i64::from_be_bytes(*number))
         };
         let offset = number()?;
         let log_start_offset = number()?;
@@ -96,13 +96,13 @@ impl StartHere {
         let settled = number()? as u64;
         let producers_offset = number()?;
         if offset < 0 || log_start_offset < offset || producers_offset < offset {
-            return Err(StartHereError::Unreadable);
+            return Err(RaftSnapshotError::Unreadable);
         }
         let mut remote = None;
         if version == TIERED_VERSION {
             let length = usize::try_from(number()?).unwrap_or(usize::MAX);
             let encoded = rest.split_off(..length).and_then(RemoteLog::decode);
-            remote = Some(encoded.ok_or(StartHereError::Unreadable)?);
+            remote = Some(encoded.ok_or(RaftSnapshotError::Unreadable)?);
         }
         Ok(Self {
             remote,
@@ -130,7 +130,7 @@ mod tests {
             bytes.extend(number.to_be_bytes());
         }
         bytes.extend(ProducerState::new().to_snapshot());
-        let decode = |bytes: &[u8]| StartHere::decode(RaftIndex(7), Term(2), bytes, 0);
+        let decode = |bytes: &[u8]| RaftSnapshot::decode(RaftIndex(7), Term(2), bytes, 0);
         let read = decode(&bytes).unwrap();
         assert_eq!((read.start.offset, read.log_start_offset), (10, 12));
         assert_eq!(read.settled, 4);
