@@ -425,7 +425,7 @@ impl Node {
         }
     }
 
-    /// Runs one of the shards' syncs and chores.
+    /// Runs one of the shards' syncs and blocking tasks.
     pub fn run_effect(&mut self, choice: u64) {
         let Some(life) = &mut self.life else { return };
         if let Some(at) = choice.checked_rem(life.effects.len() as u64) {

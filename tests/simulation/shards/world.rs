@@ -77,7 +77,7 @@ pub struct Node {
     /// Difference between the node's clock and the world's.
     skew_ms: i64,
     syncs: UnderWay,
-    chores: UnderWay,
+    blocking_tasks: UnderWay,
     sync_failed: bool,
     /// The compaction of a topic's log that is under way.
     compacting: Option<(PartitionId, Compaction)>,
@@ -163,7 +163,7 @@ impl World {
                 // Append times do not follow a clock that is more than an hour ahead of the others.
                 skew_ms: i64::try_from(random.below(3_000_000)).expect("small") - 1_500_000,
                 syncs: UnderWay::default(),
-                chores: UnderWay::default(),
+                blocking_tasks: UnderWay::default(),
                 sync_failed: false,
                 compacting: None,
                 swapping: None,
@@ -450,7 +450,7 @@ impl World {
         state.shard = None;
         // A process that is killed removes no files.
         std::mem::forget((state.compacting.take(), state.swapping.take()));
-        (state.syncs, state.chores) = Default::default();
+        (state.syncs, state.blocking_tasks) = Default::default();
         self.collect();
         if power_failure {
             let random = &mut self.random;
@@ -492,7 +492,7 @@ impl World {
         self.collect();
     }
 
-    /// Gives the node an event, and runs chores until it is answered.
+    /// Gives the node an event, and runs blocking tasks until it is answered.
     pub fn ask<T>(
         &mut self,
         node: usize,
@@ -505,10 +505,10 @@ impl World {
                 Err(oneshot::error::TryRecvError::Empty) => {}
                 answered => return answered.ok(),
             }
-            if self.nodes[node].chores.is_empty() {
+            if self.nodes[node].blocking_tasks.is_empty() {
                 self.write(node);
             }
-            self.chore_step(node);
+            self.blocking_task_step(node);
         }
         panic!("node {node} does not answer");
     }
@@ -520,7 +520,7 @@ impl World {
             for effect in shard.flush(now_ms) {
                 match effect {
                     Effect::Sync { .. } => state.syncs.begin(effect),
-                    Effect::Chore(_) => state.chores.begin(effect),
+                    Effect::BlockingTask(_) => state.blocking_tasks.begin(effect),
                 }
             }
             let messages = shard.take_outbox().into_iter();
@@ -592,9 +592,9 @@ impl World {
         }
     }
 
-    /// Goes on with one of the node's chores and one of its syncs.
+    /// Goes on with one of the node's blocking tasks and one of its syncs.
     pub fn sync_step(&mut self, node: usize) {
-        self.chore_step(node);
+        self.blocking_task_step(node);
         if self.slow == Some(node) {
             return;
         }
@@ -605,8 +605,8 @@ impl World {
         }
     }
 
-    fn chore_step(&mut self, node: usize) {
-        if let Some(ended) = self.nodes[node].chores.step(&mut self.random) {
+    fn blocking_task_step(&mut self, node: usize) {
+        if let Some(ended) = self.nodes[node].blocking_tasks.step(&mut self.random) {
             self.handle(node, ended);
         }
     }
@@ -1099,8 +1099,8 @@ impl World {
         };
         self.handle(node, event);
         // Unless the request is refused at once, the offset may be deleted from now on, even if the
-        // answer is an error. A request waits while its partition is away for a chore, and the high
-        // watermark may reach the offset meanwhile.
+        // answer is an error. A request waits while its partition is away for a blocking task, and
+        // the high watermark may reach the offset meanwhile.
         let topic = &mut self.topics[number];
         if before_offset <= end || answer.is_empty() {
             topic.deleted_before = topic.deleted_before.max(before_offset);
@@ -1340,7 +1340,8 @@ impl World {
             let mut nodes = self.nodes.iter().enumerate();
             let quiet = self.network.is_empty()
                 && nodes.all(|(node, state)| {
-                    state.chores.is_empty() && (state.syncs.is_empty() || self.slow == Some(node))
+                    state.blocking_tasks.is_empty()
+                        && (state.syncs.is_empty() || self.slow == Some(node))
                 });
             if quiet && !self.is_alone() {
                 return;

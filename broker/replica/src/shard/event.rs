@@ -19,7 +19,7 @@ use streamgauge_storage::producer_state::{
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::core::{Chore, Sequel};
+use super::core::{BlockingTask, Sequel};
 use super::view::{PartitionKey, PartitionView};
 use crate::replication::hibernation::Mark;
 use crate::replication::membership::Target;
@@ -375,7 +375,7 @@ pub enum Event {
         of: SyncOf,
         result: Result<(), StorageError>,
     },
-    /// An [`Effect::Chore`] has ended.
+    /// An [`Effect::BlockingTask`] has ended.
     Done(Sequel),
     /// Time has passed; retention, looser flushes and retries look at the clock.
     Tick,
@@ -447,7 +447,7 @@ pub struct GroupMessage {
 /// Work that waits for the disk. Effects may run on any thread, in any order and at once.
 pub enum Effect {
     Sync { of: SyncOf, ticket: SyncTicket },
-    Chore(Chore),
+    BlockingTask(BlockingTask),
 }
 
 /// The files that a sync makes durable. At most one sync of each is under way.
@@ -470,7 +470,7 @@ impl Effect {
                 of,
                 result: ticket.run(),
             },
-            Self::Chore(chore) => Event::Done(chore.run()),
+            Self::BlockingTask(blocking_task) => Event::Done(blocking_task.run()),
         }
     }
 }

@@ -9,9 +9,9 @@
 #[cfg(test)]
 mod append_time_tests;
 pub mod backlogs;
-pub mod changes;
 #[cfg(test)]
-mod chore_tests;
+mod blocking_task_tests;
+pub mod changes;
 #[cfg(test)]
 mod compaction_tests;
 pub mod core;

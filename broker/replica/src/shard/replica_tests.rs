@@ -239,7 +239,7 @@ pub(super) fn work_off(shard: &mut Shard, now_ms: i64) -> bool {
     while let Some(effect) = effects.pop() {
         let ended = match effect {
             Effect::Sync { of, .. } => Event::Synced { of, result: Ok(()) },
-            chore => chore.run(),
+            blocking_task => blocking_task.run(),
         };
         shard.handle(ended, now_ms);
         effects.extend(shard.flush(now_ms));

@@ -30,7 +30,7 @@ const EVENTS_PER_TURN_MAX: usize = 1024;
 /// beyond a few threads nothing is gained.
 const SYNC_THREADS: usize = 8;
 
-/// A lane of chores has a thread for each shard, and at least this many.
+/// A lane of blocking tasks has a thread for each shard, and at least this many.
 const LANE_THREADS_MIN: usize = 4;
 
 /// Carries messages to other brokers. Must not block; what it cannot carry it drops and reports.
@@ -211,7 +211,7 @@ impl Pools {
                 SyncOf::Checkpoint => &self.checkpoints,
                 SyncOf::Log(_) | SyncOf::States => &self.syncs,
             },
-            Effect::Chore(chore) => match chore.lane {
+            Effect::BlockingTask(blocking_task) => match blocking_task.lane {
                 Lane::Lent => &self.lent,
                 Lane::Files => &self.files,
                 Lane::Reads => &self.reads,

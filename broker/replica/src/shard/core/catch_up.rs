@@ -119,7 +119,7 @@ impl Shard {
                     continue;
                 };
                 window.reading += 1;
-                self.chore(Lane::Reads, move || {
+                self.blocking_task(Lane::Reads, move || {
                     let fetched = read();
                     move |shard: &mut Self, now_ms| shard.fetched(id, member, fetched, now_ms)
                 });

@@ -64,7 +64,7 @@ impl Shard {
         self.witnesses.tick();
         self.catch_up
             .tick(&self.settings.backlogs, self.settings.number);
-        self.chores.rolls_in_tick = 0;
+        self.blocking_tasks.rolls_in_tick = 0;
         self.tick_space(now_ms);
         self.tick_away();
         for id in self.awake.take() {
@@ -93,7 +93,7 @@ impl Shard {
         }
         let interval_ms = self.settings.retention_check_interval_ms;
         if take_due(&mut self.next_maintenance_ms, interval_ms, now_ms) {
-            self.chores.to_maintain.extend(self.by_key.values());
+            self.blocking_tasks.to_maintain.extend(self.by_key.values());
         }
     }
 
@@ -276,7 +276,7 @@ impl Shard {
     }
 }
 
-/// Whether a periodic chore is due, which begins its next interval. A deadline that is more than an
+/// Whether a periodic task is due, which begins its next interval. A deadline that is more than an
 /// interval away is from before the clock was set back.
 fn take_due(next_ms: &mut i64, interval_ms: i64, now_ms: i64) -> bool {
     let is_due = !(1..=interval_ms).contains(&next_ms.saturating_sub(now_ms));

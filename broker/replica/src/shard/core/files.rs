@@ -1,5 +1,5 @@
-//! Opens and removes replicas. The shard decides and keeps the saved states; chores do the work on
-//! the files, which after a crash includes a scan of the active segment.
+//! Opens and removes replicas. The shard decides and keeps the saved states; blocking tasks do the
+//! work on the files, which after a crash includes a scan of the active segment.
 
 use std::collections::HashSet;
 use std::io;
@@ -70,7 +70,7 @@ impl Shard {
             unrestored: Arc::clone(&self.unrestored),
             journal_key: self.settings.seed.wrapping_add(u64::from(id.0) << 32),
         };
-        self.chore(Lane::Files, move || {
+        self.blocking_task(Lane::Files, move || {
             let started = opening.start(&open, now_ms);
             move |shard: &mut Self, now_ms| {
                 let opened = started.and_then(|partition| shard.take_in(id, partition, opening));
@@ -132,7 +132,7 @@ impl Shard {
         partition.delete(lives_on.is_some());
         let is_forgotten = self.forget(key, &directory, lives_on);
         let disk = Arc::clone(&self.disk);
-        self.chore(Lane::Files, move || {
+        self.blocking_task(Lane::Files, move || {
             // This comes first, because it keeps the cleaner from making new files.
             drop(partition);
             let is_gone = is_forgotten && remove_files(&*disk, &directory, lives_on);

@@ -1,8 +1,8 @@
 //! A shard: the partitions of one thread, as a state machine.
 //!
 //! `handle` takes an event; `flush`, called once the mailbox is drained, lets every touched
-//! partition write, and hands out the work that waits for the disk: [`syncs`] and [`chores`]. The
-//! clock is an argument; files are reached through [`Disk`] only.
+//! partition write, and hands out the work that waits for the disk: [`syncs`] and
+//! [`blocking_tasks`]. The clock is an argument; files are reached through [`Disk`] only.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::path::PathBuf;
@@ -17,8 +17,8 @@ use streamgauge_storage::journal::{self, Journal, Unrestored};
 use streamgauge_storage::log::compaction::Swap;
 use tokio::sync::oneshot;
 
+mod blocking_tasks;
 mod catch_up;
-mod chores;
 mod clock;
 mod files;
 mod pace;
@@ -36,7 +36,7 @@ use super::view::PartitionKey;
 use crate::replication::hibernation::{Mark, Watch};
 use crate::replication::throttle::ReplicationQuotas;
 use crate::replication::{broker_id, raft_id, witness_id};
-pub use chores::{Chore, Lane, Sequel};
+pub use blocking_tasks::{BlockingTask, Lane, Sequel};
 use clock::IdSet;
 use streamgauge_process::logging;
 
@@ -81,8 +81,8 @@ enum Phase {
 pub struct Shard {
     settings: ShardSettings,
     disk: Arc<dyn Disk>,
-    /// A partition that is away for a chore is missing here. Use [`Self::ids`] to go through them,
-    /// or a simulation could not be repeated.
+    /// A partition that is away for a blocking task is missing here. Use [`Self::ids`] to go
+    /// through them, or a simulation could not be repeated.
     partitions: foldhash::HashMap<PartitionId, Box<Partition>>,
     /// The id of a deleted partition is not given out again.
     next_id: u32,
@@ -106,7 +106,7 @@ pub struct Shard {
     journal: Option<Journal>,
     unrestored: Arc<Unrestored>,
     syncs: syncs::Syncs,
-    chores: chores::Chores,
+    blocking_tasks: blocking_tasks::BlockingTasks,
     catch_up: catch_up::CatchUp,
     guard: space::SpaceGuard,
     /// The next flush hands these out.
@@ -211,7 +211,7 @@ impl Shard {
             pulses: Vec::new(),
             hard_states,
             syncs: syncs::Syncs::default(),
-            chores: chores::Chores::default(),
+            blocking_tasks: blocking_tasks::BlockingTasks::default(),
             catch_up: catch_up::CatchUp::default(),
             guard: space::SpaceGuard::default(),
             effects: Vec::new(),
@@ -500,7 +500,7 @@ impl Shard {
         let has_deleted_segments = partition.take_deleted_segments(now_ms);
         if has_deleted_segments {
             // A job's log can turn over many times between two retention checks.
-            self.chores.to_maintain.insert(id);
+            self.blocking_tasks.to_maintain.insert(id);
         }
         if let Some(state) = turn.state
             && let Err(error) = self.save_soon(id, key, state, turn.has_new_members)
@@ -610,7 +610,7 @@ impl Shard {
             .partitions
             .keys()
             .copied()
-            .chain(self.chores.away_ids())
+            .chain(self.blocking_tasks.away_ids())
             .collect();
         ids.sort_unstable();
         ids.dedup();

@@ -59,7 +59,7 @@ impl Shard {
         let is_due = now_ms.abs_diff(guard.freed_at_ms) >= TIGHT_RETENTION_INTERVAL_MS;
         if is_due && guard.tight_at_ms.is_some() {
             guard.freed_at_ms = now_ms;
-            self.chores.to_maintain.extend(self.by_key.values());
+            self.blocking_tasks.to_maintain.extend(self.by_key.values());
             if let Some(journal) = self.journal.as_mut().filter(|_| is_tight) {
                 journal.release_space();
             }

@@ -240,7 +240,7 @@ fn retention_does_not_wait_for_the_commit_index_of_a_busy_partition() {
 }
 
 #[test]
-fn records_are_deleted_and_logs_recovered_in_chores() {
+fn records_are_deleted_and_logs_recovered_in_blocking_tasks() {
     let mut rig = Rig::alone(1);
     drop([rig.append(0, 1), rig.append(0, 1)]);
     rig.run(|_| true);
@@ -359,11 +359,11 @@ fn deliver(rigs: &mut [Rig], from: usize) -> (usize, usize) {
 }
 
 fn is_read(effect: &Effect) -> bool {
-    matches!(effect, Effect::Chore(chore) if chore.lane == Lane::Reads)
+    matches!(effect, Effect::BlockingTask(blocking_task) if blocking_task.lane == Lane::Reads)
 }
 
 #[test]
-fn a_broker_that_returns_gets_its_backlog_from_chores_and_a_little_at_a_time() {
+fn a_broker_that_returns_gets_its_backlog_from_blocking_tasks_and_a_little_at_a_time() {
     let mut rigs = [0, 1, 2].map(|broker| Rig::start(SimDisk::new(), broker, &[0, 1, 2], 8));
     for tick in 0..40 {
         exchange(&mut rigs[..2]);

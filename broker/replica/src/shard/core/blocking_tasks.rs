@@ -1,9 +1,9 @@
-//! Chores: work that waits for the disk, and so runs on other threads.
+//! Blocking tasks: work that waits for the disk, and so runs on other threads.
 //!
-//! For a roll, a truncation or retention, the shard lends the whole partition to a chore. The log
-//! thus has one writer at any time, and its files change in the same order as on the shard's
-//! thread. Everything that comes for a partition while it is *away* waits, and happens in order
-//! when it is back. Readers and other partitions go on.
+//! For a roll, a truncation or retention, the shard lends the whole partition to a blocking task.
+//! The log thus has one writer at any time, and its files change in the same order as on the
+//! shard's thread. Everything that comes for a partition while it is *away* waits, and happens in
+//! order when it is back. Readers and other partitions go on.
 //!
 //! A partition that is away sends no heartbeats, so it should not stand in a queue. Work that can
 //! wait is therefore lent out for one partition at a time.
@@ -33,18 +33,18 @@ const LOOKS_PER_FLUSH_MAX: usize = 256;
 /// A partition makes up for at most this many ticks that it has missed.
 const MISSED_TICKS_MAX: usize = 4 * ELECTION_TICKS;
 
-/// The rest of a chore, which the shard does itself. The second argument is the time.
+/// The rest of a blocking task, which the shard does itself. The second argument is the time.
 pub type Sequel = Box<dyn FnOnce(&mut Shard, i64) + Send>;
 
-pub struct Chore {
+pub struct BlockingTask {
     pub lane: Lane,
     work: Box<dyn FnOnce() -> Sequel + Send>,
 }
 
-/// Chores of one lane must not have to wait for those of another.
+/// Blocking tasks of one lane must not have to wait for those of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// A partition stands still until the chore ends.
+    /// A partition stands still until the blocking task ends.
     Lent,
     /// Opens or removes a replica.
     Files,
@@ -52,14 +52,14 @@ pub enum Lane {
     Reads,
 }
 
-impl Chore {
+impl BlockingTask {
     pub fn run(self) -> Sequel {
         (self.work)()
     }
 }
 
 #[derive(Default)]
-pub(super) struct Chores {
+pub(super) struct BlockingTasks {
     /// Partitions that are lent, or being opened or removed.
     away: BTreeMap<PartitionId, Away>,
     by_directory: HashMap<PathBuf, PartitionId>,
@@ -72,7 +72,7 @@ pub(super) struct Chores {
     pub rolls_in_tick: usize,
 }
 
-impl Chores {
+impl BlockingTasks {
     pub fn away_ids(&self) -> impl Iterator<Item = PartitionId> {
         self.away.keys().copied()
     }
@@ -90,17 +90,18 @@ struct Away {
 
 impl Shard {
     /// Has `work` run elsewhere, and then its result on the shard.
-    pub(super) fn chore<S>(&mut self, lane: Lane, work: impl FnOnce() -> S + Send + 'static)
+    pub(super) fn blocking_task<S>(&mut self, lane: Lane, work: impl FnOnce() -> S + Send + 'static)
     where
         S: FnOnce(&mut Self, i64) + Send + 'static,
     {
         let work = Box::new(move || Box::new(work()) as Sequel);
-        self.effects.push(Effect::Chore(Chore { lane, work }));
+        self.effects
+            .push(Effect::BlockingTask(BlockingTask { lane, work }));
     }
 
-    /// Takes an event as soon as no chore has its partition or its directory.
+    /// Takes an event as soon as no blocking task has its partition or its directory.
     pub(super) fn admit(&mut self, event: Event, now_ms: i64) {
-        let by_directory = &self.chores.by_directory;
+        let by_directory = &self.blocking_tasks.by_directory;
         let id = match &event {
             Event::Open(open)
             | Event::OpenBeside { open, .. }
@@ -108,7 +109,7 @@ impl Shard {
             Event::RemoveLeftovers { directory, .. } => by_directory.get(directory).copied(),
             other => other.partition(),
         };
-        match id.and_then(|id| self.chores.away.get_mut(&id)) {
+        match id.and_then(|id| self.blocking_tasks.away.get_mut(&id)) {
             Some(away) => away
                 .waiting
                 .push(Box::new(|shard, now_ms| shard.admit(event, now_ms))),
@@ -123,19 +124,23 @@ impl Shard {
         now_ms: i64,
         act: impl FnOnce(&mut Self, i64) + Send + 'static,
     ) {
-        match self.chores.away.get_mut(&id) {
+        match self.blocking_tasks.away.get_mut(&id) {
             Some(away) => away.waiting.push(Box::new(act)),
             None => act(self, now_ms),
         }
     }
 
     pub(super) fn is_away(&self, id: PartitionId) -> bool {
-        self.chores.away.contains_key(&id)
+        self.blocking_tasks.away.contains_key(&id)
     }
 
     /// Lends the partition for its next turn, if that turn has to wait for the disk.
     pub(super) fn lend_for_slow_turn(&mut self, id: PartitionId, now_ms: i64) {
-        let is_busy = self.chores.lent.max(self.chores.rolls_in_tick) >= LENT_FOR_AGE_MAX;
+        let is_busy = self
+            .blocking_tasks
+            .lent
+            .max(self.blocking_tasks.rolls_in_tick)
+            >= LENT_FOR_AGE_MAX;
         let Some(group) = self.partition(id).and_then(Partition::group) else {
             return;
         };
@@ -143,10 +148,11 @@ impl Shard {
             None => {}
             Some(Slow::Roll(Roll::Old)) if is_busy => {
                 group.log_mut().postpone_roll();
-                self.chores.to_maintain.insert(id);
+                self.blocking_tasks.to_maintain.insert(id);
             }
             Some(slow) => {
-                self.chores.rolls_in_tick += usize::from(matches!(slow, Slow::Roll(Roll::Old)));
+                self.blocking_tasks.rolls_in_tick +=
+                    usize::from(matches!(slow, Slow::Roll(Roll::Old)));
                 self.lend(id, move |partition| {
                     let turn = partition.take_turn(now_ms);
                     move |shard: &mut Self, now_ms| shard.end_turn(id, turn, now_ms)
@@ -157,16 +163,21 @@ impl Shard {
 
     /// Lends the next partition that needs maintenance, unless one is away for that.
     pub(super) fn begin_maintenance(&mut self, now_ms: i64) {
-        for _ in 0..self.chores.to_maintain.len().min(LOOKS_PER_FLUSH_MAX) {
-            let chores = &mut self.chores;
-            let mut later = chores
+        for _ in 0..self
+            .blocking_tasks
+            .to_maintain
+            .len()
+            .min(LOOKS_PER_FLUSH_MAX)
+        {
+            let blocking_tasks = &mut self.blocking_tasks;
+            let mut later = blocking_tasks
                 .to_maintain
-                .range(PartitionId(chores.next_to_maintain)..);
-            let next = later.next().or(chores.to_maintain.first());
-            let Some(id) = next.copied().filter(|_| !chores.is_maintaining) else {
+                .range(PartitionId(blocking_tasks.next_to_maintain)..);
+            let next = later.next().or(blocking_tasks.to_maintain.first());
+            let Some(id) = next.copied().filter(|_| !blocking_tasks.is_maintaining) else {
                 return;
             };
-            chores.next_to_maintain = id.0.wrapping_add(1);
+            blocking_tasks.next_to_maintain = id.0.wrapping_add(1);
             // After segments have been removed, only the saved state tells of the membership
             // changes in them.
             let durable = self.syncs.states_durable;
@@ -178,26 +189,26 @@ impl Shard {
             }
             let group = self.partition(id).and_then(Partition::group);
             if group.is_some_and(|group| group.log().has_postponed_roll()) {
-                if self.chores.rolls_in_tick >= ROLLED_PER_TICK_MAX {
+                if self.blocking_tasks.rolls_in_tick >= ROLLED_PER_TICK_MAX {
                     // The partition keeps its turn.
-                    self.chores.next_to_maintain = id.0;
+                    self.blocking_tasks.next_to_maintain = id.0;
                     return;
                 }
-                self.chores.rolls_in_tick += 1;
+                self.blocking_tasks.rolls_in_tick += 1;
             }
-            self.chores.to_maintain.remove(&id);
+            self.blocking_tasks.to_maintain.remove(&id);
             if self
                 .partition(id)
                 .is_some_and(|partition| partition.needs_maintenance(now_ms))
             {
-                self.chores.is_maintaining = true;
+                self.blocking_tasks.is_maintaining = true;
                 self.lend(id, move |partition| {
                     let start_before = partition.view.log_start_offset();
                     partition.maintain(now_ms);
                     let start = partition.view.log_start_offset();
                     let is_shared = start > start_before && partition.dictates_log_start();
                     move |shard: &mut Self, now_ms| {
-                        shard.chores.is_maintaining = false;
+                        shard.blocking_tasks.is_maintaining = false;
                         if is_shared {
                             let delete = Event::DeleteRecords {
                                 partition: id,
@@ -219,11 +230,11 @@ impl Shard {
         let Some(mut partition) = self.take_out(id) else {
             return;
         };
-        self.chores.lent += 1;
-        self.chore(Lane::Lent, move || {
+        self.blocking_tasks.lent += 1;
+        self.blocking_task(Lane::Lent, move || {
             let sequel = work(&mut partition);
             move |shard: &mut Self, now_ms| {
-                shard.chores.lent -= 1;
+                shard.blocking_tasks.lent -= 1;
                 if shard.has_failed {
                     partition.fail("a sync of its shard has failed");
                 }
@@ -236,11 +247,11 @@ impl Shard {
         });
     }
 
-    /// Takes a partition for a chore, which must end with [`Self::mark_back`].
+    /// Takes a partition for a blocking task, which must end with [`Self::mark_back`].
     pub(super) fn take_out(&mut self, id: PartitionId) -> Option<Box<Partition>> {
         let partition = self.partitions.remove(&id)?;
         self.mark_away(id, partition.directory.clone());
-        self.chores.away.get_mut(&id)?.relies_on =
+        self.blocking_tasks.away.get_mut(&id)?.relies_on =
             partition.relies_on().unwrap_or_default().to_vec();
         Some(partition)
     }
@@ -251,8 +262,10 @@ impl Shard {
     }
 
     pub(super) fn mark_away(&mut self, id: PartitionId, directory: PathBuf) {
-        self.chores.by_directory.insert(directory.clone(), id);
-        self.chores.away.insert(
+        self.blocking_tasks
+            .by_directory
+            .insert(directory.clone(), id);
+        self.blocking_tasks.away.insert(
             id,
             Away {
                 directory,
@@ -261,12 +274,12 @@ impl Shard {
         );
     }
 
-    /// Lets everything happen that has waited for the chore.
+    /// Lets everything happen that has waited for the blocking task.
     pub(super) fn mark_back(&mut self, id: PartitionId, now_ms: i64) {
-        let Some(away) = self.chores.away.remove(&id) else {
+        let Some(away) = self.blocking_tasks.away.remove(&id) else {
             return;
         };
-        self.chores.by_directory.remove(&away.directory);
+        self.blocking_tasks.by_directory.remove(&away.directory);
         for act in away.waiting {
             act(self, now_ms);
         }
@@ -274,7 +287,7 @@ impl Shard {
 
     /// Keeps a tick for each partition that is away.
     pub(super) fn tick_away(&mut self) {
-        for (&id, away) in &mut self.chores.away {
+        for (&id, away) in &mut self.blocking_tasks.away {
             away.missed_ticks += 1;
             if away.missed_ticks == ELECTION_TICKS && !away.relies_on.is_empty() {
                 // The disk may hang. Members that rest with this replica must get to notice that.
@@ -290,7 +303,7 @@ impl Shard {
 
     /// Like [`Self::wake_those`], for partitions that are away.
     pub(super) fn wake_away(&mut self, relies: impl Fn(&Reliance) -> bool) {
-        for (&id, away) in &mut self.chores.away {
+        for (&id, away) in &mut self.blocking_tasks.away {
             if away.relies_on.iter().any(&relies) {
                 away.waiting.push(Box::new(move |shard, _| shard.wake(id)));
                 self.awake.insert(id);
