@@ -62,9 +62,9 @@ pub struct Registry {
     leader: OnceLock<Leader>,
 }
 
-/// A question of one broker's registry to that of another.
+/// A request of one broker's registry to that of another.
 #[derive(Serialize, Deserialize)]
-enum Question {
+enum PeerRequest {
     Request(Request),
     LeaderEpoch,
     WitnessedEpoch,
@@ -128,11 +128,11 @@ impl Registry {
     }
 
     /// Answers another broker.
-    pub async fn serve(&self, question: &[u8]) -> Bytes {
-        let answer = match serde_json::from_slice(question) {
-            Ok(Question::Request(request)) => json!(self.attempt_here(request).await),
-            Ok(Question::LeaderEpoch) => json!(self.epoch_here()),
-            Ok(Question::WitnessedEpoch) => json!(self.witnessed_epoch().await),
+    pub async fn serve(&self, peer_request: &[u8]) -> Bytes {
+        let answer = match serde_json::from_slice(peer_request) {
+            Ok(PeerRequest::Request(request)) => json!(self.attempt_here(request).await),
+            Ok(PeerRequest::LeaderEpoch) => json!(self.epoch_here()),
+            Ok(PeerRequest::WitnessedEpoch) => json!(self.witnessed_epoch().await),
             Err(_) => return ClusterAnswer::not_done(),
         };
         ClusterAnswer::done(
@@ -158,7 +158,7 @@ impl Registry {
         };
         let answer = tokio::select! {
             biased;
-            answer = self.ask(leader, Question::Request(request.clone()), PATIENCE) => answer,
+            answer = self.ask(leader, PeerRequest::Request(request.clone()), PATIENCE) => answer,
             () = replaced => return Outcome::Unknown("the leader has changed".to_owned()),
         };
         match answer {
@@ -233,13 +233,13 @@ impl Registry {
         for replicas in groups.unwrap_or_default() {
             let known_to = |voter: u64| async move {
                 let broker = broker_id(voter);
-                let question = match (broker == self.node.id(), is_witness(voter)) {
+                let peer_request = match (broker == self.node.id(), is_witness(voter)) {
                     (true, false) => return Some(epoch),
                     (true, true) => return self.witnessed_epoch().await,
-                    (false, false) => Question::LeaderEpoch,
-                    (false, true) => Question::WitnessedEpoch,
+                    (false, false) => PeerRequest::LeaderEpoch,
+                    (false, true) => PeerRequest::WitnessedEpoch,
                 };
-                self.ask(broker, question, EPOCH_PATIENCE).await.ok()?
+                self.ask(broker, peer_request, EPOCH_PATIENCE).await.ok()?
             };
             let mut missing = replicas.len() / 2 + 1;
             let mut answers: FuturesUnordered<_> = replicas.into_iter().map(known_to).collect();
@@ -272,10 +272,10 @@ impl Registry {
     async fn ask<T: serde::de::DeserializeOwned>(
         &self,
         broker: i32,
-        question: Question,
+        peer_request: PeerRequest,
         time_max: Duration,
     ) -> Result<Option<T>, PeerError> {
-        let request = ClusterRequest::Registry(json!(question).to_string().into());
+        let request = ClusterRequest::Registry(json!(peer_request).to_string().into());
         let answer =
             ClusterAnswer::decode(self.node.cluster.ask(broker, &request, time_max).await?);
         Ok(answer.and_then(|answer| serde_json::from_slice(&answer.payload).ok()))

@@ -31,7 +31,7 @@ const SESSION_POINTS_MAX: i64 = 60;
 
 /// What to show.
 #[derive(Debug, Clone)]
-pub struct ChartQuestion {
+pub struct ChartQuery {
     /// The position of the column.
     pub column: usize,
     pub from: i64,
@@ -101,7 +101,7 @@ impl Serialize for Number {
     }
 }
 
-impl ChartQuestion {
+impl ChartQuery {
     /// The chart needs the results of windows that end after this time.
     pub fn after_ms(&self, topic: &ResultTopic) -> i64 {
         // The first step may begin before the range, and the last window that is over is shown too.
@@ -139,71 +139,71 @@ impl Results {
     pub async fn chart(
         &self,
         topic: &Arc<ResultTopic>,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         expired_until: i64,
     ) -> Result<Chart, ResultsError> {
         let expired = topic
             .plan
             .measures()
-            .without_records(question.column)
+            .without_records(query.column)
             .map(|_| expired_until);
-        let range = (question.after_ms(topic), question.until_ms(topic));
-        let (own, asked) = (Arc::clone(topic), question.clone());
+        let range = (query.after_ms(topic), query.until_ms(topic));
+        let (own, asked) = (Arc::clone(topic), query.clone());
         let make = move |contents: &Contents, history: History| {
             largest_groups(&own, contents, &asked, history)
         };
-        (self.read_with_history(topic, range, question.now_ms, expired, make)).await
+        (self.read_with_history(topic, range, query.now_ms, expired, make)).await
     }
 }
 
 /// Makes the chart from results in memory.
-pub fn chart(topic: &ResultTopic, contents: &Contents, question: &ChartQuestion) -> Chart {
-    largest_groups(topic, contents, question, History::default())
+pub fn chart(topic: &ResultTopic, contents: &Contents, query: &ChartQuery) -> Chart {
+    largest_groups(topic, contents, query, History::default())
 }
 
 /// A label for a chart's values, if they may differ from the query over each step's records.
-pub fn caveat(topic: &ResultTopic, question: &ChartQuestion) -> Option<&'static str> {
-    Measure::new(topic, &topic.plan.measures(), question.column).caveat_of_line(Coverage {
+pub fn caveat(topic: &ResultTopic, query: &ChartQuery) -> Option<&'static str> {
+    Measure::new(topic, &topic.plan.measures(), query.column).caveat_of_line(Coverage {
         has_groups: false,
-        has_windows: question.step(topic).1,
-        from_ms: question.after_ms(topic),
+        has_windows: query.step(topic).1,
+        from_ms: query.after_ms(topic),
     })
 }
 
 fn largest_groups(
     topic: &ResultTopic,
     contents: &Contents,
-    question: &ChartQuestion,
+    query: &ChartQuery,
     history: History,
 ) -> Chart {
     let last_end = contents.table.extent().map(|(_, last)| last);
-    let closed_until = closed_until(topic, contents.progress, last_end, question.now_ms);
-    let steps = Steps::new(topic, question, history.known_after(contents), closed_until);
-    let measure = Measure::new(topic, &topic.plan.measures(), question.column);
+    let closed_until = closed_until(topic, contents.progress, last_end, query.now_ms);
+    let steps = Steps::new(topic, query, history.known_after(contents), closed_until);
+    let measure = Measure::new(topic, &topic.plan.measures(), query.column);
     let mut groups: Vec<(f64, &str, &Group)> = contents
         .table
         .groups()
-        .filter(|(_, group)| question.filter.takes(&group.labels))
+        .filter(|(_, group)| query.filter.takes(&group.labels))
         .filter_map(|(name, group)| Some((measure.rank(topic, &steps, group)?, name, group)))
         .collect();
-    let more = groups.len().saturating_sub(question.groups_max);
+    let more = groups.len().saturating_sub(query.groups_max);
     groups.sort_unstable_by(|(left, left_name, _), (right, right_name, _)| {
         right
             .total_cmp(left)
             .then_with(|| left_name.cmp(right_name))
     });
-    groups.truncate(question.groups_max);
+    groups.truncate(query.groups_max);
     let lines = groups.into_iter().map(|(_, name, group)| Line {
         values_json: name.to_owned(),
         labels: group.labels.clone(),
         values: measure.line(&contents.table, &[group], &steps),
     });
     let mut lines = Vec::from_iter(lines);
-    let is_total = topic.plan.group_by.is_empty() && question.filter.takes(&[]);
+    let is_total = topic.plan.group_by.is_empty() && query.filter.takes(&[]);
     if lines.is_empty()
         && is_total
         && measure.empty.is_some()
-        && shows_silence(contents, question, history)
+        && shows_silence(contents, query, history)
     {
         lines.push(Line {
             values_json: String::new(),
@@ -213,23 +213,19 @@ fn largest_groups(
     }
     Chart {
         more,
-        ..draw(topic, contents, question, &steps, &measure, history, lines)
+        ..draw(topic, contents, query, &steps, &measure, history, lines)
     }
 }
 
 /// True if a total is shown even without a result in the range: the job has reported part of it,
 /// and rules would not have forgotten its groups yet.
-pub(super) fn shows_silence(
-    contents: &Contents,
-    question: &ChartQuestion,
-    history: History,
-) -> bool {
+pub(super) fn shows_silence(contents: &Contents, query: &ChartQuery, history: History) -> bool {
     let until = |it: Progress| {
         it.reported
             .min(it.watermark.saturating_add(FORGET_AFTER_MS))
     };
     let known = history.known_after(contents)..contents.progress.map_or(i64::MIN, until);
-    known.contains(&question.from) && !contents.lacks_groups
+    known.contains(&query.from) && !contents.lacks_groups
 }
 
 /// A group that a chart shows.
@@ -243,7 +239,7 @@ pub(super) struct Line {
 pub(super) fn draw(
     topic: &ResultTopic,
     contents: &Contents,
-    question: &ChartQuestion,
+    query: &ChartQuery,
     steps: &Steps,
     measure: &Measure,
     history: History,
@@ -258,7 +254,7 @@ pub(super) fn draw(
     let empty = Vec::from_iter(steps.starts.iter().zip(&steps.ends).map(empty));
 
     let mut chart = Chart {
-        window: topic.window_ms(question.to),
+        window: topic.window_ms(query.to),
         step: steps.step_ms,
         merged: steps.are_merged.then_some(measure.merge),
         watermark: contents.progress.map(|progress| progress.watermark),
@@ -266,7 +262,7 @@ pub(super) fn draw(
         since: contents
             .is_cut
             .then_some(contents.complete_after)
-            .filter(|since| *since > question.from),
+            .filter(|since| *since > query.from),
         starts: Vec::new(),
         open: Vec::new(),
         groups: Vec::new(),
@@ -339,11 +335,11 @@ pub(super) fn closed_until(
 impl Steps {
     pub fn new(
         topic: &ResultTopic,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         known_after: i64,
         closed_until: i64,
     ) -> Steps {
-        let (step_ms, are_merged) = question.step(topic);
+        let (step_ms, are_merged) = query.step(topic);
         let windows = &topic.plan.window;
         let next_window = |time: i64| windows.next_ending_after(time).map(|window| window.end());
         // Merged steps lie at the same times whatever the range, as windows of that size would.
@@ -361,18 +357,18 @@ impl Steps {
             are_merged,
             starts: Vec::new(),
             ends: Vec::new(),
-            distance_ms: topic.step_ms(question.from),
+            distance_ms: topic.step_ms(query.from),
             complete: (known_after, closed_until.saturating_add(1)),
         };
-        let horizon = question.to.min(question.now_ms);
-        let over_by = closed_until.saturating_add(1).min(question.to);
+        let horizon = query.to.min(query.now_ms);
+        let over_by = closed_until.saturating_add(1).min(query.to);
         let mut last_over = None;
-        let mut time = question.from.saturating_sub(step_ms.saturating_mul(2));
+        let mut time = query.from.saturating_sub(step_ms.saturating_mul(2));
         while let Some(end) = next_end(time)
             && end.saturating_sub(step_ms) < horizon
-            && steps.ends.len() as i64 <= question.points_max.max(1).saturating_add(2)
+            && steps.ends.len() as i64 <= query.points_max.max(1).saturating_add(2)
         {
-            if end > question.from {
+            if end > query.from {
                 // If no window in the range is over, the last one before it is shown too.
                 let before = last_over.take().filter(|_| end > over_by);
                 before
@@ -423,8 +419,8 @@ mod tests {
         }
     }
 
-    fn question(from: i64, to: i64) -> ChartQuestion {
-        ChartQuestion {
+    fn query(from: i64, to: i64) -> ChartQuery {
+        ChartQuery {
             column: 0,
             from: T0 + from * MINUTE,
             to: T0 + to * MINUTE,
@@ -458,9 +454,9 @@ mod tests {
                 ("birch", 58, [90.0, 2.0]),
                 ("cedar", 58, [1.0, 50.0]),
             ];
-            let asked = ChartQuestion {
+            let asked = ChartQuery {
                 column: 1,
-                ..question(55, 60)
+                ..query(55, 60)
             };
             let made = chart(&topic, &contents(&rows, 1, 59), &asked);
             assert_eq!(
@@ -480,7 +476,7 @@ mod tests {
             ("cedar", 58, [1.0, 50.0]),
         ];
         let contents = contents(&rows, 1, 59);
-        let made = chart(&topic, &contents, &question(55, 60));
+        let made = chart(&topic, &contents, &query(55, 60));
         assert_eq!(minutes(&made.starts), [55, 56, 57, 58]);
         assert!(made.open.is_empty() && made.merged.is_none());
         assert_eq!(
@@ -493,9 +489,9 @@ mod tests {
         let amber = [None, Some(5.0), Some(0.0), Some(2.0)];
         assert_eq!(values(&made.groups[1].values), amber);
 
-        let means = ChartQuestion {
+        let means = ChartQuery {
             column: 1,
-            ..question(55, 60)
+            ..query(55, 60)
         };
         let made = chart(&topic, &contents, &means);
         assert_eq!(made.groups[0].name, "birch", "by the number of records");
@@ -513,22 +509,22 @@ mod tests {
             .collect();
         let contents = contents(&rows, 1, 60);
         for (points_max, step) in [(400, 1), (60, 1), (59, 2), (10, 6), (1, 60)] {
-            let question = ChartQuestion {
+            let query = ChartQuery {
                 points_max,
-                ..question(0, 60)
+                ..query(0, 60)
             };
-            let made = chart(&topic, &contents, &question);
+            let made = chart(&topic, &contents, &query);
             assert_eq!(made.step, step * MINUTE, "{points_max}");
             let sum: f64 = values(&made.groups[0].values).into_iter().flatten().sum();
             let open: f64 = values(&made.groups[0].open).into_iter().flatten().sum();
             assert_eq!(sum + open, 60.0 * 61.0 / 2.0, "{points_max}");
         }
-        let question = ChartQuestion {
+        let query = ChartQuery {
             points_max: 20,
             column: 1,
-            ..question(0, 60)
+            ..query(0, 60)
         };
-        let made = chart(&topic, &contents, &question);
+        let made = chart(&topic, &contents, &query);
         assert_eq!(made.merged, Some(Merge::Mean));
         // The last three minutes, weighted by their records.
         let weighted = (58..=60).map(|n| f64::from(n * n)).sum::<f64>() / 177.0;
@@ -544,13 +540,13 @@ mod tests {
         let window = "window: { tumbling: 10m }\nemit: on_change\n";
         let topic = topic(&format!("{window}{COLUMNS}"));
         let rows = [("a", 50, [5.0, 1.0]), ("a", 60, [2.0, 1.0])];
-        let made = chart(&topic, &contents(&rows, 10, 50), &question(45, 60));
+        let made = chart(&topic, &contents(&rows, 10, 50), &query(45, 60));
         assert_eq!(
             (minutes(&made.starts), minutes(&made.open)),
             (vec![40], vec![50])
         );
         assert_eq!(values(&made.groups[0].open), [Some(2.0)]);
-        let made = chart(&topic, &contents(&rows[..1], 10, 50), &question(45, 60));
+        let made = chart(&topic, &contents(&rows[..1], 10, 50), &query(45, 60));
         assert!(made.open.is_empty(), "there is no result yet");
     }
 
@@ -558,7 +554,7 @@ mod tests {
     fn the_last_window_is_there_however_narrow_the_range() {
         let topic = topic(&format!("window: {{ tumbling: 30m }}\n{COLUMNS}"));
         let rows = [("a", 0, [1.0, 1.0]), ("a", 30, [5.0, 1.0])];
-        let made = chart(&topic, &contents(&rows, 30, 55), &question(50, 55));
+        let made = chart(&topic, &contents(&rows, 30, 55), &query(50, 55));
         assert_eq!(minutes(&made.starts), [0]);
         assert_eq!(values(&made.groups[0].values), [Some(5.0)]);
     }
@@ -567,7 +563,7 @@ mod tests {
     fn sessions_are_shown_where_they_end() {
         let topic = topic(&format!("window: {{ session: 1m }}\n{COLUMNS}"));
         let rows = [("a", 50, [5.0, 1.0]), ("a", 51, [2.0, 1.0])];
-        let made = chart(&topic, &contents(&rows, 1, 52), &question(0, 60));
+        let made = chart(&topic, &contents(&rows, 1, 52), &query(0, 60));
         assert_eq!((made.window, made.step), (None, MINUTE));
         let found = values(&made.groups[0].values);
         assert_eq!(found.iter().flatten().sum::<f64>(), 7.0);

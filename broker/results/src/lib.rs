@@ -84,7 +84,7 @@ const BYTES_MAX: usize = 256 << 20;
 const TABLES_MIN: usize = 8;
 /// With more tables, the one that was not asked for the longest is dropped.
 const TABLES_MAX: usize = 1_000;
-/// A table is dropped after this time without a question.
+/// A table is dropped after this time without a query.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// The same for a topic whose whole log has to be replayed.
 const FORGET_REPLAYED_AFTER: Duration = Duration::from_secs(600);
@@ -163,7 +163,7 @@ enum Reader {
 
 #[derive(Default)]
 struct Tables {
-    /// Each with the time of the last question.
+    /// Each with the time of the last query.
     known: HashMap<Key, (Arc<Watched>, Instant)>,
     /// True while a task drops those that nobody asks for.
     is_swept: bool,
@@ -399,7 +399,7 @@ impl Results {
     }
 }
 
-/// Questions about nearly the same past time get the same table.
+/// Queries about nearly the same past time get the same table.
 fn rounded(after_ms: i64, until_ms: i64) -> (i64, i64) {
     let length_ms = until_ms.saturating_sub(after_ms).max(1_000);
     let unit = 1_i64 << (i64::BITS - 1 - (length_ms / 8).leading_zeros());

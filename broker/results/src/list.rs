@@ -36,7 +36,7 @@ const SESSIONS_PIECE_MS: i64 = 60_000;
 
 /// Which results to list.
 #[derive(Debug, Clone)]
-pub struct ListQuestion {
+pub struct ListQuery {
     /// Windows that end after this time…
     pub after_ms: i64,
     /// …and at or before this one.
@@ -75,14 +75,14 @@ impl Results {
     pub async fn list(
         &self,
         topic: &Arc<ResultTopic>,
-        question: ListQuestion,
+        query: ListQuery,
     ) -> Result<List, ResultsError> {
-        let candidates = match self.candidates(topic, &question.filter).await {
+        let candidates = match self.candidates(topic, &query.filter).await {
             // The cost of a page is bounded without the index too.
             Err(ResultsError::Loading(_)) => None,
             found => found?,
         };
-        let (results, next) = self.page(topic, question, candidates).await?.finish();
+        let (results, next) = self.page(topic, query, candidates).await?.finish();
         Ok(List { results, next })
     }
 
@@ -93,7 +93,7 @@ impl Results {
         topic: &ResultTopic,
         filter: &GroupFilter,
     ) -> Result<Option<(i64, i64)>, ResultsError> {
-        let question = |order| ListQuestion {
+        let query = |order| ListQuery {
             after_ms: i64::MIN,
             until_ms: i64::MAX,
             order,
@@ -101,46 +101,46 @@ impl Results {
             place: None,
             filter: filter.clone(),
         };
-        let newest = self.page(topic, question(Order::NewestFirst), None).await?;
+        let newest = self.page(topic, query(Order::NewestFirst), None).await?;
         let Some(newest_ms) = newest.first_time() else {
             return Ok(None);
         };
-        let oldest = self.page(topic, question(Order::OldestFirst), None).await?;
+        let oldest = self.page(topic, query(Order::OldestFirst), None).await?;
         Ok(Some((oldest.first_time().unwrap_or(newest_ms), newest_ms)))
     }
 
     async fn page(
         &self,
         topic: &ResultTopic,
-        mut question: ListQuestion,
+        mut query: ListQuery,
         candidates: Option<Candidates>,
     ) -> Result<Page, ResultsError> {
         // Whoever holds a turn may keep a core busy for a moment.
         let _turn = self.listings.acquire().await;
-        if let Some(place) = &question.place {
-            let window_end = place.window_end(question.order);
-            match question.order {
-                Order::NewestFirst => question.until_ms = question.until_ms.min(window_end),
+        if let Some(place) = &query.place {
+            let window_end = place.window_end(query.order);
+            match query.order {
+                Order::NewestFirst => query.until_ms = query.until_ms.min(window_end),
                 Order::OldestFirst => {
-                    question.after_ms = question.after_ms.max(window_end.saturating_sub(1))
+                    query.after_ms = query.after_ms.max(window_end.saturating_sub(1))
                 }
             }
         }
-        let place = question.place.take();
+        let place = query.place.take();
         let mut listing = Listing {
-            page: Page::new(question.order, place, question.results_max, PAGE_BYTES_MAX),
+            page: Page::new(query.order, place, query.results_max, PAGE_BYTES_MAX),
             logs: topic.logs(&*self.cluster),
             revisions: &self.revisions,
             reader: topic.reader(),
             topic,
-            question,
+            query,
         };
         if let Some(candidates) = candidates
             && listing.by_key(candidates).await?
         {
             return Ok(listing.page);
         }
-        match listing.question.order {
+        match listing.query.order {
             Order::NewestFirst => listing.newest_first().await,
             Order::OldestFirst => listing.oldest_first().await,
         }
@@ -149,7 +149,7 @@ impl Results {
 
 struct Listing<'t> {
     topic: &'t ResultTopic,
-    question: ListQuestion,
+    query: ListQuery,
     logs: Vec<PartitionReader>,
     revisions: &'t RevisionIndex,
     reader: ResultReader,
@@ -160,8 +160,8 @@ impl Listing<'_> {
     /// Reads the candidates in the order of the page, until it is full. Returns false if they are
     /// too many.
     async fn by_key(&mut self, mut candidates: Candidates) -> Result<bool, ResultsError> {
-        let order = self.question.order;
-        candidates.select_windows(self.question.after_ms, self.question.until_ms, order);
+        let order = self.query.order;
+        candidates.select_windows(self.query.after_ms, self.query.until_ms, order);
         loop {
             match candidates.next().await? {
                 Next::Record(partition, batch) => self.offer(partition as usize, 0, &[batch])?,
@@ -176,7 +176,7 @@ impl Listing<'_> {
     /// Reads piece after piece backwards in time. A piece begins in each partition with the first
     /// result of a time or later, so that no result of these times lies before.
     async fn newest_first(mut self) -> Result<Page, ResultsError> {
-        let (after_ms, until_ms) = (self.question.after_ms, self.question.until_ms);
+        let (after_ms, until_ms) = (self.query.after_ms, self.query.until_ms);
         let first = self.offsets_at(after_ms).await?;
         let mut ends = self.ends(until_ms).await?;
         // Most chunks after the first results are skipped, so they do not count as read.
@@ -236,7 +236,7 @@ impl Listing<'_> {
             /// True if `end_offset` is that of the page.
             knows_end: bool,
         }
-        let (after_ms, until_ms) = (self.question.after_ms, self.question.until_ms);
+        let (after_ms, until_ms) = (self.query.after_ms, self.query.until_ms);
         let begins = self.offsets_at(after_ms).await?;
         let ends = self.ends(until_ms).await?;
         let readings = begins
@@ -347,8 +347,8 @@ impl Listing<'_> {
         let of_page = self
             .page
             .end_time()
-            .filter(|_| self.question.order == Order::OldestFirst);
-        let until_ms = of_page.unwrap_or(self.question.until_ms);
+            .filter(|_| self.query.order == Order::OldestFirst);
+        let until_ms = of_page.unwrap_or(self.query.until_ms);
         let chunk = self
             .revisions
             .read(self.topic, (partition, log), offset, until_ms)
@@ -368,7 +368,7 @@ impl Listing<'_> {
         slices: &[Bytes],
     ) -> Result<i64, ResultsError> {
         let Listing {
-            question,
+            query,
             page,
             reader,
             topic,
@@ -379,8 +379,8 @@ impl Listing<'_> {
         let read = read_results(reader, slices, |result| {
             let end_ms = result.window_end;
             greatest_ms = greatest_ms.max(end_ms);
-            let is_in_time = end_ms > question.after_ms && end_ms <= question.until_ms;
-            if is_in_time && result.offset >= offset && question.filter.takes_result(result) {
+            let is_in_time = end_ms > query.after_ms && end_ms <= query.until_ms;
+            if is_in_time && result.offset >= offset && query.filter.takes_result(result) {
                 group.clear();
                 result.write_group(&mut group);
                 if topic.plan.has_simultaneous_rows() && topic.plan.has_row_ids() {

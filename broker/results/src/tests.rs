@@ -10,7 +10,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::filter::GroupFilter;
 use super::follow::{Begin, Position};
-use super::list::{ListQuestion, Order};
+use super::list::{ListQuery, Order};
 use super::promql::metrics::Times;
 use super::promql::{Query, Value};
 use super::{Results, ResultsError};
@@ -203,7 +203,7 @@ async fn pages_have_every_result_once_and_in_order() {
         }
 
         let topic = world.results.topic("sums").unwrap();
-        let mut question = ListQuestion {
+        let mut list_query = ListQuery {
             after_ms: T0 + after * MINUTE,
             until_ms: T0 + until * MINUTE,
             order,
@@ -216,14 +216,18 @@ async fn pages_have_every_result_once_and_in_order() {
         };
         let mut found = Vec::new();
         loop {
-            let page = world.results.list(&topic, question.clone()).await.unwrap();
-            assert!(page.results.len() <= question.results_max);
+            let page = world
+                .results
+                .list(&topic, list_query.clone())
+                .await
+                .unwrap();
+            assert!(page.results.len() <= list_query.results_max);
             for result in &page.results {
                 let value: serde_json::Value = serde_json::from_slice(result).unwrap();
                 found.push(value["n"].as_i64().unwrap());
             }
             let Some(next) = page.next else { break };
-            question.place = Some(next);
+            list_query.place = Some(next);
         }
         let expected: Vec<i64> = expected.iter().map(|(.., count)| *count).collect();
         assert_eq!(found, expected, "seed {seed}");
@@ -235,7 +239,7 @@ async fn a_listing_ends_while_a_job_writes_results_from_before_its_range() {
     let world = World::new(1);
     world.write(0, &[("amber", 1, Some(1))]);
     let topic = world.results.topic("sums").unwrap();
-    let question = ListQuestion {
+    let list_query = ListQuery {
         after_ms: T0 + 50 * MINUTE,
         until_ms: i64::MAX,
         order: Order::NewestFirst,
@@ -245,7 +249,7 @@ async fn a_listing_ends_while_a_job_writes_results_from_before_its_range() {
     };
     // The listing yields after its first read.
     let writing = async { world.write(0, &[("amber", 2, Some(2))]) };
-    let (list, ()) = tokio::join!(world.results.list(&topic, question), writing);
+    let (list, ()) = tokio::join!(world.results.list(&topic, list_query), writing);
     assert!(list.unwrap().results.is_empty());
 }
 
@@ -322,7 +326,7 @@ async fn a_revision_is_found_after_any_number_of_later_windows() {
     assert_eq!(world.table(1, 3, 6_001).await[&("a".to_owned(), 2)], 7.0);
     let topic = world.results.topic("sums").unwrap();
     for order in [Order::NewestFirst, Order::OldestFirst] {
-        let question = ListQuestion {
+        let list_query = ListQuery {
             after_ms: T0 + MINUTE,
             until_ms: T0 + 3 * MINUTE,
             order,
@@ -330,7 +334,12 @@ async fn a_revision_is_found_after_any_number_of_later_windows() {
             place: None,
             filter: GroupFilter::default(),
         };
-        let results = world.results.list(&topic, question).await.unwrap().results;
+        let results = world
+            .results
+            .list(&topic, list_query)
+            .await
+            .unwrap()
+            .results;
         assert!(
             matches!(&results[..], [only] if only.ends_with(b":7}")),
             "{results:?}"

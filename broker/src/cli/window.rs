@@ -108,13 +108,13 @@ mod tests {
         let line = "window sums --start 2025-11-22T10:00:00.000Z -g shop=a&b -g country=DE";
         let Line { args } = Line::try_parse_from(line.split(' ')).unwrap();
         let target = args.target();
-        let question =
-            streamgauge_web::monitoring::Question::new("GET", &target, Default::default());
-        let question = question.unwrap();
-        assert_eq!(question.path, ["api", "topics", "sums", "window"]);
-        assert_eq!(question.parameter("start"), Some("1763805600000"));
-        assert_eq!(question.parameter("end"), None);
-        let group: Value = serde_json::from_str(question.parameter("group").unwrap()).unwrap();
+        let request =
+            streamgauge_web::monitoring::ApiRequest::new("GET", &target, Default::default());
+        let request = request.unwrap();
+        assert_eq!(request.path, ["api", "topics", "sums", "window"]);
+        assert_eq!(request.parameter("start"), Some("1763805600000"));
+        assert_eq!(request.parameter("end"), None);
+        let group: Value = serde_json::from_str(request.parameter("group").unwrap()).unwrap();
         assert_eq!(group, serde_json::json!({ "shop": "a&b", "country": "DE" }));
     }
 

@@ -21,7 +21,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use peers::{Health, Peer, Question, Records};
+use peers::{Health, Peer, PeerRequest, Records};
 use standby::Standby;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
@@ -102,10 +102,10 @@ impl Notifier {
     }
 
     /// Answers the monitor of another broker.
-    pub async fn serve_monitor(&self, question: &[u8]) -> Bytes {
-        let answer = match serde_json::from_slice(question) {
-            Ok(Question::Health) => serde_json::to_vec(&self.own_health()),
-            Ok(Question::Adopt(records)) => serde_json::to_vec(&self.adopt(&records).await),
+    pub async fn serve_monitor(&self, peer_request: &[u8]) -> Bytes {
+        let answer = match serde_json::from_slice(peer_request) {
+            Ok(PeerRequest::Health) => serde_json::to_vec(&self.own_health()),
+            Ok(PeerRequest::Adopt(records)) => serde_json::to_vec(&self.adopt(&records).await),
             Err(error) => Err(error),
         };
         answer.unwrap_or_default().into()
@@ -282,7 +282,7 @@ impl Monitor<'_> {
             let records = Records::encode(&built_in_records(standby.ask(Request::BuiltIn)));
             let is_adopted = match leader == self.node.id() {
                 true => Some(self.notifier.adopt(&records).await),
-                false => peers::ask(self.node, leader, &Question::Adopt(records)).await,
+                false => peers::ask(self.node, leader, &PeerRequest::Adopt(records)).await,
             };
             if is_adopted != Some(true) {
                 return false;

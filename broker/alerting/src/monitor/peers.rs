@@ -22,7 +22,7 @@ const RECORDS_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Question {
+pub enum PeerRequest {
     /// The answer is a [`Health`].
     Health,
     /// From a standby to the notifier. The answer is whether the records are committed.
@@ -78,7 +78,7 @@ pub async fn poll(node: &Node) -> BTreeMap<i32, Peer> {
     others.retain(|id| *id != node.id());
     let asked = others.into_iter().map(|id| async move {
         let peer = match node.cluster.is_there(id) {
-            true => ask(node, id, &Question::Health).await.map(Peer::Up),
+            true => ask(node, id, &PeerRequest::Health).await.map(Peer::Up),
             false => None,
         };
         (id, peer.unwrap_or(Peer::Down))
@@ -86,8 +86,12 @@ pub async fn poll(node: &Node) -> BTreeMap<i32, Peer> {
     join_all(asked).await.into_iter().collect()
 }
 
-pub async fn ask<T: DeserializeOwned>(node: &Node, broker: i32, question: &Question) -> Option<T> {
-    let request = ClusterRequest::Health(serde_json::to_vec(question).ok()?.into());
+pub async fn ask<T: DeserializeOwned>(
+    node: &Node,
+    broker: i32,
+    peer_request: &PeerRequest,
+) -> Option<T> {
+    let request = ClusterRequest::Health(serde_json::to_vec(peer_request).ok()?.into());
     let answer = node.cluster.ask(broker, &request, PATIENCE).await.ok()?;
     serde_json::from_slice(&answer).ok()
 }

@@ -371,7 +371,7 @@ mod tests {
         Reach(usize, i32, bool),
         /// A broker asks the other for news.
         Ask(usize),
-        /// A question under way arrives and is answered. It may arrive once more.
+        /// A request under way arrives and is answered. It may arrive once more.
         Answer(usize, bool),
         /// A page under way arrives. It may arrive once more.
         Arrive(usize, bool),
@@ -407,14 +407,14 @@ mod tests {
     proptest! {
         #![proptest_config(test_scale::cases(2_000))]
 
-        /// Messages are lost, doubled and reordered, and brokers start again. Once questions get
+        /// Messages are lost, doubled and reordered, and brokers start again. Once requests get
         /// answers again, the copies are equal to the tables.
         #[test]
         fn copies_agree_with_the_tables_in_the_end(steps in steps()) {
             let mut tables = [table(1), table(2)];
             let mut copies = [Copies::default(), Copies::default()];
             let mut truth = [BTreeMap::new(), BTreeMap::new()];
-            let (mut questions, mut pages) = (Vec::new(), Vec::new());
+            let (mut requests, mut pages) = (Vec::new(), Vec::new());
             for (number, step) in (3..).zip(steps) {
                 match step {
                     Step::Set(of, index, state) => {
@@ -427,9 +427,9 @@ mod tests {
                     Step::Reach(of, to, is_reached) => {
                         tables[of].set_reached(to, is_reached);
                     }
-                    Step::Ask(by) => questions.push((by, copies[by].position(0))),
+                    Step::Ask(by) => requests.push((by, copies[by].position(0))),
                     Step::Answer(at, stays) => {
-                        if let Some((by, known)) = pick(&mut questions, at, stays) {
+                        if let Some((by, known)) = pick(&mut requests, at, stays) {
                             pages.push((by, tables[1 - by].newer_than(known)));
                         }
                     }

@@ -1,7 +1,7 @@
 //! Carries news of leaders between brokers. [`super::leaders`] explains the tables behind it.
 //!
-//! Each broker keeps a question open at every other broker, which answers as soon as it has news.
-//! So news travels at once, and idle brokers exchange one question and answer each [`WAIT_MAX`].
+//! Each broker keeps a request open at every other broker, which answers as soon as it has news.
+//! So news travels at once, and idle brokers exchange one request and answer each [`WAIT_MAX`].
 //! An answer also has the broker's clock, and a jump of that clock is news.
 
 use std::collections::BTreeSet;
@@ -20,13 +20,13 @@ use super::leaders::{Page, Position, State};
 use super::{Cluster, ClusterRequest};
 use crate::controller::Controller;
 
-/// A broker without news answers a question after this time.
+/// A broker without news answers a request after this time.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// A question without an answer is asked again after this time. Lost connections show at once.
+/// A request without an answer is sent again after this time. Lost connections show at once.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// Time until a broker that could not answer is asked again.
+/// Time until a broker that could not answer is sent again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Keeps this broker's table up to date with its partitions. Never ends.
@@ -112,9 +112,9 @@ async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
     let known = cluster.read_copies(|copies| copies.position(broker));
     // Numbers and strings cannot fail to serialise.
     let known = serde_json::to_vec(&known).unwrap_or_default();
-    let question = ClusterRequest::News(known.into());
+    let request = ClusterRequest::News(known.into());
     let asked_at = Instant::now();
-    let answer = cluster.ask(broker, &question, ANSWER_TIME_MAX).await;
+    let answer = cluster.ask(broker, &request, ANSWER_TIME_MAX).await;
     let page = answer
         .ok()
         // If this process was frozen meanwhile, the other broker's clock would look slow.
@@ -128,7 +128,7 @@ async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
 }
 
 impl Cluster {
-    /// Answers another broker's question for news. `known` is a [`Position`] in JSON.
+    /// Answers another broker's request for news. `known` is a [`Position`] in JSON.
     pub async fn news(&self, known: &[u8]) -> Bytes {
         // Without a readable position the other broker gets the whole table.
         let known: Position = serde_json::from_slice(known).unwrap_or_default();

@@ -13,14 +13,14 @@
 //!           8 │ a request to a third       to a broker that reaches the third, see `relay`
 //!           9 │ a position, JSON           to any broker, which answers with news, see `leaders`
 //!          10 │ a topic, or nothing        to any broker, about the jobs there: `jobs::overview`
-//!          11 │ a question, JSON           to any broker, about itself: `monitoring`
+//!          11 │ a request, JSON            to any broker, about itself: `monitoring`
 //!          12 │ committed offsets          to the partitions' leader: `services::lag`
 //!          13 │ nothing                    to any broker: which levels does it know?
 //!          14 │ a caller, JSON │ 0 │ as 2  to the controller
-//!          15 │ a question, JSON           to a replica of `_schemas`: `registry`
+//!          15 │ a request, JSON            to a replica of `_schemas`: `registry`
 //!          16 │ work for a job, JSON       to the leader of its partitions: `jobs::worker`
 //!          17 │ nothing                    to any broker, about its part of the links: `links`
-//!          18 │ a question, JSON           to any broker, about its health: `alerting::built_in`
+//!          18 │ a request, JSON            to any broker, about its health: `alerting::built_in`
 //!          19 │ about a share-partition    to its coordinator or its leader: `share`
 //!          20 │ a step, JSON               from the controller: `save_points`
 //!          30 │ a generation, JSON         to any broker, even one that starts: `generations`
@@ -191,17 +191,17 @@ impl ClusterRequest {
                 bytes.put_u8(JOBS);
                 bytes.extend_from_slice(topic);
             }
-            Self::Monitoring(question) => {
+            Self::Monitoring(body) => {
                 bytes.put_u8(MONITORING);
-                bytes.extend_from_slice(question);
+                bytes.extend_from_slice(body);
             }
-            Self::Registry(question) => {
+            Self::Registry(body) => {
                 bytes.put_u8(REGISTRY);
-                bytes.extend_from_slice(question);
+                bytes.extend_from_slice(body);
             }
-            Self::Health(question) => {
+            Self::Health(body) => {
                 bytes.put_u8(HEALTH);
-                bytes.extend_from_slice(question);
+                bytes.extend_from_slice(body);
             }
             Self::Share(request) => {
                 bytes.put_u8(SHARE);

@@ -48,7 +48,8 @@ impl Running<'_> {
     }
 
     /// Nothing is due for state that stays down to the floor. But the floor follows the watermark,
-    /// which a partition without results holds back until somebody asks. Whole seconds save questions.
+    /// which a partition without results holds back until somebody asks. Whole seconds save
+    /// requests.
     fn awaited_for_floor(&self) -> Option<i64> {
         let plan = &self.task.plan;
         let sources = self.task.sources.keys();

@@ -388,8 +388,8 @@ fn start_merges(
         };
         let (logs, stop) = (logs.of_merge(&setup, &job.plan)?, stop.clone());
         let (requests_tx, requests) = mpsc::channel(4);
-        let (questions_tx, questions) = mpsc::channel(4);
-        askable.push(questions_tx);
+        let (forecast_requests_tx, forecast_requests) = mpsc::channel(4);
+        askable.push(forecast_requests_tx);
         handles.push(MergeHandle {
             requests: requests_tx,
             applied: Arc::clone(&links.applied),
@@ -398,7 +398,7 @@ fn start_merges(
         if partition == 0 || job.plan.rules.is_some() {
             tasks.spawn(
                 setup
-                    .task(job, logs, links, requests, questions, stop)
+                    .task(job, logs, links, requests, forecast_requests, stop)
                     .run(found.take()),
             );
         } else {

@@ -144,7 +144,7 @@ impl MergeHandle {
             let (reply, answer) = oneshot::channel();
             let sent = self.requests.send(reply).await;
             sent.map_err(|_| JobError::Retry("a merge task has ended".to_owned()))?;
-            // A task that moves to another broker drops the question.
+            // A task that moves to another broker drops the request.
             if let Ok(state) = answer.await {
                 return Ok(state);
             }
@@ -159,7 +159,7 @@ impl MergeSetup {
         logs: MergeLogs,
         links: MergeLinks,
         requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
-        questions: mpsc::Receiver<ForecastRequest>,
+        forecast_requests: mpsc::Receiver<ForecastRequest>,
         stop: watch::Receiver<bool>,
     ) -> MergeTask {
         let (spec, schema) = (&self.spec, self.schema_id.zip(job.plan.avro.clone()));
@@ -190,7 +190,7 @@ impl MergeSetup {
             is_later_stage: later.contains(&self.partition),
             links,
             requests,
-            questions,
+            forecast_requests,
             stop,
         }
     }

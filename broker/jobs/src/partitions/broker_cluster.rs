@@ -299,7 +299,7 @@ impl Liveness for BrokerPartition {
     }
 }
 
-/// The most questions that other brokers hold back until there is news. The bound leaves room for
+/// The most requests that other brokers hold back until there is news. The bound leaves room for
 /// the other requests that a peer takes at the same time. Beyond it, the peer is polled instead.
 const LONG_POLLS_MAX: usize = 128;
 const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -726,7 +726,7 @@ impl JobCluster for BrokerCluster {
         })
     }
 
-    fn hold_question(&self) -> Option<OwnedSemaphorePermit> {
+    fn hold_request(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.long_polls).try_acquire_owned().ok()
     }
 

@@ -75,7 +75,7 @@ pub trait JobCluster: Send + Sync + 'static {
     /// The log of a partition; `None` if the partition does not exist.
     fn log(&self, topic_id: Uuid, partition: i32) -> Option<Arc<dyn JobLog>>;
 
-    /// For reading a partition now and then. If there is no such partition, every question fails.
+    /// For reading a partition now and then. If there is no such partition, every request fails.
     fn reader(&self, topic_id: Uuid, partition: i32) -> PartitionReader;
 
     /// True if this broker is to run the job with this internal topic.
@@ -94,7 +94,7 @@ pub trait JobCluster: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 
     /// Allows a request that the other broker holds back for a while, unless there are too many.
-    fn hold_question(&self) -> Option<OwnedSemaphorePermit>;
+    fn hold_request(&self) -> Option<OwnedSemaphorePermit>;
 
     /// Reports a step of a version to the controller. It is no error if the step is outdated.
     fn step(

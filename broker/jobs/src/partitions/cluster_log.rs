@@ -1,7 +1,7 @@
 //! A partition's log, whichever broker leads the partition.
 //!
 //! Committed records are read from the replica on this broker if there is one, also if it is a
-//! follower. Appends and questions go to the leader. Only a current replica tells where the log
+//! follower. Appends and requests go to the leader. Only a current replica tells where the log
 //! ends: one that is catching up or cut off from its leader counts as absent. A task then follows
 //! the leader's high watermark, closely while somebody waits for it to move. While the leader does
 //! not answer either, the log is not serving, so that nobody takes it for quiet.
@@ -260,12 +260,12 @@ async fn follow(shared: Arc<Shared>) {
         let known = shared.told();
         let may_wait = shared.has_waiters() && shared.is_answered();
         let wait_ms = if may_wait { WAIT_MS } else { 0 };
-        let question = Operation::Positions {
+        let request = Operation::Positions {
             high_watermark: known.map_or(-1, |known| known.high_watermark),
             leader_epoch: known.map_or(-1, |known| known.leader_epoch),
             wait_ms,
         };
-        let answer = shared.ask(&question, PATIENCE).await;
+        let answer = shared.ask(&request, PATIENCE).await;
         match answer.and_then(partition_request::positions) {
             Ok(positions) => shared.take_answer(positions),
             Err(_) => tokio::time::sleep(RETRY_DELAY).await,

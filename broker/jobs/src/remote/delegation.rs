@@ -151,7 +151,7 @@ impl Delegation {
                 .then(|| hold(&self.job, &self.spec, combiner, &partitions, now_ms))
                 .flatten();
             let (hold, permit) = hold
-                .and_then(|hold| Some((hold, self.job.cluster.hold_question()?)))
+                .and_then(|hold| Some((hold, self.job.cluster.hold_request()?)))
                 .unzip();
             if hold.is_none() && !has_backlog {
                 continue;

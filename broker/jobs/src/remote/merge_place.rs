@@ -20,9 +20,9 @@ use crate::status::JobStatus;
 
 /// How often to check which broker leads the partition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// The pause after a question that was not answered, or could not be held.
+/// The pause after a request that was not answered, or could not be held.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A broker is given up after so many questions in a row without an answer.
+/// A broker is given up after so many requests in a row without an answer.
 const SILENCES_MAX: usize = 3;
 /// After that, it is not asked for this long.
 const SHUNNED_FOR: Duration = Duration::from_secs(5);
@@ -174,7 +174,7 @@ impl MergePlace {
     async fn follow(&self, broker: i32, id: u64) -> Result<bool, JobError> {
         let mut refusals = 0;
         loop {
-            let held = self.job.cluster.hold_question();
+            let held = self.job.cluster.hold_request();
             if held.is_none() {
                 self.await_change().await;
             }
@@ -207,7 +207,7 @@ impl MergePlace {
         }
     }
 
-    /// Paces the questions that cannot be held. An idle task is asked once a second.
+    /// Paces the requests that cannot be held. An idle task is asked once a second.
     async fn await_change(&self) {
         let is_idle = || {
             let progress =
@@ -223,7 +223,7 @@ impl MergePlace {
         }
     }
 
-    /// Passes on questions about the state. The asker repeats one that gets no answer.
+    /// Passes on requests about the state. The asker repeats one that gets no answer.
     async fn pass_on(&self, broker: i32, id: u64, requests: &mut Requests) {
         while let Some(reply) = requests.recv().await {
             match self.ask(broker, MergeRequest::State { id }).await {

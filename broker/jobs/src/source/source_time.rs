@@ -77,9 +77,9 @@ pub struct Promise {
     is_quiet: bool,
 }
 
-type Question = BoxFuture<'static, Result<Promise, LogError>>;
+type PendingRequest = BoxFuture<'static, Result<Promise, LogError>>;
 
-fn of_appends(bound: BoxFuture<'static, Result<TimeBound, LogError>>) -> Question {
+fn of_appends(bound: BoxFuture<'static, Result<TimeBound, LogError>>) -> PendingRequest {
     Box::pin(async move {
         let TimeBound {
             end_offset,
@@ -98,7 +98,7 @@ fn of_appends(bound: BoxFuture<'static, Result<TimeBound, LogError>>) -> Questio
 fn of_results(
     time: BoxFuture<'static, Result<(DerivedTime, Bytes), LogError>>,
     slack_ms: i64,
-) -> Question {
+) -> PendingRequest {
     Box::pin(async move {
         let (time, lost_groups) = time.await?;
         Ok(Promise {
@@ -114,7 +114,7 @@ fn of_results(
 fn of_reports(
     time: BoxFuture<'static, Result<(DerivedTime, Bytes), LogError>>,
     finality: Finality,
-) -> Question {
+) -> PendingRequest {
     Box::pin(async move {
         let (time, lost_groups) = time.await?;
         let (time_ms, reported_ms) = finality.complete_to(time.watermark_ms, time.reported_ms);
@@ -363,7 +363,7 @@ impl SourceTimes {
             let Some(source) = sources.get(&partition) else {
                 continue;
             };
-            let question = match &state.time {
+            let request = match &state.time {
                 SourceTime::Records => continue,
                 SourceTime::Processing => {
                     combiner.advance_watermark(partition, now_ms - 1)?;
@@ -395,7 +395,7 @@ impl SourceTimes {
             state.asked_at_ms = now_ms;
             state.wanted_ms = *wanted_ms;
             self.answers
-                .push(Box::pin(async move { (partition, question.await) }));
+                .push(Box::pin(async move { (partition, request.await) }));
         }
         Ok(again_at_ms)
     }
@@ -407,15 +407,15 @@ impl SourceTimes {
             .partitions
             .iter()
             .filter(|(at, _)| split_source(**at).1 == 0);
-        let questions = Vec::from_iter(firsts.filter_map(|(at, state)| match &state.time {
+        let requests = Vec::from_iter(firsts.filter_map(|(at, state)| match &state.time {
             SourceTime::Results { job, .. } | SourceTime::Reports(job, _) => {
                 Some((*at, job.derived_progress(0, i64::MIN)))
             }
             _ => None,
         }));
-        for (source, question) in questions {
+        for (source, request) in requests {
             // A job that does not answer must not hold up the results that it has written.
-            if let Ok(Ok((_, groups))) = tokio::time::timeout(LOST_GROUPS_TIMEOUT, question).await {
+            if let Ok(Ok((_, groups))) = tokio::time::timeout(LOST_GROUPS_TIMEOUT, request).await {
                 inherit(&mut self.lost_groups, source, &groups, combiner);
             }
         }

@@ -417,7 +417,7 @@ mod watermark {
     }
 }
 
-/// The merge tasks of a job that runs here, for questions that its status does not answer.
+/// The merge tasks of a job that runs here, for requests that its status does not answer.
 #[derive(Debug, Clone)]
 pub(super) struct Askable {
     pub plan: Arc<Plan>,
@@ -798,18 +798,18 @@ pub struct StatusRegistry {
     jobs: RwLock<BTreeMap<JobKey, Arc<StatusCell>>>,
     /// Takes the work that this broker does for jobs of others.
     pub inbox: Inbox,
-    /// How many questions about jobs this broker may pass on to the others at a time.
-    pub(super) questions: Semaphore,
+    /// How many requests about jobs this broker may pass on to the others at a time.
+    pub(super) forwarded_requests: Semaphore,
 }
 
-const QUESTIONS_MAX: usize = 8;
+const FORWARDED_REQUESTS_MAX: usize = 8;
 
 impl Default for StatusRegistry {
     fn default() -> StatusRegistry {
         StatusRegistry {
             jobs: RwLock::default(),
             inbox: Inbox::default(),
-            questions: Semaphore::new(QUESTIONS_MAX),
+            forwarded_requests: Semaphore::new(FORWARDED_REQUESTS_MAX),
         }
     }
 }
@@ -862,13 +862,13 @@ impl StatusRegistry {
         let partition = partition_for_key(askable.plan.group_key(&group).as_bytes(), count);
         let merge = askable.merges.get(usize::try_from(partition).ok()?)?;
         let (reply, answer) = oneshot::channel();
-        let question = ForecastRequest {
+        let forecast_request = ForecastRequest {
             group,
             alert: alert.to_owned(),
             starts_ms: starts_ms.to_owned(),
             reply,
         };
-        merge.send(question).await.ok()?;
+        merge.send(forecast_request).await.ok()?;
         answer.await.ok()?
     }
 

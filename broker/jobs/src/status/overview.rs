@@ -1,7 +1,7 @@
 //! The jobs of the whole cluster. Every broker has the status of the jobs that it runs. The broker
 //! that a client asks asks the others, so that any broker can answer.
 //!
-//! Between brokers, a question is the name of a derived topic, or nothing for all jobs. The answer
+//! Between brokers, a request is the name of a derived topic, or nothing for all jobs. The answer
 //! is a JSON array: of [`JobStatus`] for a topic, otherwise of [`JobSummary`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,9 +40,9 @@ pub async fn describe(node: &Arc<Node>, here: &StatusRegistry, topic: &str) -> O
     })
 }
 
-/// Answers another broker's question with the jobs that run here.
-pub fn serve(node: &Node, here: &StatusRegistry, question: &[u8]) -> Bytes {
-    let answer = match question {
+/// Answers another broker's request with the jobs that run here.
+pub fn serve(node: &Node, here: &StatusRegistry, request: &[u8]) -> Bytes {
+    let answer = match request {
         [] => serde_json::to_vec(&reports::<JobSummary>(node, here, None)),
         topic => {
             let topic = String::from_utf8_lossy(topic);
@@ -114,15 +114,15 @@ async fn gather<R: Report>(
     topic: Option<&str>,
 ) -> (BTreeMap<String, R>, Vec<R>) {
     // Peers serve a limited number of requests at a time, most of which are more urgent.
-    let turn = here.questions.acquire().await;
-    let question = topic.unwrap_or_default().as_bytes();
-    let question = ClusterRequest::Jobs(Bytes::copy_from_slice(question));
+    let turn = here.forwarded_requests.acquire().await;
+    let request = topic.unwrap_or_default().as_bytes();
+    let request = ClusterRequest::Jobs(Bytes::copy_from_slice(request));
     let others = node.controller.read(|image| image.broker_ids());
     let asked = others
         .into_iter()
         .filter(|broker| *broker != node.id() && node.cluster.is_there(*broker))
         .map(|broker| {
-            let answer = node.cluster.ask(broker, &question, PATIENCE);
+            let answer = node.cluster.ask(broker, &request, PATIENCE);
             async move { (broker, answer.await) }
         });
     let answers = join_all(asked).await;

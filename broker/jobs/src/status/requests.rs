@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 pub const DONE: u8 = 0;
 const FAILED: u8 = 1;
 
-/// A question about what is usual for a group; see `Merger::forecast_at`.
+/// A request about what is usual for a group; see `Merger::forecast_at`.
 pub struct ForecastRequest {
     pub group: Vec<u8>,
     pub alert: String,

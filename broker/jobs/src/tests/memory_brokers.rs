@@ -47,7 +47,7 @@ pub struct MemoryBrokers {
 struct State {
     random: Random,
     is_faulty: bool,
-    /// A task that follows a leader's positions panics at its next question.
+    /// A task that follows a leader's positions panics at its next request.
     followers_panic: bool,
     controller: i32,
     jobs: BTreeMap<i32, Arc<StatusRegistry>>,
@@ -394,7 +394,7 @@ impl PartitionPlace for MemoryPlace {
         operation: &Operation,
         time_max: Duration,
     ) -> BoxFuture<'static, Result<Bytes, LogError>> {
-        // Other questions about positions come from somebody who knows none.
+        // Other requests about positions come from somebody who knows none.
         if let Operation::Positions { high_watermark, .. } = operation
             && *high_watermark >= 0
         {
@@ -576,7 +576,7 @@ impl JobCluster for MemoryBroker {
         Box::pin(async move { answer.await.map_err(|error| error.to_string()) })
     }
 
-    fn hold_question(&self) -> Option<OwnedSemaphorePermit> {
+    fn hold_request(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.held).try_acquire_owned().ok()
     }
 

@@ -13,7 +13,7 @@ use streamgauge_engine::alert::Rules;
 use streamgauge_engine::alert::bounds::{LABEL_BYTES_MAX, label};
 use streamgauge_process::clock;
 use streamgauge_results::filter::GroupFilter;
-use streamgauge_results::list::{ListQuestion, Order};
+use streamgauge_results::list::{ListQuery, Order};
 use streamgauge_results::topic::ResultTopic;
 
 use super::Broker;
@@ -175,7 +175,7 @@ impl Source<'_> {
     /// The current rows of a table, or else the newest results of windows that end after a time.
     async fn list(&self, filter: GroupFilter, after_ms: i64, results_max: usize) -> Option<Listed> {
         let (results, now_ms) = (&self.broker.results, clock::now_ms());
-        let mut question = ListQuestion {
+        let mut query = ListQuery {
             after_ms,
             until_ms: self.end_ms.unwrap_or(now_ms),
             order: Order::NewestFirst,
@@ -184,14 +184,14 @@ impl Source<'_> {
             filter,
         };
         let list = if self.topic.is_table() {
-            (question.after_ms, question.until_ms) = (i64::MIN, i64::MAX);
+            (query.after_ms, query.until_ms) = (i64::MIN, i64::MAX);
             results
-                .list_rows(&self.topic, question, now_ms)
+                .list_rows(&self.topic, query, now_ms)
                 .await
                 .ok()?
                 .list
         } else {
-            results.list(&self.topic, question).await.ok()?
+            results.list(&self.topic, query).await.ok()?
         };
         let mut newest = BTreeMap::new();
         for result in list.results {

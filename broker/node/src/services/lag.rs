@@ -5,7 +5,7 @@
 //! partitions that other brokers lead, it asks them:
 //!
 //! ```text
-//! question   for each offset: topic id 16 │ partition i32 │ committed offset i64
+//! request    for each offset: topic id 16 │ partition i32 │ committed offset i64
 //! answer     for each offset: end offset i64, or -1 │ time of the first unread record i64, or -1
 //! ```
 
@@ -31,12 +31,12 @@ use super::{Broker, records};
 
 /// How long another broker may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Maximum number of offsets in a question to another broker.
+/// Maximum number of offsets in a request to another broker.
 const ASKED_AT_ONCE: usize = 10_000;
-/// How long one question waits for records in the remote store, and for how many at a time.
+/// How long one request waits for records in the remote store, and for how many at a time.
 const STORE_PATIENCE: Duration = Duration::from_secs(1);
 const DOWNLOADS_MAX: usize = 16;
-const QUESTION_BYTES: usize = 28;
+const REQUEST_ENTRY_BYTES: usize = 28;
 const ANSWER_BYTES: usize = 16;
 const UNKNOWN: i64 = -1;
 
@@ -106,7 +106,7 @@ struct Wanted {
 type Place = (usize, usize);
 
 /// What to ask, by leader. This broker is asked too, for records in the remote store.
-type Questions = BTreeMap<i32, Vec<(Place, Wanted)>>;
+type Requests = BTreeMap<i32, Vec<(Place, Wanted)>>;
 
 /// The groups that this broker coordinates.
 pub async fn of_groups_here(broker: &Arc<Broker>) -> Vec<GroupLag> {
@@ -160,7 +160,7 @@ async fn ask(
     leader: i32,
     wanted: &[(Place, Wanted)],
 ) -> Vec<(Place, Option<PartitionEnd>)> {
-    let mut question = BytesMut::with_capacity(wanted.len() * QUESTION_BYTES);
+    let mut body = BytesMut::with_capacity(wanted.len() * REQUEST_ENTRY_BYTES);
     for (
         _,
         Wanted {
@@ -169,14 +169,14 @@ async fn ask(
         },
     ) in wanted
     {
-        question.put_slice(partition.topic_id.as_bytes());
-        question.put_i32(partition.index);
-        question.put_i64(*committed);
+        body.put_slice(partition.topic_id.as_bytes());
+        body.put_i32(partition.index);
+        body.put_i64(*committed);
     }
     let answer = if leader == broker.node.id() {
-        Ok(serve(broker, question.freeze()).await)
+        Ok(serve(broker, body.freeze()).await)
     } else {
-        let request = ClusterRequest::Lag(question.freeze());
+        let request = ClusterRequest::Lag(body.freeze());
         broker.node.cluster.ask(leader, &request, PATIENCE).await
     };
     let answer = answer.unwrap_or_else(|error| {
@@ -195,12 +195,12 @@ async fn ask(
     places.zip(ends).collect()
 }
 
-/// Answers another broker's question about partitions that this one leads.
-pub async fn serve(broker: &Arc<Broker>, question: Bytes) -> Bytes {
+/// Answers another broker's request about partitions that this one leads.
+pub async fn serve(broker: &Arc<Broker>, body: Bytes) -> Bytes {
     let here = Arc::clone(broker);
     let looking = blocking::run(move || {
-        let mut ends = Vec::with_capacity(question.len() / QUESTION_BYTES);
-        for wanted in question.as_chunks::<QUESTION_BYTES>().0 {
+        let mut ends = Vec::with_capacity(body.len() / REQUEST_ENTRY_BYTES);
+        for wanted in body.as_chunks::<REQUEST_ENTRY_BYTES>().0 {
             let mut wanted = wanted.as_slice();
             let mut topic_id = [0; 16];
             wanted.copy_to_slice(&mut topic_id);
@@ -231,8 +231,8 @@ pub async fn serve(broker: &Arc<Broker>, question: Bytes) -> Bytes {
 
 impl Broker {
     /// Returns the groups, and what must be asked of other brokers.
-    fn look_at_groups(&self, reports: Vec<GroupReport>) -> (Vec<GroupLag>, Questions) {
-        let mut elsewhere = Questions::new();
+    fn look_at_groups(&self, reports: Vec<GroupReport>) -> (Vec<GroupLag>, Requests) {
+        let mut elsewhere = Requests::new();
         let mut groups = Vec::with_capacity(reports.len());
         for report in reports {
             let mut partitions = Vec::new();

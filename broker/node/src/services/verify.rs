@@ -22,7 +22,7 @@ use streamgauge_storage::producer_state::VerificationGuard;
 use super::Broker;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Question {
+struct VerifyRequest {
     transactional_id: String,
     producer: Producer,
     topic: String,
@@ -43,7 +43,7 @@ pub async fn verify(
     partition: i32,
     add: bool,
 ) -> Result<(), ErrorCode> {
-    let question = Question {
+    let verification = VerifyRequest {
         transactional_id: transactional_id.to_owned(),
         producer,
         topic: topic.to_owned(),
@@ -65,12 +65,12 @@ pub async fn verify(
         )
         .ok_or(ErrorCode::CoordinatorNotAvailable)?;
     if led.leader == broker.node.id() {
-        return ask_here(broker, question).await;
+        return ask_here(broker, verification).await;
     }
     if led.leader < 0 {
         return Err(ErrorCode::CoordinatorNotAvailable);
     }
-    let request = ClusterRequest::Verify(encode(&question));
+    let request = ClusterRequest::Verify(encode(&verification));
     let patience = Duration::from_millis(broker.node.config.request_timeout_ms.unsigned_abs());
     let cluster = &broker.node.cluster;
     cluster.ask_code(led.leader, &request, patience).await
@@ -114,20 +114,20 @@ impl GuardSearch {
     }
 }
 
-/// Answers the question of another broker.
+/// Answers the request of another broker.
 pub async fn serve(broker: &Arc<Broker>, request: Bytes) -> Bytes {
     let code = match decode(request) {
-        Some(question) => ask_here(broker, question).await.err(),
+        Some(verification) => ask_here(broker, verification).await.err(),
         None => Some(ErrorCode::InvalidRequest),
     };
     Bytes::copy_from_slice(&code_of(code).to_be_bytes())
 }
 
-async fn ask_here(broker: &Broker, question: Question) -> Result<(), ErrorCode> {
+async fn ask_here(broker: &Broker, verification: VerifyRequest) -> Result<(), ErrorCode> {
     let coordinator = &broker.transactions;
-    let partitions = vec![(question.topic, question.partition)];
-    let (id, producer) = (&question.transactional_id, question.producer);
-    if question.adds {
+    let partitions = vec![(verification.topic, verification.partition)];
+    let (id, producer) = (&verification.transactional_id, verification.producer);
+    if verification.adds {
         return coordinator
             .add_partitions(id, producer, partitions, EPOCH_BUMP_VERSION)
             .await;
@@ -140,14 +140,14 @@ async fn ask_here(broker: &Broker, question: Question) -> Result<(), ErrorCode> 
     }
 }
 
-fn encode(question: &Question) -> Bytes {
+fn encode(verification: &VerifyRequest) -> Bytes {
     let mut bytes = BytesMut::new();
-    put_text(&mut bytes, &question.transactional_id);
-    bytes.put_i64(question.producer.id);
-    bytes.put_i16(question.producer.epoch);
-    put_text(&mut bytes, &question.topic);
-    bytes.put_i32(question.partition);
-    bytes.put_u8(u8::from(question.adds));
+    put_text(&mut bytes, &verification.transactional_id);
+    bytes.put_i64(verification.producer.id);
+    bytes.put_i16(verification.producer.epoch);
+    put_text(&mut bytes, &verification.topic);
+    bytes.put_i32(verification.partition);
+    bytes.put_u8(u8::from(verification.adds));
     bytes.freeze()
 }
 
@@ -158,8 +158,8 @@ fn put_text(bytes: &mut BytesMut, text: &str) {
     bytes.put_slice(text.as_bytes());
 }
 
-fn decode(mut bytes: Bytes) -> Option<Question> {
-    let question = Question {
+fn decode(mut bytes: Bytes) -> Option<VerifyRequest> {
+    let verification = VerifyRequest {
         transactional_id: take_text(&mut bytes)?,
         producer: Producer {
             id: bytes.try_get_i64().ok()?,
@@ -169,7 +169,7 @@ fn decode(mut bytes: Bytes) -> Option<Question> {
         partition: bytes.try_get_i32().ok()?,
         adds: bytes.try_get_u8().ok()? != 0,
     };
-    bytes.is_empty().then_some(question)
+    bytes.is_empty().then_some(verification)
 }
 
 fn take_text(bytes: &mut Bytes) -> Option<String> {
@@ -230,16 +230,16 @@ mod tests {
     }
 
     #[test]
-    fn questions_read_back_as_they_were_written_and_no_others_do() {
-        let question = Question {
+    fn requests_read_back_as_they_were_written_and_no_others_do() {
+        let verification = VerifyRequest {
             transactional_id: "t".into(),
             producer: Producer { id: 9, epoch: 2 },
             topic: "orders".into(),
             partition: 4,
             adds: true,
         };
-        let bytes = encode(&question);
-        assert_eq!(decode(bytes.clone()), Some(question));
+        let bytes = encode(&verification);
+        assert_eq!(decode(bytes.clone()), Some(verification));
         for length in 0..bytes.len() {
             assert_eq!(decode(bytes.slice(..length)), None, "{length} bytes");
         }

@@ -13,7 +13,7 @@ use streamgauge_protocol::compression::Compression;
 use tempfile::TempDir;
 
 use super::*;
-use crate::list::{ListQuestion, Order};
+use crate::list::{ListQuery, Order};
 
 const MINUTE: i64 = 60_000;
 const T0: i64 = 20_000 * 86_400_000;
@@ -142,8 +142,8 @@ fn scanning(cluster: &Arc<MemoryCluster>) -> Results {
     results
 }
 
-fn of_card(card: usize) -> ListQuestion {
-    ListQuestion {
+fn of_card(card: usize) -> ListQuery {
+    ListQuery {
         after_ms: i64::MIN,
         until_ms: i64::MAX,
         order: Order::NewestFirst,
@@ -157,7 +157,7 @@ fn of_card(card: usize) -> ListQuestion {
 }
 
 /// The rows of all pages, and the total of a table.
-async fn list(results: &Results, mut request: ListQuestion) -> (Vec<Bytes>, Option<usize>) {
+async fn list(results: &Results, mut request: ListQuery) -> (Vec<Bytes>, Option<usize>) {
     let (topic, mut found) = (results.topic("totals").unwrap(), Vec::new());
     loop {
         let (page, total) = match topic.is_table() {
@@ -178,7 +178,7 @@ async fn list(results: &Results, mut request: ListQuestion) -> (Vec<Bytes>, Opti
     }
 }
 
-fn random_request(random: &mut Random, has_windows: bool) -> ListQuestion {
+fn random_request(random: &mut Random, has_windows: bool) -> ListQuery {
     let label = |json: &str| serde_json::from_str(json).unwrap_or_else(|_| json.to_owned());
     let mut values = Vec::new();
     for (column, known) in [&CARDS[..], &SHOPS[..]].into_iter().enumerate() {
@@ -191,7 +191,7 @@ fn random_request(random: &mut Random, has_windows: bool) -> ListQuestion {
         0 => T0 + random.below(12) as i64 * MINUTE,
         _ => open,
     };
-    ListQuestion {
+    ListQuery {
         after_ms: time(i64::MIN),
         until_ms: time(i64::MAX),
         order: match has_windows && random.below(2) == 0 {

@@ -24,7 +24,7 @@ use serde::Serialize;
 use streamgauge_engine::declaration::ChartType;
 use streamgauge_engine::incomplete::Incomplete;
 
-use super::chart::{Chart, ChartQuestion, closed_until, shows_silence};
+use super::chart::{Chart, ChartQuery, closed_until, shows_silence};
 use super::history::History;
 use super::table::Group;
 use super::topic::ResultTopic;
@@ -85,40 +85,38 @@ type Members<'c> = Vec<&'c Group>;
 type Selection<'c> = BTreeMap<Vec<&'c str>, Members<'c>>;
 
 impl Results {
-    /// Answers a question for all columns of the panel. `expired_until` is the time up to which
+    /// Answers a query for all columns of the panel. `expired_until` is the time up to which
     /// a partition that has no results left may have lost some.
     pub async fn panel(
         &self,
         panel: &Panel,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         expired_until: i64,
     ) -> Result<PanelData, ResultsError> {
-        let (topic, now_ms) = (&panel.topic, question.now_ms);
-        let mut question = question.clone();
+        let (topic, now_ms) = (&panel.topic, query.now_ms);
+        let mut query = query.clone();
         if topic.is_table() && panel.kind != ChartType::Line {
             // Compaction removes earlier rows, so only the current ones are known to be complete.
-            (question.from, question.to) = (now_ms, now_ms);
+            (query.from, query.to) = (now_ms, now_ms);
         }
         let expired = panel.needs_history().then_some(expired_until);
-        let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
-        let (own, asked) = (panel.clone(), question.clone());
+        let (after_ms, until_ms) = (query.after_ms(topic), query.until_ms(topic));
+        let (own, asked) = (panel.clone(), query.clone());
         let current =
             move |contents: &Contents, history: History| own.current(contents, &asked, history);
         let range = (after_ms, until_ms);
         let mut data = (self.read_with_history(topic, range, now_ms, expired, current)).await?;
-        data.incomplete = self
-            .incomplete(topic.name())
-            .within(question.from, question.to);
+        data.incomplete = self.incomplete(topic.name()).within(query.from, query.to);
         let Some(shift_ms) = panel.compare_ms.filter(|_| !data.keys.is_empty()) else {
             return Ok(data);
         };
         // The shift is rounded to whole windows.
-        let margin_ms = topic.step_ms(question.from).unwrap_or(0);
+        let margin_ms = topic.step_ms(query.from).unwrap_or(0);
         let after_ms = after_ms.saturating_sub(shift_ms).saturating_sub(margin_ms);
         let until_ms = until_ms.saturating_sub(shift_ms).saturating_add(margin_ms);
         let own = panel.clone();
         let earlier = move |contents: &Contents, history: History| {
-            own.compare(&mut data, contents, &question, history);
+            own.compare(&mut data, contents, &query, history);
             data
         };
         (self.read_with_history(topic, (after_ms, until_ms), now_ms, expired, earlier)).await
@@ -129,11 +127,11 @@ impl Results {
         &self,
         topic: &Arc<ResultTopic>,
         group_column: usize,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         found: &mut VariableValues,
     ) -> Result<(), ResultsError> {
-        let (after_ms, until_ms) = (question.after_ms(topic), question.until_ms(topic));
-        let filter = question.filter.clone();
+        let (after_ms, until_ms) = (query.after_ms(topic), query.until_ms(topic));
+        let filter = query.filter.clone();
         let collect = move |contents: &Contents| {
             let mut found = VariableValues {
                 has_more: contents.lacks_groups,
@@ -148,8 +146,7 @@ impl Results {
             }
             found
         };
-        let own =
-            (self.read_for_chart(topic, after_ms, until_ms, question.now_ms, collect)).await?;
+        let own = (self.read_for_chart(topic, after_ms, until_ms, query.now_ms, collect)).await?;
         found.has_more |= own.has_more;
         own.values.into_iter().for_each(|value| found.add(value));
         Ok(())
@@ -167,20 +164,15 @@ impl VariableValues {
 }
 
 impl Panel {
-    fn current(
-        &self,
-        contents: &Contents,
-        question: &ChartQuestion,
-        history: History,
-    ) -> PanelData {
-        let mut selection = self.select(contents, question);
-        if selection.is_empty() && self.shows_silence(contents, question, history) {
+    fn current(&self, contents: &Contents, query: &ChartQuery, history: History) -> PanelData {
+        let mut selection = self.select(contents, query);
+        if selection.is_empty() && self.shows_silence(contents, query, history) {
             // The only group of a topic has an empty name.
             selection.insert(Vec::from_iter(self.by.is_none().then_some("")), Vec::new());
         }
-        let closed_until = self.closed_until(contents, question.now_ms);
+        let closed_until = self.closed_until(contents, query.now_ms);
         let is_combined = self.by.is_some();
-        let after_ms = question.after_ms(&self.topic);
+        let after_ms = query.after_ms(&self.topic);
         let after_ms = after_ms.saturating_sub(self.compare_ms.unwrap_or(0));
         let mut data = PanelData {
             series: Vec::new(),
@@ -195,8 +187,7 @@ impl Panel {
             incomplete: Incomplete::default(),
         };
         if self.kind != ChartType::Line {
-            let (summary, keys) =
-                self.summary(contents, &selection, question, closed_until, history);
+            let (summary, keys) = self.summary(contents, &selection, query, closed_until, history);
             (data.summary, data.keys) = (Some(summary), keys);
             let is_single = data.keys.len() == 1 && self.columns.len() == 1;
             if self.kind != ChartType::Figure || !is_single || self.topic.is_table() {
@@ -204,11 +195,11 @@ impl Panel {
             }
             selection.retain(|key, _| data.keys.iter().any(|shown| shown == key));
         }
-        let (mut series, keys) = self.series(contents, &selection, question, closed_until, history);
+        let (mut series, keys) = self.series(contents, &selection, query, closed_until, history);
         if self.kind == ChartType::Line {
             data.keys.clone_from(&keys);
             let lines = members_of(&selection, &keys);
-            let totals = self.totals(contents, &lines, question, closed_until, history);
+            let totals = self.totals(contents, &lines, query, closed_until, history);
             (series.iter_mut().zip(totals)).for_each(|(it, totals)| it.totals = totals);
         }
         // The trend of a figure must be of the same group, and may have none.
@@ -219,18 +210,13 @@ impl Panel {
     }
 
     /// True if the panel's only group is shown even without a result in the range.
-    fn shows_silence(
-        &self,
-        contents: &Contents,
-        question: &ChartQuestion,
-        history: History,
-    ) -> bool {
+    fn shows_silence(&self, contents: &Contents, query: &ChartQuery, history: History) -> bool {
         let is_total = match &self.by {
             Some(by) => by.is_empty(),
-            None => self.topic.plan.group_by.is_empty() && question.filter.takes(&[]),
+            None => self.topic.plan.group_by.is_empty() && query.filter.takes(&[]),
         };
         let has_zeros = self.columns.iter().any(|it| it.measure.empty.is_some());
-        is_total && has_zeros && shows_silence(contents, question, history)
+        is_total && has_zeros && shows_silence(contents, query, history)
     }
 
     /// Adds the values of the earlier period, which `contents` has.
@@ -238,10 +224,10 @@ impl Panel {
         &self,
         data: &mut PanelData,
         contents: &Contents,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         history: History,
     ) {
-        let selection = self.select(contents, question);
+        let selection = self.select(contents, query);
         let members = members_of(&selection, &data.keys);
         // A group that did not fit would pass for one without records.
         let known_after = match contents.lacks_groups {
@@ -256,13 +242,13 @@ impl Panel {
         }
     }
 
-    fn select<'c>(&self, contents: &'c Contents, question: &ChartQuestion) -> Selection<'c> {
+    fn select<'c>(&self, contents: &'c Contents, query: &ChartQuery) -> Selection<'c> {
         let mut selection = Selection::new();
         if self.by.is_some() && contents.lacks_groups {
             return selection;
         }
         let groups = contents.table.groups();
-        for (name, group) in groups.filter(|(_, group)| question.filter.takes(&group.labels)) {
+        for (name, group) in groups.filter(|(_, group)| query.filter.takes(&group.labels)) {
             let key = match &self.by {
                 Some(by) => by.iter().map(|at| label(group, *at)).collect(),
                 None => vec![name],

@@ -15,7 +15,7 @@ use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::{Panel, PanelData, PanelOptions};
 use crate::Results;
-use crate::chart::ChartQuestion;
+use crate::chart::ChartQuery;
 use crate::filter::GroupFilter;
 use crate::measure::{Coverage, Measure};
 use crate::topic::tests::topic;
@@ -210,7 +210,7 @@ impl Case {
         if self.is_packed {
             (results.plain_windows_max, results.packing.block_rows) = (0, 4);
         }
-        let question = ChartQuestion {
+        let query = ChartQuery {
             column: 0,
             from: T0 + self.from * MINUTE,
             to: T0 + MINUTES * MINUTE,
@@ -231,7 +231,7 @@ impl Case {
                 ..PanelOptions::default()
             };
             let panel = Panel::new(results.charted("t").unwrap(), &options).ok()?;
-            panels.push(results.panel(&panel, &question, T0).await.unwrap());
+            panels.push(results.panel(&panel, &query, T0).await.unwrap());
         }
         Some(panels)
     }

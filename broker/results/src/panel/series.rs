@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::shape::Panel;
 use super::summary::Totals;
 use super::{Members, Selection, owned};
-use crate::chart::{Chart, ChartQuestion, Line, Number, draw};
+use crate::chart::{Chart, ChartQuery, Line, Number, draw};
 use crate::history::History;
 use crate::measure::Coverage;
 use crate::steps::Steps;
@@ -39,19 +39,17 @@ impl Panel {
         &self,
         contents: &Contents,
         selection: &Selection<'_>,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         closed_until: i64,
         history: History,
     ) -> (Vec<Series>, Vec<Vec<String>>) {
         let steps = Steps::new(
             &self.topic,
-            question,
+            query,
             history.known_after(contents),
             closed_until,
         );
-        let silent = self
-            .shows_silence(contents, question, history)
-            .then_some(0.0);
+        let silent = self.shows_silence(contents, query, history).then_some(0.0);
         let ranked = selection.iter().filter_map(|(key, members)| {
             let size = |group: &&Group| {
                 self.columns
@@ -68,8 +66,8 @@ impl Panel {
         });
         let mut ranked: Vec<_> = ranked.collect();
         ranked.sort_by(|(left, ..), (right, ..)| right.total_cmp(left));
-        let more = ranked.len().saturating_sub(question.groups_max);
-        ranked.truncate(question.groups_max);
+        let more = ranked.len().saturating_sub(query.groups_max);
+        ranked.truncate(query.groups_max);
 
         let mut all = Vec::new();
         for column in &self.columns {
@@ -80,7 +78,7 @@ impl Panel {
                 values: measure.line(&contents.table, members, &steps),
             });
             let (topic, lines) = (&self.topic, lines.collect());
-            let mut chart = draw(topic, contents, question, &steps, measure, history, lines);
+            let mut chart = draw(topic, contents, query, &steps, measure, history, lines);
             chart.more = more;
             if self.by.is_some() {
                 // Retention deletes in each partition by itself, so older totals may lack groups.

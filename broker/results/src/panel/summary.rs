@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::shape::{Panel, PanelColumn};
 use super::{Members, Selection, owned};
-use crate::chart::{ChartQuestion, Number};
+use crate::chart::{ChartQuery, Number};
 use crate::filter::group_name;
 use crate::history::History;
 use crate::measure::Coverage;
@@ -78,19 +78,19 @@ impl Panel {
         &self,
         contents: &Contents,
         selection: &Selection<'_>,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         closed_until: i64,
         history: History,
     ) -> (Summary, Vec<Vec<String>>) {
         let known_after = history.known_after(contents);
-        let ends = self.ends(contents, question, closed_until, history);
+        let ends = self.ends(contents, query, closed_until, history);
         let columns = self.columns.iter();
         let columns = Vec::from_iter(columns.map(|column| self.summary_column(column, ends)));
         let has_results = |group: &&Group| match ends {
             Some(ends) => group.has_rows(ends.first.saturating_sub(1), ends.last),
             None => group.current().is_some(),
         };
-        let is_shown = ends.is_some() && self.shows_silence(contents, question, history);
+        let is_shown = ends.is_some() && self.shows_silence(contents, query, history);
         let ranked = selection.iter();
         let ranked = ranked.filter(|(_, members)| is_shown || members.iter().any(has_results));
         let values = |members: &[&Group], count: usize| {
@@ -104,8 +104,8 @@ impl Panel {
             (first.map_or(f64::NEG_INFINITY, |it| it.0), key, members)
         }));
         ranked.sort_by(|(left, ..), (right, ..)| right.total_cmp(left));
-        let more = ranked.len().saturating_sub(question.groups_max);
-        ranked.truncate(question.groups_max);
+        let more = ranked.len().saturating_sub(query.groups_max);
+        ranked.truncate(query.groups_max);
         let keys = ranked.iter().map(|(_, key, _)| owned(key)).collect();
         let groups = ranked.into_iter().map(|(_, _, members)| {
             let labels = self.labels(members);
@@ -122,7 +122,7 @@ impl Panel {
             columns,
             more,
             is_open: ends.is_some_and(|ends| ends.last - 1 > closed_until),
-            is_partial: ends.is_some() && self.topic.next_end(question.from) <= known_after,
+            is_partial: ends.is_some() && self.topic.next_end(query.from) <= known_after,
         };
         (summary, keys)
     }
@@ -132,12 +132,12 @@ impl Panel {
         &self,
         contents: &Contents,
         lines: &[Members<'_>],
-        question: &ChartQuestion,
+        query: &ChartQuery,
         closed_until: i64,
         history: History,
     ) -> Vec<Option<Totals>> {
-        let ends = self.ends(contents, question, closed_until, history);
-        let ends = ends.filter(|it| it.first > question.from && it.last - 1 <= closed_until);
+        let ends = self.ends(contents, query, closed_until, history);
+        let ends = ends.filter(|it| it.first > query.from && it.last - 1 <= closed_until);
         let totals = |column: &PanelColumn| {
             let value = |members: &Members<'_>| self.value(&contents.table, members, column, ends);
             (ends.is_some() && !column.takes_last).then(|| Totals {
@@ -173,24 +173,24 @@ impl Panel {
     fn ends(
         &self,
         contents: &Contents,
-        question: &ChartQuestion,
+        query: &ChartQuery,
         closed_until: i64,
         history: History,
     ) -> Option<Ends> {
         let known_after = history.known_after(contents);
         let newest = contents.table.extent().map_or(i64::MIN, |it| it.1);
-        let until = question.to.min(closed_until.saturating_add(1));
-        let is_empty = known_after >= newest && !self.shows_silence(contents, question, history);
+        let until = query.to.min(closed_until.saturating_add(1));
+        let is_empty = known_after >= newest && !self.shows_silence(contents, query, history);
         if is_empty || self.topic.is_table() {
             return None;
         }
-        let first = self.topic.next_end(question.from.max(known_after));
-        let Some(step_ms) = self.topic.step_ms(question.from) else {
+        let first = self.topic.next_end(query.from.max(known_after));
+        let Some(step_ms) = self.topic.step_ms(query.from) else {
             return (first <= until).then_some(Ends { first, last: until });
         };
         // A job may be any time behind. Only the last window before the range is of interest.
         let mut last = None;
-        let before = until.max(question.from);
+        let before = until.max(query.from);
         let mut time = before.saturating_sub(step_ms.saturating_mul(2));
         while time < until && self.topic.next_end(time) <= until {
             time = self.topic.next_end(time);
@@ -201,7 +201,7 @@ impl Panel {
         }
         let current = self
             .topic
-            .next_end(question.to.min(question.now_ms).saturating_sub(1));
+            .next_end(query.to.min(query.now_ms).saturating_sub(1));
         let is_open = current - 1 > closed_until && self.topic.has_early_results();
         let only = (is_open && newest >= current).then_some(current).or(last);
         let only = only.filter(|end| *end > known_after)?;

@@ -17,7 +17,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::{ChartedTopic, Panel, PanelData, PanelOptions, Review};
 use crate::Results;
-use crate::chart::{ChartQuestion, Number};
+use crate::chart::{ChartQuery, Number};
 use crate::filter::GroupFilter;
 use crate::history::History;
 use crate::table::{Span, Table};
@@ -55,8 +55,8 @@ fn cluster_with(window: &str, rows: &Rows) -> Arc<MemoryCluster> {
     cluster
 }
 
-fn question(from: i64, to: i64) -> ChartQuestion {
-    ChartQuestion {
+fn query(from: i64, to: i64) -> ChartQuery {
+    ChartQuery {
         column: 0,
         from: T0 + from * MINUTE,
         to: T0 + to * MINUTE,
@@ -76,18 +76,14 @@ fn options(kind: ChartType, by: &[&str]) -> PanelOptions {
     }
 }
 
-async fn ask(
-    cluster: Arc<MemoryCluster>,
-    options: &PanelOptions,
-    question: &ChartQuestion,
-) -> PanelData {
-    ask_of(Results::new(cluster), options, question).await
+async fn ask(cluster: Arc<MemoryCluster>, options: &PanelOptions, query: &ChartQuery) -> PanelData {
+    ask_of(Results::new(cluster), options, query).await
 }
 
-async fn ask_of(results: Results, options: &PanelOptions, question: &ChartQuestion) -> PanelData {
+async fn ask_of(results: Results, options: &PanelOptions, query: &ChartQuery) -> PanelData {
     let panel = Panel::new(results.topic("t").unwrap(), options).unwrap();
     // The retention explains no deletion.
-    let data = results.panel(&panel, question, T0).await;
+    let data = results.panel(&panel, query, T0).await;
     data.unwrap()
 }
 
@@ -159,7 +155,7 @@ impl Case {
             reduce: [ChartReduce::Auto, ChartReduce::Last][usize::from(self.takes_last)],
             ..options(kind, &by)
         };
-        let question = ChartQuestion {
+        let query = ChartQuery {
             groups_max: self.groups_max,
             points_max: self.points_max,
             filter: GroupFilter {
@@ -167,7 +163,7 @@ impl Case {
                 part: None,
             },
             now_ms: T0 + if self.is_past { 10_000 } else { LAST } * MINUTE,
-            ..question(self.from, self.to)
+            ..query(self.from, self.to)
         };
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
@@ -176,7 +172,7 @@ impl Case {
             if self.is_packed {
                 (results.plain_windows_max, results.packing.block_rows) = (0, 8);
             }
-            ask_of(results, &options, &question).await
+            ask_of(results, &options, &query).await
         })
     }
 
@@ -282,12 +278,12 @@ async fn no_total_covers_a_time_that_one_partition_has_lost() {
         compare_ms: Some(2 * MINUTE),
         ..options(kind, &[])
     };
-    let question = question(92, LAST);
-    let line = ask(cluster.clone(), &compared(ChartType::Line), &question).await;
+    let query = query(92, LAST);
+    let line = ask(cluster.clone(), &compared(ChartType::Line), &query).await;
     let from = |minute| Vec::from_iter((93..=LAST).map(|end| (end >= minute).then_some(2.0)));
     assert_eq!(known(&line.series[0].chart.groups[0].values), from(96));
     assert_eq!(known(&line.series[0].previous[0]), from(98));
-    let figure = ask(cluster, &compared(ChartType::Figure), &question).await;
+    let figure = ask(cluster, &compared(ChartType::Figure), &query).await;
     let summary = figure.summary.unwrap();
     assert!(summary.is_partial);
     assert_eq!(summary.columns[0].from, Some(T0 + 95 * MINUTE));
@@ -301,11 +297,11 @@ async fn a_line_has_no_zeros_where_its_partition_has_lost_results() {
     let cluster = cluster_with("{ tumbling: 1m }", &rows.collect());
     let deleting = cluster.partition("t", 1).delete_records(94);
     deleting.await.unwrap();
-    let (options, question) = (PanelOptions::default(), question(92, LAST));
-    let panel = ask(cluster.clone(), &options, &question).await;
+    let (options, query) = (PanelOptions::default(), query(92, LAST));
+    let panel = ask(cluster.clone(), &options, &query).await;
     let results = Results::new(cluster);
     let chart = results
-        .chart(&results.topic("t").unwrap(), &question, T0)
+        .chart(&results.topic("t").unwrap(), &query, T0)
         .await;
     for chart in [&panel.series[0].chart, &chart.unwrap()] {
         let expected = (93..=LAST).map(|end| (end >= 95).then_some(1.0));
@@ -321,7 +317,7 @@ async fn a_total_is_marked_if_a_partition_has_lost_all_its_results() {
         let deleting = cluster.partition("t", 1).delete_records(deleted);
         deleting.await.unwrap();
         for kind in [ChartType::Line, ChartType::Figure, ChartType::Bars] {
-            let data = ask(cluster.clone(), &options(kind, &[]), &question(92, LAST)).await;
+            let data = ask(cluster.clone(), &options(kind, &[]), &query(92, LAST)).await;
             assert_eq!(data.has_emptied_partition, is_marked, "{kind:?}");
         }
     }
@@ -340,12 +336,12 @@ async fn total_with_retention(results: &Results, from: i64, now: i64, kept: i64)
     // No history of an earlier request is cached.
     tokio::time::advance(Duration::from_secs(6)).await;
     let panel = Panel::new(results.topic("t").unwrap(), &options(ChartType::Line, &[])).unwrap();
-    let question = ChartQuestion {
+    let query = ChartQuery {
         now_ms: T0 + now * MINUTE,
-        ..question(from, now)
+        ..query(from, now)
     };
     let expired_until = T0 + (now - kept) * MINUTE;
-    let data = results.panel(&panel, &question, expired_until).await;
+    let data = results.panel(&panel, &query, expired_until).await;
     data.unwrap()
 }
 
@@ -420,7 +416,7 @@ fn contents(minutes: &[i64], reported: i64) -> Contents {
 fn total(window: &str, contents: &Contents, from: i64) -> Option<(f64, bool, bool)> {
     let topic = Arc::new(topic(&format!("window: {window}\n{COLUMNS}")));
     let panel = Panel::new(topic, &options(ChartType::Figure, &[])).unwrap();
-    let data = panel.current(contents, &question(from, LAST), History::default());
+    let data = panel.current(contents, &query(from, LAST), History::default());
     let summary = data.summary.unwrap();
     let total = summary.groups.first()?.values[0].0;
     Some((total, summary.is_open, summary.is_partial))
@@ -457,11 +453,7 @@ fn a_line_has_the_periods_of_windows_that_differ_in_length() {
     let periods = |window: &str| {
         let topic = Arc::new(topic(&format!("window: {window}\n{COLUMNS}")));
         let panel = Panel::new(topic, &PanelOptions::default()).unwrap();
-        let mut data = panel.current(
-            &contents(&[60, 61], 99),
-            &question(59, 61),
-            History::default(),
-        );
+        let mut data = panel.current(&contents(&[60, 61], 99), &query(59, 61), History::default());
         data.series.remove(0).periods
     };
     let expected = [(0, 60), (60, 61)].map(|(from, to)| (T0 + from * MINUTE, T0 + to * MINUTE));

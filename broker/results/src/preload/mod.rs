@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::chart::ChartQuestion;
+use crate::chart::ChartQuery;
 use crate::filter::GroupFilter;
 use crate::{FORGET_AFTER, Key, NoSeries, Reader, Results, lock};
 
@@ -28,7 +28,7 @@ impl Results {
         }
         let shifts = compares_ms.iter().copied();
         let shift_ms = shifts.filter(|ms| *ms <= RANGE_MS).max().unwrap_or(0);
-        let longest = ChartQuestion {
+        let longest = ChartQuery {
             column: 0,
             from: now_ms.saturating_sub(RANGE_MS),
             to: now_ms,

@@ -11,7 +11,7 @@ use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;
 
-use crate::chart::{Chart, ChartQuestion};
+use crate::chart::{Chart, ChartQuery};
 use crate::filter::GroupFilter;
 use crate::panel::{Panel, PanelOptions, VariableValues};
 use crate::promql::metrics::Times;
@@ -88,8 +88,8 @@ fn files(directory: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-fn question(from: i64, to: i64, now: i64) -> ChartQuestion {
-    ChartQuestion {
+fn chart_query(from: i64, to: i64, now: i64) -> ChartQuery {
+    ChartQuery {
         column: 0,
         from: T0 + from * MINUTE,
         to: T0 + to * MINUTE,
@@ -109,7 +109,7 @@ enum Step {
     Recreate,
     /// Restarts, after flipping this bit of the cache's files, or cutting them there.
     Restart(Option<(usize, bool)>),
-    Ask(PanelOptions, ChartQuestion),
+    Ask(PanelOptions, ChartQuery),
 }
 
 fn asks() -> impl Strategy<Value = Step> {
@@ -123,14 +123,14 @@ fn asks() -> impl Strategy<Value = Step> {
         let (((_, kind), by, takes_last), (from, length, shift)) = (shape, time);
         let has_totals = columns.iter().all(|it| COLUMNS[..3].contains(&&**it));
         let each = || vec!["shop".to_owned(), "country".to_owned()];
-        let question = ChartQuestion {
+        let chart_query = ChartQuery {
             column: COLUMNS.iter().position(|it| *it == columns[0]).unwrap(),
             points_max,
             filter: GroupFilter {
                 values: Vec::from_iter(shop.map(|shop| (0, shop.to_string()))),
                 part: None,
             },
-            ..question(from, from + length, 120)
+            ..chart_query(from, from + length, 120)
         };
         let options = PanelOptions {
             kind,
@@ -139,7 +139,7 @@ fn asks() -> impl Strategy<Value = Step> {
             compare_ms: shift.map(|shift| shift * MINUTE),
             reduce: [ChartReduce::Auto, ChartReduce::Last][usize::from(takes_last)],
         };
-        Step::Ask(options, question)
+        Step::Ask(options, chart_query)
     })
 }
 
@@ -157,16 +157,16 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// The panel, the chart, the values of a variable, and PromQL.
-async fn answers(results: &Results, options: &PanelOptions, question: &ChartQuestion) -> String {
+async fn answers(results: &Results, options: &PanelOptions, chart_query: &ChartQuery) -> String {
     let topic = results.topic("t").unwrap();
     let panel = match Panel::new(Arc::clone(&topic), options) {
-        Ok(panel) => Some(results.panel(&panel, question, T0).await.unwrap()),
+        Ok(panel) => Some(results.panel(&panel, chart_query, T0).await.unwrap()),
         // Sessions have no last window in common.
         Err(_) => None,
     };
-    let chart = results.chart(&topic, question, T0).await.unwrap();
+    let chart = results.chart(&topic, chart_query, T0).await.unwrap();
     let mut values = VariableValues::default();
-    let collecting = results.collect_values(&topic, 1, question, &mut values);
+    let collecting = results.collect_values(&topic, 1, chart_query, &mut values);
     collecting.await.unwrap();
     let mut promql = Vec::new();
     for (query, count) in [
@@ -176,13 +176,13 @@ async fn answers(results: &Results, options: &PanelOptions, question: &ChartQues
         ("t_newest[20m]", 1),
     ] {
         let times = Times {
-            start_ms: question.from,
+            start_ms: chart_query.from,
             step_ms: 3 * MINUTE,
             count,
         };
         let (query, request) = (
             Query::parse(query).unwrap(),
-            Request::new(times, question.now_ms),
+            Request::new(times, chart_query.now_ms),
         );
         promql.push(format!(
             "{:?}",
@@ -226,16 +226,16 @@ async fn compare(window: &str, block_rows: usize, steps: Vec<Step>) {
                 cluster.delete("t");
                 create(&cluster, "t", window);
             }
-            Step::Ask(options, question) => {
-                let now_ms = question.now_ms;
+            Step::Ask(options, chart_query) => {
+                let now_ms = chart_query.now_ms;
                 tokio::time::advance(Duration::from_secs(5)).await;
                 packed.preload("t", &[], now_ms).await.unwrap();
                 let plain = Results::new(cluster.clone());
                 let topic = plain.topic("t").unwrap();
                 plain.read(&topic, 0, now_ms, now_ms, |_| ()).await.unwrap();
                 assert_eq!(
-                    answers(&packed, &options, &question).await,
-                    answers(&plain, &options, &question).await
+                    answers(&packed, &options, &chart_query).await,
+                    answers(&plain, &options, &chart_query).await
                 );
                 assert_eq!(lock(&packed.tables).plain_count(), 0);
                 assert_eq!(plain.packing.budget.used_bytes(), 0);
@@ -279,8 +279,8 @@ fn cluster_with(topics: &[(&str, usize)]) -> Arc<MemoryCluster> {
 }
 
 async fn whole_chart(results: &Results, topic: &str) -> Chart {
-    let (topic, question) = (results.topic(topic).unwrap(), question(0, LAST, LAST));
-    results.chart(&topic, &question, T0).await.unwrap()
+    let (topic, chart_query) = (results.topic(topic).unwrap(), chart_query(0, LAST, LAST));
+    results.chart(&topic, &chart_query, T0).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

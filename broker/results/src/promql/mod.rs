@@ -48,7 +48,7 @@ pub use token::duration_ms;
 pub use tree::Query;
 pub use value::{Data, Labels, METRIC_NAME, RangeSeries, Series, Value};
 
-/// Why a question has no answer.
+/// Why a query has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PromqlError {
     #[error("{0}")]

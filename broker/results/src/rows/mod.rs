@@ -15,7 +15,7 @@ use streamgauge_engine::plan::{ResultReader, StoredResult, read_timestamp};
 use super::batches::read_results;
 use super::filter::GroupFilter;
 use super::keys::{Candidates, Next};
-use super::list::{List, ListQuestion, PAGE_BYTES_MAX};
+use super::list::{List, ListQuery, PAGE_BYTES_MAX};
 use super::page::Page;
 use super::topic::ResultTopic;
 use super::watched::{Contents, REPLAYED_MAX};
@@ -38,7 +38,7 @@ impl Results {
     pub async fn list_rows(
         &self,
         topic: &Arc<ResultTopic>,
-        request: ListQuestion,
+        request: ListQuery,
         now_ms: i64,
     ) -> Result<Rows, ResultsError> {
         // Other upserts have no group columns.
@@ -133,7 +133,7 @@ impl Results {
 /// that moves leaves one behind.
 struct Listing<'r> {
     topic: &'r ResultTopic,
-    request: &'r ListQuestion,
+    request: &'r ListQuery,
     now_ms: i64,
     /// The rows of the partitions before the current one.
     earlier: Page,
@@ -144,7 +144,7 @@ struct Listing<'r> {
 }
 
 impl<'r> Listing<'r> {
-    fn new(topic: &'r ResultTopic, request: &'r ListQuestion, now_ms: i64) -> Listing<'r> {
+    fn new(topic: &'r ResultTopic, request: &'r ListQuery, now_ms: i64) -> Listing<'r> {
         Listing {
             topic,
             request,
@@ -238,7 +238,7 @@ impl<'r> Listing<'r> {
     }
 }
 
-fn new_page(request: &ListQuestion) -> Page {
+fn new_page(request: &ListQuery) -> Page {
     let from = request.place.clone();
     Page::new(request.order, from, request.results_max, PAGE_BYTES_MAX)
 }

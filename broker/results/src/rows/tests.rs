@@ -10,7 +10,7 @@ use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::*;
-use crate::chart::{Chart, ChartQuestion, chart};
+use crate::chart::{Chart, ChartQuery, chart};
 use crate::list::Order;
 use crate::promql::metrics::Times;
 use crate::promql::{PromqlError, Query, Value};
@@ -67,7 +67,7 @@ impl World {
     }
 
     /// The items and stocks of all pages, and the total of the last page.
-    async fn list(&self, mut request: ListQuestion) -> (Vec<(i64, i64)>, Option<usize>) {
+    async fn list(&self, mut request: ListQuery) -> (Vec<(i64, i64)>, Option<usize>) {
         let mut found = Vec::new();
         loop {
             let page = self.results.list_rows(&self.topic, request.clone(), NOW);
@@ -86,7 +86,7 @@ impl World {
 
     /// A chart between two minutes, with a step for each.
     async fn chart(&self, from: i64, to: i64) -> Chart {
-        let request = ChartQuestion {
+        let request = ChartQuery {
             column: 0,
             from: T0 + from * MINUTE,
             to: T0 + to * MINUTE,
@@ -116,8 +116,8 @@ impl World {
     }
 }
 
-fn all(results_max: usize) -> ListQuestion {
-    ListQuestion {
+fn all(results_max: usize) -> ListQuery {
+    ListQuery {
         after_ms: i64::MIN,
         until_ms: i64::MAX,
         order: Order::NewestFirst,
@@ -169,7 +169,7 @@ async fn rows_are_found_by_group_and_by_the_time_of_their_last_change() {
     let world = World::new(1, 1 << 20);
     let rows = [(1, 5, Some(1)), (2, 6, Some(2)), (1, 50, Some(3))];
     world.write(0, &rows).await;
-    let recent = ListQuestion {
+    let recent = ListQuery {
         after_ms: T0 + 10 * MINUTE,
         ..all(9)
     };
@@ -180,7 +180,7 @@ async fn rows_are_found_by_group_and_by_the_time_of_their_last_change() {
     };
     let row = world.results.cached_row(&world.topic, &filter, NOW).await;
     assert_eq!(row.unwrap().unwrap(), "{\"item\":2,\"stock\":2}");
-    let second = ListQuestion { filter, ..all(9) };
+    let second = ListQuery { filter, ..all(9) };
     assert_eq!(world.list(second).await, (vec![(2, 2)], Some(1)));
 }
 
@@ -256,7 +256,7 @@ async fn the_newest_window_of_a_top_n_comes_first() {
         log.append_committed(batch.build().unwrap());
         let newest = [(3, 1), (2, 1), (2, 2), (2, 10), (1, 1), (1, 2)];
         assert_eq!(world.list(all(2)).await.0, newest);
-        let oldest = ListQuestion {
+        let oldest = ListQuery {
             after_ms: T0 + MINUTE,
             order: Order::OldestFirst,
             ..all(2)

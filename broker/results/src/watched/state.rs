@@ -20,7 +20,7 @@ pub(super) struct State {
     reader: ResultReader,
     pub contents: Contents,
     memory: CacheCharge,
-    /// By partition. Empty before the first question.
+    /// By partition. Empty before the first query.
     pub places: Vec<Place>,
     pub refreshed_at: Option<Instant>,
     /// The time of the request that reads, and how many records it has read.

@@ -2,14 +2,16 @@
 //! answers for the whole cluster.
 
 use streamgauge_protocol::monitoring::{MonitoringRequest, MonitoringResponse};
-use streamgauge_web::monitoring::{self, Question};
+use streamgauge_web::monitoring::{self, ApiRequest};
 
 use super::Context;
 
 pub async fn handle(context: Context, request: MonitoringRequest) -> MonitoringResponse {
     let body = request.body.unwrap_or_default();
-    let answer = match Question::new(&request.method, &request.target, body) {
-        Ok(question) => monitoring::answer(&context.broker, &context.peer.caller, &question).await,
+    let answer = match ApiRequest::new(&request.method, &request.target, body) {
+        Ok(api_request) => {
+            monitoring::answer(&context.broker, &context.peer.caller, &api_request).await
+        }
         Err(problem) => problem.into(),
     };
     MonitoringResponse {

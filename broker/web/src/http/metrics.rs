@@ -13,16 +13,16 @@ use streamgauge_security::Caller;
 
 use super::{Body, from_answer, respond_with};
 use crate::metrics::{self, Format};
-use crate::monitoring::{self, Problem, Question};
+use crate::monitoring::{self, ApiRequest, Problem};
 
 pub(super) async fn respond(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,
     headers: &HeaderMap,
 ) -> Response<Body> {
-    let question = Question::new("GET", "/metrics", Default::default());
+    let api_request = ApiRequest::new("GET", "/metrics", Default::default());
     if let Err(problem) =
-        question.and_then(|question| monitoring::authorize(broker, caller, &question))
+        api_request.and_then(|api_request| monitoring::authorize(broker, caller, &api_request))
     {
         return from_answer(problem.into());
     }

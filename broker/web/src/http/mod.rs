@@ -47,7 +47,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::monitoring::memory::{Admitted, admit_text};
-use crate::monitoring::{self, Answer, Problem, Question, Reply};
+use crate::monitoring::{self, Answer, ApiRequest, Problem, Reply};
 use connection::Connection;
 use guard::Guard;
 use ingest::Ingest;
@@ -292,15 +292,15 @@ async fn ask(
     request: Request<Incoming>,
 ) -> Result<Reply, Problem> {
     let host = shared.guard.check_host(&request);
-    let (question, _memory) = read_question(request).await?;
+    let (api_request, _memory) = read_api_request(request).await?;
     // Only its body tells whether a POST to /api/v1/alerts sends alerts, or lists them.
-    if !question.posts_alerts() {
+    if !api_request.posts_alerts() {
         host?;
     }
-    monitoring::reply(&shared.broker, caller, &question).await
+    monitoring::reply(&shared.broker, caller, &api_request).await
 }
 
-async fn read_question(request: Request<Incoming>) -> Result<(Question, Admitted), Problem> {
+async fn read_api_request(request: Request<Incoming>) -> Result<(ApiRequest, Admitted), Problem> {
     let (head, body) = request.into_parts();
     let mut target = head
         .uri
@@ -308,7 +308,7 @@ async fn read_question(request: Request<Incoming>) -> Result<(Question, Admitted
         .map_or("/", |it| it.as_str())
         .to_owned();
     let is_upload = target.contains("/import")
-        && Question::new(head.method.as_str(), head.uri.path(), Bytes::new())?.is_upload();
+        && ApiRequest::new(head.method.as_str(), head.uri.path(), Bytes::new())?.is_upload();
     let is_alerts = matches!(head.uri.path(), "/api/v1/alerts" | "/api/v2/alerts");
     let bytes_max = if is_upload {
         UPLOAD_BYTES_MAX
@@ -352,7 +352,7 @@ async fn read_question(request: Request<Incoming>) -> Result<(Question, Admitted
         target.push(if target.contains('?') { '&' } else { '?' });
         target.push_str(&String::from_utf8_lossy(&body));
     }
-    Ok((Question::new(method.as_str(), &target, body)?, memory))
+    Ok((ApiRequest::new(method.as_str(), &target, body)?, memory))
 }
 
 fn from_reply(reply: Reply) -> Response<Body> {

@@ -8,9 +8,9 @@ use streamgauge_node::services::Broker;
 use streamgauge_registry::{self as registry, Code, Error};
 use streamgauge_security::Caller;
 
-use super::read_question;
+use super::read_api_request;
 use crate::monitoring::memory::admit;
-use crate::monitoring::{Answer, JSON, Problem, Question, check_may_change, is_viewer};
+use crate::monitoring::{Answer, ApiRequest, JSON, Problem, check_may_change, is_viewer};
 
 const V1: &str = "application/vnd.schemaregistry.v1+json";
 const CONTENT_TYPES: [&str; 3] = [V1, "application/vnd.schemaregistry+json", JSON];
@@ -24,27 +24,32 @@ pub(super) async fn answer(
     // The body is JSON even if curl calls it a form.
     let headers = std::mem::take(request.headers_mut());
     let answering = async {
-        let (question, _memory) = read_question(request).await?;
-        let (admitted, is_change) = (admit(&question).await?, is_change(&question));
-        admitted.hold(ask(broker, caller, &headers, question).await, is_change)
+        let (api_request, _memory) = read_api_request(request).await?;
+        let (admitted, is_change) = (admit(&api_request).await?, is_change(&api_request));
+        admitted.hold(ask(broker, caller, &headers, api_request).await, is_change)
     };
     answering.await.unwrap_or_else(refusal)
 }
 
-async fn ask(broker: &Broker, caller: &Caller, headers: &HeaderMap, question: Question) -> Answer {
+async fn ask(
+    broker: &Broker,
+    caller: &Caller,
+    headers: &HeaderMap,
+    api_request: ApiRequest,
+) -> Answer {
     let content_type = content_type(headers);
-    if is_change(&question)
+    if is_change(&api_request)
         && let Err(problem) = check_may_change(broker, caller)
     {
         return failure(&Error::new(Code::Forbidden, problem.reason), content_type);
     }
-    let Ok(body) = String::from_utf8(question.body.into()) else {
+    let Ok(body) = String::from_utf8(api_request.body.into()) else {
         return refusal(Problem::bad_request("the body is not UTF-8"));
     };
     let request = registry::Request {
-        method: question.method.to_string(),
-        path: question.path,
-        parameters: question.parameters,
+        method: api_request.method.to_string(),
+        path: api_request.path,
+        parameters: api_request.parameters,
         body,
         caller: caller.clone(),
         is_viewer: is_viewer(broker, caller),
@@ -61,10 +66,10 @@ async fn ask(broker: &Broker, caller: &Caller, headers: &HeaderMap, question: Qu
 }
 
 /// Lookups and compatibility tests use POST too, and change nothing.
-fn is_change(question: &Question) -> bool {
-    let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
+fn is_change(api_request: &ApiRequest) -> bool {
+    let path: Vec<&str> = api_request.path.iter().map(String::as_str).collect();
     !matches!(
-        (question.method.as_str(), path.as_slice()),
+        (api_request.method.as_str(), path.as_slice()),
         ("GET", _) | ("POST", ["subjects", _] | ["compatibility", ..])
     )
 }

@@ -24,7 +24,7 @@ use streamgauge_security::Caller;
 
 use super::visitor::Visitor;
 use super::{Body, Shared, from_answer, respond_with};
-use crate::monitoring::{self, Question};
+use crate::monitoring::{self, ApiRequest};
 
 const EVENTS: &str = "text/event-stream";
 /// After so long without news, a comment shows the client that the broker is still there.
@@ -62,14 +62,14 @@ pub(super) async fn respond(
 ) -> Response<Body> {
     let last_event = wanted.last_event.as_deref();
     let following = async {
-        let question = Question::new(Method::GET.as_str(), &wanted.target, Bytes::new())?;
-        let topic = question.path.get(2).cloned().unwrap_or_default();
-        monitoring::authorize(&shared.broker, caller, &question)?;
+        let api_request = ApiRequest::new(Method::GET.as_str(), &wanted.target, Bytes::new())?;
+        let topic = api_request.path.get(2).cloned().unwrap_or_default();
+        monitoring::authorize(&shared.broker, caller, &api_request)?;
         let follower =
-            monitoring::results::follow(&shared.broker, &topic, &question, last_event).await;
-        follower.map(|follower| (follower, question))
+            monitoring::results::follow(&shared.broker, &topic, &api_request, last_event).await;
+        follower.map(|follower| (follower, api_request))
     };
-    let (follower, question) = match following.await {
+    let (follower, api_request) = match following.await {
         Ok(following) => following,
         Err(problem) => return from_answer(problem.into()),
     };
@@ -88,8 +88,11 @@ pub(super) async fn respond(
         let state = goes_on.then_some((follower, stopping));
         Some((Ok::<_, Infallible>(Frame::data(event)), state))
     });
-    let events =
-        events.take_until(visitor.revoked(Arc::clone(shared), Arc::clone(caller), Some(question)));
+    let events = events.take_until(visitor.revoked(
+        Arc::clone(shared),
+        Arc::clone(caller),
+        Some(api_request),
+    ));
     respond_with(
         StatusCode::OK,
         EVENTS,

@@ -1,6 +1,6 @@
 //! One stream of events for everything that a tab of the page shows.
 //!
-//! `GET /api/stream?watch=/api/jobs&watch=/api/alerts` answers these questions once a second, and
+//! `GET /api/stream?watch=/api/jobs&watch=/api/alerts` answers these requests once a second, and
 //! sends each answer that has changed:
 //!
 //! ```text
@@ -31,7 +31,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use super::visitor::Visitor;
 use super::{Body, Shared, from_answer, respond_with};
 use crate::monitoring::memory::text_bytes;
-use crate::monitoring::{self, Answer, Problem, Question};
+use crate::monitoring::{self, Answer, ApiRequest, Problem};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After so long without news, the time alone shows the page that the broker is still there.
@@ -79,12 +79,12 @@ fn watches(query: &str) -> Result<Vec<Watch>, Problem> {
     let targets = parameters.filter(|(name, _)| name == "watch");
     let watches: Result<Vec<Watch>, Problem> = targets
         .map(|(_, target)| {
-            let question = Question::new(Method::GET.as_str(), &target, Bytes::new())?;
-            let bytes = text_bytes(0, question.parameters.len() + question.path.len());
+            let api_request = ApiRequest::new(Method::GET.as_str(), &target, Bytes::new())?;
+            let bytes = text_bytes(0, api_request.parameters.len() + api_request.path.len());
             let memory = BUDGET.try_reserve(bytes.saturating_sub(WATCH_FREE_BYTES));
             Ok(Watch {
                 _memory: memory.map_err(|it| Problem::unavailable(it.to_string()))?,
-                question,
+                api_request,
                 sent: None,
             })
         })
@@ -100,7 +100,7 @@ fn watches(query: &str) -> Result<Vec<Watch>, Problem> {
 
 struct Watch {
     _memory: Reservation,
-    question: Question,
+    api_request: ApiRequest,
     /// The hash of the last answer.
     sent: Option<u64>,
 }
@@ -137,7 +137,7 @@ impl Streaming {
                 continue;
             };
             let answer =
-                monitoring::answer(&self.shared.broker, &self.caller, &watch.question).await;
+                monitoring::answer(&self.shared.broker, &self.caller, &watch.api_request).await;
             let hash = hash_of(&answer);
             if watch.sent.replace(hash) != Some(hash) {
                 self.sent_at = Instant::now();

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::Shared;
 use crate::monitoring::sessions::{self, Standing};
-use crate::monitoring::{self, Problem, Question};
+use crate::monitoring::{self, ApiRequest, Problem};
 
 /// A stream of events ends at most so long after its visitor has lost the right to it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -78,12 +78,12 @@ impl Visitor {
         unknown(reason)
     }
 
-    /// Returns once the visitor is no longer that caller, or would get no answer to the question.
+    /// Returns once the visitor is no longer that caller, or would get no answer to the request.
     pub async fn revoked(
         self,
         shared: Arc<Shared>,
         caller: Arc<Caller>,
-        question: Option<Question>,
+        api_request: Option<ApiRequest>,
     ) {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
@@ -92,8 +92,8 @@ impl Visitor {
             if !identified.is_ok_and(|now| now.principal == caller.principal) {
                 return;
             }
-            if let Some(question) = &question
-                && monitoring::authorize(&shared.broker, &caller, question).is_err()
+            if let Some(api_request) = &api_request
+                && monitoring::authorize(&shared.broker, &caller, api_request).is_err()
             {
                 return;
             }

@@ -1,7 +1,7 @@
-//! Decides who may ask which question.
+//! Decides who may make which request.
 //!
 //! Viewers (`http.viewers`) see everything and change nothing. For all others the ACLs count, and a
-//! question needs the rights that a Kafka client would need to find the answer. A question that has
+//! request needs the rights that a Kafka client would need to find the answer. A request that has
 //! no line here needs the most. [`check_may_change`] comes before the ACLs, on every HTTP route that
 //! changes something.
 
@@ -15,7 +15,7 @@ use streamgauge_security::Operation::{Alter, Create, Delete, Describe, Read};
 use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
 
 use super::workbench::Route;
-use super::{Answer, Problem, Question, json};
+use super::{Answer, ApiRequest, Problem, json};
 
 /// The routes that check a draft, and store nothing.
 const PREVIEWS: [[&str; 3]; 2] = [
@@ -74,12 +74,12 @@ pub(crate) fn may_change_all(broker: &Broker, caller: &Arc<Caller>) -> bool {
 pub(super) fn permissions(
     broker: &Broker,
     caller: &Arc<Caller>,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     let (rights, policy) = (rights_to_see(broker, caller), broker.node.policy());
     let may_change = check_may_change(broker, caller).is_ok();
     let may = |operation, resource| may_change && rights.allow(operation, resource);
-    let [topic, group] = ["topic", "group"].map(|it| question.parameter(it).unwrap_or_default());
+    let [topic, group] = ["topic", "group"].map(|it| request.parameter(it).unwrap_or_default());
     let (topic, group) = (Resource::Topic(topic), Resource::Group(group));
     // The name of a new topic is not known yet. Each prefix matches itself.
     let mut names = policy.acls.iter().map(|acl| Resource::Topic(&acl.name));
@@ -103,30 +103,25 @@ fn forbidden(reason: String) -> Problem {
     }
 }
 
-/// Whether the question changes something. Prometheus' API takes queries by POST, too.
-pub(super) fn is_change(question: &Question) -> bool {
-    match Route::of(question) {
+/// Whether the request changes something. Prometheus' API takes queries by POST, too.
+pub(super) fn is_change(request: &ApiRequest) -> bool {
+    match Route::of(request) {
         Some(route) => route.is_change(),
-        None if question.posts_alerts() => true,
-        None if question.method == Method::POST
-            && PREVIEWS.iter().any(|it| question.path == it) =>
-        {
+        None if request.posts_alerts() => true,
+        None if request.method == Method::POST && PREVIEWS.iter().any(|it| request.path == it) => {
             false
         }
         None => {
-            question.method != Method::GET && question.path.get(1).is_none_or(|part| part != "v1")
+            request.method != Method::GET && request.path.get(1).is_none_or(|part| part != "v1")
         }
     }
 }
 
 /// Fails if a change asks for a dry run that its route would ignore.
-pub(super) fn is_dry_run(question: &Question) -> Result<bool, Problem> {
-    match question
-        .parameter("dry_run")
-        .filter(|_| is_change(question))
-    {
+pub(super) fn is_dry_run(request: &ApiRequest) -> Result<bool, Problem> {
+    match request.parameter("dry_run").filter(|_| is_change(request)) {
         None | Some("false") => Ok(false),
-        Some("true") if question.path == ["api", "dashboards"] || question.is_upload() => Ok(true),
+        Some("true") if request.path == ["api", "dashboards"] || request.is_upload() => Ok(true),
         Some(_) => Err(Problem::bad_request(
             "nothing was changed: only imports and POST /api/dashboards take the parameter \
              dry_run=true; other routes, such as POST /api/mirrors/promote, take it in the body",
@@ -137,16 +132,16 @@ pub(super) fn is_dry_run(question: &Question) -> Result<bool, Problem> {
 pub fn authorize(
     broker: &Broker,
     caller: &Arc<Caller>,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<(), Problem> {
-    if is_change(question) {
+    if is_change(request) {
         check_may_change(broker, caller)?;
     }
     let rights = rights_to_see(broker, caller);
     // The Kafka APIs that the workbench calls check the rights themselves. But these two routes
     // first look at the topic's partitions.
     let is_checked =
-        Route::of(question).is_some_and(|it| !matches!(it, Route::Tail | Route::Records));
+        Route::of(request).is_some_and(|it| !matches!(it, Route::Tail | Route::Records));
     if rights.are_unlimited() || is_checked {
         return Ok(());
     }
@@ -155,15 +150,15 @@ pub fn authorize(
             .check(operation, resource)
             .map_err(|_| forbidden(rights.lack(operation, resource)))
     };
-    let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
     match path.as_slice() {
         // As for a pause or a reset.
         ["api", "jobs", topic, "accept-gap"] => {
             need(Operation::AlterConfigs, Resource::Topic(topic))
         }
         // A sender must not need the right to change ACLs. Clients cannot produce to this topic.
-        _ if question.posts_alerts() => need(Operation::Write, Resource::Topic(ALERT_STATE_TOPIC)),
-        _ if is_change(question) => need(Alter, Resource::Cluster),
+        _ if request.posts_alerts() => need(Operation::Write, Resource::Topic(ALERT_STATE_TOPIC)),
+        _ if is_change(request) => need(Alter, Resource::Cluster),
         // `/readyz` tells anybody about the majority.
         ["api", "permissions" | "quorum"] => Ok(()),
         // These lists leave out what the caller may not see.

@@ -13,7 +13,7 @@ use streamgauge_process::clock;
 use super::alert_json::{described, span};
 use super::alerts::elsewhere;
 use super::reply::WithArray;
-use super::{Answer, PATIENCE, Problem, Question, json};
+use super::{Answer, ApiRequest, PATIENCE, Problem, json};
 
 const HOUR_MS: i64 = 3_600_000;
 const HOURS_DEFAULT: i64 = 6;
@@ -32,18 +32,18 @@ struct Period {
 /// Takes `hours`, or `from` and `to`; times that are not positive are relative to now. `topic`
 /// selects one alert topic. With `points`, a lane has about that many periods at most, in place of
 /// its spans.
-pub(super) async fn find(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+pub(super) async fn find(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
     let now_ms = clock::now_ms();
-    let hours = question.number("hours")?.unwrap_or(HOURS_DEFAULT);
-    let to = question.time("to", now_ms)?.unwrap_or(now_ms);
-    let from = question.time("from", now_ms)?;
+    let hours = request.number("hours")?.unwrap_or(HOURS_DEFAULT);
+    let to = request.time("to", now_ms)?.unwrap_or(now_ms);
+    let from = request.time("from", now_ms)?;
     let from = from.unwrap_or_else(|| to.saturating_sub(hours.saturating_mul(HOUR_MS)));
-    let limit = question.number("limit")?.unwrap_or(CHANGES_MAX);
+    let limit = request.number("limit")?.unwrap_or(CHANGES_MAX);
     let limit = usize::try_from(limit.clamp(0, CHANGES_MAX)).unwrap_or(0);
-    let points = question.number("points")?;
+    let points = request.number("points")?;
     let gap_ms = points.map(|points| to.saturating_sub(from) / points.max(1));
 
     let notifier = &broker.notifier;
@@ -55,7 +55,7 @@ pub(super) async fn find(broker: &Arc<Broker>, question: &Question) -> Result<An
             lanes.entry((topic.name.clone(), rule)).or_default();
         }
     }
-    if let Some(wanted) = question.parameter("topic") {
+    if let Some(wanted) = request.parameter("topic") {
         lanes.retain(|(topic, _), _| topic == wanted);
     }
     let (changes, more) = changes(lanes.values().flatten(), (from, to), limit);

@@ -1,5 +1,5 @@
 //! Alerts and receivers. One broker of the cluster knows them: the one that leads the notifier's
-//! partition. The others pass questions on to it.
+//! partition. The others pass requests on to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::alert_json::Now;
-use super::{Answer, PATIENCE, Problem, Question, Scope, ask_one, json};
+use super::{Answer, ApiRequest, PATIENCE, Problem, Scope, ask_one, json};
 
-/// A list has this many alerts unless the question says otherwise.
+/// A list has this many alerts unless the request says otherwise.
 const ALERTS_DEFAULT: i64 = 500;
 pub(super) const ALERTS_MAX: i64 = 10_000;
 /// A test may take as long as the receiver does, twice.
@@ -29,17 +29,17 @@ pub(super) const REFRESH_TIME_MAX: Duration = Duration::from_millis(500);
 /// How often a new notifier is asked whether it is there.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Passes a question on if another broker has the answer. `None`: it is for this broker.
+/// Passes a request on if another broker has the answer. `None`: it is for this broker.
 pub(super) async fn elsewhere(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     time_max: Duration,
 ) -> Result<Option<Answer>, Problem> {
     let changing = || Problem::unavailable("the notifier of alerts is moving to another broker");
     match broker.notifier_place() {
         NotifierPlace::Nowhere | NotifierPlace::Here => Ok(None),
-        NotifierPlace::On(other) if question.scope == Scope::Cluster => {
-            ask_one(broker, other, question, time_max).await.map(Some)
+        NotifierPlace::On(other) if request.scope == Scope::Cluster => {
+            ask_one(broker, other, request, time_max).await.map(Some)
         }
         NotifierPlace::On(_) | NotifierPlace::Lost => Err(changing()),
     }
@@ -56,11 +56,11 @@ pub(super) async fn need_notifier(broker: &Arc<Broker>) -> Result<(), Problem> {
 
 /// Asks the notifier of this broker, which may just be starting.
 pub(super) async fn ask<T, F: Future<Output = Result<T, ErrorCode>>>(
-    question: impl Fn() -> F,
+    request: impl Fn() -> F,
 ) -> Result<T, Problem> {
     let asking = async {
         loop {
-            match question().await {
+            match request().await {
                 Ok(answer) => return answer,
                 Err(_) => tokio::time::sleep(LOOK_INTERVAL).await,
             }
@@ -86,11 +86,11 @@ pub(super) async fn overview(broker: &Broker, alerts_max: usize) -> Result<Overv
 }
 
 /// `GET /api/alerts?limit=`: the alerts of the moment, silences and receivers.
-pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+pub(super) async fn list(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
-    let limit = question.number("limit")?.unwrap_or(ALERTS_DEFAULT);
+    let limit = request.number("limit")?.unwrap_or(ALERTS_DEFAULT);
     let limit = usize::try_from(limit.clamp(0, ALERTS_MAX)).unwrap_or(0);
     let overview = overview(broker, limit).await?;
     let notifier = &broker.notifier;
@@ -120,21 +120,21 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
 }
 
 /// `GET /api/alerts/route?label=NAME=VALUE&notify=&time=`: who would be notified of such an alert.
-pub(super) async fn route(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+pub(super) async fn route(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
     let all = |wanted: &str| {
-        let found = question.parameters.iter().filter(|it| it.0 == wanted);
+        let found = request.parameters.iter().filter(|it| it.0 == wanted);
         Vec::from_iter(found.map(|(_, value)| value.as_str()))
     };
-    let mut names = question.parameters.iter().map(|(name, _)| name.as_str());
+    let mut names = request.parameters.iter().map(|(name, _)| name.as_str());
     if let Some(name) = names.find(|name| !["label", "notify", "time"].contains(name)) {
         let reason = format!("unknown parameter {name}; write a label as label={name}=VALUE");
         return Err(Problem::bad_request(reason));
     }
     let now_ms = clock::now_ms();
-    let at_ms = Time::new(question.time("time", now_ms)?.unwrap_or(now_ms)).milliseconds();
+    let at_ms = Time::new(request.time("time", now_ms)?.unwrap_or(now_ms)).milliseconds();
     let receivers = broker.notifier.receivers();
     let change = receivers.imagine(&all("label"), &all("notify"), at_ms);
     let change = change.map_err(Problem::bad_request)?;
@@ -147,10 +147,10 @@ pub(super) async fn route(broker: &Arc<Broker>, question: &Question) -> Result<A
 /// `POST /api/receivers/NAME/test`: sends a message that says it is a test.
 pub(super) async fn test(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     name: &str,
 ) -> Result<Answer, Problem> {
-    if let Some(answer) = elsewhere(broker, question, TEST_TIME_MAX).await? {
+    if let Some(answer) = elsewhere(broker, request, TEST_TIME_MAX).await? {
         return Ok(answer);
     }
     match broker.notifier.test(name, clock::now_ms()).await {

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::{Answer, Problem, Question, json, topics};
+use super::{Answer, ApiRequest, Problem, json, topics};
 
 /// Beyond this, the indexes that were used least recently are dropped.
 const CACHE_BYTES_MAX: usize = 16 << 20;
@@ -84,16 +84,16 @@ impl Cache {
 /// `GET /api/topics/TOPIC/bounds?partition=&start=&end=&bytes=&field=`: a [`BoundsIndex::page`].
 pub(super) async fn find(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     name: &str,
 ) -> Result<Answer, Problem> {
     let topic = topics::find(broker, name)?;
     let number = |name| {
-        let number = question.number(name)?.filter(|it| *it >= 0);
+        let number = request.number(name)?.filter(|it| *it >= 0);
         number.ok_or_else(|| Problem::bad_request(format!("{name} must be a number of at least 0")))
     };
     let (offsets, bytes) = (number("start")?..number("end")?, number("bytes")? as u64);
-    let text = question.parameter("field").unwrap_or("null");
+    let text = request.parameter("field").unwrap_or("null");
     let field: Option<SurveyedField> = serde_json::from_str(text)
         .map_err(|error| Problem::bad_request(format!("field: {error}")))?;
     let partition = i32::try_from(number("partition")?).unwrap_or(i32::MAX);

@@ -9,7 +9,7 @@ use streamgauge_process::clock;
 use streamgauge_process::meters::history::Sample;
 
 use super::partial::gather;
-use super::{Answer, Problem, Question, Scope, json};
+use super::{Answer, ApiRequest, Problem, Scope, json};
 use crate::metrics::Topics;
 use crate::metrics::process::{Disk, Process};
 
@@ -57,14 +57,14 @@ pub struct Space {
 }
 
 /// `GET /api/brokers`
-pub(super) async fn brokers(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+pub(super) async fn brokers(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     let here = Arc::clone(broker);
     let reporting = tokio::task::spawn_blocking(move || report(&here)).await;
     let own = reporting.map_err(|error| Problem::unavailable(error.to_string()))?;
-    if question.scope == Scope::Broker {
+    if request.scope == Scope::Broker {
         return json(&own);
     }
-    let (mut reports, silent) = gather::<Report>(broker, question).await;
+    let (mut reports, silent) = gather::<Report>(broker, request).await;
     reports.push(own);
     reports.extend(silent.into_iter().map(|id| Report {
         id,

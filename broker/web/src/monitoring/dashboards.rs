@@ -19,7 +19,7 @@ use streamgauge_security::{Operation, Resource, Rights};
 use super::derived::DerivedTopic;
 use super::listing::Wanted;
 use super::workbench::errors_as_json;
-use super::{Answer, Problem, Question, derived, json, panel};
+use super::{Answer, ApiRequest, Problem, derived, json, panel};
 
 /// Stands for the file in the mistakes of a dashboard.
 const FILE_NAME: &str = "dashboard";
@@ -68,8 +68,8 @@ struct Written {
 }
 
 /// `GET /api/dashboards?filter=&limit=`, in the order of their names.
-pub(super) fn list(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
-    let wanted = Wanted::of(question)?;
+pub(super) fn list(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
+    let wanted = Wanted::of(request)?;
     let names = broker.node.controller.read(|image| {
         let names = image
             .dashboards()
@@ -97,9 +97,9 @@ pub(super) async fn variables(
     broker: &Arc<Broker>,
     rights: &Rights,
     name: &str,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    panel::variables(broker, rights, &stored(broker, name)?, question).await
+    panel::variables(broker, rights, &stored(broker, name)?, request).await
 }
 
 /// `POST /api/dashboards/preview`: checks a draft, and describes it like a stored dashboard.
@@ -107,10 +107,10 @@ pub(super) async fn variables(
 pub(super) fn preview(
     broker: &Broker,
     rights: &Rights,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     let may_read = |topic: &str| rights.allow(Operation::Read, Resource::Topic(topic));
-    let written = written(question)?;
+    let written = written(request)?;
     let checked = read(&written.declaration).and_then(|dashboard| {
         let warnings = check(broker, &dashboard, FILE_NAME, &[], may_read)?;
         Ok((dashboard, warnings))
@@ -219,8 +219,8 @@ fn show(
 }
 
 /// `POST /api/dashboards?dry_run=`: creates or changes a dashboard. The answer says which.
-pub(super) async fn write(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    let written = written(question)?;
+pub(super) async fn write(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    let written = written(request)?;
     let jobs = written.jobs.iter().take(CHARTS_MAX);
     let jobs = jobs.flat_map(|text| Declaration::parse_all(text, "job").unwrap_or_default());
     let jobs: Vec<Declaration> = jobs.collect();
@@ -241,7 +241,7 @@ pub(super) async fn write(broker: &Arc<Broker>, question: &Question) -> Result<A
         Some(before) if *before == *text => "unchanged",
         Some(_) => "changed",
     };
-    if done != "unchanged" && question.parameter("dry_run") != Some("true") {
+    if done != "unchanged" && request.parameter("dry_run") != Some("true") {
         set(broker, &name, Some(text)).await?;
     }
     json(&serde_json::json!({ "name": name, "done": done, "warnings": warnings }))
@@ -266,8 +266,8 @@ async fn set(broker: &Arc<Broker>, name: &str, text: Option<String>) -> Result<(
     })
 }
 
-fn written(question: &Question) -> Result<Written, Problem> {
-    serde_json::from_slice(&question.body)
+fn written(request: &ApiRequest) -> Result<Written, Problem> {
+    serde_json::from_slice(&request.body)
         .map_err(|error| Problem::bad_request(format!("expected a declaration in YAML: {error}")))
 }
 

@@ -11,7 +11,7 @@ use streamgauge_results::topic::drawn_columns;
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::listing::{Listed, Wanted};
-use super::{Answer, Problem, Question, json};
+use super::{Answer, ApiRequest, Problem, json};
 
 #[derive(Debug, Serialize)]
 pub(super) struct DerivedTopic<'a> {
@@ -34,9 +34,9 @@ pub(super) struct DerivedTopic<'a> {
 pub(super) fn list(
     broker: &Arc<Broker>,
     rights: &Rights,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    let wanted = Wanted::of(question)?;
+    let wanted = Wanted::of(request)?;
     let mut topics = broker.derived_topics();
     topics
         .results

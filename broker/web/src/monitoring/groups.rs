@@ -17,7 +17,7 @@ use streamgauge_replica::topics::GROUP_METADATA_TOPIC;
 
 use super::listing::{Listed, Wanted};
 use super::partial::{gather, missing_for, partial};
-use super::{Answer, Problem, Question, Scope, ask_others, json};
+use super::{Answer, ApiRequest, Problem, Scope, ask_others, json};
 
 /// The time over which the trend of a lag is measured.
 const TREND_MS: i64 = 60_000;
@@ -60,10 +60,10 @@ struct ReadPartition {
 }
 
 /// `GET /api/groups?topic=&filter=&limit=`: those first that are the furthest behind.
-pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    let wanted = Wanted::of(question)?;
+pub(super) async fn list(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    let wanted = Wanted::of(request)?;
     let order = |one: &GroupEntry, other: &GroupEntry| one.order().cmp(&other.order());
-    let here = match question.parameter("topic").filter(|it| !it.is_empty()) {
+    let here = match request.parameter("topic").filter(|it| !it.is_empty()) {
         Some(topic) => {
             let mut consumers = consumers_of(broker, topic);
             consumers.sort_by(order);
@@ -73,7 +73,7 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
     };
     let here = wanted.take(here.iter().collect(), |group| &group.line.name);
     let mut listed = here.map(GroupEntry::clone);
-    let (others, silent) = gather::<Listed<GroupEntry>>(broker, question).await;
+    let (others, silent) = gather::<Listed<GroupEntry>>(broker, request).await;
     others.into_iter().for_each(|other| listed.add(other));
     listed.items.sort_by(order);
     wanted.cut(&mut listed);
@@ -83,17 +83,17 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
 /// `GET /api/groups/GROUP?from=&to=`: a group with its partitions, and its lag in that time.
 pub(super) async fn describe(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     name: &str,
 ) -> Result<Answer, Problem> {
     let now_ms = clock::now_ms();
-    let range = range(question, now_ms)?;
+    let range = range(request, now_ms)?;
     let unknown = || Problem::not_found(format!("group '{name}' does not exist"));
     let group = match group_progress::of_group(broker, name).await {
         Ok(Some(group)) => group,
         Ok(None) => return Err(unknown()),
-        Err(ErrorCode::NotCoordinator) if question.scope == Scope::Cluster => {
-            let (answers, silent) = ask_others(broker, question).await;
+        Err(ErrorCode::NotCoordinator) if request.scope == Scope::Cluster => {
+            let (answers, silent) = ask_others(broker, request).await;
             let mut answers = answers.into_iter().map(|(_, answer)| answer);
             let found = answers.find(|answer| answer.status.is_success());
             return found.ok_or_else(|| match silent.is_empty() {
@@ -130,13 +130,13 @@ pub(super) async fn describe(
 }
 
 /// Times that are not positive count from now. Without any, the range is everything that is known.
-fn range(question: &Question, now_ms: i64) -> Result<RangeInclusive<i64>, Problem> {
+fn range(request: &ApiRequest, now_ms: i64) -> Result<RangeInclusive<i64>, Problem> {
     let absolute = |time: i64| match time > 0 {
         true => time,
         false => now_ms.saturating_add(time),
     };
-    let from_ms = question.number("from")?.map_or(0, absolute);
-    Ok(from_ms..=question.number("to")?.map_or(now_ms, absolute))
+    let from_ms = request.number("from")?.map_or(0, absolute);
+    Ok(from_ms..=request.number("to")?.map_or(now_ms, absolute))
 }
 
 /// Those with offsets and those with members, in order.
@@ -171,10 +171,10 @@ fn partitions(group: &GroupProgress, members: Vec<Member>, now_ms: i64) -> Vec<R
 }
 
 async fn consumer_members(broker: &Broker, group: &str) -> Vec<Member> {
-    let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
+    let describe = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
     let described = broker
         .groups
-        .describe_groups(RequestInfo::default(), request);
+        .describe_groups(RequestInfo::default(), describe);
     let mut members = Vec::new();
     for member in described.await.groups.into_iter().flat_map(|it| it.members) {
         members.push(Member {

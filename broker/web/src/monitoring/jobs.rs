@@ -24,7 +24,7 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::listing::Wanted;
-use super::{Answer, Problem, Question, json};
+use super::{Answer, ApiRequest, Problem, json};
 use crate::freshness::Freshness;
 
 /// The most windows that the description of a job names.
@@ -46,9 +46,9 @@ struct ListedJob {
 pub(super) async fn list(
     broker: &Arc<Broker>,
     rights: &Rights,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    let wanted = Wanted::of(question)?;
+    let wanted = Wanted::of(request)?;
     let mut jobs = overview::list(&broker.node, &broker.jobs).await;
     jobs.retain(|job| rights.allow(Operation::Describe, Resource::Topic(&job.topic)));
     jobs.iter_mut()
@@ -89,10 +89,10 @@ fn verdict(broker: &Broker, job: &JobSummary, freshness: Freshness) -> Verdict {
 pub(super) async fn accept_gap(
     broker: &Arc<Broker>,
     rights: &Rights,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
-    if !matches!(question.body.trim_ascii(), b"" | b"{}") {
+    if !matches!(request.body.trim_ascii(), b"" | b"{}") {
         let reason = "this route takes no body, and has no dry run";
         return Err(Problem::bad_request(reason));
     }

@@ -10,7 +10,7 @@ use streamgauge_links::{Promotion, PromotionRequest};
 use streamgauge_node::services::Broker;
 
 use super::listing::Wanted;
-use super::{Answer, Listed, Problem, Question, Scope, ask_one, ask_others, json};
+use super::{Answer, ApiRequest, Listed, Problem, Scope, ask_one, ask_others, json};
 
 /// Longer than an attempt to promote may take.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(25);
@@ -40,11 +40,11 @@ async fn statuses(broker: &Broker) -> Vec<LinkStatus> {
 }
 
 /// `GET /api/links`
-pub(super) async fn list(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
+pub(super) async fn list(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
     let mut all = statuses(broker).await;
     all.sort_by_key(|link| Reverse(link.state));
     json(&LinkList {
-        links: Wanted::of(question)?.take(all, |link| &link.name),
+        links: Wanted::of(request)?.take(all, |link| &link.name),
         problem: broker.links.problem(),
     })
 }
@@ -69,12 +69,12 @@ pub(super) async fn describe(broker: &Broker, name: &str) -> Result<Answer, Prob
 /// `POST /api/links/NAME/accept-gaps`
 pub(super) async fn accept_gaps(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     name: &str,
 ) -> Result<Answer, Problem> {
     // Fails for an unknown link.
     describe(broker, name).await?;
-    let topic = question.parameter("topic");
+    let topic = request.parameter("topic");
     let accepted = broker.links.accept_gaps(&broker.node, name, topic).await;
     json(&serde_json::json!({ "accepted": accepted.map_err(Problem::unavailable)? }))
 }
@@ -82,10 +82,10 @@ pub(super) async fn accept_gaps(
 /// `POST /api/mirrors/TOPIC/promote`
 pub(super) async fn promote(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
-    let force = question.parameter("force").unwrap_or("false").parse();
+    let force = request.parameter("force").unwrap_or("false").parse();
     let force = force.map_err(|_| Problem::bad_request("force must be true or false"))?;
     let node = &broker.node;
     if node.controller.is_active() {
@@ -93,11 +93,11 @@ pub(super) async fn promote(
         let promotion = promotion.map_err(Problem::bad_request)?;
         if promotion.promoted {
             // The others catch up below, so that no leader rejects the first producer.
-            ask_others(broker, question).await;
+            ask_others(broker, request).await;
         }
         return json(&promotion);
     }
-    match ask_controller(broker, question).await {
+    match ask_controller(broker, request).await {
         Some(answer) => Ok(answer),
         None => json(&Promotion {
             promoted: false,
@@ -108,31 +108,31 @@ pub(super) async fn promote(
 }
 
 /// `POST /api/mirrors/promote`
-pub(super) async fn promote_all(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
-    let request: PromotionRequest = serde_json::from_slice(&question.body).map_err(|error| {
+pub(super) async fn promote_all(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
+    let promotion: PromotionRequest = serde_json::from_slice(&request.body).map_err(|error| {
         Problem::bad_request(format!(
             "expected a body such as {{\"topics\": [\"orders.*\"]}}: {error}"
         ))
     })?;
     if !broker.node.controller.is_active() {
-        let answer = ask_controller(broker, question).await;
+        let answer = ask_controller(broker, request).await;
         return answer.ok_or_else(|| Problem::unavailable(NO_CONTROLLER));
     }
-    let report = streamgauge_links::promote_all(&broker.node, &broker.links, &request).await;
+    let report = streamgauge_links::promote_all(&broker.node, &broker.links, &promotion).await;
     let report = report.map_err(Problem::bad_request)?;
-    if !request.dry_run && report.topics.iter().any(|it| it.promoted) {
-        ask_others(broker, question).await;
+    if !promotion.dry_run && report.topics.iter().any(|it| it.promoted) {
+        ask_others(broker, request).await;
     }
     json(&report)
 }
 
 /// Passes a promotion on. If it comes from the controller, this broker only catches up with it.
-async fn ask_controller(broker: &Broker, question: &Question) -> Option<Answer> {
-    if question.scope == Scope::Broker {
+async fn ask_controller(broker: &Broker, request: &ApiRequest) -> Option<Answer> {
+    if request.scope == Scope::Broker {
         drop(broker.node.catch_up().await);
         return None;
     }
     let controller = broker.node.controller.leader();
-    let answer = ask_one(broker, controller, question, CONTROLLER_TIMEOUT).await;
+    let answer = ask_one(broker, controller, request, CONTROLLER_TIMEOUT).await;
     answer.ok()
 }

@@ -1,9 +1,9 @@
-//! Lists that may be long. A question says how many items it wants and what their names contain, so
+//! Lists that may be long. A request says how many items it wants and what their names contain, so
 //! that a page never gets all topics or groups at once.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Problem, Question};
+use super::{ApiRequest, Problem};
 
 /// A part of a list, with the items to look at first in front.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ impl<T> Listed<T> {
     }
 }
 
-/// The parameters `filter` and `limit` of a question.
+/// The parameters `filter` and `limit` of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
     /// In lower case.
@@ -41,14 +41,14 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    pub fn of(question: &Question) -> Result<Wanted, Problem> {
-        let limit = question.number("limit")?;
+    pub fn of(request: &ApiRequest) -> Result<Wanted, Problem> {
+        let limit = request.number("limit")?;
         let limit = limit.map(|limit| {
             let wrong = |_| Problem::bad_request(format!("limit is {limit}, expected 0 or more"));
             usize::try_from(limit).map_err(wrong)
         });
         Ok(Wanted {
-            filter: question
+            filter: request
                 .parameter("filter")
                 .unwrap_or_default()
                 .to_lowercase(),
@@ -97,14 +97,14 @@ mod tests {
 
     #[test]
     fn a_list_is_filtered_first_and_cut_then() {
-        let question = |target| Question::new("GET", target, Bytes::new()).unwrap();
-        let wanted = Wanted::of(&question("/api/topics?filter=Ord&limit=2")).unwrap();
+        let request = |target| ApiRequest::new("GET", target, Bytes::new()).unwrap();
+        let wanted = Wanted::of(&request("/api/topics?filter=Ord&limit=2")).unwrap();
         let names = ["views", "orders", "ORDERS-late", "orders-bad"];
         let listed = wanted.take(names.to_vec(), |name| name);
         assert_eq!((listed.total, listed.found), (4, 3));
         assert_eq!(listed.items, ["orders", "ORDERS-late"]);
-        let everything = Wanted::of(&question("/api/topics")).unwrap();
+        let everything = Wanted::of(&request("/api/topics")).unwrap();
         assert_eq!(everything.take(names.to_vec(), |name| name).items, names);
-        assert!(Wanted::of(&question("/api/topics?limit=-1")).is_err());
+        assert!(Wanted::of(&request("/api/topics?limit=-1")).is_err());
     }
 }

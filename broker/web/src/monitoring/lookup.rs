@@ -5,21 +5,21 @@ use serde_json::{Value, json};
 use streamgauge_node::services::Broker;
 use streamgauge_results::filter::GroupFilter;
 
-use super::{Answer, Problem, Question};
+use super::{Answer, ApiRequest, Problem};
 
 /// `GET /api/topics/TOPIC/lookup?windows=&column.NAME=`: for each partition its offsets, and the
 /// batches of [`streamgauge_results::Results::records_by_key`]. Null if the query must scan.
 /// Columns that are not in the key are ignored.
 pub(super) async fn find(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     name: &str,
 ) -> Result<Answer, Problem> {
     let topic = broker.results.topic(name)?;
-    if question.parameter("windows") == Some("true") && topic.is_table() {
+    if request.parameter("windows") == Some("true") && topic.is_table() {
         return super::json(&Value::Null);
     }
-    let values = question.parameters.iter().filter_map(|(name, value)| {
+    let values = request.parameters.iter().filter_map(|(name, value)| {
         let name = name.strip_prefix("column.")?;
         let at = topic.key_columns.iter().position(|it| it == name)?;
         Some((at, value.clone()))

@@ -10,13 +10,13 @@ use streamgauge_alerting::view;
 use streamgauge_engine::alert::{Limit, Rule};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::plans::Derived;
-use streamgauge_results::chart::{Chart, ChartGroup, ChartQuestion};
+use streamgauge_results::chart::{Chart, ChartGroup, ChartQuery};
 use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::topic::{Merge, ResultTopic};
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::usual::{self, UsualAt};
-use super::{Question, alert_history};
+use super::{ApiRequest, alert_history};
 
 /// See the file's head. Times are milliseconds since the epoch.
 #[derive(Debug, Default, PartialEq, Serialize)]
@@ -109,12 +109,12 @@ pub(super) async fn of(
     broker: &Arc<Broker>,
     rights: &Rights,
     topic: &ResultTopic,
-    question: &ChartQuestion,
+    request: &ChartQuery,
     chart: &Chart,
     focus: Option<Focus<'_>>,
 ) -> Marks {
     let mut marks = Marks::default();
-    let Some(column) = topic.columns.get(question.column) else {
+    let Some(column) = topic.columns.get(request.column) else {
         return marks;
     };
     let names = broker.derived_topics().alerts.into_iter();
@@ -153,10 +153,10 @@ pub(super) async fn of(
                 (marks.band, marks.learning) = drawn(&rule.alert, &known.unwrap_or_default());
             }
         }
-        let fired = history(broker, name, question).await.unwrap_or_default();
+        let fired = history(broker, name, request).await.unwrap_or_default();
         let is_shown = |firing: &Firing| {
             rules.iter().any(|rule| rule.alert == firing.alert)
-                && is_of_groups(firing, topic, &question.filter)
+                && is_of_groups(firing, topic, &request.filter)
         };
         marks.firing.extend(fired.into_iter().filter(is_shown));
     }
@@ -233,12 +233,12 @@ fn drawn(alert: &str, known: &[UsualAt]) -> (Option<Band>, Option<Learning>) {
 async fn history(
     broker: &Arc<Broker>,
     alert_topic: &str,
-    question: &ChartQuestion,
+    request: &ChartQuery,
 ) -> Option<Vec<Firing>> {
-    let (from, to) = (question.from, question.to);
+    let (from, to) = (request.from, request.to);
     let target = format!("/api/alerts/history?from={from}&to={to}&topic={alert_topic}");
-    let question = Question::new("GET", &target, Bytes::new()).ok()?;
-    let answer = alert_history::find(broker, &question).await.ok()?;
+    let request = ApiRequest::new("GET", &target, Bytes::new()).ok()?;
+    let answer = alert_history::find(broker, &request).await.ok()?;
     let history: History = serde_json::from_slice(&answer.body).ok()?;
     let spans = history.lanes.into_iter().flat_map(|lane| lane.spans);
     let firing = spans.filter(|span| span.state == "firing");

@@ -11,7 +11,7 @@ use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage, attach};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Answer, Problem, Question};
+use super::{Answer, ApiRequest, Problem};
 
 /// Less needs no reservation, since the number of connections bounds it.
 const FREE_BYTES: usize = 64 << 10;
@@ -107,27 +107,24 @@ fn tree_bytes(body: &[u8]) -> Result<usize, Shortage> {
 }
 
 /// Waits for the memory to parse and to answer a request.
-pub(crate) async fn admit(question: &Question) -> Result<Admitted, Problem> {
-    let body = if question.is_upload() {
+pub(crate) async fn admit(request: &ApiRequest) -> Result<Admitted, Problem> {
+    let body = if request.is_upload() {
         &[]
     } else {
-        &question.body[..]
+        &request.body[..]
     };
     let tree = tree_bytes(body).map_err(|it| Problem::unavailable(it.to_string()))?;
-    if question.posts_alerts() {
+    if request.posts_alerts() {
         return ALERTS.admit(tree + ALERT_COPIES * body.len()).await;
     }
-    let values = question
-        .parameters
-        .iter()
-        .map(|(_, value)| value.as_bytes());
+    let values = request.parameters.iter().map(|(_, value)| value.as_bytes());
     let parsed = values.chain([body]).map(|text| {
         let repetitions = text
             .windows(2)
             .filter(|it| matches!(it, [b'{', b'0'..=b'9']));
         text.len() * PARSED_PER_BYTE + repetitions.count() * REPETITION_BYTES
     });
-    let path = Vec::from_iter(question.path.iter().map(String::as_str));
+    let path = Vec::from_iter(request.path.iter().map(String::as_str));
     let of_route = match path.as_slice() {
         // A page has up to 8 MiB, and is copied into the response.
         ["api", "topics", _, "results"] | ["schemas"] | ["api", "v1", "rules"] => 12 << 20,

@@ -1,10 +1,10 @@
 //! The HTTP API: what the page, commands and other programs can ask of a broker, and what they can
 //! change. Any broker answers for the whole cluster.
 //!
-//! Questions come over HTTP, from commands in a Kafka request, and from other brokers. This folder
+//! Requests come over HTTP, from commands in a Kafka request, and from other brokers. This folder
 //! does not know which: sockets and the rules for browsers are in `http`.
 //!
-//! A question whose answer is spread over the brokers is passed on to them with `partial::gather`.
+//! A request whose answer is spread over the brokers is passed on to them with `partial::gather`.
 //! Each then answers for itself alone ([`Scope::Broker`]).
 
 mod access;
@@ -29,9 +29,9 @@ mod panel;
 mod partial;
 mod preload;
 mod prometheus;
-mod question;
 mod record;
 mod reply;
+mod request;
 pub mod results;
 mod schemas;
 pub(crate) mod sessions;
@@ -54,9 +54,9 @@ use futures_util::future::join_all;
 use hyper::StatusCode;
 pub use listing::Listed;
 pub(crate) use preload::preload_dashboards;
-pub use question::{Question, Scope};
 pub(crate) use reply::Reply;
 pub use reply::json;
+pub use request::{ApiRequest, Scope};
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_node::services::Broker;
 use streamgauge_security::Caller;
@@ -70,7 +70,7 @@ const AUDITED_BYTES_MAX: usize = 16 << 10;
 
 pub const JSON: &str = "application/json";
 
-/// The answer to a [`Question`].
+/// The answer to an [`ApiRequest`].
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub status: StatusCode,
@@ -78,7 +78,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// Why a question has no answer.
+/// Why a request has no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     pub status: StatusCode,
@@ -121,9 +121,9 @@ impl From<Problem> for Answer {
     }
 }
 
-/// Answers any question that the caller may ask.
-pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) -> Answer {
-    let reply = reply(broker, caller, question).await;
+/// Answers any request that the caller may make.
+pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, request: &ApiRequest) -> Answer {
+    let reply = reply(broker, caller, request).await;
     reply.unwrap_or_else(Reply::from).into_answer().await
 }
 
@@ -131,113 +131,111 @@ pub async fn answer(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Quest
 pub(crate) async fn reply(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Reply, Problem> {
-    authorize(broker, caller, question)?;
-    let (is_change, is_dry_run) = (access::is_change(question), access::is_dry_run(question)?);
-    let admitted = memory::admit(question).await?;
-    if let Some(route) = workbench::Route::of(question) {
-        let answering = workbench::answer(broker, caller, route, question, admitted);
+    authorize(broker, caller, request)?;
+    let (is_change, is_dry_run) = (access::is_change(request), access::is_dry_run(request)?);
+    let admitted = memory::admit(request).await?;
+    if let Some(route) = workbench::Route::of(request) {
+        let answering = workbench::answer(broker, caller, route, request, admitted);
         return Ok(Reply::Whole(answering.await));
     }
-    if is_change && question.scope == Scope::Cluster && !is_dry_run && !question.posts_alerts() {
+    if is_change && request.scope == Scope::Cluster && !is_dry_run && !request.posts_alerts() {
         // Noted beforehand, since a caller that leaves does not stop the change. Posted alerts are
         // data, like records.
-        audit(broker, caller, question, &question.body);
+        audit(broker, caller, request, &request.body);
     }
-    match route(broker, caller, question).await {
+    match route(broker, caller, request).await {
         Reply::Whole(answer) => admitted.hold(answer, is_change).map(Reply::Whole),
         streamed => Ok(streamed),
     }
 }
 
-fn audit(broker: &Broker, caller: &Caller, question: &Question, body: &[u8]) {
+fn audit(broker: &Broker, caller: &Caller, request: &ApiRequest, body: &[u8]) {
     let change = serde_json::json!({
         "type": "http-request",
-        "method": question.method.as_str(),
-        "path": question.path.join("/"),
+        "method": request.method.as_str(),
+        "path": request.path.join("/"),
         "body": String::from_utf8_lossy(body.get(..AUDITED_BYTES_MAX).unwrap_or(body)),
     });
     broker.node.audit.note(caller, Event::Changed { change });
 }
 
-/// Each question but those of the `workbench` has one line here, its rights in `access`, and a
+/// Each request but those of the `workbench` has one line here, its rights in `access`, and a
 /// case in `tests/queries/route_memory`.
-async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) -> Reply {
+async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, request: &ApiRequest) -> Reply {
     let rights = &access::rights_to_see(broker, caller);
-    let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
-    let answered = match (question.method.as_str(), path.as_slice()) {
-        ("GET", ["api", "alerts"]) => alerts::list(broker, question).await,
-        ("GET", ["api", "alerts", "history"]) => alert_history::find(broker, question).await,
-        ("GET", ["api", "alerts", "route"]) => alerts::route(broker, question).await,
-        ("POST", ["api", "alerts", "dismiss"]) => silences::dismiss(broker, question).await,
-        ("GET", ["api", "silences"]) => silences::list(broker, question).await,
-        ("POST", ["api", "silences"]) => silences::add(broker, question).await,
-        ("POST", ["api", "silences", "preview"]) => silences::preview(broker, question).await,
-        ("DELETE", ["api", "silences", id]) => silences::end(broker, question, id).await,
-        ("POST", ["api", "receivers", name, "test"]) => alerts::test(broker, question, name).await,
-        ("GET", ["api", "dashboards"]) => dashboards::list(broker, question),
-        ("POST", ["api", "dashboards"]) => dashboards::write(broker, question).await,
-        ("POST", ["api", "dashboards", "preview"]) => dashboards::preview(broker, rights, question),
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+    let answered = match (request.method.as_str(), path.as_slice()) {
+        ("GET", ["api", "alerts"]) => alerts::list(broker, request).await,
+        ("GET", ["api", "alerts", "history"]) => alert_history::find(broker, request).await,
+        ("GET", ["api", "alerts", "route"]) => alerts::route(broker, request).await,
+        ("POST", ["api", "alerts", "dismiss"]) => silences::dismiss(broker, request).await,
+        ("GET", ["api", "silences"]) => silences::list(broker, request).await,
+        ("POST", ["api", "silences"]) => silences::add(broker, request).await,
+        ("POST", ["api", "silences", "preview"]) => silences::preview(broker, request).await,
+        ("DELETE", ["api", "silences", id]) => silences::end(broker, request, id).await,
+        ("POST", ["api", "receivers", name, "test"]) => alerts::test(broker, request, name).await,
+        ("GET", ["api", "dashboards"]) => dashboards::list(broker, request),
+        ("POST", ["api", "dashboards"]) => dashboards::write(broker, request).await,
+        ("POST", ["api", "dashboards", "preview"]) => dashboards::preview(broker, rights, request),
         ("GET", ["api", "dashboards", name]) => dashboards::describe(broker, rights, name),
         ("GET", ["api", "dashboards", name, "variables"]) => {
-            dashboards::variables(broker, rights, name, question).await
+            dashboards::variables(broker, rights, name, request).await
         }
         ("DELETE", ["api", "dashboards", name]) => dashboards::delete(broker, name).await,
-        ("GET", ["api", "derived"]) => derived::list(broker, rights, question),
-        ("GET", ["api", "groups"]) => groups::list(broker, question).await,
-        ("GET", ["api", "groups", name]) => groups::describe(broker, question, name).await,
-        ("GET", ["api", "jobs"]) => jobs::list(broker, rights, question).await,
-        ("GET", ["api", "links"]) => links::list(broker, question).await,
+        ("GET", ["api", "derived"]) => derived::list(broker, rights, request),
+        ("GET", ["api", "groups"]) => groups::list(broker, request).await,
+        ("GET", ["api", "groups", name]) => groups::describe(broker, request, name).await,
+        ("GET", ["api", "jobs"]) => jobs::list(broker, rights, request).await,
+        ("GET", ["api", "links"]) => links::list(broker, request).await,
         ("GET", ["api", "links", name]) => links::describe(broker, name).await,
-        ("POST", ["api", "mirrors", "promote"]) => links::promote_all(broker, question).await,
+        ("POST", ["api", "mirrors", "promote"]) => links::promote_all(broker, request).await,
         ("POST", ["api", "links", name, "accept-gaps"]) => {
-            links::accept_gaps(broker, question, name).await
+            links::accept_gaps(broker, request, name).await
         }
         ("POST", ["api", "mirrors", topic, "promote"]) => {
-            links::promote(broker, question, topic).await
+            links::promote(broker, request, topic).await
         }
-        ("GET", ["api", "summary"]) => summary::summary(broker, question).await,
+        ("GET", ["api", "summary"]) => summary::summary(broker, request).await,
         ("GET", ["api", "quorum"]) => outage::quorum(broker),
-        ("GET", ["api", "partitions"]) => outage::partitions(broker, question).await,
-        ("GET", ["api", "permissions"]) => access::permissions(broker, caller, question),
-        ("GET", ["api", "brokers"]) => brokers::brokers(broker, question).await,
+        ("GET", ["api", "partitions"]) => outage::partitions(broker, request).await,
+        ("GET", ["api", "permissions"]) => access::permissions(broker, caller, request),
+        ("GET", ["api", "brokers"]) => brokers::brokers(broker, request).await,
         ("GET", ["api", "brokers", id, "assignment"]) => assignment::describe(broker, id),
         ("GET", ["api", "jobs", topic]) => jobs::describe(broker, rights, topic).await,
         ("POST", ["api", "jobs", topic, "accept-gap"]) => {
-            jobs::accept_gap(broker, rights, question, topic).await
+            jobs::accept_gap(broker, rights, request, topic).await
         }
-        ("GET", ["api", "jobs", topic, "usual"]) => usual::find(broker, question, topic).await,
-        ("GET", ["api", "topics"]) => topics::list(broker, rights, question).await,
-        ("GET", ["api", "topics", topic]) => topics::describe(broker, question, topic).await,
-        ("GET", ["api", "topics", topic, "record"]) => record::whole(broker, question, topic).await,
-        ("GET", ["api", "topics", topic, "bounds"]) => bounds::find(broker, question, topic).await,
-        ("GET", ["api", "topics", topic, "lookup"]) => lookup::find(broker, question, topic).await,
+        ("GET", ["api", "jobs", topic, "usual"]) => usual::find(broker, request, topic).await,
+        ("GET", ["api", "topics"]) => topics::list(broker, rights, request).await,
+        ("GET", ["api", "topics", topic]) => topics::describe(broker, request, topic).await,
+        ("GET", ["api", "topics", topic, "record"]) => record::whole(broker, request, topic).await,
+        ("GET", ["api", "topics", topic, "bounds"]) => bounds::find(broker, request, topic).await,
+        ("GET", ["api", "topics", topic, "lookup"]) => lookup::find(broker, request, topic).await,
         ("GET", ["api", "topics", topic, "schema"]) => {
-            schemas::of_record(broker, question, topic).await
+            schemas::of_record(broker, request, topic).await
         }
         ("GET", ["api", "topics", topic, "window"]) => {
-            window::find(broker, caller, question, topic).await
+            window::find(broker, caller, request, topic).await
         }
         ("GET", ["api", "topics", topic, "window", "queries"]) => {
-            source_query::write(broker, question, topic).await
+            source_query::write(broker, request, topic).await
         }
-        ("GET", ["api", "topics", topic, "results"]) => {
-            results::list(broker, topic, question).await
-        }
+        ("GET", ["api", "topics", topic, "results"]) => results::list(broker, topic, request).await,
         ("GET", ["api", "topics", topic, "extent"]) => {
-            results::extent(broker, topic, question).await
+            results::extent(broker, topic, request).await
         }
         ("GET", ["api", "topics", topic, "incomplete"]) => results::incomplete(broker, topic),
         ("GET", ["api", "topics", topic, "chart"]) => {
-            results::chart(broker, rights, topic, question).await
+            results::chart(broker, rights, topic, request).await
         }
         ("GET", ["api", "topics", topic, "panel"]) => {
-            panel::data(broker, rights, topic, question).await
+            panel::data(broker, rights, topic, request).await
         }
-        (_, ["api", "v2", rest @ ..]) => Ok(alertmanager::answer(broker, rest, question).await),
+        (_, ["api", "v2", rest @ ..]) => Ok(alertmanager::answer(broker, rest, request).await),
         ("GET" | "POST", ["api", "v1", rest @ ..]) => {
-            return prometheus::answer(broker, rest, question).await;
+            return prometheus::answer(broker, rest, request).await;
         }
         (method, _) => {
             let hint = match path[..] {
@@ -256,13 +254,13 @@ async fn route(broker: &Arc<Broker>, caller: &Arc<Caller>, question: &Question) 
 }
 
 /// Answers another broker for this broker alone.
-pub async fn serve(broker: &Arc<Broker>, question: &[u8]) -> Bytes {
-    let answer = match Question::decode(question) {
-        Ok(question) if question.path == [sessions::PATH] => sessions::serve(broker, &question)
+pub async fn serve(broker: &Arc<Broker>, request: &[u8]) -> Bytes {
+    let answer = match ApiRequest::decode(request) {
+        Ok(request) if request.path == [sessions::PATH] => sessions::serve(broker, &request)
             .await
             .unwrap_or_else(Answer::from),
         // The other broker has checked the rights of its caller.
-        Ok(question) => answer(broker, &Caller::broker(), &question).await,
+        Ok(request) => answer(broker, &Caller::broker(), &request).await,
         Err(problem) => problem.into(),
     };
     let status = answer.status.as_u16().to_be_bytes();
@@ -271,16 +269,16 @@ pub async fn serve(broker: &Arc<Broker>, question: &[u8]) -> Bytes {
 
 /// What the other brokers answer for themselves. Those that do not answer are left out of the
 /// values, and named in the second list.
-pub async fn ask_others(broker: &Broker, question: &Question) -> (Vec<(i32, Answer)>, Vec<i32>) {
+pub async fn ask_others(broker: &Broker, request: &ApiRequest) -> (Vec<(i32, Answer)>, Vec<i32>) {
     let node = &broker.node;
-    let request = ClusterRequest::Monitoring(question.encode());
+    let forwarded = ClusterRequest::Monitoring(request.encode());
     let others = node.controller.read(|image| image.broker_ids());
     let others = others.into_iter().filter(|other| *other != node.id());
     let asked = others.map(|other| {
-        let request = &request;
+        let forwarded = &forwarded;
         async move {
             let answer = match node.cluster.is_there(other) {
-                true => node.cluster.ask(other, request, PATIENCE).await.ok(),
+                true => node.cluster.ask(other, forwarded, PATIENCE).await.ok(),
                 false => None,
             };
             (other, answer.and_then(|answer| decode_answer(&answer)))
@@ -301,11 +299,11 @@ pub async fn ask_others(broker: &Broker, question: &Question) -> (Vec<(i32, Answ
 async fn ask_one(
     broker: &Broker,
     other: i32,
-    question: &Question,
+    request: &ApiRequest,
     time_max: Duration,
 ) -> Result<Answer, Problem> {
-    let request = ClusterRequest::Monitoring(question.encode());
-    let answer = broker.node.cluster.ask(other, &request, time_max).await;
+    let forwarded = ClusterRequest::Monitoring(request.encode());
+    let answer = broker.node.cluster.ask(other, &forwarded, time_max).await;
     let answer = answer.ok().and_then(|answer| decode_answer(&answer));
     answer.ok_or_else(|| Problem::unavailable(format!("broker {other} does not answer")))
 }

@@ -8,7 +8,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_process::blocking;
 
 use super::listing::{Listed, Wanted};
-use super::{Answer, Problem, Question, json};
+use super::{Answer, ApiRequest, Problem, json};
 use crate::availability::{Trouble, all_topics};
 
 /// `GET /api/quorum`
@@ -37,9 +37,9 @@ struct TroubledPartitions {
 /// ones come first, and among equals the users' topics.
 pub(super) async fn partitions(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    let (wanted, node) = (Wanted::of(question)?, Arc::clone(&broker.node));
+    let (wanted, node) = (Wanted::of(request)?, Arc::clone(&broker.node));
     let listing = blocking::run(move || {
         let topics = all_topics(&node).into_iter().map(|topic| {
             let trouble = Trouble::of(&node, &topic);

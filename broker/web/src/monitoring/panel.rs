@@ -13,8 +13,8 @@ use streamgauge_results::promql::duration_ms;
 use streamgauge_security::{Operation, Resource, Rights};
 
 use super::marks::{self, Focus, Marks};
-use super::results::{chart_question, filter};
-use super::{Answer, Problem, Question, json};
+use super::results::{chart_query, filter};
+use super::{Answer, ApiRequest, Problem, json};
 
 const PARAMETERS: [&str; 12] = [
     "type", "column", "by", "compare", "reduce", "from", "to", "top", "match", "points", "alert",
@@ -34,21 +34,21 @@ pub(super) async fn data(
     broker: &Arc<Broker>,
     rights: &Rights,
     name: &str,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     let topic = broker.results.charted(name)?;
-    let panel = Panel::new(Arc::clone(&topic), &options(question)?);
+    let panel = Panel::new(Arc::clone(&topic), &options(request)?);
     let panel = panel.map_err(Problem::bad_request)?;
     let filter = GroupFilter {
-        part: question.parameter("match").map(str::to_owned),
-        ..filter(&topic, question, &PARAMETERS)?
+        part: request.parameter("match").map(str::to_owned),
+        ..filter(&topic, request, &PARAMETERS)?
     };
     let (column, groups) = (panel.first_column(), panel.groups_default());
-    let wanted = chart_question(question, column, groups, filter)?;
+    let wanted = chart_query(request, column, groups, filter)?;
     let expired_until = expired_until(broker, name, wanted.now_ms);
     let data = broker.results.panel(&panel, &wanted, expired_until).await?;
-    let id = question.parameter("rule");
-    let focus = question.parameter("alert").map(|alert| Focus { alert, id });
+    let id = request.parameter("rule");
+    let focus = request.parameter("alert").map(|alert| Focus { alert, id });
     let marks = match data.uncombined_chart() {
         Some(chart) => marks::of(broker, rights, &topic, &wanted, chart, focus).await,
         None => Marks::default(),
@@ -56,22 +56,22 @@ pub(super) async fn data(
     json(&Drawing { data, marks })
 }
 
-fn options(question: &Question) -> Result<PanelOptions, Problem> {
+fn options(request: &ApiRequest) -> Result<PanelOptions, Problem> {
     let all = |wanted: &str| -> Vec<String> {
-        let given = question.parameters.iter();
+        let given = request.parameters.iter();
         let given = given.filter(|(name, value)| name == wanted && !value.is_empty());
         given.map(|(_, value)| value.clone()).collect()
     };
     Ok(PanelOptions {
-        kind: choice(question, "type", ChartType::NAMED)?,
-        reduce: choice(question, "reduce", ChartReduce::NAMED)?,
+        kind: choice(request, "type", ChartType::NAMED)?,
+        reduce: choice(request, "reduce", ChartReduce::NAMED)?,
         columns: all("column"),
-        by: question.parameter("by").map(|_| all("by")),
-        compare_ms: compare_ms(question)?,
+        by: request.parameter("by").map(|_| all("by")),
+        compare_ms: compare_ms(request)?,
     })
 }
 
-fn compare_ms(question: &Question) -> Result<Option<i64>, Problem> {
+fn compare_ms(request: &ApiRequest) -> Result<Option<i64>, Problem> {
     let read = |given: &str| {
         let shift_ms = given.parse().ok().or_else(|| duration_ms(given));
         shift_ms.ok_or_else(|| {
@@ -81,7 +81,7 @@ fn compare_ms(question: &Question) -> Result<Option<i64>, Problem> {
             ))
         })
     };
-    let given = question.parameter("compare");
+    let given = request.parameter("compare");
     given
         .filter(|given| !given.is_empty())
         .map(read)
@@ -89,11 +89,11 @@ fn compare_ms(question: &Question) -> Result<Option<i64>, Problem> {
 }
 
 fn choice<T: Copy + Default>(
-    question: &Question,
+    request: &ApiRequest,
     name: &str,
     choices: &[(&str, T)],
 ) -> Result<T, Problem> {
-    let Some(given) = question.parameter(name).filter(|given| !given.is_empty()) else {
+    let Some(given) = request.parameter(name).filter(|given| !given.is_empty()) else {
         return Ok(T::default());
     };
     let chosen = choices.iter().find(|(known, _)| *known == given);
@@ -120,9 +120,9 @@ pub(super) async fn variables(
     broker: &Arc<Broker>,
     rights: &Rights,
     dashboard: &Dashboard,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    let wanted = chart_question(question, 0, 1, GroupFilter::default())?;
+    let wanted = chart_query(request, 0, 1, GroupFilter::default())?;
     let charts = dashboard.charts.iter();
     let shown = BTreeSet::from_iter(charts.map(|chart| (&*chart.topic, &chart.groups)));
     let mut topics = Vec::new();
@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn compare_is_a_duration_or_a_number_of_milliseconds() {
         let read = |value: &str| {
-            let question = Question::new("GET", &format!("/api?compare={value}"), Bytes::new());
-            options(&question.unwrap()).map(|options| options.compare_ms)
+            let request = ApiRequest::new("GET", &format!("/api?compare={value}"), Bytes::new());
+            options(&request.unwrap()).map(|options| options.compare_ms)
         };
         assert_eq!(read("1w"), Ok(Some(604_800_000)));
         assert_eq!(read("1h30m"), read("5400000"));

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use streamgauge_node::services::Broker;
 
-use super::{Answer, Problem, Question, Scope, ask_others, json};
+use super::{Answer, ApiRequest, Problem, Scope, ask_others, json};
 use crate::availability::live_leader;
 
 /// Broker ids.
@@ -17,10 +17,10 @@ pub(super) type Silent = BTreeSet<i32>;
 /// answers for itself alone asks nobody.
 pub(super) async fn gather<T: DeserializeOwned>(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
 ) -> (Vec<T>, Silent) {
-    let (answers, silent) = match question.scope {
-        Scope::Cluster => ask_others(broker, question).await,
+    let (answers, silent) = match request.scope {
+        Scope::Cluster => ask_others(broker, request).await,
         Scope::Broker => Default::default(),
     };
     let (mut parts, mut silent) = (Vec::new(), Silent::from_iter(silent));

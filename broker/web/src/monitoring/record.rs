@@ -10,7 +10,7 @@ use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_node::services::{Broker, records};
 use streamgauge_protocol::batch::RecordRef;
 
-use super::{Answer, Problem, Question, json, topics};
+use super::{Answer, ApiRequest, Problem, json, topics};
 
 #[derive(Serialize)]
 struct WholeRecord<'r> {
@@ -30,7 +30,7 @@ impl Serialize for Base64<'_> {
 /// `GET /api/topics/TOPIC/record?partition=&offset=`: all bytes of the key and the value.
 pub(super) async fn whole(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
     let write = |record: &RecordRef<'_>| {
@@ -39,22 +39,22 @@ pub(super) async fn whole(
             value: record.value.map(Base64),
         })
     };
-    read(broker, question, topic, write).await?
+    read(broker, request, topic, write).await?
 }
 
 /// Passes the record that the parameters name to `look`, on a blocking thread.
 pub(super) async fn read<T: Send + 'static>(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
     look: impl FnOnce(&RecordRef<'_>) -> T + Send + 'static,
 ) -> Result<T, Problem> {
     let topic = topics::find(broker, topic)?;
-    let partition = question
+    let partition = request
         .number("partition")?
         .and_then(|number| number.try_into().ok());
     let partition = partition.filter(|index| (0..topic.partition_count()).contains(index));
-    let (Some(partition), Some(offset)) = (partition, question.number("offset")?) else {
+    let (Some(partition), Some(offset)) = (partition, request.number("offset")?) else {
         return Err(Problem::bad_request(
             "partition and offset must name a record",
         ));

@@ -8,17 +8,17 @@ use serde::Serialize;
 use streamgauge_engine::incomplete::Incomplete;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
-use streamgauge_results::chart::{Chart, ChartQuestion, caveat};
+use streamgauge_results::chart::{Chart, ChartQuery, caveat};
 use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::follow::{Begin, Follower, Position};
-use streamgauge_results::list::{List, ListQuestion, Order, Place};
+use streamgauge_results::list::{List, ListQuery, Order, Place};
 use streamgauge_results::topic::ResultTopic;
 use streamgauge_results::{NoSeries, ResultsError};
 use streamgauge_security::Rights;
 
 use super::marks::{self, Marks};
 use super::panel::expired_until;
-use super::{Answer, JSON, Problem, Question, json};
+use super::{Answer, ApiRequest, JSON, Problem, json};
 
 const RESULTS_DEFAULT: i64 = 100;
 const RESULTS_MAX: i64 = 10_000;
@@ -65,7 +65,7 @@ impl From<NoSeries> for Problem {
 pub(super) async fn list(
     broker: &Arc<Broker>,
     topic: &str,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 5] = ["from", "to", "order", "limit", "cursor"];
     const WITH_MATCH: [&str; 6] = ["from", "to", "order", "match", "limit", "cursor"];
@@ -75,12 +75,12 @@ pub(super) async fn list(
     let has_match = topic.is_table() || topic.group_columns().all(|name| name != "match");
     let filter = match has_match {
         true => GroupFilter {
-            part: question.parameter("match").map(str::to_owned),
-            ..filter(&topic, question, &WITH_MATCH)?
+            part: request.parameter("match").map(str::to_owned),
+            ..filter(&topic, request, &WITH_MATCH)?
         },
-        false => filter(&topic, question, &PARAMETERS)?,
+        false => filter(&topic, request, &PARAMETERS)?,
     };
-    let order = match question.parameter("order") {
+    let order = match request.parameter("order") {
         Some(_) if topic.plan.writes_table() => {
             return Err(Problem::bad_request(format!(
                 "order has no meaning for topic {}: the rows of a table are listed by key",
@@ -94,12 +94,12 @@ pub(super) async fn list(
             return Err(Problem::bad_request(reason));
         }
     };
-    let wanted = ListQuestion {
-        after_ms: question.time("from", now_ms)?.unwrap_or(i64::MIN),
-        until_ms: question.time("to", now_ms)?.unwrap_or(i64::MAX),
+    let wanted = ListQuery {
+        after_ms: request.time("from", now_ms)?.unwrap_or(i64::MIN),
+        until_ms: request.time("to", now_ms)?.unwrap_or(i64::MAX),
         order,
-        results_max: amount(question, "limit", RESULTS_DEFAULT, RESULTS_MAX)?,
-        place: cursor(question, order)?,
+        results_max: amount(request, "limit", RESULTS_DEFAULT, RESULTS_MAX)?,
+        place: cursor(request, order)?,
         filter,
     };
     let times = [("from", wanted.after_ms), ("to", wanted.until_ms)];
@@ -119,7 +119,7 @@ pub(super) async fn list(
         }
         body.extend_from_slice(&in_one_line(result));
     }
-    let next = next.map(|next| address(question, &topic, times, order, &next));
+    let next = next.map(|next| address(request, &topic, times, order, &next));
     let next = serde_json::to_vec(&next).unwrap_or_default();
     body.extend_from_slice(b"],\"next\":");
     body.extend_from_slice(&next);
@@ -135,7 +135,7 @@ pub(super) async fn list(
 pub(super) async fn extent(
     broker: &Arc<Broker>,
     topic: &str,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     /// Sessions and single rows have no step of their own.
     const STEP_MS_MIN: i64 = 1_000;
@@ -145,8 +145,8 @@ pub(super) async fn extent(
         return Err(Problem::bad_request(reason));
     }
     let filter = GroupFilter {
-        part: question.parameter("match").map(str::to_owned),
-        ..filter(&topic, question, &["match"])?
+        part: request.parameter("match").map(str::to_owned),
+        ..filter(&topic, request, &["match"])?
     };
     let step = |end_ms: i64| {
         let step_ms = topic.step_ms(end_ms).unwrap_or(0).max(STEP_MS_MIN);
@@ -158,14 +158,14 @@ pub(super) async fn extent(
 
 /// The address of the next page. Times that counted from now are written out.
 fn address(
-    question: &Question,
+    request: &ApiRequest,
     topic: &ResultTopic,
     times: [(&str, i64); 2],
     order: Order,
     next: &Place,
 ) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
-    for (name, value) in &question.parameters {
+    for (name, value) in &request.parameters {
         let time = times.iter().find(|(time, _)| time == name);
         match time {
             Some((_, time_ms)) if !value.is_empty() => {
@@ -183,8 +183,8 @@ fn address(
     format!("/api/topics/{}/results?{}", topic.name(), query.finish())
 }
 
-fn cursor(question: &Question, order: Order) -> Result<Option<Place>, Problem> {
-    let Some(cursor) = question.parameter("cursor") else {
+fn cursor(request: &ApiRequest, order: Order) -> Result<Option<Place>, Problem> {
+    let Some(cursor) = request.parameter("cursor") else {
         return Ok(None);
     };
     let place = cursor.split_once(',').and_then(|(window_end, group)| {
@@ -225,16 +225,16 @@ pub(super) async fn chart(
     broker: &Arc<Broker>,
     rights: &Rights,
     topic: &str,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
     const PARAMETERS: [&str; 6] = ["column", "from", "to", "top", "match", "points"];
     let topic = broker.results.charted(topic)?;
     let filter = GroupFilter {
-        part: question.parameter("match").map(str::to_owned),
-        ..filter(&topic, question, &PARAMETERS)?
+        part: request.parameter("match").map(str::to_owned),
+        ..filter(&topic, request, &PARAMETERS)?
     };
-    let column = column(&topic, question.parameter("column"))?;
-    let wanted = chart_question(question, column, GROUPS_DEFAULT, filter)?;
+    let column = column(&topic, request.parameter("column"))?;
+    let wanted = chart_query(request, column, GROUPS_DEFAULT, filter)?;
     let expired_until = expired_until(broker, topic.name(), wanted.now_ms);
     let chart = broker.results.chart(&topic, &wanted, expired_until).await?;
     let marks = marks::of(broker, rights, &topic, &wanted, &chart, None).await;
@@ -261,25 +261,25 @@ pub(super) fn incomplete(broker: &Broker, topic: &str) -> Result<Answer, Problem
 }
 
 /// Reads the parameters `from`, `to`, `top` and `points`.
-pub(super) fn chart_question(
-    question: &Question,
+pub(super) fn chart_query(
+    request: &ApiRequest,
     column: usize,
     groups_default: usize,
     filter: GroupFilter,
-) -> Result<ChartQuestion, Problem> {
+) -> Result<ChartQuery, Problem> {
     let now_ms = clock::now_ms();
-    let to = question.time("to", now_ms)?.unwrap_or(now_ms);
-    let from = question.time("from", now_ms)?;
+    let to = request.time("to", now_ms)?.unwrap_or(now_ms);
+    let from = request.time("from", now_ms)?;
     let from = from.unwrap_or(to.saturating_sub(CHART_LENGTH_MS));
     if from > to {
         return Err(Problem::bad_request("from is after to"));
     }
-    Ok(ChartQuestion {
+    Ok(ChartQuery {
         column,
         from,
         to,
-        groups_max: amount(question, "top", groups_default as i64, GROUPS_MAX)?,
-        points_max: amount(question, "points", POINTS_DEFAULT, POINTS_MAX)? as i64,
+        groups_max: amount(request, "top", groups_default as i64, GROUPS_MAX)?,
+        points_max: amount(request, "points", POINTS_DEFAULT, POINTS_MAX)? as i64,
         filter,
         now_ms,
     })
@@ -307,18 +307,18 @@ fn column(topic: &ResultTopic, name: Option<&str>) -> Result<usize, Problem> {
 pub async fn follow(
     broker: &Arc<Broker>,
     topic: &str,
-    question: &Question,
+    request: &ApiRequest,
     last_event: Option<&str>,
 ) -> Result<Follower, Problem> {
     let topic = broker.results.topic(topic)?;
-    let filter = filter(&topic, question, &["from"])?;
+    let filter = filter(&topic, request, &["from"])?;
     let position = last_event.map(|last_event| {
         let position = Position::read(last_event, topic.derived.partitions);
         position.ok_or_else(|| Problem::bad_request("Last-Event-ID is not from this topic"))
     });
     let begin = match (
         position.transpose()?,
-        question.time("from", clock::now_ms())?,
+        request.time("from", clock::now_ms())?,
     ) {
         (Some(position), _) => Begin::At(position),
         (None, Some(after_ms)) => Begin::After(after_ms),
@@ -328,8 +328,8 @@ pub async fn follow(
 }
 
 /// Reads a number of things, from 1 to `most`.
-fn amount(question: &Question, name: &str, default: i64, most: i64) -> Result<usize, Problem> {
-    let number = question.number(name)?.unwrap_or(default);
+fn amount(request: &ApiRequest, name: &str, default: i64, most: i64) -> Result<usize, Problem> {
+    let number = request.number(name)?.unwrap_or(default);
     match usize::try_from(number) {
         Ok(amount @ 1..) if number <= most => Ok(amount),
         _ => Err(Problem::bad_request(format!(
@@ -341,11 +341,11 @@ fn amount(question: &Question, name: &str, default: i64, most: i64) -> Result<us
 /// Every parameter that is none of `others` must name a group column.
 pub(super) fn filter(
     topic: &ResultTopic,
-    question: &Question,
+    request: &ApiRequest,
     others: &[&str],
 ) -> Result<GroupFilter, Problem> {
     let mut filter = GroupFilter::default();
-    for (name, value) in &question.parameters {
+    for (name, value) in &request.parameters {
         let column = match name.strip_prefix(GROUP_PREFIX) {
             Some(column) => column,
             None if others.contains(&&**name) => continue,

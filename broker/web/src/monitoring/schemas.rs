@@ -6,19 +6,19 @@ use streamgauge_engine::decode::split_schema_id;
 use streamgauge_jobs::schemas;
 use streamgauge_node::services::Broker;
 
-use super::{Answer, Problem, Question, json, record};
+use super::{Answer, ApiRequest, Problem, json, record};
 
 /// `GET /api/topics/TOPIC/schema?partition=&offset=`: the schema that a record's value names, or
-/// null; with `part=key`, that of its key. The question names a record instead of an id, so the right
-/// to read the topic is enough.
+/// null; with `part=key`, that of its key. The request names a record instead of an id, so the
+/// right to read the topic is enough.
 pub(super) async fn of_record(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
-    let is_of_key = question.parameter("part") == Some("key");
+    let is_of_key = request.parameter("part") == Some("key");
     let subject = format!("{topic}-{}", if is_of_key { "key" } else { "value" });
-    let id = record::read(broker, question, topic, move |record| {
+    let id = record::read(broker, request, topic, move |record| {
         let part = if is_of_key { record.key } else { record.value };
         split_schema_id(part.unwrap_or_default()).map(|(id, _)| id)
     });

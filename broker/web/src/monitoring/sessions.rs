@@ -20,7 +20,7 @@ use streamgauge_process::clock::now_ms;
 use streamgauge_security::{Policy, random_bytes};
 use tokio::time::timeout;
 
-use super::{Answer, PATIENCE, Problem, Question, ask_one, ask_others, json};
+use super::{Answer, ApiRequest, PATIENCE, Problem, ask_one, ask_others, json};
 
 /// Only brokers can ask for this path, since it is outside of `/api`.
 pub(super) const PATH: &str = "session";
@@ -115,7 +115,7 @@ async fn store(broker: &Broker, key: String, change: SessionChange) -> Result<()
             "the cluster cannot change a session without a controller; retry later",
         ));
     }
-    ask_others(broker, &Question::new("POST", PATH, Bytes::new())?).await;
+    ask_others(broker, &ApiRequest::new("POST", PATH, Bytes::new())?).await;
     Ok(())
 }
 
@@ -133,8 +133,8 @@ async fn at_owner(
     match id.split_once('.').and_then(|it| it.0.parse().ok()) {
         Some(owner) if owner == node.id() => Ok(here(broker, &method, key)),
         Some(owner) if node.cluster.is_there(owner) => {
-            let question = Question::new(method.as_str(), PATH, key.into())?;
-            let answer = ask_one(broker, owner, &question, PATIENCE).await?;
+            let request = ApiRequest::new(method.as_str(), PATH, key.into())?;
+            let answer = ask_one(broker, owner, &request, PATIENCE).await?;
             // A broker of an earlier release has no sessions, and responds with an error.
             Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
         }
@@ -143,12 +143,12 @@ async fn at_owner(
 }
 
 /// Answers another broker.
-pub(super) async fn serve(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
-    if question.method == Method::POST {
+pub(super) async fn serve(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
+    if request.method == Method::POST {
         return json(&catch_up(broker).await);
     }
-    let key = String::from_utf8_lossy(&question.body).into_owned();
-    json(&here(broker, &question.method, key))
+    let key = String::from_utf8_lossy(&request.body).into_owned();
+    json(&here(broker, &request.method, key))
 }
 
 fn here(broker: &Broker, method: &Method, key: String) -> Option<WebSession> {

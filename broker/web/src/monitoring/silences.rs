@@ -15,7 +15,7 @@ use streamgauge_node::services::alerts::NotifierPlace;
 use streamgauge_process::clock;
 
 use super::alerts::{ask, elsewhere, need_notifier};
-use super::{Answer, PATIENCE, Problem, Question, alert_json, json};
+use super::{Answer, ApiRequest, PATIENCE, Problem, alert_json, json};
 
 const HOUR_MS: i64 = 3_600_000;
 /// How far ahead a silence may end.
@@ -144,14 +144,14 @@ fn time(field: &str, value: &Value) -> Result<i64, String> {
     })
 }
 
-fn requested(question: &Question) -> Result<Silence, Problem> {
-    let silence = NewSilence::read(&question.body, clock::now_ms());
+fn requested(request: &ApiRequest) -> Result<Silence, Problem> {
+    let silence = NewSilence::read(&request.body, clock::now_ms());
     silence.map_err(|reason| Problem::bad_request(format!("this silence: {reason}")))
 }
 
 /// `GET /api/silences`: the pending, the active and the recently expired silences.
-pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+pub(super) async fn list(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
     let silences = kept(broker).await?;
@@ -162,9 +162,9 @@ pub(super) async fn list(broker: &Arc<Broker>, question: &Question) -> Result<An
 }
 
 /// `POST /api/silences/preview`: checks a silence, and lists the active alerts that it matches.
-pub(super) async fn preview(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    let silence = requested(question)?;
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+pub(super) async fn preview(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    let silence = requested(request)?;
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
     let matched = match broker.notifier_place() {
@@ -194,9 +194,9 @@ struct Dismissal {
 }
 
 /// `POST /api/alerts/dismiss`: ends the firing alerts of rules that match.
-pub(super) async fn dismiss(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+pub(super) async fn dismiss(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     let refusal = |reason: String| Problem::bad_request(format!("this dismissal: {reason}"));
-    let wanted = serde_json::from_slice::<Dismissal>(&question.body);
+    let wanted = serde_json::from_slice::<Dismissal>(&request.body);
     let wanted = wanted.map_err(|error| refusal(error.to_string()))?;
     let matchers = matchers(&wanted.matchers).map_err(refusal)?;
     if matchers.iter().all(Matcher::matches_nothing) {
@@ -204,7 +204,7 @@ pub(super) async fn dismiss(broker: &Arc<Broker>, question: &Question) -> Result
             "would end every alert; help: name the alert".to_owned(),
         ));
     }
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
     let dismissed = match broker.notifier_place() {
@@ -220,10 +220,10 @@ pub(super) async fn dismiss(broker: &Arc<Broker>, question: &Question) -> Result
 }
 
 /// `POST /api/silences`: suppresses the notifications of some alerts for a while.
-pub(super) async fn add(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    let silence = requested(question)?;
+pub(super) async fn add(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    let silence = requested(request)?;
     need_notifier(broker).await?;
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
     match ask(|| broker.notifier.silence(silence.clone())).await? {
@@ -235,10 +235,10 @@ pub(super) async fn add(broker: &Arc<Broker>, question: &Question) -> Result<Ans
 /// `DELETE /api/silences/ID`.
 pub(super) async fn end(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     id: &str,
 ) -> Result<Answer, Problem> {
-    if let Some(answer) = elsewhere(broker, question, PATIENCE).await? {
+    if let Some(answer) = elsewhere(broker, request, PATIENCE).await? {
         return Ok(answer);
     }
     let number: u64 = id.parse().map_err(|_| unknown(id))?;

@@ -8,13 +8,13 @@ use streamgauge_engine::plan::Plan;
 use streamgauge_engine::source_query::source_queries;
 use streamgauge_node::services::Broker;
 
-use super::{Answer, Problem, Question, json};
+use super::{Answer, ApiRequest, Problem, json};
 
 /// `GET /api/topics/TOPIC/window/queries?column=&start=&end=&group=`. That no query gives the
 /// records is a successful answer, with the reason.
 pub(super) async fn write(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
     let derived = broker.charted(topic).filter(|it| !it.has_alerts());
@@ -22,15 +22,15 @@ pub(super) async fn write(
         .ok_or_else(|| Problem::not_found(format!("job '{topic}' does not exist")))?;
     let columns = derived.plan.results.columns.iter();
     let columns = Vec::from_iter(columns.map(|column| column.name.as_str()));
-    let column = question.parameter("column");
+    let column = request.parameter("column");
     let column = column.filter(|it| columns.contains(it)).ok_or_else(|| {
         Problem::bad_request(format!("column must be one of {}", columns.join(", ")))
     })?;
-    let times = question.number("start")?.zip(question.number("end")?);
+    let times = request.number("start")?.zip(request.number("end")?);
     let (start_ms, end_ms) = times.filter(|(start, end)| start < end).ok_or_else(|| {
         Problem::bad_request("start and a later end must be given, in milliseconds since the epoch")
     })?;
-    let (column, group) = (column.to_owned(), group(question, &derived.plan)?);
+    let (column, group) = (column.to_owned(), group(request, &derived.plan)?);
     let written = tokio::task::spawn_blocking(move || {
         let group = Vec::from_iter(group.iter().map(|(name, value)| (&**name, value.get())));
         source_queries(&job, &column, &group, start_ms..end_ms)
@@ -46,16 +46,16 @@ pub(super) async fn write(
 /// The name and the value of each group column. They come from the parameter `key`, as a chart has
 /// it, or else from the JSON object `group`.
 pub(super) fn group(
-    question: &Question,
+    request: &ApiRequest,
     plan: &Plan,
 ) -> Result<Vec<(String, Box<RawValue>)>, Problem> {
     let names = Vec::from_iter(plan.group_by.iter().map(|column| column.name.clone()));
-    let values: Vec<Box<RawValue>> = match question.parameter("key") {
+    let values: Vec<Box<RawValue>> = match request.parameter("key") {
         Some(key) => serde_json::from_str(&format!("[{key}]")).map_err(|error| {
             Problem::bad_request(format!("key is not that of a chart's group: {error}"))
         })?,
         None => {
-            let group = question.parameter("group").unwrap_or("{}");
+            let group = request.parameter("group").unwrap_or("{}");
             let mut group: BTreeMap<String, Box<RawValue>> =
                 serde_json::from_str(group).map_err(|error| {
                     Problem::bad_request(format!("group is not a JSON object: {error}"))

@@ -9,7 +9,7 @@ use streamgauge_process::clock;
 use streamgauge_process::meters::history::{SAMPLE_INTERVAL_MS, SAMPLES_MAX, Sample};
 
 use super::partial::{gather, partial};
-use super::{Answer, Problem, Question, Scope, json};
+use super::{Answer, ApiRequest, Problem, Scope, json};
 use crate::freshness::Freshness;
 
 /// Maximum number of jobs in an answer.
@@ -57,12 +57,12 @@ struct Summary {
 }
 
 /// `GET /api/summary`
-pub(super) async fn summary(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
+pub(super) async fn summary(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     let own = part(broker);
-    if question.scope == Scope::Broker {
+    if request.scope == Scope::Broker {
         return json(&own);
     }
-    let (mut parts, silent) = gather(broker, question).await;
+    let (mut parts, silent) = gather(broker, request).await;
     parts.push(own);
     partial(&sum_up(parts), &silent)
 }

@@ -11,8 +11,8 @@ use streamgauge_security::{Operation, Resource, Rights};
 
 use super::listing::Wanted;
 use super::partial::{Silent, gather, missing_for, partial};
-use super::question::Scope;
-use super::{Answer, Problem, Question, json};
+use super::request::Scope;
+use super::{Answer, ApiRequest, Problem, json};
 use crate::availability::Trouble;
 
 /// What a broker knows of a topic whose partitions it leads, or some of them.
@@ -103,16 +103,16 @@ struct Backup {
 pub(super) async fn list(
     broker: &Arc<Broker>,
     rights: &Rights,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    let wanted = Wanted::of(question)?;
+    let wanted = Wanted::of(request)?;
     let mut here = led_here(broker, |name| {
         wanted.matches(name) && (wanted.names_internal_topics() || !is_internal(name))
     });
-    if question.scope == Scope::Broker {
+    if request.scope == Scope::Broker {
         return json(&here);
     }
-    let silent = add_others(broker, question, &mut here).await;
+    let silent = add_others(broker, request, &mut here).await;
     let mut topics = broker.node.topics.all();
     topics.retain(|topic| wanted.names_internal_topics() || !topic.is_internal());
     topics.retain(|topic| rights.allow(Operation::Describe, Resource::Topic(&topic.name)));
@@ -137,20 +137,20 @@ pub(super) async fn list(
 /// `GET /api/topics/TOPIC?partitions=`: with the state of that many partitions.
 pub(super) async fn describe(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     name: &str,
 ) -> Result<Answer, Problem> {
     let mut here = led_here(broker, |other| other == name);
-    let count = question.number("partitions")?;
+    let count = request.number("partitions")?;
     let count = count.map(|count| i32::try_from(count.max(0)).unwrap_or(i32::MAX));
     if let (Some(count), Some(led)) = (count, here.get_mut(name)) {
         led.states = states_here(broker, &*find(broker, name)?, count);
     }
-    if question.scope == Scope::Broker {
+    if request.scope == Scope::Broker {
         return json(&here);
     }
     let topic = find(broker, name)?;
-    let silent = add_others(broker, question, &mut here).await;
+    let silent = add_others(broker, request, &mut here).await;
     let missing = missing_for(broker, name, &silent);
     let mut line = line(broker, &topic, &here, &missing);
     let mut states = here.remove(name).unwrap_or_default().states;
@@ -277,10 +277,10 @@ fn led_here(broker: &Broker, is_wanted: impl Fn(&str) -> bool) -> HashMap<String
 
 async fn add_others(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     here: &mut HashMap<String, Led>,
 ) -> Silent {
-    let (others, silent) = gather::<HashMap<String, Led>>(broker, question).await;
+    let (others, silent) = gather::<HashMap<String, Led>>(broker, request).await;
     for (name, led) in others.into_iter().flatten() {
         here.entry(name).or_default().add(led);
     }

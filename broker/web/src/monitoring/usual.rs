@@ -11,9 +11,9 @@ use streamgauge_engine::alert::Forecast;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 
-use super::{Answer, PATIENCE, Problem, Question, Scope, ask_others, json};
+use super::{Answer, ApiRequest, PATIENCE, Problem, Scope, ask_others, json};
 
-/// How many times one question may name.
+/// How many times one request may name.
 const TIMES_MAX: usize = 4_000;
 
 /// What is usual in a window. Without numbers and time, windows at this time of the season are
@@ -56,13 +56,13 @@ impl UsualAt {
 /// default, it is now.
 pub(super) async fn find(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
-    let alert = question.parameter("alert").unwrap_or_default();
-    let group = question.parameter("group").unwrap_or("{}");
-    let starts_ms = starts(question.parameter("at"), clock::now_ms())?;
-    let known = match question.scope {
+    let alert = request.parameter("alert").unwrap_or_default();
+    let group = request.parameter("group").unwrap_or("{}");
+    let starts_ms = starts(request.parameter("at"), clock::now_ms())?;
+    let known = match request.scope {
         Scope::Broker => here(broker, topic, alert, group, &starts_ms).await,
         Scope::Cluster => usual(broker, topic, alert, group, &starts_ms).await,
     };
@@ -95,8 +95,8 @@ pub(super) async fn usual(
         .finish();
     // Topics have names that need no encoding.
     let target = format!("/api/jobs/{topic}/usual?{query}");
-    let question = Question::new("GET", &target, Bytes::new()).ok()?;
-    let (answers, _) = ask_others(broker, &question).await;
+    let request = ApiRequest::new("GET", &target, Bytes::new()).ok()?;
+    let (answers, _) = ask_others(broker, &request).await;
     let mut known = answers.into_iter().filter_map(|(_, answer)| {
         let known = answer.status.is_success().then_some(answer.body)?;
         serde_json::from_slice(&known).ok()

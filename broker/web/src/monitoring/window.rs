@@ -17,7 +17,7 @@ use streamgauge_security::Caller;
 
 use super::partial::{Silent, partial, readable_partitions};
 use super::workbench::fold_rows;
-use super::{Answer, Problem, Question, Scope, source_query};
+use super::{Answer, ApiRequest, Problem, Scope, source_query};
 
 /// How many records are shown.
 const SHOWN_MAX: usize = 40;
@@ -54,11 +54,11 @@ struct Pass {
 pub(super) async fn find(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,
-    question: &Question,
+    request: &ApiRequest,
     topic: &str,
 ) -> Result<Answer, Problem> {
     // A broker of 0.1.6 would add this answer to its own, and count records twice.
-    if question.scope == Scope::Broker {
+    if request.scope == Scope::Broker {
         return Err(Problem::unavailable("ask an upgraded broker"));
     }
     let derived = broker.charted(topic).filter(|it| !it.has_alerts());
@@ -78,14 +78,14 @@ pub(super) async fn find(
             "the records behind a result can be shown only for aggregations of a single topic",
         ));
     };
-    let (times, group) = (times(question, plan)?, source_query::group(question, plan)?);
+    let (times, group) = (times(request, plan)?, source_query::group(request, plan)?);
     let (start_ms, end_ms) = (times.start, times.end);
     let nothing = || {
         let mut found = Found::default();
         (found.window.start_ms, found.window.end_ms) = (start_ms, end_ms);
         found
     };
-    let spelling = match question.parameter("key") {
+    let spelling = match request.parameter("key") {
         Some(_) => Spelling::Json,
         None => Spelling::JsonOrText,
     };
@@ -110,7 +110,7 @@ pub(super) async fn find(
         duplicates.begin(&times);
         let found = nothing();
         let pass = Pass { found, duplicates };
-        let folded = fold_rows((broker, caller, question), query, pass, Pass::add).await;
+        let folded = fold_rows((broker, caller, request), query, pass, Pass::add).await;
         let (mut pass, is_whole) = match folded {
             Ok(folded) => folded,
             Err(refusal) => return Ok(refusal),
@@ -128,12 +128,12 @@ pub(super) async fn find(
     partial(&best.unwrap_or_else(nothing), &missing)
 }
 
-fn times(question: &Question, plan: &Plan) -> Result<Range<i64>, Problem> {
-    let start_ms = question.number("start")?.ok_or_else(|| {
+fn times(request: &ApiRequest, plan: &Plan) -> Result<Range<i64>, Problem> {
+    let start_ms = request.number("start")?.ok_or_else(|| {
         Problem::bad_request("start is missing: the window's first millisecond since the epoch")
     })?;
     let window = plan.window.pane_at(start_ms).map(|pane| pane.last);
-    let end_ms = question.number("end")?.or(window.map(|it| it.end()));
+    let end_ms = request.number("end")?.or(window.map(|it| it.end()));
     let end_ms = end_ms.filter(|end_ms| *end_ms > start_ms);
     Ok(start_ms..end_ms.ok_or_else(|| Problem::bad_request("end must be later than start"))?)
 }

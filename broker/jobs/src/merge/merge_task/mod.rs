@@ -67,7 +67,7 @@ pub struct MergeTask {
     pub clock: Clock,
     pub requests: mpsc::Receiver<oneshot::Sender<MergeState>>,
     /// From people who look at charts.
-    pub questions: mpsc::Receiver<ForecastRequest>,
+    pub forecast_requests: mpsc::Receiver<ForecastRequest>,
     pub links: MergeLinks,
     pub limits: Limits,
     pub broker_id: i32,
@@ -247,8 +247,8 @@ impl Running {
                     // All appends that have had answers are below this offset.
                     self.waiting.push((self.task.log.appended_end(), reply));
                 }
-                Some(question) = self.task.questions.recv() => {
-                    let ForecastRequest { group, alert, starts_ms, reply } = question;
+                Some(forecast_request) = self.task.forecast_requests.recv() => {
+                    let ForecastRequest { group, alert, starts_ms, reply } = forecast_request;
                     // Whoever has asked may be gone.
                     drop(reply.send(self.merger.forecast_at(&group, &alert, &starts_ms)));
                 }

@@ -23,7 +23,7 @@ use crate::status::{LateExample, MergeStatus, StatusCell, UnreadableRecords};
 
 /// A task stops if nobody has asked about it for this long.
 const LEASE: Duration = Duration::from_secs(5);
-/// The longest that a question is held.
+/// The longest that a request is held.
 pub const HELD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -226,13 +226,13 @@ impl HostedMerge {
         };
         let logs = opening.merge_logs(&self.setup, &job.plan).await?;
         self.links.status.update(|status| status.reason = None);
-        let questions = mpsc::channel(1).1;
+        let forecast_requests = mpsc::channel(1).1;
         let task = self.setup.task(
             job,
             logs,
             self.links.clone(),
             requests,
-            questions,
+            forecast_requests,
             self.stop.subscribe(),
         );
         task.run(None).await

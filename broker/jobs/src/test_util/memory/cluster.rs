@@ -445,7 +445,7 @@ impl JobCluster for MemoryCluster {
         )))
     }
 
-    fn hold_question(&self) -> Option<OwnedSemaphorePermit> {
+    fn hold_request(&self) -> Option<OwnedSemaphorePermit> {
         None
     }
 

@@ -12,7 +12,7 @@ use streamgauge_protocol::compression::Compression;
 use super::headers::{self, Kept};
 use super::response::Rejection;
 use super::{grpc, remote_write};
-use crate::monitoring::{JSON, Question};
+use crate::monitoring::{ApiRequest, JSON};
 
 pub(super) const PROTOBUF: &str = "application/x-protobuf";
 /// Each part of a key's path takes another pass over a record.
@@ -165,8 +165,8 @@ fn for_topic(
     codec: Option<Compression>,
 ) -> Result<Wanted, Rejection> {
     let target = head.uri.path_and_query().map_or("/", |all| all.as_str());
-    let question = Question::new("POST", target, Default::default())?;
-    let (topic, partition) = match &question.path[..] {
+    let api_request = ApiRequest::new("POST", target, Default::default())?;
+    let (topic, partition) = match &api_request.path[..] {
         [_, topic] => (topic, None),
         [_, topic, word, index] if word == "partitions" => {
             let invalid = |_| Rejection::invalid(format!("{index:?} is not a partition number"));
@@ -177,7 +177,7 @@ fn for_topic(
             return Err(Rejection::new(StatusCode::NOT_FOUND, reason));
         }
     };
-    let key = question.parameter("key").map(str::to_owned);
+    let key = api_request.parameter("key").map(str::to_owned);
     if key
         .as_ref()
         .is_some_and(|path| path.split('.').count() > KEY_DEPTH_MAX)
@@ -208,12 +208,16 @@ fn for_topic(
     let is_known = |name: &str| {
         name == "headers" || name == "key" && matches!(format, Format::JsonLines { .. })
     };
-    if let Some((name, _)) = question.parameters.iter().find(|(name, _)| !is_known(name)) {
+    if let Some((name, _)) = api_request
+        .parameters
+        .iter()
+        .find(|(name, _)| !is_known(name))
+    {
         return Err(Rejection::invalid(format!(
             "the parameter {name:?} does not apply; there are only headers, and key for JSON lines"
         )));
     }
-    let lists = question
+    let lists = api_request
         .parameters
         .iter()
         .filter(|(name, _)| name == "headers");

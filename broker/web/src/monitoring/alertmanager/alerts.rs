@@ -16,11 +16,11 @@ use super::silences::uuid;
 use super::{filter, flag, matchers, quoted, refuse_on_standby};
 use crate::monitoring::alerts::{REFRESH_TIME_MAX, ask};
 use crate::monitoring::reply::{Items, WithArray};
-use crate::monitoring::{Answer, Problem, Question, json};
+use crate::monitoring::{Answer, ApiRequest, Problem, json};
 
 /// `GET /api/v2/alerts`
-pub(super) async fn list(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
-    let found = Selection::of(broker, question).await?;
+pub(super) async fn list(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
+    let found = Selection::of(broker, request).await?;
     let alerts = found.alerts.iter().filter(|alert| {
         found.receiver.is_empty() || alert.groups.iter().any(|it| is_wanted(it, &found.receiver))
     });
@@ -28,9 +28,9 @@ pub(super) async fn list(broker: &Broker, question: &Question) -> Result<Answer,
 }
 
 /// `GET /api/v2/alerts/groups`
-pub(super) async fn groups(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
-    let wants_muted = flag(question, "muted")?;
-    let mut found = Selection::of(broker, question).await?;
+pub(super) async fn groups(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
+    let wants_muted = flag(request, "muted")?;
+    let mut found = Selection::of(broker, request).await?;
     // Unlike in the plain list, an alert names only the receivers that were asked for.
     for alert in &mut found.alerts {
         alert.groups.retain(|it| is_wanted(it, &found.receiver));
@@ -63,12 +63,12 @@ struct Selection {
 }
 
 impl Selection {
-    async fn of(broker: &Broker, question: &Question) -> Result<Selection, Problem> {
+    async fn of(broker: &Broker, request: &ApiRequest) -> Result<Selection, Problem> {
         let [active, silenced, inhibited] =
-            ["active", "silenced", "inhibited"].map(|name| flag(question, name));
+            ["active", "silenced", "inhibited"].map(|name| flag(request, name));
         let (active, silenced, inhibited, filter) =
-            (active?, silenced?, inhibited?, filter(question)?);
-        let receiver = question.parameter("receiver").filter(|it| !it.is_empty());
+            (active?, silenced?, inhibited?, filter(request)?);
+        let receiver = request.parameter("receiver").filter(|it| !it.is_empty());
         let receiver = receiver.map(|pattern| format!("receiver=~{}", quoted(pattern)));
         let receiver = matchers(receiver.as_slice()).map_err(Problem::bad_request)?;
         refuse_on_standby(broker)?;

@@ -21,7 +21,7 @@ use streamgauge_node::services::Broker;
 pub(super) use self::posting::post;
 use super::alerts::elsewhere;
 use super::silences::check_size;
-use super::{Answer, JSON, Problem, Question, json};
+use super::{Answer, ApiRequest, JSON, Problem, json};
 
 /// amtool warns unless this is its own version.
 const LIKE_VERSION: &str = "0.25.0";
@@ -29,8 +29,8 @@ const LIKE_VERSION: &str = "0.25.0";
 const TIME_MAX: Duration = Duration::from_secs(8);
 
 /// Answers `/api/v2/…`.
-pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Question) -> Answer {
-    route(broker, path, question).await.unwrap_or_else(refusal)
+pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], request: &ApiRequest) -> Answer {
+    route(broker, path, request).await.unwrap_or_else(refusal)
 }
 
 fn refusal(problem: Problem) -> Answer {
@@ -44,21 +44,21 @@ fn refusal(problem: Problem) -> Answer {
 async fn route(
     broker: &Arc<Broker>,
     path: &[&str],
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    let method = question.method.as_str();
+    let method = request.method.as_str();
     // A POST may have to create the notifier first.
     if method != "POST"
-        && let Some(answer) = elsewhere(broker, question, TIME_MAX).await?
+        && let Some(answer) = elsewhere(broker, request, TIME_MAX).await?
     {
         return Ok(answer);
     }
     match (method, path) {
-        ("POST", ["alerts"]) => post(broker, question).await,
-        ("GET", ["alerts"]) => alerts::list(broker, question).await,
-        ("GET", ["alerts", "groups"]) => alerts::groups(broker, question).await,
-        ("GET", ["silences"]) => silences::list(broker, question).await,
-        ("POST", ["silences"]) => silences::put(broker, question).await,
+        ("POST", ["alerts"]) => post(broker, request).await,
+        ("GET", ["alerts"]) => alerts::list(broker, request).await,
+        ("GET", ["alerts", "groups"]) => alerts::groups(broker, request).await,
+        ("GET", ["silences"]) => silences::list(broker, request).await,
+        ("POST", ["silences"]) => silences::put(broker, request).await,
         ("GET", ["silence", id]) => silences::describe(broker, id).await,
         ("DELETE", ["silence", id]) => silences::end(broker, id).await,
         ("GET", ["receivers"]) => receivers(broker),
@@ -104,8 +104,8 @@ fn refuse_on_standby(broker: &Broker) -> Result<(), Problem> {
 }
 
 /// The matchers of the parameters `filter`.
-fn filter(question: &Question) -> Result<Vec<Matcher>, Problem> {
-    let texts = question.parameters.iter().filter(|it| it.0 == "filter");
+fn filter(request: &ApiRequest) -> Result<Vec<Matcher>, Problem> {
+    let texts = request.parameters.iter().filter(|it| it.0 == "filter");
     let matchers = matchers(&Vec::from_iter(texts.map(|it| it.1.clone())));
     matchers.map_err(|reason| Problem::bad_request(format!("the filter: {reason}")))
 }
@@ -123,8 +123,8 @@ fn quoted(value: &str) -> String {
 }
 
 /// A parameter that is true by default.
-fn flag(question: &Question, name: &str) -> Result<bool, Problem> {
-    match question
+fn flag(request: &ApiRequest, name: &str) -> Result<bool, Problem> {
+    match request
         .parameter(name)
         .map(str::to_ascii_lowercase)
         .as_deref()
@@ -137,9 +137,9 @@ fn flag(question: &Question, name: &str) -> Result<bool, Problem> {
     }
 }
 
-fn body<T: DeserializeOwned>(question: &Question, expected: &str) -> Result<T, Problem> {
+fn body<T: DeserializeOwned>(request: &ApiRequest, expected: &str) -> Result<T, Problem> {
     // A forwarded request loses its invalid UTF-8 in the same way.
-    let text = String::from_utf8_lossy(&question.body);
+    let text = String::from_utf8_lossy(&request.body);
     let read = serde_json::from_str(text.trim_start_matches('\u{feff}'));
     read.map_err(|error| Problem::bad_request(format!("the body is not {expected}: {error}")))
 }

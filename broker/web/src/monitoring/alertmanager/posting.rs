@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{TIME_MAX, body, time};
 use crate::monitoring::alerts::{elsewhere, need_notifier};
-use crate::monitoring::{Answer, Problem, Question, Scope, json};
+use crate::monitoring::{Answer, ApiRequest, Problem, Scope, json};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
@@ -54,19 +54,19 @@ impl From<Alert> for Posted {
 /// Prometheus does not retry before its next resend, so a request waits through an election.
 pub(in crate::monitoring) async fn post(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
 ) -> Result<Answer, Problem> {
-    let alerts: Vec<Alert> = body(question, "a JSON array of alerts")?;
+    let alerts: Vec<Alert> = body(request, "a JSON array of alerts")?;
     let alerts = Arc::from_iter(alerts.into_iter().map(Posted::from));
     let deadline = Instant::now() + TIME_MAX;
     loop {
-        let answered = timeout_at(deadline, attempt(broker, question, &alerts)).await;
+        let answered = timeout_at(deadline, attempt(broker, request, &alerts)).await;
         let answered = answered.unwrap_or_else(|_| Err(unavailable()));
         let status = answered
             .as_ref()
             .map_or_else(|it| it.status, |it| it.status);
         if status != StatusCode::SERVICE_UNAVAILABLE
-            || question.scope == Scope::Broker
+            || request.scope == Scope::Broker
             || deadline <= Instant::now() + RETRY_BACKOFF
         {
             return answered;
@@ -77,12 +77,12 @@ pub(in crate::monitoring) async fn post(
 
 async fn attempt(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     alerts: &Arc<[Posted]>,
 ) -> Result<Answer, Problem> {
     need_notifier(broker).await?;
     // A leader that has vanished must leave time for its successor.
-    if let Some(answer) = elsewhere(broker, question, TIME_MAX / 2).await? {
+    if let Some(answer) = elsewhere(broker, request, TIME_MAX / 2).await? {
         return Ok(answer);
     }
     let receipt = broker.notifier.post(Arc::clone(alerts)).await;

@@ -15,7 +15,7 @@ use crate::monitoring::alert_json::silence_state;
 use crate::monitoring::alerts::{ask, elsewhere, need_notifier};
 use crate::monitoring::reply::Items;
 use crate::monitoring::silences::{TOO_MANY, check_bounds, kept, unknown};
-use crate::monitoring::{Answer, Problem, Question, json};
+use crate::monitoring::{Answer, ApiRequest, Problem, json};
 
 /// Clients need a UUID. It ends with the silence's number.
 const UUID_PREFIX: &str = "00000000-0000-4000-8000-";
@@ -82,11 +82,11 @@ impl NewMatcher {
 }
 
 /// `GET /api/v2/silences`: the active ones that end first, the pending ones, then the expired ones.
-pub(super) async fn list(broker: &Broker, question: &Question) -> Result<Answer, Problem> {
-    let (filter, all) = (filter(question)?, kept(broker).await?);
+pub(super) async fn list(broker: &Broker, request: &ApiRequest) -> Result<Answer, Problem> {
+    let (filter, all) = (filter(request)?, kept(broker).await?);
     let (now_ms, mut found) = (clock::now_ms(), Vec::new());
     for (id, silence) in all {
-        if flag(question, silence_state(&silence, now_ms))?
+        if flag(request, silence_state(&silence, now_ms))?
             && filter.iter().all(|it| silence.matchers.contains(it))
         {
             found.push((id, silence));
@@ -117,14 +117,14 @@ pub(super) async fn end(broker: &Broker, id: &str) -> Result<Answer, Problem> {
 }
 
 /// `POST /api/v2/silences`: adds a silence, or changes the one with its `id`.
-pub(super) async fn put(broker: &Arc<Broker>, question: &Question) -> Result<Answer, Problem> {
-    let mut new: NewSilence = body(question, "a silence")?;
+pub(super) async fn put(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
+    let mut new: NewSilence = body(request, "a silence")?;
     let id = new.id.take().filter(|id| !id.is_empty());
     let silence = new.checked(clock::now_ms());
     let silence = silence.map_err(|it| Problem::bad_request(format!("this silence: {it}")))?;
     let number = id.as_deref().map(number).transpose()?;
     need_notifier(broker).await?;
-    if let Some(answer) = elsewhere(broker, question, TIME_MAX).await? {
+    if let Some(answer) = elsewhere(broker, request, TIME_MAX).await? {
         return Ok(answer);
     }
     if number.is_some() {

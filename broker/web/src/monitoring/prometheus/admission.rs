@@ -4,7 +4,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_results::promql::{PromqlError, QueryPermit};
 
 use super::{Failure, TIME_MAX};
-use crate::monitoring::{Answer, Problem, Question, alerts};
+use crate::monitoring::{Answer, ApiRequest, Problem, alerts};
 
 /// Where a request is answered.
 pub(super) enum Admitted<T> {
@@ -17,7 +17,7 @@ pub(super) enum Admitted<T> {
 /// compile, and much memory.
 pub(super) async fn admit<T: Send + 'static>(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     parse: impl FnOnce() -> Result<T, PromqlError> + Clone + Send + 'static,
     names_alerts: impl FnOnce(&T) -> bool,
 ) -> Result<Admitted<T>, Failure> {
@@ -28,7 +28,7 @@ pub(super) async fn admit<T: Send + 'static>(
     }
     // A request that waits for another broker must not hold up those that this one can answer.
     drop((permit, parsed));
-    if let Some(answer) = alerts::elsewhere(broker, question, TIME_MAX).await? {
+    if let Some(answer) = alerts::elsewhere(broker, request, TIME_MAX).await? {
         return Ok(Admitted::Elsewhere(answer));
     }
     let permit = broker.results.query_permit().await;

@@ -33,7 +33,7 @@ use self::admission::{Admitted, admit};
 use self::query::Kind;
 use super::memory::retry_in_turn;
 use super::reply::{self, Fragments, Reply};
-use super::{Answer, JSON, PATIENCE, Problem, Question, alertmanager, alerts};
+use super::{Answer, ApiRequest, JSON, PATIENCE, Problem, alertmanager, alerts};
 
 /// Without a `start`, series are looked for in this time.
 const LOOK_BACK_MS: i64 = 3_600_000;
@@ -144,27 +144,27 @@ fn as_json(value: &impl Serialize) -> Fragments {
 }
 
 /// Answers `/api/v1/…`.
-pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], question: &Question) -> Reply {
-    if question.posts_alerts() {
-        let posted = alertmanager::post(broker, question).await;
+pub(super) async fn answer(broker: &Arc<Broker>, path: &[&str], request: &ApiRequest) -> Reply {
+    if request.posts_alerts() {
+        let posted = alertmanager::post(broker, request).await;
         return answer_with(posted.map(Reply::Whole).map_err(Failure::from));
     }
     if let ["rules" | "alerts"] = path {
-        match alerts::elsewhere(broker, question, PATIENCE * 2).await {
+        match alerts::elsewhere(broker, request, PATIENCE * 2).await {
             Ok(None) => {}
             Ok(Some(answer)) => return Reply::Whole(answer),
             Err(problem) => return answer_with(Err(problem.into())),
         }
     }
     let answered = match path {
-        ["rules"] => rules::rules(broker, question).await,
+        ["rules"] => rules::rules(broker, request).await,
         ["alerts"] => rules::alerts(broker).await,
-        ["query"] => within(question, || query::answer(broker, question, Kind::Instant)).await,
-        ["query_range"] => within(question, || query::answer(broker, question, Kind::Range)).await,
-        ["series"] => within(question, || series(broker, question)).await,
-        ["labels"] => within(question, || labels(broker, question)).await,
-        ["label", label, "values"] => within(question, || values(broker, question, label)).await,
-        ["metadata"] => metadata(broker, question),
+        ["query"] => within(request, || query::answer(broker, request, Kind::Instant)).await,
+        ["query_range"] => within(request, || query::answer(broker, request, Kind::Range)).await,
+        ["series"] => within(request, || series(broker, request)).await,
+        ["labels"] => within(request, || labels(broker, request)).await,
+        ["label", label, "values"] => within(request, || values(broker, request, label)).await,
+        ["metadata"] => metadata(broker, request),
         ["status", "buildinfo"] => build_info(),
         // Results have no exemplars.
         ["query_exemplars"] => success([(); 0], Vec::new()),
@@ -195,11 +195,11 @@ fn answer_with(answered: Answered) -> Reply {
 
 /// Gives up after a while, or after the client's `timeout`.
 async fn within<F: Future<Output = Answered>>(
-    question: &Question,
+    request: &ApiRequest,
     attempt: impl Fn() -> F,
 ) -> Answered {
     let answering = retry_in_turn(RETRY_TIME_MAX, attempt, |it| it.lacks_memory);
-    let wanted = question.parameter("timeout").and_then(milliseconds);
+    let wanted = request.parameter("timeout").and_then(milliseconds);
     let wanted = wanted.and_then(|wanted| u64::try_from(wanted).ok());
     let time_max = wanted.map_or(TIME_MAX, |wanted| {
         TIME_MAX.min(Duration::from_millis(wanted))
@@ -215,36 +215,36 @@ async fn within<F: Future<Output = Answered>>(
     }
 }
 
-async fn series(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let (permit, selectors) = match selectors(broker, question, Selector::names_alerts).await? {
+async fn series(broker: &Arc<Broker>, request: &ApiRequest) -> Answered {
+    let (permit, selectors) = match selectors(broker, request, Selector::names_alerts).await? {
         Admitted::Here(permit, selectors) => (permit, selectors),
         Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
     if selectors.is_empty() {
         return Err(Failure::bad("the parameter match[] is missing"));
     }
-    let lookup = lookup(question, selectors)?;
+    let lookup = lookup(request, selectors)?;
     let found = lookup.series(&broker.results, &permit).await;
-    with_alerts(broker, question, &permit, &lookup, found, Some).await
+    with_alerts(broker, request, &permit, &lookup, found, Some).await
 }
 
-fn lookup(question: &Question, selectors: Vec<Selector>) -> Result<Lookup, Failure> {
+fn lookup(request: &ApiRequest, selectors: Vec<Selector>) -> Result<Lookup, Failure> {
     let now_ms = clock::now_ms();
-    let to_ms = time(question, "end")?.unwrap_or(now_ms);
+    let to_ms = time(request, "end")?.unwrap_or(now_ms);
     Ok(Lookup {
         selectors: selectors.into(),
-        from_ms: time(question, "start")?.unwrap_or(to_ms - LOOK_BACK_MS),
+        from_ms: time(request, "start")?.unwrap_or(to_ms - LOOK_BACK_MS),
         to_ms,
         now_ms,
         // One more shows that the limit has cut the list.
-        items_max: limit(question)?.saturating_add(1),
+        items_max: limit(request)?.saturating_add(1),
     })
 }
 
 /// Answers with what a lookup has found among the results, and the same of the alerts.
 async fn with_alerts<T: Ord + Serialize + Send + 'static>(
     broker: &Arc<Broker>,
-    question: &Question,
+    request: &ApiRequest,
     permit: &QueryPermit,
     lookup: &Lookup,
     found: Found<T>,
@@ -261,7 +261,7 @@ async fn with_alerts<T: Ord + Serialize + Send + 'static>(
     let time_ms = lookup.from_ms..=lookup.to_ms;
     let alerts = alert_series::labels(broker, permit, &lookup.selectors, time_ms, &mut warnings);
     items.extend(alerts.await?.into_iter().filter_map(item_of));
-    let items = limited(items, question, &mut warnings)?.into_iter();
+    let items = limited(items, request, &mut warnings)?.into_iter();
     Ok(streamed(
         reply::array(items.map(|it| as_json(&it))),
         &warnings,
@@ -270,13 +270,13 @@ async fn with_alerts<T: Ord + Serialize + Send + 'static>(
 }
 
 /// The labels of results follow from the declarations, so no topic is read.
-async fn labels(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let (permit, selectors) = match selectors(broker, question, Selector::names_alerts).await? {
+async fn labels(broker: &Arc<Broker>, request: &ApiRequest) -> Answered {
+    let (permit, selectors) = match selectors(broker, request, Selector::names_alerts).await? {
         Admitted::Here(permit, selectors) => (permit, selectors),
         Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
     let mut warnings = Vec::new();
-    let start_ms = time(question, "start").ok().flatten();
+    let start_ms = time(request, "start").ok().flatten();
     let time_ms = start_ms.unwrap_or(i64::MIN)..=i64::MAX;
     let alerts = alert_series::labels(broker, &permit, &selectors, time_ms, &mut warnings);
     let mut labels = BTreeSet::from_iter(alerts.await?.into_iter().flat_map(Labels::into_keys));
@@ -284,26 +284,26 @@ async fn labels(broker: &Arc<Broker>, question: &Question) -> Answered {
         labels.insert(METRIC_NAME.to_owned());
         labels.extend(metric.label_names().map(str::to_owned));
     }
-    success(limited(labels, question, &mut warnings)?, warnings)
+    success(limited(labels, request, &mut warnings)?, warnings)
 }
 
-async fn values(broker: &Arc<Broker>, question: &Question, label: &str) -> Answered {
+async fn values(broker: &Arc<Broker>, request: &ApiRequest, label: &str) -> Answered {
     let mut warnings = Vec::new();
     let needs_alerts = |selector: &Selector| label != METRIC_NAME && selector.names_alerts();
-    let (permit, mut selectors) = match selectors(broker, question, needs_alerts).await? {
+    let (permit, mut selectors) = match selectors(broker, request, needs_alerts).await? {
         Admitted::Here(permit, selectors) => (permit, selectors),
         Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
     if label == METRIC_NAME {
         let names = metric_names(broker, &selectors);
-        return success(limited(names, question, &mut warnings)?, warnings);
+        return success(limited(names, request, &mut warnings)?, warnings);
     }
     if selectors.is_empty() {
         selectors.push(Selector::with_label(label));
     }
-    let lookup = lookup(question, selectors)?;
+    let lookup = lookup(request, selectors)?;
     let found = lookup.values(&broker.results, &permit, label).await;
-    with_alerts(broker, question, &permit, &lookup, found, |mut it| {
+    with_alerts(broker, request, &permit, &lookup, found, |mut it| {
         it.remove(label)
     })
     .await
@@ -319,8 +319,8 @@ fn metric_names(broker: &Broker, selectors: &[Selector]) -> BTreeSet<String> {
     names.chain(has_alerts.then(|| ALERTS.to_owned())).collect()
 }
 
-fn metadata(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let wanted = question
+fn metadata(broker: &Arc<Broker>, request: &ApiRequest) -> Answered {
+    let wanted = request
         .parameter("metric")
         .filter(|wanted| !wanted.is_empty());
     let known = metrics(&broker.results.topics()).into_iter();
@@ -331,7 +331,7 @@ fn metadata(broker: &Arc<Broker>, question: &Question) -> Answered {
     });
     let known: BTreeMap<String, Value> = known.collect();
     let mut warnings = Vec::new();
-    let known = limited(known, question, &mut warnings)?;
+    let known = limited(known, request, &mut warnings)?;
     success(known.into_iter().collect::<BTreeMap<_, _>>(), warnings)
 }
 
@@ -360,22 +360,22 @@ fn matching(broker: &Broker, selectors: &[Selector]) -> Vec<Metric> {
 /// Parses the parameters `match[]`.
 async fn selectors(
     broker: &Broker,
-    question: &Question,
+    request: &ApiRequest,
     needs_alerts: impl Fn(&Selector) -> bool,
 ) -> Result<Admitted<Vec<Selector>>, Failure> {
-    let texts = selector_texts(question);
+    let texts = selector_texts(request);
     let any = |all: &Vec<Selector>| all.iter().any(needs_alerts);
-    admit(broker, question, move || parse_selectors(&texts), any).await
+    admit(broker, request, move || parse_selectors(&texts), any).await
 }
 
-fn selector_texts(question: &Question) -> Vec<String> {
-    let parameters = question.parameters.iter();
+fn selector_texts(request: &ApiRequest) -> Vec<String> {
+    let parameters = request.parameters.iter();
     let selectors = parameters.filter(|(name, _)| matches!(&**name, "match[]" | "match"));
     selectors.map(|(_, text)| text.clone()).collect()
 }
 
-fn limit(question: &Question) -> Result<usize, Failure> {
-    let limit = question.number("limit")?.filter(|limit| *limit > 0);
+fn limit(request: &ApiRequest) -> Result<usize, Failure> {
+    let limit = request.number("limit")?.filter(|limit| *limit > 0);
     Ok(limit
         .and_then(|it| it.try_into().ok())
         .unwrap_or(usize::MAX))
@@ -384,10 +384,10 @@ fn limit(question: &Question) -> Result<usize, Failure> {
 /// Keeps as many as the parameter `limit` allows, and says if there are more.
 fn limited<T>(
     found: impl IntoIterator<Item = T>,
-    question: &Question,
+    request: &ApiRequest,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<T>, Failure> {
-    let (limit, mut found) = (limit(question)?, Vec::from_iter(found));
+    let (limit, mut found) = (limit(request)?, Vec::from_iter(found));
     if found.len() > limit {
         found.truncate(limit);
         warnings.push("results truncated due to limit".to_owned());
@@ -395,8 +395,8 @@ fn limited<T>(
     Ok(found)
 }
 
-fn time(question: &Question, name: &str) -> Result<Option<i64>, Failure> {
-    let Some(text) = question.parameter(name).filter(|text| !text.is_empty()) else {
+fn time(request: &ApiRequest, name: &str) -> Result<Option<i64>, Failure> {
+    let Some(text) = request.parameter(name).filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
     let time_ms = seconds(text).or_else(|| read_timestamp(text));

@@ -11,7 +11,7 @@ use streamgauge_results::promql::{Data, Labels, Query, Request, Series, Value};
 
 use super::admission::{Admitted, admit};
 use super::{Answered, Failure, alert_series, milliseconds, streamed, time};
-use crate::monitoring::Question;
+use crate::monitoring::ApiRequest;
 use crate::monitoring::reply::{Fragments, Reply, array, enclosed, text};
 
 /// The most points of a range query. Prometheus allows 11,000 steps between them.
@@ -24,24 +24,24 @@ pub(super) enum Kind {
     Range,
 }
 
-pub(super) async fn answer(broker: &Arc<Broker>, question: &Question, kind: Kind) -> Answered {
+pub(super) async fn answer(broker: &Arc<Broker>, request: &ApiRequest, kind: Kind) -> Answered {
     let now_ms = clock::now_ms();
-    let text = question.parameter("query").unwrap_or_default().to_owned();
+    let text = request.parameter("query").unwrap_or_default().to_owned();
     let parse = move || Query::parse(&text);
-    let (permit, query) = match admit(broker, question, parse, Query::names_alerts).await? {
+    let (permit, query) = match admit(broker, request, parse, Query::names_alerts).await? {
         Admitted::Here(permit, query) => (permit, query),
         Admitted::Elsewhere(answer) => return Ok(Reply::Whole(answer)),
     };
-    let mut request = match kind {
-        Kind::Instant => instant_request(question, now_ms)?,
-        Kind::Range => range_request(question, now_ms)?,
+    let mut execution = match kind {
+        Kind::Instant => instant_request(request, now_ms)?,
+        Kind::Range => range_request(request, now_ms)?,
     };
-    let (times, mut warnings) = (request.times, Vec::new());
+    let (times, mut warnings) = (execution.times, Vec::new());
     if query.names_alerts() {
         let known = alert_series::known(broker, &permit, now_ms, &mut warnings).await?;
-        (request.alerts, request.alerts_from_ms) = (known.spans, known.complete_from_ms);
+        (execution.alerts, execution.alerts_from_ms) = (known.spans, known.complete_from_ms);
     }
-    let executing = broker.results.execute_with(&permit, &query, request);
+    let executing = broker.results.execute_with(&permit, &query, execution);
     let mut evaluation = executing
         .await
         .map_err(|it| Failure::of_query(it, &permit))?;
@@ -53,20 +53,20 @@ pub(super) async fn answer(broker: &Arc<Broker>, question: &Question, kind: Kind
     ))
 }
 
-fn instant_request(question: &Question, now_ms: i64) -> Result<Request, Failure> {
+fn instant_request(request: &ApiRequest, now_ms: i64) -> Result<Request, Failure> {
     let times = Times {
-        start_ms: time(question, "time")?.unwrap_or(now_ms),
+        start_ms: time(request, "time")?.unwrap_or(now_ms),
         step_ms: 1,
         count: 1,
     };
     Ok(Request::new(times, now_ms))
 }
 
-fn range_request(question: &Question, now_ms: i64) -> Result<Request, Failure> {
+fn range_request(request: &ApiRequest, now_ms: i64) -> Result<Request, Failure> {
     let missing = |name: &str| Failure::bad(format!("the parameter {name} is missing"));
-    let start_ms = time(question, "start")?.ok_or_else(|| missing("start"))?;
-    let end_ms = time(question, "end")?.ok_or_else(|| missing("end"))?;
-    let step = question.parameter("step").ok_or_else(|| missing("step"))?;
+    let start_ms = time(request, "start")?.ok_or_else(|| missing("start"))?;
+    let end_ms = time(request, "end")?.ok_or_else(|| missing("end"))?;
+    let step = request.parameter("step").ok_or_else(|| missing("step"))?;
     let step_ms = milliseconds(step).filter(|step_ms| *step_ms > 0);
     let step_ms = step_ms.ok_or_else(|| {
         Failure::bad(format!(
@@ -91,9 +91,9 @@ fn range_request(question: &Question, now_ms: i64) -> Result<Request, Failure> {
         step_ms,
         count: usize::try_from(count).unwrap_or(1),
     };
-    let mut request = Request::new(times, now_ms);
-    request.end_ms = end_ms;
-    Ok(request)
+    let mut execution = Request::new(times, now_ms);
+    execution.end_ms = end_ms;
+    Ok(execution)
 }
 
 fn data(data: Data, kind: Kind, times: Times) -> Result<Fragments, Failure> {

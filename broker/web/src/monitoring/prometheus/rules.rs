@@ -29,7 +29,7 @@ use super::admission::blocking;
 use super::{Answered, Failure, parse_selectors, selector_texts, success};
 use crate::monitoring::alert_json::Condition;
 use crate::monitoring::reply::WithArray;
-use crate::monitoring::{Problem, Question, alerts};
+use crate::monitoring::{ApiRequest, Problem, alerts};
 
 /// As Go writes a time that is not known.
 const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -143,14 +143,14 @@ pub(super) async fn going_on(broker: &Broker) -> Result<(Vec<Shown>, Vec<String>
 }
 
 /// `/api/v1/rules`
-pub(super) async fn rules(broker: &Arc<Broker>, question: &Question) -> Answered {
-    let (texts, mut selectors) = (selector_texts(question), Vec::new());
+pub(super) async fn rules(broker: &Arc<Broker>, request: &ApiRequest) -> Answered {
+    let (texts, mut selectors) = (selector_texts(request), Vec::new());
     // Without selectors, the state of rules does not wait for queries.
     if !texts.is_empty() {
         let permit = broker.results.query_permit().await;
         selectors = blocking(&permit, move || parse_selectors(&texts)).await??;
     }
-    let wanted = Wanted::of(question, selectors)?;
+    let wanted = Wanted::of(request, selectors)?;
     if broker.notifier.standby_broker().is_some() {
         let reason = "the notifier is down, so the state of rules is unknown; see /api/v1/alerts";
         return Err(Problem::unavailable(reason).into());
@@ -396,13 +396,13 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn of(question: &Question, selectors: Vec<Selector>) -> Result<Wanted, Failure> {
+    fn of(request: &ApiRequest, selectors: Vec<Selector>) -> Result<Wanted, Failure> {
         let all = |name: &str| {
-            let parameters = question.parameters.iter();
+            let parameters = request.parameters.iter();
             let found = parameters.filter(|(other, value)| other == name && !value.is_empty());
             found.map(|(_, value)| value.clone()).collect()
         };
-        let text = |name: &str| question.parameter(name).filter(|text| !text.is_empty());
+        let text = |name: &str| request.parameter(name).filter(|text| !text.is_empty());
         let wrong = |name: &str, value: &str| {
             Failure::bad(format!(
                 "invalid parameter \"{name}\": not supported value \"{value}\""
@@ -515,15 +515,15 @@ mod tests {
     /// The chosen rules, and the token for more.
     fn choose(query: &str) -> Result<(String, Option<String>), String> {
         let target = format!("/api/v1/rules?{query}");
-        let question = Question::new("GET", &target, Bytes::new()).unwrap();
+        let request = ApiRequest::new("GET", &target, Bytes::new()).unwrap();
         let groups = [
             group("a", &["Low", "High"]),
             group("b", &["Low"]),
             group("c", &["Gone"]),
         ];
-        let selectors = parse_selectors(&selector_texts(&question));
+        let selectors = parse_selectors(&selector_texts(&request));
         let selectors = selectors.map_err(|error| error.to_string())?;
-        let wanted = Wanted::of(&question, selectors).map_err(|failure| failure.reason)?;
+        let wanted = Wanted::of(&request, selectors).map_err(|failure| failure.reason)?;
         let (groups, next) = wanted
             .choose(groups.into_iter())
             .map_err(|failure| failure.reason)?;

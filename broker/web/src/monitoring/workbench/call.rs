@@ -17,7 +17,7 @@ use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::Caller;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::super::{Answer, JSON, Problem, Question, audit};
+use super::super::{Answer, ApiRequest, JSON, Problem, audit};
 
 /// The client id in quotas and logs.
 const CLIENT_ID: &str = "streamgauge-web";
@@ -28,7 +28,7 @@ const PERMIT_WAIT_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Call {
     pub broker: Arc<Broker>,
     pub caller: Arc<Caller>,
-    pub question: Question,
+    pub request: ApiRequest,
     /// Set once the caller has left.
     pub cancel: Arc<AtomicBool>,
 }
@@ -36,17 +36,17 @@ pub(super) struct Call {
 impl Call {
     /// The topic or the group in the path.
     pub fn name(&self) -> &str {
-        self.question.path.get(2).map_or("", String::as_str)
+        self.request.path.get(2).map_or("", String::as_str)
     }
 
     pub fn body<T: DeserializeOwned>(&self) -> Result<T, Problem> {
-        serde_json::from_slice(&self.question.body)
+        serde_json::from_slice(&self.request.body)
             .map_err(|error| Problem::bad_request(format!("the body is invalid: {error}")))
     }
 
     /// A field such as `dry_run` must not be ignored.
     pub fn check_no_body(&self) -> Result<(), Problem> {
-        let mut text = self.question.body.to_vec();
+        let mut text = self.request.body.to_vec();
         text.retain(|byte| !byte.is_ascii_whitespace());
         match text.is_empty() || text == b"{}" {
             true => Ok(()),
@@ -103,8 +103,8 @@ impl Call {
         audit(
             &self.broker,
             &self.caller,
-            &self.question,
-            &self.question.body,
+            &self.request,
+            &self.request.body,
         );
     }
 }

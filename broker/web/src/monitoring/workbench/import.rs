@@ -17,9 +17,9 @@ use super::call::{Call, Failure};
 pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
     static TURN: Mutex<()> = Mutex::const_new(());
     call.check_ingest()?;
-    let (topic, question) = (call.name(), &call.question);
+    let (topic, request) = (call.name(), &call.request);
     check_topic_name(topic).map_err(|refusal| Problem::bad_request(refusal.message))?;
-    let mut names = question.parameters.iter().map(|(name, _)| name.as_str());
+    let mut names = request.parameters.iter().map(|(name, _)| name.as_str());
     if let Some(name) = names.find(|it| !["name", "dry_run", "arg"].contains(it)) {
         let reason =
             format!("there is no parameter '{name}'; pass flags as in arg=--decimal=comma");
@@ -37,10 +37,10 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
     let reserved = memory.try_grow_to(UPLOAD_MEMORY_BYTES);
     reserved.map_err(|it| Problem::unavailable(it.to_string()))?;
 
-    let arguments = question.parameters.iter().filter(|(name, _)| name == "arg");
+    let arguments = request.parameters.iter().filter(|(name, _)| name == "arg");
     let arguments = Vec::from_iter(arguments.map(|(_, value)| value.clone()));
-    let name = question.parameter("name").unwrap_or("the file").to_owned();
-    let input = Input::of_upload(&name, question.body.clone(), time_max);
+    let name = request.parameter("name").unwrap_or("the file").to_owned();
+    let input = Input::of_upload(&name, request.body.clone(), time_max);
     let opened = blocking(move || -> Result<_, Error> {
         let options = ImportOptions::of_upload(arguments)?;
         let topic = &mut destination.conventions;
@@ -61,7 +61,7 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
 
     let (mut report, mut imported) = (file.report.clone(), file.report.rows - pending.known);
     let files = Vec::from_iter((!pending.is_empty()).then_some(&file));
-    if question.parameter("dry_run") == Some("true") {
+    if request.parameter("dry_run") == Some("true") {
         let mut client = call.client().await?;
         (destination.preview(&mut client, &files, key.is_some())).await?;
     } else {
@@ -74,7 +74,7 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
         let mut client = call.client().await?;
         let late = LateRecords::before(&mut client, topic).await;
         // Readers of the audit need not be allowed to read the topic.
-        audit(&call.broker, &call.caller, question, &[]);
+        audit(&call.broker, &call.caller, request, &[]);
         let sending = move || {
             sender
                 .send(&mut file, pending, is_cancelled)

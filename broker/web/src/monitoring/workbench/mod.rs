@@ -26,7 +26,7 @@ use streamgauge_node::services::Broker;
 use streamgauge_security::Caller;
 
 use super::memory::{Admitted, retry_in_turn};
-use super::{Answer, Problem, Question, access};
+use super::{Answer, ApiRequest, Problem, access};
 pub(super) use call::errors_as_json;
 use call::{Call, Failure};
 
@@ -58,10 +58,10 @@ pub(super) enum Route {
 }
 
 impl Route {
-    pub fn of(question: &Question) -> Option<Route> {
-        let path: Vec<&str> = question.path.iter().map(String::as_str).collect();
+    pub fn of(request: &ApiRequest) -> Option<Route> {
+        let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
         Some(
-            match (question.method.as_str(), path.strip_prefix(&["api"])?) {
+            match (request.method.as_str(), path.strip_prefix(&["api"])?) {
                 ("POST", ["queries"]) => Route::Query,
                 ("POST", ["queries", "validate"]) => Route::Validate,
                 ("POST", ["queries", "declaration"]) => Route::Propose,
@@ -147,7 +147,7 @@ impl Route {
 /// Runs a query of the broker's own making for a caller, and folds its rows on a blocking thread.
 /// Returns the result, and whether it has all rows.
 pub(super) async fn fold_rows<T: Send + 'static>(
-    (broker, caller, question): (&Arc<Broker>, &Arc<Caller>, &Question),
+    (broker, caller, request): (&Arc<Broker>, &Arc<Caller>, &ApiRequest),
     query: SourceQuery,
     start: T,
     add: fn(&mut T, &Row),
@@ -156,7 +156,7 @@ pub(super) async fn fold_rows<T: Send + 'static>(
     let call = Call {
         broker: Arc::clone(broker),
         caller: access::reader(broker, caller),
-        question: question.clone(),
+        request: request.clone(),
         cancel: Arc::clone(&cancel.0),
     };
     // As any query, it keeps its permit until it has stopped.
@@ -178,7 +178,7 @@ pub(super) async fn answer(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,
     route: Route,
-    question: &Question,
+    request: &ApiRequest,
     admitted: Admitted,
 ) -> Answer {
     let cancel = Cancel(Arc::default());
@@ -188,7 +188,7 @@ pub(super) async fn answer(
             true => Arc::clone(caller),
             false => access::reader(broker, caller),
         },
-        question: question.clone(),
+        request: request.clone(),
         cancel: Arc::clone(&cancel.0),
     };
     // If the caller leaves, a change still ends with its audit event, and a query keeps its permit

@@ -264,10 +264,7 @@ pub(super) async fn propose(call: &Call) -> Result<Answer, Failure> {
 
 /// `GET /api/topics/TOPIC/fields?format=`
 pub(super) async fn fields(call: &Call) -> Result<Answer, Failure> {
-    let format = call
-        .question
-        .parameter("format")
-        .filter(|it| !it.is_empty());
+    let format = call.request.parameter("format").filter(|it| !it.is_empty());
     let _permit = call.permit(&call.broker.samples).await?;
     let mut session = session(call, None).await?;
     Ok(json(

@@ -21,7 +21,7 @@ use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, Summary
 use streamgauge_process::clock;
 
 use super::super::partial::{Silent, partial, readable_partitions};
-use super::super::{Answer, PATIENCE, Problem, Question, Scope};
+use super::super::{Answer, ApiRequest, PATIENCE, Problem, Scope};
 use super::call::{Call, Failure, OPERATION_TIME_MAX};
 
 const TAIL_RECORDS_MAX: usize = 50;
@@ -64,10 +64,10 @@ struct Page {
 /// `GET /api/topics/TOPIC/tail?filter=&cursor=`
 pub(super) async fn tail(call: &Call) -> Result<Answer, Failure> {
     // A broker of 0.1.6 would add this answer to its own, and list records twice.
-    if call.question.scope == Scope::Broker {
+    if call.request.scope == Scope::Broker {
         return Err(Problem::unavailable("ask an upgraded broker").into());
     }
-    let cursor = cursor(&call.question)?;
+    let cursor = cursor(&call.request)?;
     let wanted = Wanted {
         order: Order::NewestFirst,
         first: cursor.unwrap_or([i64::MIN; 3]),
@@ -89,16 +89,16 @@ pub(super) async fn tail(call: &Call) -> Result<Answer, Failure> {
 
 /// `GET /api/topics/TOPIC/records?offset=&time=&partition=&filter=&cursor=`
 pub(super) async fn page(call: &Call) -> Result<Answer, Failure> {
-    let question = &call.question;
-    let time_ms = question.time("time", clock::now_ms())?;
-    let (order, first) = match (question.number("offset")?, time_ms) {
+    let request = &call.request;
+    let time_ms = request.time("time", clock::now_ms())?;
+    let (order, first) = match (request.number("offset")?, time_ms) {
         (Some(offset @ 0..), None) => (Order::Offset, [0, offset, 0]),
         (None, Some(time_ms)) => (Order::Time, [time_ms, 0, 0]),
         _ => return Err(Problem::bad_request("give either an offset or a time").into()),
     };
     let wanted = Wanted {
         order,
-        first: cursor(question)?.unwrap_or(first),
+        first: cursor(request)?.unwrap_or(first),
         count: PAGE_RECORDS_MAX,
     };
     let mut search = Search::new(call, wanted, OPERATION_TIME_MAX).await?;
@@ -110,8 +110,8 @@ pub(super) async fn page(call: &Call) -> Result<Answer, Failure> {
     search.respond(records, &summary)
 }
 
-fn cursor(question: &Question) -> Result<Option<Place>, Problem> {
-    let Some(cursor) = question.parameter("cursor").filter(|it| !it.is_empty()) else {
+fn cursor(request: &ApiRequest) -> Result<Option<Place>, Problem> {
+    let Some(cursor) = request.parameter("cursor").filter(|it| !it.is_empty()) else {
         return Ok(None);
     };
     let numbers = Option::<Vec<i64>>::from_iter(cursor.split('.').map(|it| it.parse().ok()));
@@ -174,10 +174,10 @@ struct Row {
 impl<'c> Search<'c> {
     /// Waits for each response of a leader for at most `patience`.
     async fn new(call: &'c Call, wanted: Wanted, patience: Duration) -> Result<Self, Failure> {
-        let (broker, topic, question) = (&call.broker, call.name(), &call.question);
+        let (broker, topic, request) = (&call.broker, call.name(), &call.request);
         let (partitions, silent) =
-            readable_partitions(broker, topic, question.number("partition")?)?;
-        let text = question.parameter("filter").unwrap_or_default();
+            readable_partitions(broker, topic, request.number("partition")?)?;
+        let text = request.parameter("filter").unwrap_or_default();
         let text = TextSearch::compile(text, broker.shown_schemas.for_topics([topic])).await;
         Ok(Search {
             call,

@@ -73,7 +73,7 @@ pub(super) async fn produce(call: &Call) -> Result<Answer, Failure> {
     producer.send(&record).await?;
     producer.flush().await?;
     // Readers of the audit need not be allowed to read the topic.
-    audit(&call.broker, &call.caller, &call.question, &[]);
+    audit(&call.broker, &call.caller, &call.request, &[]);
     Ok(json(&json!({ "done": "produced" }))?)
 }
 

@@ -1,4 +1,4 @@
-//! A question to the HTTP API.
+//! A request to the HTTP API.
 
 use bytes::Bytes;
 use hyper::Method;
@@ -19,7 +19,7 @@ pub enum Scope {
 
 /// A request without the rest of HTTP.
 #[derive(Debug, Clone)]
-pub struct Question {
+pub struct ApiRequest {
     pub method: Method,
     /// The parts of the path, decoded.
     pub path: Vec<String>,
@@ -30,7 +30,7 @@ pub struct Question {
     target: String,
 }
 
-/// A question as brokers send it to each other.
+/// A request as brokers send it to each other.
 #[derive(Debug, Serialize, Deserialize)]
 struct Sent {
     method: String,
@@ -38,9 +38,9 @@ struct Sent {
     body: String,
 }
 
-impl Question {
+impl ApiRequest {
     /// `target` is path and query, as in a request line.
-    pub fn new(method: &str, target: &str, body: Bytes) -> Result<Question, Problem> {
+    pub fn new(method: &str, target: &str, body: Bytes) -> Result<ApiRequest, Problem> {
         let method = Method::from_bytes(method.as_bytes())
             .map_err(|_| Problem::bad_request("the HTTP method is invalid"))?;
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -53,7 +53,7 @@ impl Question {
             })
             .collect();
         let parameters = form_urlencoded::parse(query.as_bytes()).into_owned();
-        Ok(Question {
+        Ok(ApiRequest {
             method,
             path: path?,
             parameters: parameters.collect(),
@@ -127,13 +127,13 @@ impl Question {
         Bytes::from(serde_json::to_vec(&sent).unwrap_or_default())
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Question, Problem> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<ApiRequest, Problem> {
         let sent: Sent = serde_json::from_slice(bytes)
             .map_err(|error| Problem::bad_request(format!("unreadable request: {error}")))?;
-        let question = Question::new(&sent.method, &sent.target, Bytes::from(sent.body))?;
-        Ok(Question {
+        let request = ApiRequest::new(&sent.method, &sent.target, Bytes::from(sent.body))?;
+        Ok(ApiRequest {
             scope: Scope::Broker,
-            ..question
+            ..request
         })
     }
 }
@@ -143,26 +143,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_the_same_on_another_broker_but_for_its_scope() {
+    fn a_request_is_the_same_on_another_broker_but_for_its_scope() {
         let target = "/api/topics/a%2Fb/results?shop=caf%C3%A9+noir&limit=5&limit=6";
-        let question = Question::new("GET", target, Bytes::from("{}")).unwrap();
-        assert_eq!(question.path, ["api", "topics", "a/b", "results"]);
-        assert_eq!(question.parameter("shop"), Some("café noir"));
-        assert_eq!(question.number("limit"), Ok(Some(5)));
-        assert!(question.number("shop").is_err());
-        let sent = Question::decode(&question.encode()).unwrap();
+        let request = ApiRequest::new("GET", target, Bytes::from("{}")).unwrap();
+        assert_eq!(request.path, ["api", "topics", "a/b", "results"]);
+        assert_eq!(request.parameter("shop"), Some("café noir"));
+        assert_eq!(request.number("limit"), Ok(Some(5)));
+        assert!(request.number("shop").is_err());
+        let sent = ApiRequest::decode(&request.encode()).unwrap();
         assert_eq!(sent.scope, Scope::Broker);
-        assert_eq!((&sent.path, &sent.body), (&question.path, &question.body));
-        assert_eq!(sent.parameters, question.parameters);
-        assert!(Question::new("GET", "/api/%ff", Bytes::new()).is_err());
+        assert_eq!((&sent.path, &sent.body), (&request.path, &request.body));
+        assert_eq!(sent.parameters, request.parameters);
+        assert!(ApiRequest::new("GET", "/api/%ff", Bytes::new()).is_err());
     }
 
     #[test]
     fn times_are_numbers_or_texts() {
         let time = |value: &str| {
             let target = format!("/api?from={value}");
-            let question = Question::new("GET", &target, Bytes::new()).unwrap();
-            question.time("from", 5_000)
+            let request = ApiRequest::new("GET", &target, Bytes::new()).unwrap();
+            request.time("from", 5_000)
         };
         assert_eq!(time("1763805600123"), Ok(Some(1_763_805_600_123)));
         assert_eq!(
