@@ -13,7 +13,7 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::BatchRecords;
 use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
 
-use super::sieve::Sieve;
+use super::top_n_filter::TopNFilter;
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::digest::{Digest, DigestStart, Digester};
@@ -44,7 +44,7 @@ pub(super) struct Piece {
     /// The records before this offset are not read.
     pub from_offset: i64,
     pub columns: Option<Columns>,
-    /// See [`Combiner::add_sieved`].
+    /// See [`Combiner::add_candidates`].
     pub outcomes: Option<Vec<Outcome>>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct ReadAhead {
     shared: Arc<Shared>,
     /// The number of other threads, and the way to them.
     pub threads: Option<(usize, Spawn)>,
-    pub is_sieved: bool,
+    pub is_prefiltered: bool,
     /// The pieces of the next stretch, and their memory.
     open: (Vec<Piece>, usize),
     begun: VecDeque<Begun>,
@@ -96,7 +96,7 @@ struct Shared {
 #[derive(Debug)]
 struct Task {
     pieces: Vec<Piece>,
-    sieve: Option<Sieve>,
+    top_n_filter: Option<TopNFilter>,
     /// With the most bytes that the digest may have.
     digest: Option<(DigestStart, usize)>,
     now_ms: i64,
@@ -105,14 +105,14 @@ struct Task {
 
 impl ReadAhead {
     /// No piece is added once the stretches have `bytes_max`. With 0, there is one at a time.
-    pub fn new(plan: &Arc<Plan>, sieve: Option<Sieve>, bytes_max: usize) -> ReadAhead {
-        let sieved = sieve.and_then(|it| Some((it.wanted_columns(plan)?, it.wanted)));
-        let wanted = Vec::from_iter((0..plan.inputs().len()).map(|input| match &sieved {
+    pub fn new(plan: &Arc<Plan>, top_n_filter: Option<TopNFilter>, bytes_max: usize) -> ReadAhead {
+        let prefiltered = top_n_filter.and_then(|it| Some((it.wanted_columns(plan)?, it.wanted)));
+        let wanted = Vec::from_iter((0..plan.inputs().len()).map(|input| match &prefiltered {
             Some((wanted, _)) => wanted.get(input).cloned().map(Arc::new),
             None => plan.wanted_of(input).map(Arc::new),
         }));
         let places = |it: &Option<Arc<Wanted>>| it.as_ref().and_then(|it| it.columns_of(it));
-        let scale = sieved
+        let scale = prefiltered
             .as_ref()
             .map_or(1, |(_, rows)| rows / ROWS_PER_STRETCH);
         // These estimates depend on how their input is divided.
@@ -131,14 +131,14 @@ impl ReadAhead {
                 tasks: Mutex::default(),
             }),
             threads: None,
-            is_sieved: sieved.is_some(),
+            is_prefiltered: prefiltered.is_some(),
             open: Default::default(),
             begun: VecDeque::new(),
             offsets: BTreeMap::new(),
             stretch_bytes: STRETCH_BYTES * scale.clamp(1, 8),
             bytes_max,
             // A digest has only one sample for the warnings, so the first stretch gets none.
-            resting: if is_divisible && sieved.is_none() {
+            resting: if is_divisible && prefiltered.is_none() {
                 1
             } else {
                 usize::MAX
@@ -183,7 +183,7 @@ impl ReadAhead {
     pub fn begin(
         &mut self,
         combiner: &Combiner,
-        sieve: impl FnOnce() -> Option<Sieve>,
+        top_n_filter: impl FnOnce() -> Option<TopNFilter>,
         now_ms: i64,
     ) {
         let (pieces, bytes) = std::mem::take(&mut self.open);
@@ -208,10 +208,10 @@ impl ReadAhead {
             bytes,
             wants_digest: digest.is_some(),
         });
-        let sieve = self.is_sieved.then(sieve).flatten();
+        let top_n_filter = self.is_prefiltered.then(top_n_filter).flatten();
         lock(&self.shared.tasks).push_back(Task {
             pieces,
-            sieve,
+            top_n_filter,
             digest,
             now_ms,
             result: sender,
@@ -274,8 +274,8 @@ impl Shared {
             return false;
         };
         self.decode(&mut task.pieces);
-        if let Some(sieve) = task.sieve {
-            sieve.apply(&self.plan, &self.places, &mut task.pieces);
+        if let Some(top_n_filter) = task.top_n_filter {
+            top_n_filter.apply(&self.plan, &self.places, &mut task.pieces);
         }
         let digest = (task.digest).and_then(|it| self.digest(it, &task.pieces, task.now_ms));
         if digest.is_some() {
@@ -342,7 +342,7 @@ impl Shared {
         let (source, places) = (piece.source, self.places_of(piece.source));
         Ok(match (&piece.columns, &piece.outcomes) {
             (Some(columns), Some(outcomes)) => {
-                combiner.add_sieved(source, columns, places, outcomes, now_ms)?
+                combiner.add_candidates(source, columns, places, outcomes, now_ms)?
             }
             (Some(columns), None) => {
                 combiner

@@ -1,4 +1,4 @@
-//! The sieve, the threads and the spill change no answer.
+//! The top-N filter, the threads and the spill change no answer.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -2,8 +2,9 @@
 //!
 //! There is no second engine. An [`AdHoc`] statement is lowered to the plan of a job, and a
 //! [`Run`] feeds that job's combine and merge itself. `scan` orders the batches that the caller
-//! fetches, `ahead` decodes them on several threads, and `sieve` drops the losers of a top-N.
-//! `spill` moves state to disk, and `rows` turns the job's results into the rows of the query.
+//! fetches, `ahead` decodes them on several threads, and `top_n_filter` drops the losers of a
+//! top-N. `spill` moves state to disk, and `rows` turns the job's results into the rows of the
+//! query.
 
 mod ahead;
 mod columns;
@@ -17,10 +18,10 @@ mod order;
 mod rows;
 mod run;
 mod scan;
-mod sieve;
 pub mod skipping;
 mod spill;
 mod time_pattern;
+mod top_n_filter;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

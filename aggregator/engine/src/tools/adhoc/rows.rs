@@ -15,7 +15,7 @@ use super::columns::in_zone;
 use super::order::{
     Keys, Kinds, compare, is_ambiguous, key_of, owned, sorted_positions, with_types,
 };
-use super::sieve::Sieve;
+use super::top_n_filter::TopNFilter;
 use crate::compiled::plan::Plan;
 use crate::compiled::upserts::UpsertKey;
 use crate::engine::health::{SortedValues, Warning};
@@ -147,9 +147,9 @@ impl Rows {
     }
 
     /// `None` unless the rows are a top-N of results that never change.
-    pub fn sieve(&self) -> Option<Sieve> {
+    pub fn top_n_filter(&self) -> Option<TopNFilter> {
         let is_top = self.is_sorted() && (1..usize::MAX).contains(&self.limit);
-        (is_top && !self.has_upserts()).then(|| Sieve {
+        (is_top && !self.has_upserts()).then(|| TopNFilter {
             order: self.order.clone(),
             wanted: self.wanted(),
             cutoff: self.cutoff.clone().filter(|it| !is_ambiguous(it)),

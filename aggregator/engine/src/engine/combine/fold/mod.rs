@@ -2,13 +2,13 @@
 
 pub mod ahead;
 pub(super) mod bypass;
+mod candidates;
 mod columns;
 mod event_columns;
 mod events;
 mod joined;
 pub(super) mod known_rows;
 mod rows;
-mod sieved;
 pub(super) mod tables;
 mod upserts;
 

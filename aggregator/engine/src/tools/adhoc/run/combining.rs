@@ -24,7 +24,7 @@ impl Run {
             return Ok(None);
         }
         let opened = self.open_pieces(now_ms);
-        (self.ahead).begin(&self.combiner, || self.rows.sieve(), now_ms);
+        (self.ahead).begin(&self.combiner, || self.rows.top_n_filter(), now_ms);
         match (self.ahead.take()?, opened) {
             // Earlier pieces may hold the memory that is lacking.
             (Some(stretch), Ok(_) | Err(ReadError::Memory(_))) => self.stretch = stretch,
@@ -59,7 +59,7 @@ impl Run {
                 outcomes: None,
             });
             if is_full {
-                (self.ahead).begin(&self.combiner, || self.rows.sieve(), now_ms);
+                (self.ahead).begin(&self.combiner, || self.rows.top_n_filter(), now_ms);
             }
         }
         Ok(has_read)
@@ -118,7 +118,7 @@ impl Run {
             }
         }
         // The candidates of a top-N raise the cutoff for the next stretches.
-        let has_candidates = self.ahead.is_sieved && self.combiner.pending_bytes() > 0;
+        let has_candidates = self.ahead.is_prefiltered && self.combiner.pending_bytes() > 0;
         if self.stretch.pieces.is_empty() && !has_candidates {
             return Ok(None);
         }

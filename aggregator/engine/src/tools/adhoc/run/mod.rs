@@ -166,7 +166,7 @@ impl Run {
         Run {
             // Where watermarks advance, each piece decides which one comes next.
             ahead: match is_bounded {
-                true => ReadAhead::new(&plan, rows.sieve(), ahead_bytes),
+                true => ReadAhead::new(&plan, rows.top_n_filter(), ahead_bytes),
                 false => ReadAhead::new(&plan, None, 0),
             },
             stretch: Stretch::default(),

@@ -27,7 +27,7 @@ const USUAL_TIMES: Range<i64> = -62_135_596_800_000..253_370_764_800_000;
 
 /// The state of a top-N when a stretch is begun.
 #[derive(Debug)]
-pub(super) struct Sieve {
+pub(super) struct TopNFilter {
     pub order: Vec<OrderKey>,
     /// OFFSET and LIMIT together; at least 1.
     pub wanted: usize,
@@ -86,8 +86,8 @@ fn members(tree: &Tree) -> Option<Vec<(&str, Member<'_>)>> {
     takes_all.then(|| shown.collect())?
 }
 
-impl Sieve {
-    /// The columns to decode of each input. `None` if the plan cannot be sieved.
+impl TopNFilter {
+    /// The columns to decode of each input. `None` if the plan cannot be prefiltered.
     pub fn wanted_columns(&self, plan: &Plan) -> Option<Vec<Wanted>> {
         let tree = plan.tree.as_deref().filter(|_| plan.latest.is_none())?;
         let members = members(tree)?;
