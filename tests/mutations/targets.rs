@@ -3,12 +3,12 @@
 use streamgauge_engine::check::compile_rules;
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::decode::WriterSchema;
+use streamgauge_engine::dry_run::DryRun;
 use streamgauge_engine::explain::explain;
 use streamgauge_engine::export::{ExportOptions, to_flink};
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::schema::{SchemaText, SchemaType};
-use streamgauge_engine::trial::Trial;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_results::promql::{Query, Selector};
 
@@ -164,16 +164,16 @@ fn run(plan: &Plan, records: &[&[u8]]) -> Vec<Vec<u8>> {
         return Vec::new();
     };
     let sources = Vec::from_iter((0..plan.inputs().len()).map(|input| source_id(input, 0)));
-    let mut trial = Trial::new(plan.clone(), &sources, NOW_MS);
+    let mut dry_run = DryRun::new(plan.clone(), &sources, NOW_MS);
     for source in sources.iter().rev() {
-        match trial.add(*source, &batch) {
-            Ok(()) => trial.end(*source).expect("the source is assigned"),
+        match dry_run.add(*source, &batch) {
+            Ok(()) => dry_run.end(*source).expect("the source is assigned"),
             // The record names a schema, and there is no registry.
             Err(reason) if reason.starts_with("schema ") => return Vec::new(),
             Err(reason) => panic!("the job has failed: {reason}"),
         }
     }
-    let outcome = trial.conclude().expect("no record makes a job fail");
+    let outcome = dry_run.conclude().expect("no record makes a job fail");
     outcome.warnings(plan);
     let results = outcome.outputs.results.into_iter();
     Vec::from_iter(results.filter_map(|result| Some(result.value?.to_vec())))

@@ -46,7 +46,7 @@ fn start(name: &str) -> Option<Broker> {
 }
 
 #[test]
-fn a_trial_has_the_empty_windows_between_its_records() {
+fn a_dry_run_has_the_empty_windows_between_its_records() {
     let Some(broker) = start("job-test-zeros") else {
         return;
     };
@@ -140,7 +140,7 @@ fn begin(wire: &mut Wire, name: &'static str, n: u32) -> EndTxnRequest {
 }
 
 #[test]
-fn a_trial_leaves_out_aborted_and_open_transactions() {
+fn a_dry_run_leaves_out_aborted_and_open_transactions() {
     let Some(broker) = start("job-test-transactions") else {
         return;
     };

@@ -28,7 +28,7 @@ pub use engine::{combine, health, loss_meter, merge, runs, snapshot, version};
 pub use formats::{decode, encode, schema};
 pub use parser::migrate;
 pub use query::expression;
-pub use tools::{adhoc, explain, export, remedy, source_query, trial};
+pub use tools::{adhoc, dry_run, explain, export, remedy, source_query};
 pub use types::{blindness, codec, decimal, diagnostic, levels, message, regexp, share, value};
 pub use validation::{binding, catalogue, change, changelog, check, cycle, in_place, parallelism};
 pub use windowing::{accumulator, emission, incomplete, partial, watermark, window};

@@ -203,7 +203,7 @@ impl Sources {
         sources.all(|source| source.is_some_and(|source| source.exists))
     }
 
-    /// The plan for a trial of an aggregation or a flow.
+    /// The plan for a dry run of an aggregation or a flow.
     pub fn plan(&self, job: &Declaration) -> Result<Plan, OperationError> {
         let mut job = self.as_new(job)?;
         if let Some(reason) = unmatched_pattern(&job.stored()) {

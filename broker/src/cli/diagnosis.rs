@@ -9,10 +9,10 @@ use streamgauge_engine::catalogue;
 use streamgauge_engine::check::{SourceTopic, compile_over};
 use streamgauge_engine::declaration::Declaration;
 use streamgauge_engine::declaration::StoredJob;
+use streamgauge_engine::dry_run::{Outcome, on_unreadable};
 use streamgauge_engine::health::{self, Warning, WarningKind};
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::remedy::is_missing_time;
-use streamgauge_engine::trial::{Outcome, on_unreadable};
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
 use tokio::time::{Instant, timeout_at};
@@ -30,19 +30,20 @@ const QUICK: Bounds = Bounds {
     table_records_max: 5_000,
     bytes_max: 32 << 20,
 };
-/// `apply` gives up the trial of one declaration after this time, and all trials after the second.
-const TRIAL_TIME_MAX: Duration = Duration::from_secs(3);
-const TRIALS_TIME_MAX: Duration = Duration::from_secs(10);
+/// `apply` gives up the dry run of one declaration after this time, and all dry runs after the
+/// second.
+const DRY_RUN_TIME_MAX: Duration = Duration::from_secs(3);
+const DRY_RUNS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The values that the trials so far have given, by topic.
+/// The values that the dry runs so far have given, by topic.
 #[derive(Debug, Default)]
-pub(super) struct Trials {
+pub(super) struct DryRuns {
     results: BTreeMap<String, Vec<Vec<u8>>>,
     sampler: Sampler,
 }
 
-impl Trials {
-    /// Keeps the results of a trial for the rules that are declared over them.
+impl DryRuns {
+    /// Keeps the results of a dry run for the rules that are declared over them.
     pub fn note_results(&mut self, topic: &str, outcome: &Outcome) {
         let results = outcome.outputs.results.iter().rev();
         let values = results.filter_map(|result| Some(result.value.as_deref()?.to_vec()));
@@ -50,7 +51,7 @@ impl Trials {
         self.results.insert(topic.to_owned(), values.collect());
     }
 
-    /// Evaluates rules on the results of their source's trial, or else on its newest results.
+    /// Evaluates rules on the results of their source's dry run, or else on its newest results.
     pub async fn try_rules(
         &mut self,
         connect: &ConnectArgs,
@@ -77,7 +78,7 @@ impl Trials {
         Ok(health::of_results(&plan, results))
     }
 
-    /// The warnings of a trial on the few newest records, and what it tells of late ones.
+    /// The warnings of a dry run on the few newest records, and what it tells of late ones.
     async fn try_quickly(
         &mut self,
         connect: &ConnectArgs,
@@ -94,7 +95,7 @@ impl Trials {
         let sample = self.sampler.read(connect, &plan, QUICK, |_| true).await?;
         let outcome = sample::run(&plan, sample.records).map_err(CommandError::Refused)?;
         self.note_results(&job.topic, &outcome);
-        let mut warnings = of_trial(&plan, &outcome);
+        let mut warnings = of_dry_run(&plan, &outcome);
         if !warnings.is_empty() && super::formats::warn(connect, job, &plan).await {
             warnings.clear();
         }
@@ -114,8 +115,8 @@ impl Trials {
     }
 }
 
-/// The warnings of a trial, the most serious first.
-pub(super) fn of_trial(plan: &Plan, outcome: &Outcome) -> Vec<Warning> {
+/// The warnings of a dry run, the most serious first.
+pub(super) fn of_dry_run(plan: &Plan, outcome: &Outcome) -> Vec<Warning> {
     let (warnings, reasons) = (outcome.warnings(plan), outcome.unreadable());
     // A misspelled time field makes all records unreadable, and its own warning has the remedy.
     let lacks_field = warnings
@@ -183,7 +184,7 @@ pub(super) fn warn(topic: &str, warnings: &[Warning]) {
 }
 
 /// The declarations with rules last, so that the results that they evaluate have been tried.
-pub(super) fn in_trial_order<'d>(
+pub(super) fn in_dry_run_order<'d>(
     declarations: impl IntoIterator<Item = &'d Declaration>,
 ) -> Vec<&'d Declaration> {
     let mut ordered = Vec::from_iter(declarations);
@@ -202,19 +203,19 @@ pub(super) async fn after_apply(
     jobs: &Jobs,
 ) {
     let sources = Sources::look_up(client, declared).await;
-    let mut trials = Trials::default();
-    let end = Instant::now() + TRIALS_TIME_MAX;
-    for job in in_trial_order(declared) {
+    let mut dry_runs = DryRuns::default();
+    let end = Instant::now() + DRY_RUNS_TIME_MAX;
+    for job in in_dry_run_order(declared) {
         let certain = sources.warnings(job);
         warn(&job.topic, &certain);
         let now = Instant::now();
-        let is_tried = !job.rules.is_empty() && trials.results.contains_key(&job.from.topic);
+        let is_tried = !job.rules.is_empty() && dry_runs.results.contains_key(&job.from.topic);
         if now >= end || changed.contains(&job.from.topic.as_str()) && !is_tried {
             continue;
         }
-        let trial = trials.try_quickly(connect, &sources, job);
+        let dry_run = dry_runs.try_quickly(connect, &sources, job);
         // The user may not be allowed to read the source. The job itself warns in any case.
-        let tried = timeout_at(end.min(now + TRIAL_TIME_MAX), trial).await;
+        let tried = timeout_at(end.min(now + DRY_RUN_TIME_MAX), dry_run).await;
         let (mut warnings, tried) = tried.ok().and_then(Result::ok).unwrap_or_default();
         warnings.retain(|it| {
             it.kind != WarningKind::MissingField || certain.iter().all(|own| own.kind != it.kind)

@@ -9,7 +9,7 @@ use super::ConnectArgs;
 use super::report::warn_about;
 
 /// Warns of each topic that a job reads as JSON, although it has another format. Returns true if it
-/// has warned, since the warnings of a trial then only name the consequences.
+/// has warned, since the warnings of a dry run then only name the consequences.
 pub(super) async fn warn(connect: &ConnectArgs, job: &Declaration, plan: &Plan) -> bool {
     let Ok(client) = connect.connect_briefly().await else {
         return false;

@@ -20,7 +20,7 @@ use super::error::CommandError;
 use super::report::runnable;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
-use super::{life, trial};
+use super::{dry_run, life};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobCommand {
@@ -30,9 +30,9 @@ pub(super) enum JobCommand {
     Describe(DescribeArgs),
     /// Run a declaration on the most recent records and print the results, without changing
     /// anything.
-    Test(trial::TestArgs),
+    Test(dry_run::TestArgs),
     /// Print the execution plan of a job or a declaration.
-    Explain(trial::ExplainArgs),
+    Explain(dry_run::ExplainArgs),
     /// Pause a job. It keeps its state and its source offsets.
     Pause(life::JobArgs),
     /// Resume a paused job.
@@ -70,8 +70,8 @@ async fn dispatch(command: JobCommand) -> Result<(), CommandError> {
     match command {
         JobCommand::List(args) => list(&args).await,
         JobCommand::Describe(args) => describe(&args).await,
-        JobCommand::Test(args) => trial::test(&args).await,
-        JobCommand::Explain(args) => trial::explain(&args).await,
+        JobCommand::Test(args) => dry_run::test(&args).await,
+        JobCommand::Explain(args) => dry_run::explain(&args).await,
         JobCommand::Pause(args) => life::pause(&args).await,
         JobCommand::Resume(args) => life::resume(&args).await,
         JobCommand::Reset(args) => life::reset(&args).await,

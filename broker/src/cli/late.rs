@@ -1,13 +1,13 @@
 //! The notes of `apply` about late records. It asks the job for those that it has lost, since a
-//! trial has few records.
+//! dry run has few records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use streamgauge_client::Client;
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::dry_run::Outcome;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::trial::Outcome;
 use streamgauge_jobs::status::{JobState, JobStatus};
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use super::report::warn_about;
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
-/// A trial's findings on late records.
+/// A dry run's findings on late records.
 pub(super) struct Tried {
     plan: Plan,
     advice: Option<String>,

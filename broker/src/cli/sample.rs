@@ -7,10 +7,10 @@ use bytes::Bytes;
 use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
 use streamgauge_engine::declaration::Format;
 use streamgauge_engine::decode::{DecodeError, Schemas, split_schema_id};
+use streamgauge_engine::dry_run::{DryRun, Outcome};
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::schema::SchemaText;
-use streamgauge_engine::trial::{Outcome, Trial};
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::error::CommandError;
@@ -204,18 +204,18 @@ fn keep_newest(records: &mut Records, wanted: usize) {
 /// Runs a job over records, and ends all its windows after them.
 pub(super) fn run(plan: &Plan, mut sources: Records) -> Result<Outcome, String> {
     let mut unread: Vec<i32> = sources.keys().copied().collect();
-    let mut trial =
-        Trial::with_empty_windows(plan.clone(), &unread, streamgauge_process::clock::now_ms());
-    while let Some(source) = trial.pick(&unread) {
+    let mut dry_run =
+        DryRun::with_empty_windows(plan.clone(), &unread, streamgauge_process::clock::now_ms());
+    while let Some(source) = dry_run.pick(&unread) {
         match sources.get_mut(&source).and_then(VecDeque::pop_front) {
-            Some(record) => trial.add(source, &batch_of(&record)?)?,
+            Some(record) => dry_run.add(source, &batch_of(&record)?)?,
             None => {
-                trial.end(source)?;
+                dry_run.end(source)?;
                 unread.retain(|other| *other != source);
             }
         }
     }
-    trial.conclude()
+    dry_run.conclude()
 }
 
 pub(super) fn batch_of(record: &ConsumedRecord) -> Result<Bytes, String> {

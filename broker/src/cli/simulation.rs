@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 use streamgauge_client::ConsumedRecord;
 use streamgauge_engine::check::compile_over;
 use streamgauge_engine::declaration::{Clock, Declaration, ResultKey};
+use streamgauge_engine::dry_run::{DryRun, Outcome};
 use streamgauge_engine::flow::{source_id, split_source};
 use streamgauge_engine::health::Fates;
 use streamgauge_engine::plan::{EventTime, Plan};
-use streamgauge_engine::trial::{Outcome, Trial};
 use streamgauge_operations::backtest::{Report, test_on};
 use streamgauge_operations::sources::Sources;
 
-use super::diagnosis::{of_trial, warn};
+use super::diagnosis::{of_dry_run, warn};
 use super::error::CommandError;
 use super::sample::{Records, batch_of};
 
@@ -77,7 +77,7 @@ impl Simulation {
         let outcome = run(plan, records, self.until_ms);
         let outcome =
             outcome.map_err(|reason| CommandError::Refused(format!("{}: {reason}", plan.topic)))?;
-        warn(&plan.topic, &of_trial(plan, &outcome));
+        warn(&plan.topic, &of_dry_run(plan, &outcome));
         let fates = outcome.fates();
         if fates.late + fates.unreadable > 0 {
             let (topic, late, unreadable) = (&plan.topic, fates.late, fates.unreadable);
@@ -147,7 +147,7 @@ fn run(plan: &Plan, mut records: Records, until_ms: i64) -> Result<Outcome, Stri
     };
     let times = records.values().flatten().map(|it| it.timestamp);
     let mut now_ms = times.min().unwrap_or(until_ms);
-    let mut trial = Trial::simulated(plan.clone(), &sources, now_ms);
+    let mut dry_run = DryRun::simulated(plan.clone(), &sources, now_ms);
     loop {
         // Of two records with one timestamp, that of a table comes first.
         let heads = records.iter().filter_map(|(source, it)| {
@@ -160,18 +160,18 @@ fn run(plan: &Plan, mut records: Records, until_ms: i64) -> Result<Outcome, Stri
             break;
         };
         now_ms = now_ms.max(record.timestamp);
-        trial.advance_clock(now_ms)?;
+        dry_run.advance_clock(now_ms)?;
         if matches!(time_of(source), Some(EventTime::Processing)) {
-            trial.advance_watermark(source, now_ms - 1)?;
+            dry_run.advance_watermark(source, now_ms - 1)?;
         }
-        trial.add(source, &batch_of(&record)?)?;
+        dry_run.add(source, &batch_of(&record)?)?;
     }
-    trial.advance_clock(until_ms)?;
+    dry_run.advance_clock(until_ms)?;
     for source in sources {
         match time_of(source) {
-            Some(_) => trial.advance_watermark(source, until_ms - 1)?,
-            None => trial.end(source)?,
+            Some(_) => dry_run.advance_watermark(source, until_ms - 1)?,
+            None => dry_run.end(source)?,
         }
     }
-    trial.conclude()
+    dry_run.conclude()
 }

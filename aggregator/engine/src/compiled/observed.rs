@@ -58,12 +58,12 @@ pub struct Observed {
     pub(crate) unconverted: Failures,
     /// See [`Row::repeated_times`].
     pub(crate) repeated_times: u64,
-    /// Merge's evaluation failures, in the outcome of a trial.
+    /// Merge's evaluation failures, in the outcome of a dry run.
     pub(crate) failures: Failures,
-    /// The disorder of the records, in the outcome of a trial.
+    /// The disorder of the records, in the outcome of a dry run.
     pub(crate) disorder: Disorder,
     pub(crate) change_faults: ChangeFaults,
-    /// Not in digests. The counts of nodes are known only once a trial or a query has added them.
+    /// Not in digests. The counts of nodes are known only once a dry run or a query has added them.
     pub(crate) passages: BTreeMap<Place, Passage>,
     /// By input: when a sample was last dropped for a newer one.
     replaced_at_ms: Vec<Option<i64>>,

@@ -2,8 +2,8 @@
 //! hints, Flink export, and the query for the records behind a result.
 
 pub mod adhoc;
+pub mod dry_run;
 pub mod explain;
 pub mod export;
 pub mod remedy;
 pub mod source_query;
-pub mod trial;

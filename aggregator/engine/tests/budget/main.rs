@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use streamgauge_engine::check::compile;
 use streamgauge_engine::combine::{Combiner, CombinerConfig};
+use streamgauge_engine::dry_run::DryRun;
 use streamgauge_engine::merge::operator::Extent;
 use streamgauge_engine::merge::{Merger, MergerConfig};
-use streamgauge_engine::trial::Trial;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 use streamgauge_protocol::compression::{Compression, compress, decompress};
 
@@ -442,11 +442,11 @@ fn empty_headers_count_towards_the_size_of_a_record() {
     batch.push(0, None, Some(b"{}"), &vec![header; 2_000_000]);
     let batch = batch.build().unwrap();
     let text = "topic: t\nfrom: { topic: s }\ndead_letter: { topic: d }";
-    let mut trial = Trial::new(compile("t", text).unwrap(), &[0], 0);
+    let mut dry_run = DryRun::new(compile("t", text).unwrap(), &[0], 0);
     let ((outputs, _), peak_bytes) = allocator::peak_of(|| {
-        trial.add(0, &batch).unwrap();
-        trial.end(0).unwrap();
-        trial.finish().unwrap()
+        dry_run.add(0, &batch).unwrap();
+        dry_run.end(0).unwrap();
+        dry_run.finish().unwrap()
     });
     assert_eq!((outputs.results.len(), outputs.dead_letters.len()), (0, 1));
     assert!(peak_bytes <= PEAK_BYTES_MAX, "{peak_bytes}");

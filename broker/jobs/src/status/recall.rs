@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_cluster::cluster::node::Node;
+use streamgauge_engine::dry_run::DryRun;
 use streamgauge_engine::health::{self, InputHealth, Warning, WarningKind};
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::trial::Trial;
 use streamgauge_process::{blocking, clock};
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 
@@ -114,7 +114,7 @@ fn examine(
     let mut sources: Vec<i32> = batches.iter().map(|(source, ..)| *source).collect();
     sources.dedup();
     let now_ms = clock::now_ms();
-    let mut trial = Trial::new(plan.clone(), &sources, now_ms);
+    let mut dry_run = DryRun::new(plan.clone(), &sources, now_ms);
     let mut health = Health::default();
     let mut times = BTreeMap::new();
     for (source, header, _) in &mut batches {
@@ -125,18 +125,18 @@ fn examine(
     }
     batches.sort_by_key(|(_, header, _)| header.max_timestamp);
     for (source, header, batch) in &batches {
-        let before = trial.counters().bad.clone();
-        trial.add(*source, batch).ok()?;
-        for (reason, bad) in &trial.counters().bad {
+        let before = dry_run.counters().bad.clone();
+        dry_run.add(*source, batch).ok()?;
+        for (reason, bad) in &dry_run.counters().bad {
             let more = bad.count - before.get(reason).map_or(0, |bad| bad.count);
             if more > 0 {
                 health.note_unreadable(reason, more);
             }
         }
-        health.update(&mut status, plan, trial.counters(), header.max_timestamp);
+        health.update(&mut status, plan, dry_run.counters(), header.max_timestamp);
     }
-    health.update(&mut status, plan, trial.counters(), i64::MAX);
-    let mut warnings = health::of_records(plan, &trial.conclude().ok()?.counters);
+    health.update(&mut status, plan, dry_run.counters(), i64::MAX);
+    let mut warnings = health::of_records(plan, &dry_run.conclude().ok()?.counters);
     // A few records say nothing about a filter for rare ones.
     warnings.retain(|warning| warning.kind != WarningKind::AllLeftOutByWhere);
     Some((status.blindness, warnings))

@@ -8,8 +8,8 @@ use proptest::sample::{select, subsequence};
 use serde_json::{Value, json};
 use streamgauge_engine::check::compile;
 use streamgauge_engine::declaration::ChartType;
+use streamgauge_engine::dry_run::DryRun;
 use streamgauge_engine::merge::ResultRecord;
-use streamgauge_engine::trial::Trial;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 
@@ -151,10 +151,10 @@ fn run(sql: &str, records: &[Record]) -> Vec<ResultRecord> {
         batch.push(T0 + minute * MINUTE, None, Some(value.as_bytes()), &[]);
     }
     let plan = compile("t", job("t", sql)).unwrap();
-    let mut trial = Trial::new(plan, &[0], T0 + MINUTES * MINUTE);
-    trial.add(0, &batch.build().unwrap()).unwrap();
-    trial.end(0).unwrap();
-    trial.finish().unwrap().0.results
+    let mut dry_run = DryRun::new(plan, &[0], T0 + MINUTES * MINUTE);
+    dry_run.add(0, &batch.build().unwrap()).unwrap();
+    dry_run.end(0).unwrap();
+    dry_run.finish().unwrap().0.results
 }
 
 impl Case {

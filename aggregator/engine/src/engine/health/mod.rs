@@ -83,7 +83,7 @@ pub enum WarningKind {
     NumbersAsTexts,
     AllLeftOutByWhere,
     AllLeftOutByHaving,
-    /// Only a trial has this.
+    /// Only a dry run has this.
     NothingJoined,
     /// Some table lookups found no row.
     LookupsMissed,

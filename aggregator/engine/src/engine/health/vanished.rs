@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
     use crate::query::syntax::PARSED;
-    use crate::tools::trial::Trial;
+    use crate::tools::dry_run::DryRun;
     use crate::validation::check::compile;
 
     const START_MS: i64 = 1_767_268_801_000;
@@ -228,10 +228,12 @@ mod tests {
             let value = format!(r#"{{"{name}":{second}}}"#);
             let mut batch = BatchBuilder::new();
             batch.push(START_MS, Some(b"k"), Some(value.as_bytes()), &[]);
-            // The clock of a trial stands still, so one trial would stop taking samples.
-            let mut trial = Trial::new(plan.clone(), &[0], START_MS);
-            trial.add(0, &batch.build().unwrap()).unwrap();
-            counters.observed.add(trial.counters().observed.clone(), 0);
+            // The clock of a dry run stands still, so one dry run would stop taking samples.
+            let mut dry_run = DryRun::new(plan.clone(), &[0], START_MS);
+            dry_run.add(0, &batch.build().unwrap()).unwrap();
+            counters
+                .observed
+                .add(dry_run.counters().observed.clone(), 0);
             PARSED.take();
             vanished.note(SampledFields::new(&plan, &counters), second as i64 * 1_000);
             assert_eq!(

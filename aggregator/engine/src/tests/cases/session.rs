@@ -18,8 +18,8 @@ use crate::query::expression::{compile, compile_aggregate};
 use crate::tests::flows::Rig;
 use crate::tests::stored;
 use crate::tests::trees::{Sent, final_rows};
+use crate::tools::dry_run::DryRun;
 use crate::tools::explain::explain;
-use crate::tools::trial::Trial;
 use crate::validation::check::{SourceTopic, compile_over};
 
 /// 2026-01-01T12:00:00Z.
@@ -53,7 +53,7 @@ pub const NOON_MS: i64 = 1_767_268_800_000;
 /// | `show key bounds letter` | Also prints result keys, window bounds or dead letter values. |
 ///
 /// Errors print as `error: ...`, and results as `TIMESTAMP VALUE` (`run` omits the timestamp). In
-/// keys and values, `\xNN` is a byte. `run` uses a [`Trial`]. The other commands use a [`Rig`],
+/// keys and values, `\xNN` is a byte. `run` uses a [`DryRun`]. The other commands use a [`Rig`],
 /// which checks every batch against a merger that is restored from snapshots.
 #[derive(Default)]
 pub struct Session {
@@ -240,18 +240,18 @@ impl Session {
             batch.push(NOON_MS, None, Some(&bytes(value)), &[]);
         }
         let batch = batch.build().unwrap();
-        let mut trial = Trial::new(
+        let mut dry_run = DryRun::new(
             plan(&self.declaration).unwrap(),
             &sources,
             NOON_MS + 86_400_000,
         );
         for source in &sources {
-            trial.add(*source, &batch).unwrap();
+            dry_run.add(*source, &batch).unwrap();
         }
         for source in sources {
-            trial.end(source).unwrap();
+            dry_run.end(source).unwrap();
         }
-        let (outputs, _) = trial.finish().unwrap();
+        let (outputs, _) = dry_run.finish().unwrap();
         let mut results = Vec::from_iter(outputs.results.iter().map(|result| self.result(result)));
         results.sort();
         in_lines(results.into_iter().chain(self.rejected(&outputs)))

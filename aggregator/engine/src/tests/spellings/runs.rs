@@ -21,7 +21,7 @@ use crate::tests::flows::gather;
 use crate::tests::on_disk::OnDisk;
 use crate::tests::trees::Sent;
 use crate::tools::adhoc::{AdHoc, PartitionScan, Run, RunOptions, Step, Watermarks};
-use crate::tools::trial;
+use crate::tools::dry_run;
 use crate::types::timestamp::{read_timestamp, timestamp_text};
 use crate::windowing::watermark::END_OF_TIME;
 
@@ -328,7 +328,7 @@ impl Runtime {
                 counters.observed.failures = merger.failures();
             }
         }
-        let outcome = trial::Outcome {
+        let outcome = dry_run::Outcome {
             outputs: self.outputs,
             counters,
             merge,

@@ -18,7 +18,7 @@ use crate::query::declaration::Declaration;
 use crate::tests::cluster::Cluster;
 use crate::tests::flows::Rig;
 use crate::tests::stored;
-use crate::tools::trial::Trial;
+use crate::tools::dry_run::DryRun;
 use crate::validation::check::compile;
 
 const PARTITIONS: usize = 3;
@@ -343,14 +343,14 @@ fn of_the_rows_that_fail_the_filter_only_those_with_large_values_stay() {
 }
 
 #[test]
-fn a_trial_reports_a_delete_without_a_row_unless_it_lacks_the_start_of_the_topic() {
+fn a_dry_run_reports_a_delete_without_a_row_unless_it_lacks_the_start_of_the_topic() {
     let plan = job(&total("changelog: debezium"));
     for (offset, warnings) in [(0, 1), (500, 0)] {
         let batch = BatchBuilder::new().base_offset(offset);
         let batch = batch.record(1, Some(b"1"), Some(br#"{"op":"d"}"#));
-        let mut trial = Trial::new(plan.clone(), &[0], 1);
-        trial.add(0, &batch.build().unwrap()).unwrap();
-        let found = trial.conclude().unwrap().warnings(&plan);
+        let mut dry_run = DryRun::new(plan.clone(), &[0], 1);
+        dry_run.add(0, &batch.build().unwrap()).unwrap();
+        let found = dry_run.conclude().unwrap().warnings(&plan);
         assert_eq!(found.len(), warnings, "{found:?}");
     }
 }
@@ -371,9 +371,9 @@ fn a_column_that_no_row_has_is_reported() {
         let plan = job(&total("changelog: debezium").replace("(n)", &format!("({column})")));
         let event = br#"{"op":"c","after":{"amount":1}}"#;
         let batch = BatchBuilder::new().record(1, Some(b"1"), Some(event));
-        let mut trial = Trial::new(plan.clone(), &[0], 1);
-        trial.add(0, &batch.build().unwrap()).unwrap();
-        let found = trial.conclude().unwrap().warnings(&plan);
+        let mut dry_run = DryRun::new(plan.clone(), &[0], 1);
+        dry_run.add(0, &batch.build().unwrap()).unwrap();
+        let found = dry_run.conclude().unwrap().warnings(&plan);
         let found = Vec::from_iter(found.iter().map(|it| it.text.as_str()));
         assert_eq!(found, expected);
     }

@@ -40,8 +40,8 @@ pub use crate::parser::{Environment, FileTables, Inspection, Samples, ScanBounds
 use crate::query::declaration::StoredJob;
 use crate::query::declaration::{Declaration, Redeclare};
 pub use crate::query::logical::ONE_ROW_TOPIC;
+use crate::tools::dry_run::unreadable_in;
 use crate::tools::remedy::ORDER_BY_TIME;
-use crate::tools::trial::unreadable_in;
 use crate::types::diagnostic::Diagnostic;
 use crate::types::message::with_help;
 pub use ahead::Spawn;

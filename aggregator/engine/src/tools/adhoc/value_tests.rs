@@ -7,7 +7,7 @@ use super::tests::answer;
 use crate::compiled::flow::source_id;
 use crate::query::declaration::Declaration;
 use crate::tests::epochs::spellings;
-use crate::tools::trial::Trial;
+use crate::tools::dry_run::DryRun;
 use crate::validation::check::compile;
 
 /// 2026-01-01T12:00:00Z.
@@ -115,21 +115,21 @@ const ORDERS: &[&str] = &[
      PATTERN (a b) DEFINE b AS <b.x> >= <a.y>)",
 ];
 
-/// The summaries of the warnings of a job's trial.
+/// The summaries of the warnings of a job's dry run.
 fn of_job(sql: &str, records: &[Value]) -> Vec<String> {
     let text = format!("topic: t\nsql: {}\n", json!(sql));
     let plan = compile("t", &text).unwrap_or_else(|error| panic!("{sql}: {error}"));
     let sources = Vec::from_iter((0..plan.inputs().len()).map(|input| source_id(input, 0)));
-    let (mut trial, mut batch) = (Trial::new(plan.clone(), &sources, 0), BatchBuilder::new());
+    let (mut dry_run, mut batch) = (DryRun::new(plan.clone(), &sources, 0), BatchBuilder::new());
     for record in records {
         batch.push(0, None, Some(record.to_string().as_bytes()), &[]);
     }
     let batch = batch.build().unwrap();
     sources
         .iter()
-        .for_each(|it| trial.add(*it, &batch).unwrap());
-    sources.iter().for_each(|it| trial.end(*it).unwrap());
-    let warnings = trial.conclude().unwrap().warnings(&plan).into_iter();
+        .for_each(|it| dry_run.add(*it, &batch).unwrap());
+    sources.iter().for_each(|it| dry_run.end(*it).unwrap());
+    let warnings = dry_run.conclude().unwrap().warnings(&plan).into_iter();
     warnings.map(|it| it.summary).collect()
 }
 

@@ -145,20 +145,20 @@ fn a_window_bound_in_an_aggregate_is_an_error_unless_it_is_a_field() {
 /// Reads records with these times, in seconds from now, lowest watermark first.
 fn run_times(plan: &Plan, partitions: &[Vec<i64>]) -> Outcome {
     let mut unread = Vec::from_iter(0..partitions.len() as i32);
-    let mut trial = Trial::new(plan.clone(), &unread, NOW_MS);
+    let mut dry_run = DryRun::new(plan.clone(), &unread, NOW_MS);
     let mut records = Vec::from_iter(partitions.iter().map(|times| (0..).zip(times)));
-    while let Some(source) = trial.pick(&unread) {
+    while let Some(source) = dry_run.pick(&unread) {
         let Some((offset, seconds)) = records[source as usize].next() else {
-            trial.end(source).unwrap();
+            dry_run.end(source).unwrap();
             unread.retain(|other| *other != source);
             continue;
         };
         let value = format!(r#"{{"t":{},"k":1}}"#, NOW_MS + seconds * 1_000);
         let batch = BatchBuilder::new().base_offset(offset);
         let batch = batch.record(NOW_MS, None, Some(value.as_bytes()));
-        trial.add(source, &batch.build().unwrap()).unwrap();
+        dry_run.add(source, &batch.build().unwrap()).unwrap();
     }
-    trial.conclude().unwrap()
+    dry_run.conclude().unwrap()
 }
 
 fn bounded(body: &str, bound: &str) -> Plan {

@@ -9,7 +9,7 @@ use super::*;
 use crate::compiled::flow::source_id;
 use crate::query::declaration::StateFormat;
 use crate::tests::stored;
-use crate::tools::trial::{Outcome, Trial};
+use crate::tools::dry_run::{DryRun, Outcome};
 use crate::validation::check::{SourceTopic, compile, compile_over};
 
 const NOW_MS: i64 = 1_767_268_801_000;
@@ -18,18 +18,18 @@ const HEAD: &str = "topic: t\ntime: record\nwindow: { tumbling: 1m }\n";
 /// `inputs` has the values of each input's records. All have the key `k`.
 fn run(plan: &Plan, inputs: &[&[&str]]) -> Outcome {
     let sources: Vec<i32> = (0..inputs.len()).map(|input| source_id(input, 0)).collect();
-    let mut trial = Trial::new(plan.clone(), &sources, NOW_MS);
+    let mut dry_run = DryRun::new(plan.clone(), &sources, NOW_MS);
     for (source, values) in sources.iter().zip(inputs).rev() {
         let mut batch = BatchBuilder::new();
         for value in *values {
             batch.push(NOW_MS, Some(b"k"), Some(value.as_bytes()), &[]);
         }
-        trial.add(*source, &batch.build().unwrap()).unwrap();
+        dry_run.add(*source, &batch.build().unwrap()).unwrap();
     }
     for source in sources {
-        trial.end(source).unwrap();
+        dry_run.end(source).unwrap();
     }
-    trial.conclude().unwrap()
+    dry_run.conclude().unwrap()
 }
 
 fn warnings_of(text: &str, inputs: &[&[&str]]) -> Vec<String> {

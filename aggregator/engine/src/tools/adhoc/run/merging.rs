@@ -7,7 +7,7 @@ use crate::engine::combine::tally::Tallies;
 use crate::engine::merge::{MergeError, Outputs};
 use crate::query::expression::SEVERAL_ROWS;
 use crate::tools::adhoc::spill::{self, Spill};
-use crate::tools::trial::Unreadable;
+use crate::tools::dry_run::Unreadable;
 
 /// Final rows go to the caller once they take this much memory.
 const READY_BYTES_MAX: usize = 1 << 20;

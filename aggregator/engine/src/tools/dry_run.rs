@@ -18,12 +18,12 @@ use crate::windowing::disorder::Disorder;
 use crate::windowing::watermark::END_OF_TIME;
 use crate::windowing::watermark::UNORDERED;
 
-/// The most results of a trial with empty windows.
+/// The most results of a dry run with empty windows.
 const RESULTS_MAX: usize = 1 << 20;
 
 /// A combiner and a merger without a log between them.
 #[derive(Debug)]
-pub struct Trial {
+pub struct DryRun {
     combiner: Combiner,
     merger: Merger,
     now_ms: i64,
@@ -31,47 +31,47 @@ pub struct Trial {
     disorder: Disorder,
     /// By source: true if its first batch is not the start of its partition.
     lacks_start: BTreeMap<i32, bool>,
-    /// Set if the trial ends with the last window of a record: the sources that have ended.
+    /// Set if the dry run ends with the last window of a record: the sources that have ended.
     ended: Option<Vec<i32>>,
     plan: Arc<Plan>,
     newest_ms: Option<i64>,
 }
 
-impl Trial {
+impl DryRun {
     /// `sources` has the [`crate::compiled::flow::source_id`] of each partition with records. These
     /// count as stored when the job begins; see [`Plan::holds_history`].
-    pub fn new(plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
-        let mut trial = Trial::live(plan, sources, now_ms);
+    pub fn new(plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
+        let mut dry_run = DryRun::live(plan, sources, now_ms);
         for source in sources {
-            trial.combiner.set_history(*source, i64::MAX);
+            dry_run.combiner.set_history(*source, i64::MAX);
         }
-        trial
+        dry_run
     }
 
-    /// Like [`Trial::new`], with the results of `empty: zero` up to the last window of a record.
-    pub fn with_empty_windows(plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
+    /// Like [`DryRun::new`], with the results of `empty: zero` up to the last window of a record.
+    pub fn with_empty_windows(plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
         let has_windows = plan.rules.is_none() && !plan.writes_records() && !plan.writes_table();
         if !has_windows || plan.forget_after_ms.is_none() {
-            return Trial::new(plan, sources, now_ms);
+            return DryRun::new(plan, sources, now_ms);
         }
-        let mut trial = Trial::simulated(plan, sources, now_ms);
+        let mut dry_run = DryRun::simulated(plan, sources, now_ms);
         for source in sources {
-            trial.combiner.set_history(*source, i64::MAX);
+            dry_run.combiner.set_history(*source, i64::MAX);
         }
-        trial.ended = Some(Vec::new());
-        trial
+        dry_run.ended = Some(Vec::new());
+        dry_run
     }
 
-    /// Like [`Trial::new`], for records that arrive after the job has begun.
-    pub fn live(mut plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
+    /// Like [`DryRun::new`], for records that arrive after the job has begun.
+    pub fn live(mut plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
         // The end of the records would otherwise give a day of empty windows.
         plan.forget_after_ms = None;
-        Trial::simulated(plan, sources, now_ms)
+        DryRun::simulated(plan, sources, now_ms)
     }
 
-    /// Like [`Trial::live`], for a caller that moves the clock and the watermarks. Such a trial has
-    /// empty windows too, so end its streams with [`Trial::advance_watermark`].
-    pub fn simulated(plan: Plan, sources: &[i32], now_ms: i64) -> Trial {
+    /// Like [`DryRun::live`], for a caller that moves the clock and the watermarks. Such a dry run
+    /// has empty windows too, so end its streams with [`DryRun::advance_watermark`].
+    pub fn simulated(plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
         let (plan, count) = (Arc::new(plan), sources.len() as i32);
         let config = CombinerConfig {
             empty_cover_interval_ms: 0,
@@ -90,7 +90,7 @@ impl Trial {
                 combiner.set_disorder(*source, UNORDERED);
             }
         }
-        Trial {
+        DryRun {
             combiner,
             merger: Merger::new(Arc::clone(&plan), 0, count, MergerConfig::default()),
             now_ms,
@@ -155,13 +155,13 @@ impl Trial {
         self.combiner.counters()
     }
 
-    /// The outputs and the counters of [`Trial::conclude`].
+    /// The outputs and the counters of [`DryRun::conclude`].
     pub fn finish(self) -> Result<(Outputs, CombinerCounters), String> {
         let outcome = self.conclude()?;
         Ok((outcome.outputs, outcome.counters))
     }
 
-    /// Ends the trial.
+    /// Ends the dry run.
     pub fn conclude(mut self) -> Result<Outcome, String> {
         for source in self.combiner.unsurveyed() {
             self.combiner.end_history(source);
@@ -260,7 +260,7 @@ pub(super) fn unreadable_in(
     })
 }
 
-/// What a job made of the records of a trial.
+/// What a job made of the records of a dry run.
 #[derive(Debug)]
 pub struct Outcome {
     pub outputs: Outputs,
@@ -316,7 +316,7 @@ impl Outcome {
         health::misused_bound(plan, &self.counters.observed).map_or(Ok(()), Err)
     }
 
-    /// The most serious first. `plan` is that of the trial.
+    /// The most serious first. `plan` is that of the dry run.
     pub fn warnings(&self, plan: &Plan) -> Vec<Warning> {
         let results = self.outputs.results.len() as u64;
         let mut warnings = health::of_run(plan, &self.counters, &self.merge, results);

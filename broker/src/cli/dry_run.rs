@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use streamgauge_engine::declaration::Declaration;
+use streamgauge_engine::dry_run::Outcome;
 use streamgauge_engine::health::count_text;
 use streamgauge_engine::plan::Plan;
-use streamgauge_engine::trial::Outcome;
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
 
 use super::ConnectArgs;
 use super::apply::read_documents;
-use super::diagnosis::{Trials, check_window_bounds, in_trial_order, of_trial, warn};
+use super::diagnosis::{DryRuns, check_window_bounds, in_dry_run_order, of_dry_run, warn};
 use super::error::CommandError;
 use super::late;
 use super::sample::{self, Bounds};
@@ -85,7 +85,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
 
 pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
     let declarations = read_documents(&args.files)?.declarations;
-    let mut trials = Trials::default();
+    let mut dry_runs = DryRuns::default();
     let sources = match args.connect.connect_briefly().await {
         Ok(mut client) => Sources::look_up(&mut client, &declarations).await,
         // Rules alone need no broker to be told where they are tried.
@@ -97,14 +97,14 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         table_records_max: u32::MAX,
         bytes_max: SAMPLE_BYTES_MAX,
     };
-    for job in in_trial_order(&declarations) {
+    for job in in_dry_run_order(&declarations) {
         warn(&job.topic, &sources.warnings(job));
         if !job.rules.is_empty() {
             eprintln!(
                 "{}: has rules; try them with streamgauge alert test",
                 job.topic
             );
-            let tried = trials.try_rules(&args.connect, &sources, job).await;
+            let tried = dry_runs.try_rules(&args.connect, &sources, job).await;
             warn(&job.topic, &tried.unwrap_or_default());
             continue;
         }
@@ -117,10 +117,10 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
         }
         sum_up(&plan, &outcome);
         if !super::formats::warn(&args.connect, job, &plan).await {
-            warn(&job.topic, &of_trial(&plan, &outcome));
+            warn(&job.topic, &of_dry_run(&plan, &outcome));
         }
         late::warn(&job.topic, outcome.on_late_records(&plan));
-        trials.note_results(&job.topic, &outcome);
+        dry_runs.note_results(&job.topic, &outcome);
     }
     Ok(())
 }
