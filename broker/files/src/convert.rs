@@ -3,13 +3,13 @@
 use indexmap::IndexMap;
 use streamgauge_engine::value::write_json_string;
 
+use crate::column_stats::position;
 use crate::error::{Place, quoted};
 use crate::number::{Number, boolean, is_placeholder};
 use crate::options::{DateOrder, Options, name_of};
 use crate::repeated_hour::RepeatedHours;
 use crate::rows::{Cell, trimmed};
 use crate::schema::{Column, Conversion};
-use crate::survey::position;
 use crate::time::{Form, Moment, TimeParser};
 
 #[derive(Clone, Copy, Debug)]

@@ -5,10 +5,10 @@ use serde_json::{Map, Value};
 use streamgauge_engine::adhoc::table::has_word;
 use streamgauge_engine::adhoc::{Fields, Row};
 
+use crate::column_stats::{ColumnStats, Profile, Spelling};
 use crate::error::{Error, flag, quoted};
 use crate::options::{Conventions, Options, Type};
 use crate::rows::{Cell, Item, Rows};
-use crate::survey::{Profile, Spelling, Survey};
 
 const SAMPLE_ROWS: usize = 200;
 const SAMPLE_BYTES: usize = 1 << 20;
@@ -60,7 +60,7 @@ pub(crate) fn nested(rows: &Rows, options: &Options) -> Result<Option<String>, E
 
 /// Ten rows that stand for the file, with each of these columns in its share of them.
 fn sample<'s>(
-    survey: &Survey,
+    stats: &ColumnStats,
     types: &IndexMap<String, Type>,
     columns: impl Iterator<Item = (&'s String, &'s Profile)> + Clone,
 ) -> Vec<Map<String, Value>> {
@@ -69,7 +69,7 @@ fn sample<'s>(
             let examples = || profile.examples_except(&[]);
             let variant = row % examples().count().max(1);
             let value = match types.get(name)? {
-                _ if profile.values() * 10 <= row as u64 * survey.rows => return None,
+                _ if profile.values() * 10 <= row as u64 * stats.rows => return None,
                 Type::Time if is_date(profile) => format!("2026-01-1{variant}"),
                 Type::Time => format!("2026-01-01T00:00:0{variant}Z"),
                 _ => examples()
@@ -85,19 +85,19 @@ fn sample<'s>(
 
 /// The columns that would be the event time if the file had no other.
 pub(crate) fn candidates<'s>(
-    survey: &'s Survey,
+    stats: &'s ColumnStats,
     types: &'s IndexMap<String, Type>,
 ) -> impl Iterator<Item = &'s String> {
-    let columns = survey.columns.iter();
+    let columns = stats.columns.iter();
     columns
-        .filter(|it| best_field(&sample(survey, types, [*it].into_iter())).is_some())
+        .filter(|it| best_field(&sample(stats, types, [*it].into_iter())).is_some())
         .map(|(name, _)| name)
 }
 
 /// No column, one, or a date with its time of day and perhaps its zone.
-pub(crate) fn choose(survey: &Survey, types: &IndexMap<String, Type>) -> Vec<String> {
-    let best = best_field(&sample(survey, types, survey.columns.iter()));
-    let Some(best) = survey
+pub(crate) fn choose(stats: &ColumnStats, types: &IndexMap<String, Type>) -> Vec<String> {
+    let best = best_field(&sample(stats, types, stats.columns.iter()));
+    let Some(best) = stats
         .columns
         .keys()
         .find(|it| Some(it.replace('"', "")) == best)
@@ -110,10 +110,10 @@ pub(crate) fn choose(survey: &Survey, types: &IndexMap<String, Type>) -> Vec<Str
             && types.get(*name) == types.get(best)
             && BOUNDS.iter().any(|it| as_start(it) == name.to_lowercase())
     };
-    let best = survey.columns.keys().find(is_its_start).unwrap_or(best);
-    let clock = time_of_day(survey, best).filter(|_| types.get(best) == Some(&Type::Time));
+    let best = stats.columns.keys().find(is_its_start).unwrap_or(best);
+    let clock = time_of_day(stats, best).filter(|_| types.get(best) == Some(&Type::Time));
     let after_clock =
-        clock.and_then(|it| survey.columns.keys().skip_while(|name| *name != it).nth(1));
+        clock.and_then(|it| stats.columns.keys().skip_while(|name| *name != it).nth(1));
     let zone =
         after_clock.filter(|it| ZONE_NAMES.contains(&&*it.to_lowercase().replace([' ', '_'], "")));
     [best]
@@ -125,16 +125,16 @@ pub(crate) fn choose(survey: &Survey, types: &IndexMap<String, Type>) -> Vec<Str
 }
 
 /// The column that completes a date: the nearest after it, or else any.
-fn time_of_day<'s>(survey: &'s Survey, date: &str) -> Option<&'s String> {
-    let (at, ..) = survey
+fn time_of_day<'s>(stats: &'s ColumnStats, date: &str) -> Option<&'s String> {
+    let (at, ..) = stats
         .columns
         .get_full(date)
         .filter(|(.., it)| is_date(it))?;
-    let mut columns = survey
+    let mut columns = stats
         .columns
         .iter()
         .skip(at + 1)
-        .chain(survey.columns.iter().take(at));
+        .chain(stats.columns.iter().take(at));
     let found = columns.find(|(name, profile)| {
         let is_named =
             has_word(name, CLOCK_WORDS) || !name.is_ascii() || **name == format!("c{}", at + 2);
@@ -144,13 +144,13 @@ fn time_of_day<'s>(survey: &'s Survey, date: &str) -> Option<&'s String> {
 }
 
 /// The warning for a chosen date whose time of day may be in a column that was not recognized.
-pub(crate) fn on_unused_clock(survey: &Survey, decided: &Conventions) -> Option<String> {
+pub(crate) fn on_unused_clock(stats: &ColumnStats, decided: &Conventions) -> Option<String> {
     let [date] = &decided.time[..] else {
         return None;
     };
-    let (at, _, profile) = survey.columns.get_full(date)?;
+    let (at, _, profile) = stats.columns.get_full(date)?;
     (is_date(profile) && decided.types.get(date) == Some(&Type::Time)).then_some(())?;
-    let (name, next) = survey.columns.get_index(at + 1)?;
+    let (name, next) = stats.columns.get_index(at + 1)?;
     let may_be_clock = next.times_of_day * 2 > next.values() || has_word(name, CLOCK_WORDS);
     (may_be_clock && !has_word(name, DURATION_WORDS)).then(|| {
         format!(

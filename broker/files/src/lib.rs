@@ -4,8 +4,8 @@
 //! several times, in memory that does not grow with it:
 //!
 //! 1. `input` finds the encoding, and `rows` the format, the delimiter and the header.
-//! 2. `survey` counts the spellings in each column. Once all files of a command are surveyed
-//!    (`draft`), `schema` derives the types.
+//! 2. `column_stats` counts the spellings in each column. Once all files of a command are scanned
+//!    (`scanned_file`), `schema` derives the types.
 //! 3. `convert` validates all rows, and finds where the clocks went back (`repeated_hour`).
 //! 4. `convert` writes the records.
 //!
@@ -16,7 +16,7 @@ pub mod output;
 
 mod flags;
 
-mod draft;
+mod scanned_file;
 
 mod reader;
 
@@ -26,7 +26,7 @@ mod schema;
 
 mod event_time;
 
-mod survey;
+mod column_stats;
 
 mod rows;
 
@@ -46,10 +46,10 @@ mod same_values_tests;
 mod tests;
 
 pub use convert::Record;
-pub use draft::Draft;
 pub use error::Error;
 pub use flags::ImportOptions;
 pub use input::{Fingerprint, Input, Progress};
 pub use limits::UPLOAD_MEMORY_BYTES;
 pub use options::{Conventions, FileFormat, Options, Type};
 pub use reader::{Reader, Report};
+pub use scanned_file::ScannedFile;

@@ -6,13 +6,13 @@ use std::ops::RangeInclusive;
 use streamgauge_engine::health::count_text;
 use streamgauge_engine::plan::timestamp_text;
 
+use crate::column_stats::ColumnStats;
 use crate::convert::{Context, Converter, Pass, Record};
 use crate::error::{Error, Place, quoted};
 use crate::input::Fingerprint;
 use crate::options::{Options, name_of};
 use crate::rows::{Item, Rows, record_bytes};
 use crate::schema::Conversion;
-use crate::survey::Survey;
 use crate::time::DAY_MS;
 
 const BAD_ROWS_SHOWN_MAX: usize = 20;
@@ -49,16 +49,16 @@ pub struct Report {
 impl Reader {
     pub(crate) fn validated(
         rows: Rows,
-        survey: &Survey,
+        stats: &ColumnStats,
         options: Options,
         converter: Converter,
         warnings: Vec<String>,
     ) -> Result<Reader, Error> {
-        // Otherwise the survey has the largest row, and only cells that may fail are left to read.
-        let may_drop_rows = survey.has_bad_rows || options.skip_bad_rows;
+        // Otherwise the scan has the largest row, and only cells that may fail are left to read.
+        let may_drop_rows = stats.has_bad_rows || options.skip_bad_rows;
         let report = Report {
             warnings,
-            largest: survey.largest.filter(|_| !may_drop_rows),
+            largest: stats.largest.filter(|_| !may_drop_rows),
             ..Report::default()
         };
         let mut reader = Reader {

@@ -1,4 +1,4 @@
-//! Decides the type and the spelling of each column from its survey.
+//! Decides the type and the spelling of each column from its statistics.
 //!
 //! A flag goes first, then the topic's type. A spelling that the column leaves open comes from the
 //! other columns, and then from the topic. A spelling that remains open is an error that names its
@@ -10,13 +10,13 @@ use indexmap::IndexMap;
 use streamgauge_engine::adhoc::table::{has_word, names_code};
 use streamgauge_engine::value::read_number;
 
-use crate::error::{Error, flag, quoted};
-use crate::options::{Conventions, DateOrder, Decimal, Options, Type, name_of};
-use crate::survey::Spelling::{
+use crate::column_stats::Spelling::{
     self, AmbiguousComma, AmbiguousPoint, Boolean, Code, Comma, Date, Instant, JsonBoolean,
     JsonNumber, LocalTime, Nested, Placeholder, Point, Text, Whole,
 };
-use crate::survey::{Example, ORDERS, Profile, Survey};
+use crate::column_stats::{ColumnStats, Example, ORDERS, Profile};
+use crate::error::{Error, flag, quoted};
+use crate::options::{Conventions, DateOrder, Decimal, Options, Type, name_of};
 
 const NUMBERS: &[Spelling] = &[
     Point,
@@ -53,7 +53,7 @@ pub(crate) struct Column {
     pub conversion: Conversion,
     /// `None` without values, or with values of several types.
     pub kind: Option<Type>,
-    /// True if the survey has shown that each cell converts.
+    /// True if the scan has shown that each cell converts.
     pub is_valid: bool,
     pub remarks: Vec<String>,
 }
@@ -71,7 +71,7 @@ impl Column {
 }
 
 pub(crate) struct Inference<'i> {
-    pub survey: &'i Survey,
+    pub stats: &'i ColumnStats,
     pub options: &'i Options,
     /// The topic's conventions, to which the decisions are added.
     pub topic: &'i mut Conventions,
@@ -82,7 +82,7 @@ pub(crate) struct Inference<'i> {
 impl Inference<'_> {
     pub fn columns(mut self) -> Result<IndexMap<String, Column>, Error> {
         let (mut columns, mut problems) = (IndexMap::new(), Vec::new());
-        for (name, profile) in &self.survey.columns {
+        for (name, profile) in &self.stats.columns {
             let warned = self.warnings.len();
             let mut decided = self.column(name, profile);
             let has_remark = decided.is_err() || self.warnings.len() > warned;
@@ -111,7 +111,7 @@ impl Inference<'_> {
     /// event time. The warnings are for the times that cannot be read without a flag.
     pub fn candidates(mut self) -> IndexMap<String, Type> {
         let (mut types, mut unreadable) = (IndexMap::new(), Vec::new());
-        for (name, profile) in &self.survey.columns {
+        for (name, profile) in &self.stats.columns {
             let is_time = self.is_kept(name, profile) && has_times(name, profile);
             let kind = match is_time {
                 true => self
@@ -390,7 +390,7 @@ impl Inference<'_> {
             None if profile.count(AMBIGUOUS) == 0 => return Ok(Decimal::Point),
             None => {
                 let numbers = self
-                    .survey
+                    .stats
                     .columns
                     .values()
                     .filter(|it| it.count(NUMBERS) == it.values());
@@ -443,7 +443,7 @@ impl Inference<'_> {
         };
         let own = likely_orders(profile);
         let dates = self
-            .survey
+            .stats
             .columns
             .values()
             .filter(|it| it.short_date.is_some() && it.count(TIMES) == it.values());

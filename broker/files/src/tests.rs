@@ -6,7 +6,7 @@ use clap::Parser;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::{Conventions, Draft, Input, Options};
+use crate::{Conventions, Input, Options, ScannedFile};
 
 #[derive(Parser)]
 struct Flags {
@@ -37,10 +37,14 @@ fn import(
     flags: &str,
     topic: &mut Conventions,
 ) -> Result<Outcome, String> {
-    outcome(draft(bytes, flags, topic)?, topic)
+    outcome(scanned_file(bytes, flags, topic)?, topic)
 }
 
-fn draft(bytes: impl AsRef<[u8]>, flags: &str, topic: &Conventions) -> Result<Draft, String> {
+fn scanned_file(
+    bytes: impl AsRef<[u8]>,
+    flags: &str,
+    topic: &Conventions,
+) -> Result<ScannedFile, String> {
     let flags = Flags::parse_from(["import"].into_iter().chain(flags.split_whitespace()));
     let options = Options {
         time_zone: flags.zone,
@@ -50,11 +54,11 @@ fn draft(bytes: impl AsRef<[u8]>, flags: &str, topic: &Conventions) -> Result<Dr
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(bytes.as_ref()).unwrap();
     let input = Input::open(file.path(), Box::new(|_, _| ())).unwrap();
-    Draft::new(input, &options, topic).map_err(|it| it.to_string())
+    ScannedFile::new(input, &options, topic).map_err(|it| it.to_string())
 }
 
-fn outcome(draft: Draft, topic: &mut Conventions) -> Result<Outcome, String> {
-    let mut reader = draft.decide(topic).map_err(|it| it.to_string())?;
+fn outcome(scanned_file: ScannedFile, topic: &mut Conventions) -> Result<Outcome, String> {
+    let mut reader = scanned_file.decide(topic).map_err(|it| it.to_string())?;
     let mut outcome = Outcome {
         warnings: reader.report.warnings.join("\n"),
         event_time: reader.report.event_time.clone(),
@@ -236,10 +240,10 @@ fn the_files_of_a_command_are_decided_alike_in_any_order() {
     ];
     for order in [[0, 1], [1, 0]] {
         let mut topic = Conventions::default();
-        let drafts = order.map(|at| draft(files[at], "", &topic).unwrap());
-        let warnings = Draft::agree(&drafts.each_ref(), &mut topic).concat();
+        let scanned_files = order.map(|at| scanned_file(files[at], "", &topic).unwrap());
+        let warnings = ScannedFile::agree(&scanned_files.each_ref(), &mut topic).concat();
         assert!(warnings.contains("'coupon' is text"), "{warnings}");
-        let outcomes = drafts.map(|it| outcome(it, &mut topic).unwrap());
+        let outcomes = scanned_files.map(|it| outcome(it, &mut topic).unwrap());
         let expected = json!({ "coupon": "2026", "day": "2026-02-01", "x": 1200 });
         assert_eq!(outcomes[order[0]].records[0], expected);
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use streamgauge_files::{Conventions, Draft, Error, Input, Options, Reader, Record};
+use streamgauge_files::{Conventions, Error, Input, Options, Reader, Record, ScannedFile};
 
 use super::error::CommandError;
 use super::report::{warn, warn_about};
@@ -18,20 +18,24 @@ pub(super) struct OpenFile {
 }
 
 impl OpenFile {
-    /// Surveys all files before it decides on the first. `decided` is called for each.
+    /// Scans all files before it decides on the first. `decided` is called for each.
     pub fn open_all(
         paths: &[impl AsRef<Path>],
         options: &Options,
         topic: &mut Conventions,
         decided: impl Fn(&mut OpenFile),
     ) -> Result<Vec<OpenFile>, CommandError> {
-        let surveyed = paths.iter().map(|it| survey(it.as_ref(), options, topic));
-        let surveyed = Result::<Vec<_>, _>::from_iter(surveyed)?;
-        let drafts = Vec::from_iter(surveyed.iter().map(|(_, draft, _)| draft));
-        Draft::agree(&drafts, topic).into_iter().for_each(warn);
-        let files = surveyed.into_iter().map(|(name, draft, progress)| {
+        let scanned = paths.iter().map(|it| stats(it.as_ref(), options, topic));
+        let scanned = Result::<Vec<_>, _>::from_iter(scanned)?;
+        let scanned_files = Vec::from_iter(scanned.iter().map(|(_, scanned_file, _)| scanned_file));
+        ScannedFile::agree(&scanned_files, topic)
+            .into_iter()
+            .for_each(warn);
+        let files = scanned.into_iter().map(|(name, scanned_file, progress)| {
             progress.reset();
-            let reader = draft.decide(topic).map_err(|error| failed(&name, &error))?;
+            let reader = scanned_file
+                .decide(topic)
+                .map_err(|error| failed(&name, &error))?;
             progress.finish_and_clear();
             let mut file = OpenFile {
                 name,
@@ -80,11 +84,11 @@ impl OpenFile {
     }
 }
 
-fn survey(
+fn stats(
     path: &Path,
     options: &Options,
     topic: &Conventions,
-) -> Result<(String, Draft, ProgressBar), CommandError> {
+) -> Result<(String, ScannedFile, ProgressBar), CommandError> {
     let name = match path.as_os_str() == "-" {
         true => "stdin".to_owned(),
         false => printable(&path.to_string_lossy()),
@@ -100,9 +104,10 @@ fn survey(
         bar.set_position(position);
     };
     let input = Input::open(path, Box::new(show)).map_err(CommandError::io(&name))?;
-    let draft = Draft::new(input, options, topic).map_err(|error| failed(&name, &error))?;
+    let scanned_file =
+        ScannedFile::new(input, options, topic).map_err(|error| failed(&name, &error))?;
     progress.finish_and_clear();
-    Ok((name, draft, progress))
+    Ok((name, scanned_file, progress))
 }
 
 pub(super) fn failed(name: &str, error: &Error) -> CommandError {

@@ -6,7 +6,7 @@ use streamgauge_engine::adhoc::Row;
 use streamgauge_engine::decode::Outline;
 
 use super::text_of;
-use crate::survey::position;
+use crate::column_stats::position;
 
 pub fn write_header<'n>(names: impl Iterator<Item = &'n String>, out: &mut String) {
     for (at, name) in names.enumerate() {

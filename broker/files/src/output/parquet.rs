@@ -25,8 +25,8 @@ use streamgauge_engine::decode::Outline;
 
 use super::text_of;
 use super::types::{self, ColumnType, DECIMAL_DIGITS, Observed};
+use crate::column_stats::position;
 use crate::error::Error;
-use crate::survey::position;
 
 /// The most columns of `SELECT *`.
 const COLUMNS_MAX: usize = 10_000;

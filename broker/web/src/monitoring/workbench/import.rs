@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use serde_json::json;
 use streamgauge_cluster::controller::decide::check_topic_name;
-use streamgauge_files::{Draft, Error, ImportOptions, Input, UPLOAD_MEMORY_BYTES};
+use streamgauge_files::{Error, ImportOptions, Input, ScannedFile, UPLOAD_MEMORY_BYTES};
 use streamgauge_operations::import::{Destination, LateRecords, Sender};
 use streamgauge_protocol::memory::BUDGET;
 use tokio::sync::Mutex;
@@ -44,7 +44,7 @@ pub(super) async fn import(call: &Call) -> Result<Answer, Failure> {
     let opened = blocking(move || -> Result<_, Error> {
         let options = ImportOptions::of_upload(arguments)?;
         let topic = &mut destination.conventions;
-        let mut file = Draft::new(input?, &options.reading(), topic)?.decide(topic)?;
+        let mut file = ScannedFile::new(input?, &options.reading(), topic)?.decide(topic)?;
         options.check_columns(&[&file.report])?;
         let pending = destination.plan(&mut file, std::iter::empty(), &options)?;
         Ok((

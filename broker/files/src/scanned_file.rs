@@ -1,8 +1,9 @@
-//! Surveys the files of a command, and then decides their columns and their event time.
+//! Scans the files of a command, and then decides their columns and their event time.
 
 use indexmap::IndexMap;
 use streamgauge_engine::diagnostic::did_you_mean;
 
+use crate::column_stats::{ColumnStats, Spelling};
 use crate::convert::{Converter, Field};
 use crate::error::{Error, flag, quoted};
 use crate::event_time;
@@ -11,7 +12,6 @@ use crate::options::{Conventions, DateOrder, Options, Type};
 use crate::reader::Reader;
 use crate::rows::Rows;
 use crate::schema::{Column, Conversion, Inference, is_ambiguous, proven_spellings};
-use crate::survey::{Spelling, Survey};
 use crate::time::TimeParser;
 
 const NAMES_SHOWN_MAX: usize = 10;
@@ -19,29 +19,25 @@ const NAMES_SHOWN_MAX: usize = 10;
 const JOINED: &str = "event_time";
 const NO_TIME: &str = "none";
 
-/// A file that has been surveyed.
-pub struct Draft {
+/// A file that has been scanned.
+pub struct ScannedFile {
     rows: Rows,
-    survey: Survey,
+    stats: ColumnStats,
     /// As the user gave them.
     flags: Options,
 }
 
-impl Draft {
-    pub fn new(input: Input, flags: &Options, topic: &Conventions) -> Result<Draft, Error> {
+impl ScannedFile {
+    pub fn new(input: Input, flags: &Options, topic: &Conventions) -> Result<ScannedFile, Error> {
         let options = inherit(flags, &mut topic.clone());
         let mut rows = Rows::detect(input, &options)?;
-        if let Some(survey) = survey_of_needed(&mut rows, &options)? {
+        if let Some(stats) = stats_of_needed(&mut rows, &options)? {
             let time = vec![NO_TIME.to_owned()];
             let flags = Options {
                 time,
                 ..flags.clone()
             };
-            return Ok(Draft {
-                rows,
-                survey,
-                flags,
-            });
+            return Ok(ScannedFile { rows, stats, flags });
         }
         rows.nested = event_time::nested(&rows, &options)?;
         if options.keeps_texts {
@@ -49,28 +45,28 @@ impl Draft {
             let rows_max = options.needs.records.filter(|_| options.read_by.is_none());
             rows.spool(&options, &|_| true, rows_max)?;
         }
-        let survey = Survey::of(&rows, &options, &parser(&rows, &options, None)?)?;
-        Ok(Draft {
+        let stats = ColumnStats::of(&rows, &options, &parser(&rows, &options, None)?)?;
+        Ok(ScannedFile {
             rows,
-            survey,
+            stats,
             flags: flags.clone(),
         })
     }
 
     /// Settles what the files decide together, so that their order does not matter. Returns
     /// warnings.
-    pub fn agree(files: &[&Draft], topic: &mut Conventions) -> Vec<String> {
+    pub fn agree(files: &[&ScannedFile], topic: &mut Conventions) -> Vec<String> {
         if files.len() < 2 {
             return Vec::new();
         }
         let (decimal, order) =
-            proven_spellings(files.iter().flat_map(|it| it.survey.columns.values()));
+            proven_spellings(files.iter().flat_map(|it| it.stats.columns.values()));
         topic.decimal = topic.decimal.or(decimal);
         topic.date_order = topic.date_order.or(order);
         let (mut first, mut mixed) = (IndexMap::new(), IndexMap::new());
         for file in files {
             for (name, kind) in file.candidates(topic).0 {
-                let is_open = file.survey.columns[&name].is_untyped;
+                let is_open = file.stats.columns[&name].is_untyped;
                 if is_open && *first.entry(name.clone()).or_insert(kind) != kind {
                     mixed.entry(name).or_insert(&file.rows.input.name);
                 }
@@ -90,30 +86,30 @@ impl Draft {
     /// Makes all decisions, adds them to those of the `topic`, and validates the rows.
     pub fn decide(mut self, topic: &mut Conventions) -> Result<Reader, Error> {
         let mut options = inherit(&self.flags, topic);
-        // An earlier file of the command may have chosen the event time since the survey.
+        // An earlier file of the command may have chosen the event time since the scan.
         if !options.time.is_empty() && !options.keeps_texts {
             let nested = event_time::nested(&self.rows, &options)?;
             if nested != self.rows.nested {
                 self.rows.nested = nested;
-                self.survey =
-                    Survey::of(&self.rows, &options, &parser(&self.rows, &options, None)?)?;
+                self.stats =
+                    ColumnStats::of(&self.rows, &options, &parser(&self.rows, &options, None)?)?;
             }
         }
         let mut warnings = std::mem::take(&mut self.rows.warnings);
-        let (rows, survey) = (&self.rows, &self.survey);
-        check_names(survey, &options)?;
+        let (rows, stats) = (&self.rows, &self.stats);
+        check_names(stats, &options)?;
         warnings.extend(on_missing_year(&options));
-        warnings.extend(on_changed_columns(survey, topic));
-        warnings.extend(on_wrapped_rows(survey));
+        warnings.extend(on_changed_columns(stats, topic));
+        warnings.extend(on_wrapped_rows(stats));
         let (types, unreadable) = self.candidates(topic);
         let is_chosen = options.time.is_empty();
         if is_chosen {
-            topic.time = event_time::choose(survey, &types);
+            topic.time = event_time::choose(stats, &types);
             options.time.clone_from(&topic.time);
             warnings.extend(unreadable.into_iter().filter(|_| topic.time.is_empty()));
         }
         let columns = self.inference(&options, topic, &mut warnings).columns()?;
-        warnings.extend(event_time::on_unused_clock(survey, topic).filter(|_| is_chosen));
+        warnings.extend(event_time::on_unused_clock(stats, topic).filter(|_| is_chosen));
         let usual = parser(rows, &options, None)?;
         let fields = IndexMap::from_iter(columns.into_iter().map(|(name, column)| {
             let mut field = Field::new(&name, column, usual.clone());
@@ -122,9 +118,9 @@ impl Draft {
         }));
         let of_event_time = parser(rows, &options, options.time_format.as_deref())?;
         let converter = with_event_time(fields, &topic.time, of_event_time);
-        let others = event_time::candidates(survey, &types);
+        let others = event_time::candidates(stats, &types);
         let others = listed(others.filter(|it| is_chosen && !topic.time.contains(it)));
-        let mut reader = Reader::validated(self.rows, &self.survey, options, converter, warnings)?;
+        let mut reader = Reader::validated(self.rows, &self.stats, options, converter, warnings)?;
         if !others.is_empty() {
             reader.report.event_time += &format!(" Other candidates for --time: {others}.");
         }
@@ -148,7 +144,7 @@ impl Draft {
         warnings: &'i mut Vec<String>,
     ) -> Inference<'i> {
         Inference {
-            survey: &self.survey,
+            stats: &self.stats,
             options,
             topic,
             has_semicolons: self.rows.has_semicolons(),
@@ -159,7 +155,7 @@ impl Draft {
 
 /// Reads only the columns that a query names. `None` if it needs others too: for the event time, to
 /// settle a spelling, or to suggest a name.
-fn survey_of_needed(rows: &mut Rows, options: &Options) -> Result<Option<Survey>, Error> {
+fn stats_of_needed(rows: &mut Rows, options: &Options) -> Result<Option<ColumnStats>, Error> {
     let fields = options.needs.fields.as_ref();
     let has_flags = !options.time.is_empty() || !options.types.is_empty();
     let Some(fields) = fields.filter(|_| options.read_by.is_some() && !has_flags) else {
@@ -170,15 +166,15 @@ fn survey_of_needed(rows: &mut Rows, options: &Options) -> Result<Option<Survey>
         &|name| options.is_read(name),
         options.needs.records,
     )?;
-    let survey = Survey::of(rows, options, &parser(rows, options, None)?)?;
+    let stats = ColumnStats::of(rows, options, &parser(rows, options, None)?)?;
     let has = |field: &String| {
-        survey
+        stats
             .columns
             .keys()
             .any(|it| it == field || !rows.is_cut && it.eq_ignore_ascii_case(field))
     };
-    if fields.iter().all(has) && !survey.columns.values().any(is_ambiguous) {
-        return Ok(Some(survey));
+    if fields.iter().all(has) && !stats.columns.values().any(is_ambiguous) {
+        return Ok(Some(stats));
     }
     rows.forget_spool();
     Ok(None)
@@ -244,18 +240,18 @@ fn with_event_time(
 }
 
 /// Fails if the file lacks a column of the event time.
-fn check_names(survey: &Survey, options: &Options) -> Result<(), Error> {
-    let is_missing = |name: &&String| *name != NO_TIME && !survey.columns.contains_key(*name);
+fn check_names(stats: &ColumnStats, options: &Options) -> Result<(), Error> {
+    let is_missing = |name: &&String| *name != NO_TIME && !stats.columns.contains_key(*name);
     let Some(name) = options
         .time
         .iter()
         .find(is_missing)
-        .filter(|_| survey.rows > 0)
+        .filter(|_| stats.rows > 0)
     else {
         return Ok(());
     };
-    let hint = did_you_mean(name, survey.columns.keys().map(String::as_str));
-    let hint = hint.unwrap_or_else(|| format!("it has {}", listed(survey.columns.keys())));
+    let hint = did_you_mean(name, stats.columns.keys().map(String::as_str));
+    let hint = hint.unwrap_or_else(|| format!("it has {}", listed(stats.columns.keys())));
     Err(Error::Invalid(format!(
         "has no column {} for the event time ({hint}); help: name one with --time, or use --time {NO_TIME}",
         quoted(name)
@@ -273,32 +269,32 @@ fn on_missing_year(options: &Options) -> Option<String> {
 }
 
 /// A renamed column would be NULL for the topic's jobs.
-fn on_changed_columns(survey: &Survey, topic: &Conventions) -> Option<String> {
+fn on_changed_columns(stats: &ColumnStats, topic: &Conventions) -> Option<String> {
     let missing = listed(
         topic
             .types
             .keys()
-            .filter(|it| !survey.columns.contains_key(*it)),
+            .filter(|it| !stats.columns.contains_key(*it)),
     );
     let new = listed(
-        survey
+        stats
             .columns
             .keys()
             .filter(|it| !topic.types.contains_key(*it))
-            .filter(|it| survey.columns[*it].count(&[Spelling::Nested]) == 0),
+            .filter(|it| stats.columns[*it].count(&[Spelling::Nested]) == 0),
     );
     let new = if new.is_empty() {
         new
     } else {
         format!(", and has {new}")
     };
-    (!missing.is_empty() && survey.rows > 0)
+    (!missing.is_empty() && stats.rows > 0)
         .then(|| format!("unlike earlier records, the file lacks {missing}{new}"))
 }
 
 /// APIs wrap their rows in one object.
-fn on_wrapped_rows(survey: &Survey) -> Option<String> {
-    let mut columns = survey.columns.iter().filter(|_| survey.rows == 1);
+fn on_wrapped_rows(stats: &ColumnStats) -> Option<String> {
+    let mut columns = stats.columns.iter().filter(|_| stats.rows == 1);
     let (name, _) = columns.find(|(_, it)| {
         it.examples(&[Spelling::Nested])
             .any(|it| it.text.starts_with('['))

@@ -12,7 +12,7 @@ use crate::options::{DateOrder, Decimal, Options};
 use crate::rows::{Cell, Item, Rows, record_bytes, trimmed};
 use crate::time::{Form, ShortDate, TimeParser, is_time_of_day};
 
-/// The most fields of JSON that are surveyed. Further ones are copied as they are.
+/// The most fields of JSON that are scanned. Further ones are copied as they are.
 const COLUMNS_MAX: usize = 10_000;
 const EXAMPLE_BYTES_MAX: usize = 256;
 /// A column is not searched for times once so many of its cells have failed, and none has been one.
@@ -63,7 +63,7 @@ impl fmt::Display for Example {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct ColumnStats {
     pub rows: u64,
     pub has_bad_rows: bool,
     /// The approximate size of the largest record, and its place.
@@ -97,25 +97,25 @@ pub(crate) struct Profile {
     time_failures: u32,
 }
 
-impl Survey {
-    pub fn of(rows: &Rows, options: &Options, parser: &TimeParser) -> Result<Survey, Error> {
-        let (mut survey, limits, mut bytes) = (Survey::default(), rows.input.limits, 0);
+impl ColumnStats {
+    pub fn of(rows: &Rows, options: &Options, parser: &TimeParser) -> Result<ColumnStats, Error> {
+        let (mut stats, limits, mut bytes) = (ColumnStats::default(), rows.input.limits, 0);
         rows.read(options, &mut |place, item| {
             let Item::Row(cells) = item else {
-                survey.has_bad_rows |= matches!(item, Item::Bad(_));
+                stats.has_bad_rows |= matches!(item, Item::Bad(_));
                 return Ok(());
             };
-            survey.rows += 1;
+            stats.rows += 1;
             let size = record_bytes(cells);
             bytes += size;
-            if survey.largest.is_none_or(|(most, _)| most < size) {
-                survey.largest = Some((size, place));
+            if stats.largest.is_none_or(|(most, _)| most < size) {
+                stats.largest = Some((size, place));
             }
             if bytes > limits.records_bytes {
                 return Err(not_uploadable("gives more than 256 MiB of records"));
             }
             for (at, (name, cell)) in cells.iter().enumerate() {
-                let columns = &mut survey.columns;
+                let columns = &mut stats.columns;
                 let profile = match position(columns, at, name) {
                     Some(at) => &mut columns[at],
                     None if columns.len() >= limits.columns => {
@@ -130,7 +130,7 @@ impl Survey {
             }
             Ok(())
         })?;
-        Ok(survey)
+        Ok(stats)
     }
 }
 
