@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::combine::counted_windows;
-use super::combine::tally::Tallies;
+use super::combine::offset_counts::OffsetCounts;
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::Plan;
 use crate::windowing::incomplete::{Incomplete, Loss, Overlap};
@@ -39,14 +39,17 @@ impl LossMeter {
     }
 
     /// Takes combine's counts of a batch.
-    pub fn add_tallies(&mut self, plan: &Plan, tallies: &Tallies) {
-        for (key, count) in tallies.panes.iter().flat_map(|it| &it.by_pane) {
+    pub fn add_offset_counts(&mut self, plan: &Plan, offset_counts: &OffsetCounts) {
+        for (key, count) in offset_counts.panes.iter().flat_map(|it| &it.by_pane) {
             self.add(plan, *key, count);
         }
         // The panes have the unreadable records, with their counts.
-        let has_panes = tallies.panes.as_ref().is_some_and(|it| !it.has_overflowed);
+        let has_panes = offset_counts
+            .panes
+            .as_ref()
+            .is_some_and(|it| !it.has_overflowed);
         let mut others = Incomplete::default();
-        for range in tallies.lost.ranges() {
+        for range in offset_counts.lost.ranges() {
             if !has_panes || range.cause != Loss::Unreadable {
                 others.add(range.cause, range.from, range.to);
             }

@@ -23,7 +23,7 @@ pub struct Cluster {
     runs: Option<Arc<MemoryRuns>>,
     pub mergers: Vec<Merger>,
     logs: Vec<Vec<Vec<Bytes>>>,
-    /// The first times in the batches' tallies, by partition and offset.
+    /// The first times in the batches' offset counts, by partition and offset.
     first_times: BTreeMap<(usize, i64), i64>,
     /// For each partition: the offset up to which it has been applied, also before a restore.
     reached: Vec<i64>,

@@ -8,7 +8,7 @@ use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use crate::compiled::plan::Plan;
 use crate::engine::combine::digest::{Digest, DigestStart, Digester};
-use crate::engine::combine::tally::Tallies;
+use crate::engine::combine::offset_counts::OffsetCounts;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
 use crate::formats::decode::columns::ColumnDecoder;
@@ -89,12 +89,14 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
             combiner.counters().bad
         ));
         for batch in combiner.flush(0) {
-            let tallies = combiner.flushed_tallies(batch.internal_partition).unwrap();
+            let offset_counts = combiner
+                .flushed_offset_counts(batch.internal_partition)
+                .unwrap();
             assert_eq!(
-                Tallies::decode(&tallies.encode()).unwrap().panes,
-                tallies.panes
+                OffsetCounts::decode(&offset_counts.encode()).unwrap().panes,
+                offset_counts.panes
             );
-            said.push(format!("{:?}", tallies.panes));
+            said.push(format!("{:?}", offset_counts.panes));
             let merger = &mut mergers[batch.internal_partition as usize];
             let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
             let outputs = merger
@@ -152,9 +154,11 @@ fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<S
             }
         }
         for batch in combiner.flush(0) {
-            let tallies = combiner.flushed_tallies(batch.internal_partition).unwrap();
-            said.push(format!("{:?}", tallies.panes));
-            for (source, it) in &tallies.by_source {
+            let offset_counts = combiner
+                .flushed_offset_counts(batch.internal_partition)
+                .unwrap();
+            said.push(format!("{:?}", offset_counts.panes));
+            for (source, it) in &offset_counts.by_source {
                 said.push(format!(
                     "{source}: {:?}",
                     (it.sent, it.filtered, it.unreadable)

@@ -9,7 +9,7 @@ use streamgauge_protocol::batch::BatchHeader;
 use super::remedy::Evidence;
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::{EventTime, Plan};
-use crate::engine::combine::tally::Tallies;
+use crate::engine::combine::offset_counts::OffsetCounts;
 use crate::engine::combine::{Combiner, CombinerConfig, CombinerCounters};
 use crate::engine::health::{self, Fates, Warning};
 use crate::engine::merge::{MergeError, MergeObserved, Merger, MergerConfig, Outputs};
@@ -201,10 +201,10 @@ impl DryRun {
         if !self.merger.is_done() {
             return Err("the empty windows give over a million results; help: lower --last".into());
         }
-        let tallies = self.combiner.flushed_tallies(0).into_iter();
-        for tally in tallies.flat_map(|it| it.by_source.values()) {
-            self.disorder.add(&tally.disorder);
-            self.newest_ms = self.newest_ms.max(tally.newest_ms);
+        let offset_counts = self.combiner.flushed_offset_counts(0).into_iter();
+        for source_counts in offset_counts.flat_map(|it| it.by_source.values()) {
+            self.disorder.add(&source_counts.disorder);
+            self.newest_ms = self.newest_ms.max(source_counts.newest_ms);
         }
         Ok(())
     }
@@ -223,7 +223,11 @@ fn flush_into(
     };
     let values: Vec<&[u8]> = batch.records.iter().map(|record| &record[..]).collect();
     let offset = merger.next_offset();
-    merger.note_first_time(combiner.flushed_tallies(0).and_then(Tallies::first_time_ms));
+    merger.note_first_time(
+        combiner
+            .flushed_offset_counts(0)
+            .and_then(OffsetCounts::first_time_ms),
+    );
     let mut wants_more = take(merger.apply(offset, offset + 1, &values)?);
     while wants_more && !merger.is_done() {
         wants_more = take(merger.go_on()?);

@@ -1,6 +1,6 @@
 //! The causes of unreadable records for which there is advice.
 //!
-//! A reason is a text, which is stored in dead letters and in tallies. This table is the
+//! A reason is a text, which is stored in dead letters and in offset counts. This table is the
 //! one place that relates those texts to their causes, in both directions.
 
 macro_rules! faults {

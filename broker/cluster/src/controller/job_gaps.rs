@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::tally::Missed;
+use streamgauge_engine::combine::offset_counts::Missed;
 use streamgauge_engine::incomplete::{Incomplete, Overlap};
 use streamgauge_engine::version::VERSIONS_MAX;
 use streamgauge_process::ids::base64;
@@ -278,7 +278,7 @@ pub(super) fn decide(
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::combine::tally::Cause;
+    use streamgauge_engine::combine::offset_counts::Cause;
 
     use super::*;
 

@@ -116,10 +116,12 @@ impl Running<'_> {
             self.result_bytes_max = self.task.job.cluster.result_bytes_max(&self.task.spec.name);
         }
         let epoch = self.task.spec.version.epoch;
-        let tallies = self.combiner.flushed_tallies(partials.internal_partition);
+        let offset_counts = self
+            .combiner
+            .flushed_offset_counts(partials.internal_partition);
         let batch = partials_batch(
             &partials.records,
-            tallies,
+            offset_counts,
             epoch,
             self.result_bytes_max,
             now_ms,

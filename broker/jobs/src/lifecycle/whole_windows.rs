@@ -92,7 +92,7 @@ pub async fn replaced(
             .and_then(|it| it.chain.as_ref())
             .filter(|_| plan.latest.is_none());
         let read = chain.and_then(|it| it.latest().meta.ledger.read_of(source));
-        let measured_ms = read.map_or(0, |(_, tally)| tally.disorder.behind_ms);
+        let measured_ms = read.map_or(0, |(_, source_counts)| source_counts.disorder.behind_ms);
         let by_disorder = times.map(|(least_ms, disorder_ms)| {
             let now_ms = (job.config.clock)().max(least_ms);
             least_ms
@@ -100,7 +100,7 @@ pub async fn replaced(
                 .min(now_ms)
         });
         let covering = read.filter(|(to_offset, _)| *to_offset >= offset || times.is_none());
-        let newest_ms = covering.and_then(|(_, tally)| tally.newest_ms);
+        let newest_ms = covering.and_then(|(_, source_counts)| source_counts.newest_ms);
         // An earlier reset has measured only the remaining records, and knows of the others.
         let reset = begun
             .filter(|it| it.start_offset(source) <= offset)

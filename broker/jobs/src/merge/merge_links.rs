@@ -84,10 +84,10 @@ pub struct MergeState {
     pub epoch: u64,
     /// True if all outputs of this state are committed.
     pub is_written: bool,
-    /// By source partition; see `Tally::current_at_ms`.
+    /// By source partition; see `SourceCounts::current_at_ms`.
     #[serde(default)]
     pub current_at_ms: Vec<(i32, i64)>,
-    /// Likewise; see `Tally::table`.
+    /// Likewise; see `SourceCounts::table`.
     #[serde(default)]
     pub tables: Vec<(i32, TableSummary)>,
     /// See `Merger::source_position`.
@@ -96,7 +96,7 @@ pub struct MergeState {
     /// See `Merger::floor`.
     #[serde(default)]
     pub floor: Option<i64>,
-    /// The latest event time of all sources; see `Tally::newest_ms`.
+    /// The latest event time of all sources; see `SourceCounts::newest_ms`.
     #[serde(default)]
     pub newest_ms: Option<i64>,
     /// See `Ledger::newest_by_source`.

@@ -1,4 +1,4 @@
-//! The ledger of a merge task: the sum of the tallies of the batches that it has accepted.
+//! The ledger of a merge task: the sum of the offset counts of the batches that it has accepted.
 //!
 //! It follows from the internal log alone and is part of each checkpoint, like the task's state.
 
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::combine::broadcast::TableSummary;
-use streamgauge_engine::combine::tally::{Tallies, Tally};
+use streamgauge_engine::combine::offset_counts::{OffsetCounts, SourceCounts};
 use streamgauge_engine::combine::{BadRecord, SourceCover};
 use streamgauge_engine::incomplete::{Incomplete, Loss};
 use streamgauge_engine::merge::{Dropped, Outputs};
@@ -27,45 +27,54 @@ pub struct Ledger(pub(super) BTreeMap<i32, Entry>);
 pub(super) struct Entry {
     pub to_offset: i64,
     /// All internal partitions count every record of their offsets here.
-    pub tally: Tally,
+    #[serde(rename = "tally")]
+    pub source_counts: SourceCounts,
     /// The sent records that this internal partition has found to be late, or could not evaluate.
     pub late: u64,
     pub failed: u64,
 }
 
 impl Ledger {
-    /// See [`Tally::current_at_ms`].
+    /// See [`SourceCounts::current_at_ms`].
     pub fn current_at_ms(&self) -> Vec<(i32, i64)> {
         let times = self
             .0
             .iter()
-            .map(|(source, it)| (*source, it.tally.current_at_ms));
+            .map(|(source, it)| (*source, it.source_counts.current_at_ms));
         times.filter(|(_, at_ms)| *at_ms > 0).collect()
     }
 
-    /// The greatest [`Tally::newest_ms`].
+    /// The greatest [`SourceCounts::newest_ms`].
     pub fn newest_ms(&self) -> Option<i64> {
-        self.0.values().filter_map(|it| it.tally.newest_ms).max()
+        self.0
+            .values()
+            .filter_map(|it| it.source_counts.newest_ms)
+            .max()
     }
 
-    /// The [`Tally::newest_ms`] of each source partition, less the most by which a record was ahead
-    /// of the clock. So no cap at the clock has kept a watermark from this time.
+    /// The [`SourceCounts::newest_ms`] of each source partition, less the most by which a record
+    /// was ahead of the clock. So no cap at the clock has kept a watermark from this time.
     pub fn newest_by_source(&self) -> Vec<(i32, i64)> {
         let newest = |(source, it): (&i32, &Entry)| {
-            let ahead_ms = it.tally.disorder.ahead.map_or(0, |it| it.by_ms);
-            Some((*source, it.tally.newest_ms?.saturating_sub(ahead_ms)))
+            let ahead_ms = it.source_counts.disorder.ahead.map_or(0, |it| it.by_ms);
+            Some((
+                *source,
+                it.source_counts.newest_ms?.saturating_sub(ahead_ms),
+            ))
         };
         self.0.iter().filter_map(newest).collect()
     }
 
-    /// The offset up to which a source partition was read, and the tally of those records.
-    pub fn read_of(&self, source: i32) -> Option<(i64, Tally)> {
-        self.0.get(&source).map(|it| (it.to_offset, it.tally))
+    /// The offset up to which a source partition was read, and the counts of those records.
+    pub fn read_of(&self, source: i32) -> Option<(i64, SourceCounts)> {
+        self.0
+            .get(&source)
+            .map(|it| (it.to_offset, it.source_counts))
     }
 
-    /// See [`Tally::table`].
+    /// See [`SourceCounts::table`].
     pub fn tables(&self) -> Vec<(i32, TableSummary)> {
-        let summary = |(source, it): (&i32, &Entry)| Some((*source, it.tally.table?));
+        let summary = |(source, it): (&i32, &Entry)| Some((*source, it.source_counts.table?));
         self.0.iter().filter_map(summary).collect()
     }
 
@@ -76,7 +85,10 @@ impl Ledger {
     }
 
     pub(super) fn missed(&self) -> u64 {
-        let counts = self.0.values().map(|entry| entry.tally.missed.total());
+        let counts = self
+            .0
+            .values()
+            .map(|entry| entry.source_counts.missed.total());
         counts.fold(0, u64::saturating_add)
     }
 }
@@ -93,7 +105,7 @@ pub struct LedgerWriter {
 
 struct Batch {
     /// `None` for a batch of an earlier release.
-    tallies: Option<Tallies>,
+    offset_counts: Option<OffsetCounts>,
     /// A record may have several rows, and counts once.
     troubles: BTreeMap<(i32, i64), Trouble>,
     /// The event times of the losses whose size is unknown.
@@ -106,7 +118,7 @@ struct Batch {
 enum Trouble {
     Late,
     Failed,
-    /// See [`Tallies::counted`].
+    /// See [`OffsetCounts::counted`].
     Counted,
 }
 
@@ -135,11 +147,13 @@ impl LedgerWriter {
     }
 
     /// Begins a batch that merge has accepted.
-    pub fn begin(&mut self, tallies: Option<Tallies>, late_at_ms: i64) {
-        let counted = tallies.iter().flat_map(|tallies| &tallies.counted);
+    pub fn begin(&mut self, offset_counts: Option<OffsetCounts>, late_at_ms: i64) {
+        let counted = offset_counts
+            .iter()
+            .flat_map(|offset_counts| &offset_counts.counted);
         let troubles = counted.map(|place| (*place, Trouble::Counted)).collect();
         self.batch = Some(Batch {
-            tallies,
+            offset_counts,
             troubles,
             lost: Incomplete::default(),
             late_at_ms,
@@ -147,7 +161,7 @@ impl LedgerWriter {
     }
 
     pub fn note(&mut self, plan: &Plan, outputs: &Outputs) {
-        let Some(batch) = self.batch.as_mut().filter(|it| it.tallies.is_some()) else {
+        let Some(batch) = self.batch.as_mut().filter(|it| it.offset_counts.is_some()) else {
             return;
         };
         // Returns false if an earlier row has decided for the record.
@@ -162,9 +176,9 @@ impl LedgerWriter {
             self.losses
                 .meter()
                 .add_late(plan, late.record.source_partition, late.event_time);
-            if let Some(tallies) = &mut batch.tallies {
-                let tally = tallies.by_source.entry(late.record.source_partition);
-                (tally.or_default().disorder).note_late(late.event_time, late.watermark);
+            if let Some(offset_counts) = &mut batch.offset_counts {
+                let source_counts = offset_counts.by_source.entry(late.record.source_partition);
+                (source_counts.or_default().disorder).note_late(late.event_time, late.watermark);
             }
         }
         for dead in outputs.dead_letters.iter().filter(|it| it.is_from_merge) {
@@ -188,7 +202,7 @@ impl LedgerWriter {
     /// next.
     pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, watermark_ms: i64, at_ms: i64) {
         let Some(Batch {
-            tallies: Some(tallies),
+            offset_counts: Some(offset_counts),
             troubles,
             lost,
             late_at_ms,
@@ -196,13 +210,13 @@ impl LedgerWriter {
         else {
             return;
         };
-        self.losses.filtered.skipped += tallies.skipped;
-        for (reason, bad) in &tallies.reasons {
+        self.losses.filtered.skipped += offset_counts.skipped;
+        for (reason, bad) in &offset_counts.reasons {
             let latest = (&bad.latest).into();
             count_reason(&mut self.losses.reasons, reason, bad.count, latest);
         }
         lost.add_all(&dropped.times);
-        for (source, tally) in tallies
+        for (source, source_counts) in offset_counts
             .by_source
             .iter()
             .filter(|(_, it)| it.missed.total() > 0)
@@ -212,13 +226,18 @@ impl LedgerWriter {
                 .ledger
                 .0
                 .get(source)
-                .map(|it| it.tally)
+                .map(|it| it.source_counts)
                 .unwrap_or_default();
-            let disorder_ms = before.disorder.behind_ms.max(tally.disorder.behind_ms);
+            let disorder_ms = before
+                .disorder
+                .behind_ms
+                .max(source_counts.disorder.behind_ms);
             let from_ms = before
                 .newest_ms
                 .map_or(0, |it| it.saturating_sub(disorder_ms));
-            let next_ms = tally.newest_ms.filter(|it| Some(*it) > before.newest_ms);
+            let next_ms = source_counts
+                .newest_ms
+                .filter(|it| Some(*it) > before.newest_ms);
             lost.add(
                 Loss::Missed,
                 from_ms,
@@ -231,7 +250,7 @@ impl LedgerWriter {
             }
         }
         let meter = self.losses.meter();
-        meter.add_tallies(plan, tallies);
+        meter.add_offset_counts(plan, offset_counts);
         meter.add_unmeasured(plan, lost);
         if let Some(windows) = meter.finish(plan, watermark_ms) {
             self.losses.windows = windows;
@@ -239,10 +258,14 @@ impl LedgerWriter {
         self.losses.dropped += dropped.count;
         self.losses.session_ms = self.losses.session_ms.max(dropped.session_ms);
         let troubled = |kind| troubles.values().filter(|it| **it == kind).count() as u64;
-        let sum = |count: fn(&Tally) -> u64| tallies.by_source.values().map(count).sum();
+        let sum =
+            |count: fn(&SourceCounts) -> u64| offset_counts.by_source.values().map(count).sum();
         let records: u64 = sum(|it| it.unreadable);
-        let (rows, invalid) = tallies.unreadable_rows().unwrap_or((records, 0));
-        let tables = tallies.by_source.iter().filter(|it| plan.is_table(*it.0));
+        let (rows, invalid) = offset_counts.unreadable_rows().unwrap_or((records, 0));
+        let tables = offset_counts
+            .by_source
+            .iter()
+            .filter(|it| plan.is_table(*it.0));
         let rows = rows + tables.map(|it| it.1.unreadable).sum::<u64>();
         let counts = RecentCounts {
             records: sum(|it| it.sent),
@@ -264,7 +287,9 @@ impl LedgerWriter {
         start_offset: impl Fn(i32) -> i64,
     ) {
         let Some(Batch {
-            tallies, troubles, ..
+            offset_counts,
+            troubles,
+            ..
         }) = self.batch.take()
         else {
             return;
@@ -275,8 +300,13 @@ impl LedgerWriter {
             for (source, _) in troubles.keys().filter(|(source, _)| *source >= 0) {
                 self.ledger.0.entry(*source).or_default();
             }
-            for (source, tally) in tallies.iter().flat_map(|it| &it.by_source) {
-                self.ledger.0.entry(*source).or_default().tally.add(tally);
+            for (source, source_counts) in offset_counts.iter().flat_map(|it| &it.by_source) {
+                self.ledger
+                    .0
+                    .entry(*source)
+                    .or_default()
+                    .source_counts
+                    .add(source_counts);
             }
         }
         for (source, cover) in covers {
@@ -284,13 +314,13 @@ impl LedgerWriter {
                 to_offset: start_offset(source),
                 ..Entry::default()
             });
-            match &tallies {
-                Some(tallies) => {
-                    if let Some(tally) = tallies.by_source.get(&source) {
-                        entry.tally.add(tally);
+            match &offset_counts {
+                Some(offset_counts) => {
+                    if let Some(source_counts) = offset_counts.by_source.get(&source) {
+                        entry.source_counts.add(source_counts);
                     }
                 }
-                None => entry.tally.uncounted += distance(entry.to_offset, cover.to_offset),
+                None => entry.source_counts.uncounted += distance(entry.to_offset, cover.to_offset),
             }
             entry.to_offset = cover.to_offset;
         }
@@ -330,11 +360,11 @@ mod tests {
         };
         let mut writer = LedgerWriter::new(Ledger::default());
         writer.finish(covers(30), |_| 10);
-        writer.begin(Some(Tallies::default()), i64::MIN);
+        writer.begin(Some(OffsetCounts::default()), i64::MIN);
         writer.finish(covers(35), |_| 10);
         writer.begin(None, i64::MIN);
         writer.finish(covers(37), |_| 10);
         let entry = writer.ledger().0[&0];
-        assert_eq!((entry.to_offset, entry.tally.uncounted), (37, 22));
+        assert_eq!((entry.to_offset, entry.source_counts.uncounted), (37, 22));
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInput};
-use streamgauge_engine::combine::tally::{Cause, Disorder, Missed};
+use streamgauge_engine::combine::offset_counts::{Cause, Disorder, Missed};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::{Warning, WarningKind};
 use streamgauge_engine::incomplete::{Incomplete, Overlap};
@@ -190,7 +190,7 @@ impl OffsetTracker {
     pub fn disorder(&self) -> Disorder {
         let mut disorder = Disorder::default();
         for entry in self.ledgers.values().flat_map(|ledger| ledger.0.values()) {
-            disorder.add(&entry.tally.disorder);
+            disorder.add(&entry.source_counts.disorder);
         }
         disorder
     }
@@ -206,12 +206,14 @@ impl OffsetTracker {
             (partition, ledger.0.get(&source).copied().unwrap_or(unread))
         }));
         let Entry {
-            to_offset, tally, ..
+            to_offset,
+            source_counts,
+            ..
         } = self.applied(source, &entries)?;
         let entries = || entries.iter().map(|(_, entry)| entry);
         // After a crash, the records that one internal partition has may be gone for another.
-        let behind = entries().filter(|entry| entry.tally.missed_to <= to_offset);
-        let missed = behind.map(|entry| entry.tally.missed.total()).max();
+        let behind = entries().filter(|entry| entry.source_counts.missed_to <= to_offset);
+        let missed = behind.map(|entry| entry.source_counts.missed.total()).max();
         // Each line takes its offsets from those that are left, so that no line counts one twice.
         let mut left = distance(start_offset, to_offset);
         let mut take = |count: u64| {
@@ -221,10 +223,10 @@ impl OffsetTracker {
         };
         let [missed, uncounted, unreadable, filtered, sent] = [
             missed.unwrap_or(0),
-            tally.uncounted,
-            tally.unreadable,
-            tally.filtered,
-            tally.sent,
+            source_counts.uncounted,
+            source_counts.unreadable,
+            source_counts.filtered,
+            source_counts.sent,
         ]
         .map(&mut take);
         let later = self
@@ -270,10 +272,10 @@ impl OffsetTracker {
     pub fn report(&self, version: u32) -> Option<JobGapChange> {
         let mut most: BTreeMap<i32, (Missed, i64)> = BTreeMap::new();
         let entries = self.ledgers.values().flat_map(|ledger| &ledger.0);
-        for (source, entry) in entries.filter(|(_, it)| it.tally.missed.total() > 0) {
+        for (source, entry) in entries.filter(|(_, it)| it.source_counts.missed.total() > 0) {
             let (missed, to_offset) = most.entry(*source).or_default();
-            *missed = missed.plus(entry.tally.missed.minus(*missed));
-            *to_offset = entry.tally.missed_to.max(*to_offset);
+            *missed = missed.plus(entry.source_counts.missed.minus(*missed));
+            *to_offset = entry.source_counts.missed_to.max(*to_offset);
         }
         let totals = most.into_iter().filter_map(|(source, (missed, to))| {
             let (input, partition) = split_source(source);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use streamgauge_engine::changelog::Changelog;
 use streamgauge_engine::check::SourceTopic;
 use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::combine::tally::Cause;
+use streamgauge_engine::combine::offset_counts::Cause;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::Bounds;

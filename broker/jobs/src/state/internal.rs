@@ -14,7 +14,7 @@
 //!
 //! The first record of combine's batch has the epoch of its version as a header, u64 BE, unless
 //! that is 0. After a fence, batches of earlier epochs are skipped. Another header has the batch's
-//! tallies; earlier releases ignore it, like the ledger in a checkpoint.
+//! offset counts; earlier releases ignore it, like the ledger in a checkpoint.
 //!
 //! Alert rules may change while their job runs. From a "rules" on, the partition is evaluated by
 //! those of the declaration in it. So a restart evaluates each window by the rules of then, and
@@ -42,7 +42,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::check::{CompileFailure, SourceTopic, compile_skipping_rules};
-use streamgauge_engine::combine::tally::Tallies;
+use streamgauge_engine::combine::offset_counts::OffsetCounts;
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::levels::{Format, LevelError, Levels};
@@ -75,7 +75,7 @@ const HEADER_EPOCH: &str = "epoch";
 /// The derived topic's `max.message.bytes` when a batch was written. That config can change, and a
 /// replay must give the same outputs.
 const HEADER_RESULT_BYTES_MAX: &str = "result.max.bytes";
-const HEADER_TALLIES: &str = "tallies";
+const HEADER_OFFSET_COUNTS: &str = "tallies";
 
 /// The most that one internal batch may decompress to. Our own are not compressed.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
@@ -245,7 +245,7 @@ impl Fence {
 /// A batch of combine's.
 pub fn partials_batch(
     records: &[Bytes],
-    tallies: Option<&Tallies>,
+    offset_counts: Option<&OffsetCounts>,
     epoch: u64,
     result_bytes_max: Option<usize>,
     now_ms: i64,
@@ -262,16 +262,16 @@ pub fn partials_batch(
         key,
         value: Some(bytes),
     });
-    let tallies = tallies.map(Tallies::encode);
-    let of_tallies = tallies.iter().map(|bytes| Header {
-        key: HEADER_TALLIES,
+    let offset_counts = offset_counts.map(OffsetCounts::encode);
+    let of_offset_counts = offset_counts.iter().map(|bytes| Header {
+        key: HEADER_OFFSET_COUNTS,
         value: Some(bytes),
     });
-    let mut headers: Vec<_> = headers.chain(of_tallies).collect();
+    let mut headers: Vec<_> = headers.chain(of_offset_counts).collect();
     let mut builder = BatchBuilder::new();
     // A record's own head takes a few bytes, and so do the headers.
     let bytes = records.iter().map(|record| record.len() + 64);
-    builder.reserve(bytes.chain(tallies.as_ref().map(Vec::len)).sum());
+    builder.reserve(bytes.chain(offset_counts.as_ref().map(Vec::len)).sum());
     for record in records {
         builder.push(now_ms, None, Some(record), &std::mem::take(&mut headers));
     }
@@ -419,7 +419,7 @@ pub enum Entry {
         epoch: u64,
         result_bytes_max: usize,
         /// `None` for a batch of an earlier release.
-        tallies: Option<Tallies>,
+        offset_counts: Option<OffsetCounts>,
         /// True if another merge task has sent it, and not combine.
         is_exchange: bool,
     },
@@ -484,7 +484,8 @@ pub fn classify(header: &BatchHeader, batch: &Bytes) -> Result<Entry, BatchError
             epoch: number(HEADER_EPOCH).unwrap_or(0),
             result_bytes_max: number(HEADER_RESULT_BYTES_MAX)
                 .map_or(usize::MAX, |bytes| bytes as usize),
-            tallies: header(HEADER_TALLIES).and_then(|bytes| Tallies::decode(bytes).ok()),
+            offset_counts: header(HEADER_OFFSET_COUNTS)
+                .and_then(|bytes| OffsetCounts::decode(bytes).ok()),
             is_exchange: is_exchange_record(&value),
         });
     };

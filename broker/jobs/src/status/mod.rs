@@ -28,8 +28,8 @@ use streamgauge_cluster::controller::job_gaps::JobGaps;
 use streamgauge_engine::alert::Forecast;
 use streamgauge_engine::combine::CombinerCounters;
 use streamgauge_engine::combine::broadcast::Fallback;
+use streamgauge_engine::combine::offset_counts::Disorder;
 use streamgauge_engine::combine::partitioner::partition_for_key;
-use streamgauge_engine::combine::tally::Disorder;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::health::{
     Conditions, Counts, InputHealth, SampledFields, Warning, WarningKind, failing_rules, of_records,

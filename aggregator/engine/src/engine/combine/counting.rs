@@ -1,11 +1,11 @@
-//! Keeps the [tallies](super::tally) of a combiner.
+//! Keeps the [offset counts](super::offset_counts) of a combiner.
 //!
 //! The fold's own counters give the counts of many records at once. Only a record with several
 //! rows, and one that some internal partition has already, is counted by itself.
 
 use std::ops::Range;
 
-use super::tally::{Cause, Missed, Tallies, Tally};
+use super::offset_counts::{Cause, Missed, OffsetCounts, SourceCounts};
 use super::{Combiner, Internal};
 use crate::compiled::flow::split_source;
 use crate::compiled::observed::Place;
@@ -21,9 +21,9 @@ pub(super) struct Counting {
     pub left_over: u64,
     /// The least `Fold::earliest_ms` so far.
     pub earliest_ms: Option<i64>,
-    /// The part of the counters that is in tallies, or belongs into none.
+    /// The part of the counters that is in offset counts, or belongs into none.
     settled: Counts,
-    /// The skipped records that are in tallies.
+    /// The skipped records that are in offset counts.
     skipped: u64,
     /// Set while the rows of one record are folded.
     rows: Option<Rows>,
@@ -91,12 +91,12 @@ impl Internal {
 }
 
 impl Combiner {
-    /// The tallies of the last batch that was flushed for an internal partition.
-    pub fn flushed_tallies(&self, internal_partition: i32) -> Option<&Tallies> {
+    /// The offset counts of the last batch that was flushed for an internal partition.
+    pub fn flushed_offset_counts(&self, internal_partition: i32) -> Option<&OffsetCounts> {
         let internal = self
             .internals
             .get(usize::try_from(internal_partition).ok()?)?;
-        Some(&internal.flushed_tallies)
+        Some(&internal.flushed_offset_counts)
     }
 
     /// For each internal partition, the offset up to which its batches cover a source partition.
@@ -118,44 +118,45 @@ impl Combiner {
         source.missed_ahead = missed;
     }
 
-    /// Sets [`Tally::current_at_ms`], and has it sent even if the partition has no new records.
+    /// Sets [`SourceCounts::current_at_ms`], and has it sent even if the partition has no new
+    /// records.
     pub fn note_current(&mut self, source_partition: i32, at_ms: i64) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
-            source.tally.current_at_ms = at_ms;
+            source.source_counts.current_at_ms = at_ms;
         }
     }
 
     /// Gives each internal partition what was counted since the last flush.
-    pub(super) fn distribute_tallies(&mut self) {
+    pub(super) fn distribute_offset_counts(&mut self) {
         self.distribute_panes(|_| true);
         let skipped = self.counters.observed.skipped;
         let before = std::mem::replace(&mut self.counting.skipped, skipped);
         if let Some(first) = self.internals.first_mut() {
-            first.tallies.skipped += skipped.saturating_sub(before);
+            first.offset_counts.skipped += skipped.saturating_sub(before);
         }
         for (partition, source) in &mut self.sources {
             count_missed(*partition, source, &mut self.internals);
             // The disorder alone is no reason for a batch, so it waits for the next counts.
-            let uncounted = Tally {
-                disorder: source.tally.disorder,
-                ..Tally::default()
+            let uncounted = SourceCounts {
+                disorder: source.source_counts.disorder,
+                ..SourceCounts::default()
             };
-            if source.tally != uncounted {
-                let mut tally = std::mem::take(&mut source.tally);
+            if source.source_counts != uncounted {
+                let mut source_counts = std::mem::take(&mut source.source_counts);
                 // A digest tells only its watermark, and its record that is furthest ahead.
                 let by_watermark = source
                     .own_watermark()
                     .saturating_add(self.job.max_out_of_orderness_ms + 1);
-                let ahead_ms = tally.disorder.ahead.map(|it| it.event_time_ms);
-                tally.newest_ms = Some(by_watermark.max(source.newest_ms))
+                let ahead_ms = source_counts.disorder.ahead.map(|it| it.event_time_ms);
+                source_counts.newest_ms = Some(by_watermark.max(source.newest_ms))
                     .max(ahead_ms)
                     .filter(|it| *it > i64::MIN / 2);
                 let place = Place::Input(split_source(*partition).0);
                 let passage = self.counters.observed.passages.entry(place).or_default();
-                passage.kept += tally.sent;
-                passage.left_out += tally.filtered;
+                passage.kept += source_counts.sent;
+                passage.left_out += source_counts.filtered;
                 for internal in &mut self.internals {
-                    internal.tallies.add(*partition, &tally);
+                    internal.offset_counts.add(*partition, &source_counts);
                 }
             }
         }
@@ -169,7 +170,7 @@ impl Combiner {
         for internal in &mut self.internals {
             if lacks_records(internal) {
                 internal
-                    .tallies
+                    .offset_counts
                     .panes
                     .get_or_insert_default()
                     .add_all(&counts);
@@ -192,26 +193,26 @@ impl Combiner {
         }
     }
 
-    /// The tally of the records since the last call.
-    pub(super) fn settle(&mut self) -> Tally {
+    /// The counts of the records since the last call.
+    pub(super) fn settle(&mut self) -> SourceCounts {
         let now = self.counts();
         let new = now.minus(std::mem::replace(&mut self.counting.settled, now));
-        Tally {
+        SourceCounts {
             sent: new.all - new.filtered - new.unreadable,
             filtered: new.filtered,
             unreadable: new.unreadable,
-            ..Tally::default()
+            ..SourceCounts::default()
         }
     }
 
     /// Counts the last record for those internal partitions that do not have it yet.
     #[cold]
     pub(super) fn count_covered(&mut self, source: i32, offset: i64) {
-        let tally = self.settle();
+        let source_counts = self.settle();
         self.distribute_panes(|internal| offset >= internal.covered_to(source));
         for internal in &mut self.internals {
             if offset >= internal.covered_to(source) {
-                internal.tallies.add(source, &tally);
+                internal.offset_counts.add(source, &source_counts);
             }
         }
     }
@@ -234,9 +235,9 @@ impl Combiner {
         if let Some(rows) = &mut self.counting.rows
             && *rows.trouble.get_or_insert(trouble) != trouble
             && let Some(internal) = self.internals.get_mut(partition as usize)
-            && internal.tallies.counted.last() != Some(&(source, offset))
+            && internal.offset_counts.counted.last() != Some(&(source, offset))
         {
-            internal.tallies.counted.push((source, offset));
+            internal.offset_counts.counted.push((source, offset));
         }
     }
 
@@ -273,12 +274,12 @@ fn count_missed(partition: i32, source: &mut super::Source, internals: &mut [Int
         for internal in internals.iter_mut() {
             let from = offsets.start.max(internal.covered_to(partition));
             if from < to {
-                let tally = Tally {
+                let source_counts = SourceCounts {
                     missed: Missed::new(*cause, to.abs_diff(from)),
                     missed_to: to,
-                    ..Tally::default()
+                    ..SourceCounts::default()
                 };
-                internal.tallies.add(partition, &tally);
+                internal.offset_counts.add(partition, &source_counts);
             }
         }
         offsets.start = offsets.start.max(to);

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchBuilder, BatchRecords, RecordRef};
 
 use super::broadcast::{LookupStart, TableExtent, Tables};
-use super::tally::Tally;
+use super::offset_counts::SourceCounts;
 use super::{CombineError, Combiner, CombinerConfig, DELTA_SAVED_BYTES, Source};
 use crate::compiled::observed::Observed;
 use crate::compiled::plan::Plan;
@@ -103,7 +103,7 @@ struct Run {
     is_active: bool,
     skew_ms: i64,
     /// Without the leftovers.
-    tally: Tally,
+    source_counts: SourceCounts,
     leftovers: Vec<Leftover>,
 }
 
@@ -219,7 +219,7 @@ impl Digester {
             watermark: source.state.watermark,
             is_active: !source.is_quiet,
             skew_ms: source.skew_ms,
-            tally: std::mem::take(&mut source.tally),
+            source_counts: std::mem::take(&mut source.source_counts),
             leftovers,
         });
         self.sources.insert(partition, source);
@@ -371,7 +371,7 @@ impl Combiner {
         // The other broker's replica may have records that are gone here.
         self.expect_missed(run.source, Vec::new());
         if let Some(source) = self.sources.get_mut(&run.source) {
-            source.tally.add(&run.tally);
+            source.source_counts.add(&run.source_counts);
             source.readable_to = source.readable_to.max(run.to_offset);
         }
         for leftover in &run.leftovers {
@@ -460,10 +460,10 @@ impl Digest {
             put_list(out, &share.records, |out, record| put_bytes(out, record));
         });
         self.observed.encode(out);
-        for Run { tally, .. } in &self.runs {
-            put_unsigned(out, tally.sent);
-            put_unsigned(out, tally.filtered);
-            tally.disorder.encode(out);
+        for Run { source_counts, .. } in &self.runs {
+            put_unsigned(out, source_counts.sent);
+            put_unsigned(out, source_counts.filtered);
+            source_counts.disorder.encode(out);
         }
         self.observed.encode_odd_values(out);
         self.panes.encode(out);
@@ -487,7 +487,7 @@ impl Digest {
                     watermark: reader.signed()?,
                     is_active: reader.bool()?,
                     skew_ms: 0,
-                    tally: Tally::default(),
+                    source_counts: SourceCounts::default(),
                     leftovers: read_list(reader, |reader| {
                         Ok(Leftover {
                             watermark: reader.signed()?,
@@ -506,9 +506,9 @@ impl Digest {
             observed: Observed::decode(&mut reader)?,
             panes: PaneCounts::default(),
         };
-        for Run { tally, .. } in &mut digest.runs {
-            (tally.sent, tally.filtered) = (reader.unsigned()?, reader.unsigned()?);
-            tally.disorder = Disorder::decode(&mut reader)?;
+        for Run { source_counts, .. } in &mut digest.runs {
+            (source_counts.sent, source_counts.filtered) = (reader.unsigned()?, reader.unsigned()?);
+            source_counts.disorder = Disorder::decode(&mut reader)?;
         }
         digest.observed.decode_odd_values(&mut reader)?;
         digest.panes = PaneCounts::decode(&mut reader)?;

@@ -137,7 +137,7 @@ impl Combiner {
                 || watermark > sent.state.watermark
                 || state.idle != sent.state.idle
                 || source.leader_epoch != sent.leader_epoch
-                || internal.tallies.by_source.contains_key(partition);
+                || internal.offset_counts.by_source.contains_key(partition);
             let is_behind = source.next_offset < sent.to_offset;
             let is_needed = match is_behind {
                 // Merge has more than was read here. It must still wait for what comes after that.
@@ -196,7 +196,7 @@ impl Combiner {
         (internal.sent_at_ms, internal.sent_floor) = (Some(now_ms), self.floor);
         (internal.has_data, internal.is_holding_back) = (false, is_backlog);
         internal.awaits_producers = self.awaits_producers;
-        internal.flushed_tallies = std::mem::take(&mut internal.tallies);
+        internal.flushed_offset_counts = std::mem::take(&mut internal.offset_counts);
         let watermark_limit = match sole {
             true => internal.watermark,
             // The covers of other combiners move merge's watermark as well. No limit is needed,

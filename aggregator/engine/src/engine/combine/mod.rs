@@ -76,13 +76,13 @@ mod history;
 mod idleness;
 mod lanes;
 mod lost_groups;
+pub mod offset_counts;
 mod open_panes;
 pub mod pending;
 mod producers;
 mod rest;
 mod revisions;
 pub mod survey;
-pub mod tally;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,9 +118,9 @@ use idleness::Grace;
 use lanes::Lanes;
 use lost_groups::LostGroups;
 pub use lost_groups::{BlindGroup, LostGroup};
+use offset_counts::{Cause, OffsetCounts, SourceCounts};
 use open_panes::OpenPanes;
 use pending::PendingRows;
-use tally::{Cause, Tallies, Tally};
 
 /// A delta-encoded event counts with so many more pending bytes, which bounds the rows of a flush.
 const DELTA_SAVED_BYTES: usize = 10;
@@ -300,7 +300,7 @@ struct Source {
     /// The event time of the last record that was about in order, less its timestamp.
     skew_ms: i64,
     /// The records since the last flush that no internal partition has.
-    tally: Tally,
+    source_counts: SourceCounts,
     /// See [`Combiner::expect_missed`].
     missed_ahead: Vec<(Range<i64>, Cause)>,
     /// See [`revisions`].
@@ -339,9 +339,9 @@ struct Internal {
     needs_report: bool,
     /// See [`Combiner::note_awaited`].
     awaited: Option<i64>,
-    /// The tallies of the next batch, and those of the last one.
-    tallies: Tallies,
-    flushed_tallies: Tallies,
+    /// The offset counts of the next batch, and those of the last one.
+    offset_counts: OffsetCounts,
+    flushed_offset_counts: OffsetCounts,
 }
 
 impl Combiner {
@@ -520,7 +520,7 @@ impl Combiner {
                 .map_or(0, |rules| rules.source_disorder_ms),
             newest_ms: WATERMARK_MIN,
             skew_ms: 0,
-            tally: Tally::default(),
+            source_counts: SourceCounts::default(),
             missed_ahead: Vec::new(),
             results: None,
         };
@@ -690,7 +690,7 @@ impl Combiner {
         self.encode_rows();
         self.send_counts();
         self.send_summaries();
-        self.distribute_tallies();
+        self.distribute_offset_counts();
         if self.job.has_periodic_watermarks {
             self.advance_watermark_of_job();
         }

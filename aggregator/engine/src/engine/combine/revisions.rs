@@ -69,7 +69,11 @@ impl Combiner {
                 if let Some(cause) = results.add(&record) {
                     // The event time is the start of the window, its last millisecond, or its end.
                     let from_ms = record.timestamp.saturating_sub(results.lag_ms);
-                    (first.tallies.lost).add(cause, from_ms, record.timestamp.saturating_add(2));
+                    (first.offset_counts.lost).add(
+                        cause,
+                        from_ms,
+                        record.timestamp.saturating_add(2),
+                    );
                 }
             }
         }

@@ -105,14 +105,14 @@ fn count_if_none_kept(plan: &Plan, counters: &CombinerCounters, place: Place) ->
     let decoded = &counters.observed.decoded;
     if place != Place::Input(0) || plan.inputs().len() > 1 {
         let passage = counters.observed.passages.get(&place)?;
-        // The tallies of an input also have its header lines.
+        // The offset counts of an input also have its header lines.
         let count = match place {
             Place::Input(input) => passage.left_out.min(*decoded.get(input)?),
             Place::Changelog(_) | Place::Node(_) => passage.left_out,
         };
         return (passage.kept == 0).then_some(count);
     }
-    // Unlike the tallies, these counters have the elements of `unnest`, and need no flush.
+    // Unlike the offset counts, these counters have the elements of `unnest`, and need no flush.
     let left_out = counters.filtered.saturating_sub(counters.observed.skipped);
     // A record that is unreadable for another reason may have met the condition.
     let bad = counters.bad.iter().filter(|it| it.0.starts_with("where"));

@@ -69,7 +69,7 @@ fn on_bound(plan: &Plan, disorder: &Disorder) -> String {
         return BELOW_FLOOR.to_owned();
     }
     let bound_ms = plan.max_out_of_orderness_ms;
-    // The tallies that earlier releases have stored lack the disorder.
+    // The offset counts that earlier releases have stored lack the disorder.
     let needed_ms = match (disorder.behind_ms, disorder.late_by_ms) {
         (0, 0) => return UNMEASURED.to_owned(),
         (0, late_by_ms) => bound_ms.saturating_add(late_by_ms),

@@ -84,8 +84,9 @@ impl Merger {
         self.floor.as_ref().map(|floor| floor.time)
     }
 
-    /// Takes [`crate::engine::combine::tally::Tallies::first_time_ms`] before a batch, and returns
-    /// the least so far. Snapshots lack it, so the caller passes that again after a restart.
+    /// Takes [`crate::engine::combine::offset_counts::OffsetCounts::first_time_ms`] before a batch,
+    /// and returns the least so far. Snapshots lack it, so the caller passes that again after a
+    /// restart.
     pub fn note_first_time(&mut self, time_ms: Option<i64>) -> Option<i64> {
         self.first_ms = self.first_ms.into_iter().chain(time_ms).min();
         self.first_ms

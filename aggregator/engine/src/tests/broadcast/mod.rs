@@ -16,7 +16,7 @@ use crate::compiled::observed::Observed;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::broadcast::{Fallback, TableLoader, Tables};
 use crate::engine::combine::digest::{Digest, DigestStart, Digester};
-use crate::engine::combine::tally::{Tallies, Tally};
+use crate::engine::combine::offset_counts::{OffsetCounts, SourceCounts};
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::formats::decode::columns::ColumnDecoder;
@@ -140,7 +140,7 @@ struct Rig {
     worker: TableLoader,
     mergers: Vec<Merger>,
     /// One for each partition that combine sends to.
-    ledgers: Vec<BTreeMap<i32, Tally>>,
+    ledgers: Vec<BTreeMap<i32, SourceCounts>>,
     /// True once a batch was lost. Merge's counts of lookups are not exact then.
     has_crashed: bool,
     outputs: Vec<Outputs>,
@@ -269,10 +269,10 @@ impl Rig {
                 self.has_crashed = true;
                 continue;
             }
-            let tallies = self.combiner.flushed_tallies(at).unwrap().encode();
-            for (source, tally) in Tallies::decode(&tallies).unwrap().by_source {
+            let offset_counts = self.combiner.flushed_offset_counts(at).unwrap().encode();
+            for (source, source_counts) in OffsetCounts::decode(&offset_counts).unwrap().by_source {
                 let ledger = &mut self.ledgers[at as usize];
-                ledger.entry(source).or_default().add(&tally);
+                ledger.entry(source).or_default().add(&source_counts);
             }
             self.bytes += batch.records.iter().map(Bytes::len).sum::<usize>();
             batches.push_back((at, batch.records));
@@ -337,11 +337,12 @@ impl Rig {
         let dead = self.outputs.iter().flat_map(|it| &it.dead_letters);
         let mut dead = Vec::from_iter(dead.map(|it| format!("{:?}", it.letter)));
         dead.sort();
-        let tallies = self.ledgers.iter().flat_map(BTreeMap::values);
-        let tallies = tallies.map(|it| (it.sent, it.filtered, it.unreadable, it.disorder));
-        let tallies = Vec::from_iter(tallies.filter(|it| it.0 + it.1 + it.2 > 0));
+        let offset_counts = self.ledgers.iter().flat_map(BTreeMap::values);
+        let offset_counts =
+            offset_counts.map(|it| (it.sent, it.filtered, it.unreadable, it.disorder));
+        let offset_counts = Vec::from_iter(offset_counts.filter(|it| it.0 + it.1 + it.2 > 0));
         observed.passages.retain(|_, _| !self.plan.writes_upserts());
-        let counts = (lookups, observed.passages, tallies);
+        let counts = (lookups, observed.passages, offset_counts);
         (BTreeMap::from_iter(results), late, dead, counts)
     }
 }

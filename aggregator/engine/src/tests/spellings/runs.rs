@@ -10,7 +10,7 @@ use streamgauge_protocol::partitioner::partition_for_key;
 use super::Case;
 use crate::compiled::flow::{source_id, split_source};
 use crate::compiled::plan::Plan;
-use crate::engine::combine::tally::Tallies;
+use crate::engine::combine::offset_counts::OffsetCounts;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::health::{Warning, WarningKind};
 use crate::engine::merge::{MergeObserved, Merger, MergerConfig, Outputs, ResultRecord};
@@ -276,10 +276,12 @@ impl Runtime {
                 self.combiner.note_awaited(partition, awaited);
             }
             for batch in self.combiner.flush(now_ms) {
-                let tallies = self.combiner.flushed_tallies(batch.internal_partition);
+                let offset_counts = self
+                    .combiner
+                    .flushed_offset_counts(batch.internal_partition);
                 cluster.note_first_time(
                     batch.internal_partition,
-                    tallies.and_then(Tallies::first_time_ms),
+                    offset_counts.and_then(OffsetCounts::first_time_ms),
                 );
                 cluster.append(batch.internal_partition, batch.records);
             }
@@ -293,8 +295,11 @@ impl Runtime {
             let merger = &mut self.mergers[partition];
             let values = Vec::from_iter(batch.records.iter().map(|record| &record[..]));
             let offset = merger.next_offset();
-            let tallies = self.combiner.flushed_tallies(batch.internal_partition);
-            let first_ms = merger.note_first_time(tallies.and_then(Tallies::first_time_ms));
+            let offset_counts = self
+                .combiner
+                .flushed_offset_counts(batch.internal_partition);
+            let first_ms =
+                merger.note_first_time(offset_counts.and_then(OffsetCounts::first_time_ms));
             let mut outputs = merger.apply(offset, offset + 1, &values).unwrap();
             assert_eq!(outputs.refused, None);
             while !merger.is_done() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use streamgauge_engine::combine::BadRecord;
-use streamgauge_engine::combine::tally::Tallies;
+use streamgauge_engine::combine::offset_counts::OffsetCounts;
 use streamgauge_engine::merge::{MergeError, Merger, Outputs};
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
@@ -91,7 +91,7 @@ impl Running {
             if let Entry::Partials {
                 epoch,
                 result_bytes_max,
-                tallies,
+                offset_counts,
                 is_exchange,
             } = entry
                 && (epoch >= self.fence.epoch || is_exchange && self.takes_exchange(batch))
@@ -101,7 +101,7 @@ impl Running {
                 self.merger
                     .set_relieved(header.base_offset < self.relief_at);
                 self.merger.set_draining(header.base_offset < self.drain_to);
-                if !self.apply(header, batch, tallies)? {
+                if !self.apply(header, batch, offset_counts)? {
                     self.begin_pause(limits);
                     return Ok(true);
                 }
@@ -206,7 +206,7 @@ impl Running {
         &mut self,
         header: &BatchHeader,
         batch: &Bytes,
-        tallies: Option<Tallies>,
+        offset_counts: Option<OffsetCounts>,
     ) -> Result<bool, JobError> {
         let refused_before = self.merger.counters().batches_refused;
         let is_new = header.last_offset() >= self.merger.next_offset();
@@ -214,8 +214,8 @@ impl Running {
         let late_at_ms = self.merger.floor().unwrap_or(by_lateness);
         let first_ms = &mut self.ledger_writer.losses.first_ms;
         self.merger.note_first_time(*first_ms);
-        *first_ms =
-            (self.merger).note_first_time(tallies.as_ref().and_then(Tallies::first_time_ms));
+        *first_ms = (self.merger)
+            .note_first_time(offset_counts.as_ref().and_then(OffsetCounts::first_time_ms));
         let outputs = match self.work(|merger| merger.apply_batch(batch)) {
             Ok(outputs) => outputs,
             Err(MergeError::StateFull { .. }) => return Ok(false),
@@ -226,10 +226,10 @@ impl Running {
         };
         self.checkpoints.note_applied(batch.len());
         if is_new && outputs.refused.is_none() {
-            // An exchange has no tallies, but its rows may turn out late or unreadable.
-            let of_exchange = self.task.is_later_stage.then(Tallies::default);
+            // An exchange has no offset counts, but its rows may turn out late or unreadable.
+            let of_exchange = self.task.is_later_stage.then(OffsetCounts::default);
             self.ledger_writer
-                .begin(tallies.or(of_exchange), late_at_ms);
+                .begin(offset_counts.or(of_exchange), late_at_ms);
             self.batch_at_ms = header.max_timestamp;
         }
         if self.merger.counters().batches_refused > refused_before

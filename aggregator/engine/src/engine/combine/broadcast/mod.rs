@@ -267,7 +267,7 @@ impl Combiner {
         extents
     }
 
-    /// Puts the summaries that have changed into the tallies of the next flush.
+    /// Puts the summaries that have changed into the offset counts of the next flush.
     pub(super) fn send_summaries(&mut self) {
         let extents = self.table_extents();
         let Some(broadcasting) = &mut self.broadcasting else {
@@ -278,7 +278,7 @@ impl Combiner {
                 && let Some((first, _)) = now.offsets.first()
                 && let Some(source) = self.sources.get_mut(first)
             {
-                source.tally.table = Some(now.summary);
+                source.source_counts.table = Some(now.summary);
             }
         }
         broadcasting.extents = extents;

@@ -1,5 +1,5 @@
 //! The summary of a table's versions, by which a copy that is read from the topic proves that it
-//! has what merge has. Tallies carry it into merge's checkpoints.
+//! has what merge has. Offset counts carry it into merge's checkpoints.
 //!
 //! ```text
 //! position signed | history u64 LE | has rows u8, rows u64 LE | newest, deleted signed

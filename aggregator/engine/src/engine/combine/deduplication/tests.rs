@@ -150,14 +150,16 @@ impl Rig {
         outputs
     }
 
-    /// Returns the outputs and the tallies. The first `lost` batches do not reach merge.
+    /// Returns the outputs and the offset counts. The first `lost` batches do not reach merge.
     fn flush(&mut self, lost: usize) -> Vec<String> {
         let mut lines = Vec::new();
         for batch in self.combiner.flush(NOW_MS).iter().skip(lost) {
             let outputs = self.apply(batch);
             assert_eq!(outputs.refused, None);
-            let tallies = self.combiner.flushed_tallies(batch.internal_partition);
-            lines.push(format!("{tallies:?} {:?}", outputs.late));
+            let offset_counts = self
+                .combiner
+                .flushed_offset_counts(batch.internal_partition);
+            lines.push(format!("{offset_counts:?} {:?}", outputs.late));
             lines.extend((outputs.dead_letters.iter()).map(|it| format!("{:?}", it.letter)));
             for it in outputs.results {
                 let timestamp = it.value.is_some().then_some(it.timestamp);
@@ -187,7 +189,7 @@ proptest! {
     #![proptest_config(test_scale::cases(96))]
 
     #[test]
-    fn each_flush_has_the_outputs_and_the_tallies_of_all_its_events(
+    fn each_flush_has_the_outputs_and_the_offset_counts_of_all_its_events(
         flushes in vec((vec((0..2, 0..5i64, 0..5i64, any_sort_value()), 0..24), 0..9usize), 1..7),
         bytes_max in prop::sample::select(&[3 * KEY_BYTES, usize::MAX, usize::MAX][..]),
         parallelism in 1..3,

@@ -170,7 +170,7 @@ impl Combiner {
         let start = self.digest_start(&[partition]);
         let is_taken = self.add_digest(&start, ahead.digest, now_ms)?;
         if let Some(source) = self.sources.get_mut(&partition).filter(|_| is_taken) {
-            source.tally.disorder.add(&fold.meter.disorder);
+            source.source_counts.disorder.add(&fold.meter.disorder);
             source.newest_ms = source.newest_ms.max(extent.newest_ms);
         }
         Ok(is_taken)

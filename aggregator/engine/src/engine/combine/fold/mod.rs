@@ -151,7 +151,7 @@ impl Combiner {
             true => WATERMARK_MIN,
             false => others.min().unwrap_or(i64::MAX),
         };
-        // A digest has its own tallies.
+        // A digest has its own offset counts.
         self.settle();
         let job = self.job.clone();
         let (assigner, times) = match job
@@ -323,11 +323,11 @@ impl Combiner {
         if fold.joins_events {
             self.send_deferred();
         }
-        let tally = self.settle();
+        let source_counts = self.settle();
         self.counting.earliest_ms = Some(fold.earliest_ms).filter(|time| *time < i64::MAX);
         if let Some(source) = self.sources.get_mut(&fold.source_partition) {
-            source.tally.add(&tally);
-            source.tally.disorder.add(&fold.meter.disorder);
+            source.source_counts.add(&source_counts);
+            source.source_counts.disorder.add(&fold.meter.disorder);
             (source.newest_ms, source.skew_ms) = (fold.meter.newest_ms, fold.skew_ms);
             source.next_offset = fold.next_offset;
             if let Some(versions) = fold
@@ -806,7 +806,7 @@ impl Combiner {
             && !self.is_covered(fold, record.offset, 0)
             && let Some(first) = self.internals.first_mut()
         {
-            count_bad(&mut first.tallies.reasons, reason.clone())
+            count_bad(&mut first.offset_counts.reasons, reason.clone())
                 .replace(fold.source_partition, record);
         }
         count_bad(&mut self.counters.bad, reason).replace(fold.source_partition, record);
@@ -819,7 +819,7 @@ impl Combiner {
         if !self.is_covered(fold, offset, 0)
             && let Some(first) = self.internals.first_mut()
         {
-            first.tallies.lost.add_instant(Loss::Unreadable, time);
+            first.offset_counts.lost.add_instant(Loss::Unreadable, time);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::{Run, Step, Tally, Watermarks};
 use crate::engine::combine::BAD_REASONS_MAX;
-use crate::engine::combine::tally::Tallies;
+use crate::engine::combine::offset_counts::OffsetCounts;
 use crate::engine::merge::{MergeError, Outputs};
 use crate::query::expression::SEVERAL_ROWS;
 use crate::tools::adhoc::spill::{self, Spill};
@@ -70,8 +70,8 @@ impl Run {
         let offset = self.merger.next_offset();
         (self.merger).note_first_time(
             self.combiner
-                .flushed_tallies(0)
-                .and_then(Tallies::first_time_ms),
+                .flushed_offset_counts(0)
+                .and_then(OffsetCounts::first_time_ms),
         );
         let portion = self.merger.apply(offset, offset + 1, &values);
         match self.take(portion, is_stopped)? {

@@ -1,16 +1,16 @@
-//! Tallies: what became of the source offsets that a batch of partials covers.
+//! Offset counts: what became of the source offsets that a batch of partials covers.
 //!
-//! A tally is stored with its batch, and counts only if merge accepts the batch. So each offset is
-//! in one tally of each internal partition, however often combine reads it. Covered offsets that
+//! A counts is stored with its batch, and counts only if merge accepts the batch. So each offset is
+//! in one counts of each internal partition, however often combine reads it. Covered offsets that
 //! are in no count hold no record.
 //!
 //! ```text
-//! tallies   count, each: source signed32 | sent, filtered, unreadable, uncounted unsigned
+//! offset counts   count, each: source signed32 | sent, filtered, unreadable, uncounted unsigned
 //!             | missed, by cause: 4 times unsigned | missed to signed | current at signed
 //!           | counted records: count, each: source signed32 | offset signed
-//!           | for each tally: its disorder
-//!           | for each tally: has the summary of a table u8, the summary
-//!           | for each tally: has a newest time u8, that time signed
+//!           | for each counts: its disorder
+//!           | for each counts: has the summary of a table u8, the summary
+//!           | for each counts: has a newest time u8, that time signed
 //!           | the times of unreadable records | the counts by pane
 //!           | reasons: count, each: text bytes | records unsigned | the latest: source signed32
 //!             | offset, timestamp signed | value bytes | its whole length + 1, or 0, unsigned
@@ -28,10 +28,10 @@ pub use crate::windowing::disorder::{Disorder, RecordAhead};
 use crate::windowing::incomplete::Incomplete;
 use crate::windowing::pane_counts::{PaneCount, PaneCounts};
 
-/// The tallies of one batch.
+/// The offset counts of one batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tallies {
-    pub by_source: BTreeMap<i32, Tally>,
+pub struct OffsetCounts {
+    pub by_source: BTreeMap<i32, SourceCounts>,
     /// Records with several rows, by source partition and offset, that merge must not count as
     /// late, because an earlier row has decided their fate.
     pub counted: Vec<(i32, i64)>,
@@ -45,7 +45,7 @@ pub struct Tallies {
     pub skipped: u64,
 }
 
-impl Tallies {
+impl OffsetCounts {
     /// The start of the first pane with a readable record, filtered or not.
     pub fn first_time_ms(&self) -> Option<i64> {
         let mut panes = self.panes.iter().flat_map(|it| &it.by_pane);
@@ -67,7 +67,7 @@ impl Tallies {
 /// Counts of the records in some offsets of a source partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Tally {
+pub struct SourceCounts {
     /// Passed to merge, which may still find them late or unreadable.
     pub sent: u64,
     pub filtered: u64,
@@ -172,8 +172,8 @@ impl Missed {
     }
 }
 
-impl Tally {
-    pub fn add(&mut self, other: &Tally) {
+impl SourceCounts {
+    pub fn add(&mut self, other: &SourceCounts) {
         self.sent = self.sent.saturating_add(other.sent);
         self.filtered = self.filtered.saturating_add(other.filtered);
         self.unreadable = self.unreadable.saturating_add(other.unreadable);
@@ -187,43 +187,46 @@ impl Tally {
     }
 }
 
-impl Tallies {
-    pub(super) fn add(&mut self, source: i32, tally: &Tally) {
-        self.by_source.entry(source).or_default().add(tally);
+impl OffsetCounts {
+    pub(super) fn add(&mut self, source: i32, source_counts: &SourceCounts) {
+        self.by_source.entry(source).or_default().add(source_counts);
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_unsigned(&mut out, self.by_source.len() as u64);
-        for (source, tally) in &self.by_source {
+        for (source, source_counts) in &self.by_source {
             put_signed(&mut out, (*source).into());
             let counts = [
-                tally.sent,
-                tally.filtered,
-                tally.unreadable,
-                tally.uncounted,
+                source_counts.sent,
+                source_counts.filtered,
+                source_counts.unreadable,
+                source_counts.uncounted,
             ];
-            for count in counts.into_iter().chain(tally.missed.0) {
+            for count in counts.into_iter().chain(source_counts.missed.0) {
                 put_unsigned(&mut out, count);
             }
-            put_signed(&mut out, tally.missed_to);
-            put_signed(&mut out, tally.current_at_ms);
+            put_signed(&mut out, source_counts.missed_to);
+            put_signed(&mut out, source_counts.current_at_ms);
         }
         put_unsigned(&mut out, self.counted.len() as u64);
         for (source, offset) in &self.counted {
             put_signed(&mut out, (*source).into());
             put_signed(&mut out, *offset);
         }
-        for tally in self.by_source.values() {
-            tally.disorder.encode(&mut out);
+        for source_counts in self.by_source.values() {
+            source_counts.disorder.encode(&mut out);
         }
-        for tally in self.by_source.values() {
-            put_bool(&mut out, tally.table.is_some());
-            tally.table.iter().for_each(|table| table.encode(&mut out));
+        for source_counts in self.by_source.values() {
+            put_bool(&mut out, source_counts.table.is_some());
+            source_counts
+                .table
+                .iter()
+                .for_each(|table| table.encode(&mut out));
         }
-        for tally in self.by_source.values() {
-            put_bool(&mut out, tally.newest_ms.is_some());
-            tally
+        for source_counts in self.by_source.values() {
+            put_bool(&mut out, source_counts.newest_ms.is_some());
+            source_counts
                 .newest_ms
                 .iter()
                 .for_each(|it| put_signed(&mut out, *it));
@@ -249,46 +252,50 @@ impl Tallies {
     }
 
     /// Ignores further bytes, so that a later release can append fields.
-    pub fn decode(bytes: &[u8]) -> Result<Tallies, CodecError> {
-        let (mut reader, mut tallies) = (Reader::new("tallies", bytes), Tallies::default());
+    pub fn decode(bytes: &[u8]) -> Result<OffsetCounts, CodecError> {
+        let (mut reader, mut offset_counts) =
+            (Reader::new("tallies", bytes), OffsetCounts::default());
         for _ in 0..reader.count()? {
             let source = reader.signed32()?;
-            let mut tally = Tally {
+            let mut source_counts = SourceCounts {
                 sent: reader.unsigned()?,
                 filtered: reader.unsigned()?,
                 unreadable: reader.unsigned()?,
                 uncounted: reader.unsigned()?,
-                ..Tally::default()
+                ..SourceCounts::default()
             };
-            for count in &mut tally.missed.0 {
+            for count in &mut source_counts.missed.0 {
                 *count = reader.unsigned()?;
             }
-            (tally.missed_to, tally.current_at_ms) = (reader.signed()?, reader.signed()?);
-            tallies.add(source, &tally);
+            (source_counts.missed_to, source_counts.current_at_ms) =
+                (reader.signed()?, reader.signed()?);
+            offset_counts.add(source, &source_counts);
         }
         for _ in 0..reader.count()? {
-            tallies.counted.push((reader.signed32()?, reader.signed()?));
+            offset_counts
+                .counted
+                .push((reader.signed32()?, reader.signed()?));
         }
-        for tally in tallies.by_source.values_mut() {
+        for source_counts in offset_counts.by_source.values_mut() {
             if !reader.is_empty() {
-                tally.disorder = Disorder::decode(&mut reader)?;
+                source_counts.disorder = Disorder::decode(&mut reader)?;
             }
         }
-        for tally in tallies.by_source.values_mut() {
+        for source_counts in offset_counts.by_source.values_mut() {
             if !reader.is_empty() && reader.bool()? {
-                tally.table = Some(TableSummary::decode(&mut reader)?);
+                source_counts.table = Some(TableSummary::decode(&mut reader)?);
             }
         }
-        for tally in tallies.by_source.values_mut() {
+        for source_counts in offset_counts.by_source.values_mut() {
             if !reader.is_empty() && reader.bool()? {
-                tally.newest_ms = Some(reader.signed()?);
+                source_counts.newest_ms = Some(reader.signed()?);
             }
         }
         if !reader.is_empty() {
-            tallies.lost = Incomplete::decode(&mut reader)?;
+            offset_counts.lost = Incomplete::decode(&mut reader)?;
         }
         if !reader.is_empty() {
-            tallies.panes = Some(PaneCounts::decode(&mut reader)?);
+            offset_counts.panes = Some(PaneCounts::decode(&mut reader)?);
         }
         let reasons = if reader.is_empty() {
             0
@@ -304,11 +311,11 @@ impl Tallies {
                 value: reader.bytes()?.to_vec(),
                 value_bytes: (reader.unsigned32()? as usize).checked_sub(1),
             };
-            (tallies.reasons).insert(reason.into(), BadRecords { count, latest });
+            (offset_counts.reasons).insert(reason.into(), BadRecords { count, latest });
         }
         if !reader.is_empty() {
-            tallies.skipped = reader.unsigned()?;
+            offset_counts.skipped = reader.unsigned()?;
         }
-        Ok(tallies)
+        Ok(offset_counts)
     }
 }
