@@ -5,7 +5,7 @@ use crate::{files, read, root};
 /// The files that decompress by themselves, each with what bounds their memory.
 const EXCEPTIONS: [(&str, &str); 16] = [
     (
-        "aggregator/engine/src/engine/combine/digest.rs",
+        "aggregator/engine/src/engine/combine/pre_aggregate.rs",
         "uncompressed",
     ),
     (

@@ -106,7 +106,7 @@ impl Exemplars {
         }
     }
 
-    /// Adds those of a digest, unless others have arrived for all its classes.
+    /// Adds those of a pre-aggregate, unless others have arrived for all its classes.
     pub fn add(&mut self, other: Exemplars) {
         let mut has_new = false;
         for (input, theirs) in other.known.iter().enumerate() {
@@ -121,7 +121,7 @@ impl Exemplars {
         self.keep(other.current.into_iter().filter(|_| has_new));
     }
 
-    pub fn for_digest(self) -> Exemplars {
+    pub fn for_pre_aggregate(self) -> Exemplars {
         // A period that has begun meanwhile must not inherit classes without their exemplars.
         let known = if self.current.is_empty() {
             Vec::new()

@@ -2,7 +2,7 @@
 //! whether the job sees what its declaration names.
 //!
 //! ```text
-//! in a digest   bad values, skipped unsigned
+//! in a pre-aggregate   bad values, skipped unsigned
 //!               | inputs: count, each: decoded unsigned | slots: count, each: seen u8
 //!               | samples: count, each: source signed | key, value optional bytes
 //! odd values    repeated times, failed conversions unsigned | example bytes
@@ -63,7 +63,8 @@ pub struct Observed {
     /// The disorder of the records, in the outcome of a dry run.
     pub(crate) disorder: Disorder,
     pub(crate) change_faults: ChangeFaults,
-    /// Not in digests. The counts of nodes are known only once a dry run or a query has added them.
+    /// Not in pre-aggregates. The counts of nodes are known only once a dry run or a query has
+    /// added them.
     pub(crate) passages: BTreeMap<Place, Passage>,
     /// By input: when a sample was last dropped for a newer one.
     replaced_at_ms: Vec<Option<i64>>,
@@ -290,11 +291,11 @@ impl Observed {
         }
     }
 
-    /// Keeps the newest sample alone: a digest is to stay small.
-    pub(crate) fn for_digest(mut self) -> Observed {
+    /// Keeps the newest sample alone: a pre-aggregate is to stay small.
+    pub(crate) fn for_pre_aggregate(mut self) -> Observed {
         self.samples.drain(..self.samples.len().saturating_sub(1));
         self.replaced_at_ms.clear();
-        self.exemplars = self.exemplars.for_digest();
+        self.exemplars = self.exemplars.for_pre_aggregate();
         self
     }
 

@@ -2,8 +2,8 @@
 //! takes their results.
 //!
 //! A partition has a backlog if a full chunk ends before the log does, so a job that keeps up with
-//! its stream reads by itself. Stretches are digested while that saves work. Otherwise they are
-//! only decoded, which is right for any job.
+//! its stream reads by itself. Stretches are pre-aggregated while that saves work. Otherwise they
+//! are only decoded, which is right for any job.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use std::time::Duration;
 use streamgauge_engine::flow::split_source;
 use tokio::time::Instant;
 
-use super::read_ahead::{Digesting, Origin, Stretch, Stretches, bytes_of, more_from};
+use super::read_ahead::{Origin, PreAggregateOptions, Stretch, Stretches, bytes_of, more_from};
 use super::{Running, combine_error};
 use crate::error::JobError;
 use crate::partitions::log::{Chunk, JobLog, LogError};
 use crate::source::losses::Exposure;
 use crate::source::shared_reads::{Backlog, JobColumns};
 
-/// After a digest that has not saved work, stretches are only decoded for this long.
+/// After a pre-aggregate that has not saved work, stretches are only decoded for this long.
 const REST: Duration = Duration::from_secs(1);
 /// Stretches are dropped if the job takes none of them for this long. They keep memory and files.
 const UNUSED_TIME_MAX: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ pub(super) struct ReadAhead {
     backlog: Option<(Backlog, Instant)>,
     /// The memory of a recent chunk.
     chunk_bytes: usize,
-    /// True if the last digest has saved work. Until then there is one at a time.
+    /// True if the last pre-aggregate has saved work. Until then there is one at a time.
     has_gained: bool,
     rests_until: Option<Instant>,
 }
@@ -93,37 +93,41 @@ impl ReadAhead {
 }
 
 impl Running<'_> {
-    /// Adds the digest of a partition's next records. Returns false if they are still to be read.
-    pub(super) async fn add_digest_ahead(
+    /// Adds the pre-aggregate of a partition's next records. Returns false if they are still to be
+    /// read.
+    pub(super) async fn add_pre_aggregate_ahead(
         &mut self,
         log: &dyn JobLog,
         source: i32,
         now_ms: i64,
     ) -> Result<bool, JobError> {
         let offset = self.combiner.next_offset(source).unwrap_or(0);
-        let is_digest = |it: &Stretch| matches!(it, Stretch::Digested(_));
-        let taken = self.ahead.take((source, offset), log, is_digest).await;
-        let Some(Stretch::Digested(digested)) = taken else {
+        let is_pre_aggregate = |it: &Stretch| matches!(it, Stretch::PreAggregated(_));
+        let taken = self
+            .ahead
+            .take((source, offset), log, is_pre_aggregate)
+            .await;
+        let Some(Stretch::PreAggregated(pre_aggregated)) = taken else {
             return Ok(false);
         };
         // Partitions take turns chunk by chunk. Longer turns would change which records are late.
-        let is_aligned = digested.chunks == 1 || self.task.sources.len() == 1;
-        let is_fit = is_aligned || !digested.digest.has_leftovers();
-        let saves_work = digested.digest.saves_work();
+        let is_aligned = pre_aggregated.chunks == 1 || self.task.sources.len() == 1;
+        let is_fit = is_aligned || !pre_aggregated.pre_aggregate.has_leftovers();
+        let saves_work = pre_aggregated.pre_aggregate.saves_work();
         // A record with an unknown schema is read here; see `has_doubtful_dead_letters`.
         self.task.plan.schemas.forget_unknown();
         let is_taken = is_fit
             && (self.combiner)
-                .add_digest_ahead(digested.digest, now_ms)
+                .add_pre_aggregate_ahead(pre_aggregated.pre_aggregate, now_ms)
                 .map_err(combine_error)?;
         self.dirty |= is_taken;
-        let (ahead, is_passed) = (&mut self.ahead, is_taken && digested.is_whole);
+        let (ahead, is_passed) = (&mut self.ahead, is_taken && pre_aggregated.is_whole);
         ahead.has_gained = is_passed && saves_work;
         if !ahead.has_gained {
             ahead.rests_until = Some(Instant::now() + REST);
         }
-        ahead.chunk_bytes = digested.chunk_bytes;
-        self.read_ahead(source, digested.more_from.filter(|_| is_passed));
+        ahead.chunk_bytes = pre_aggregated.chunk_bytes;
+        self.read_ahead(source, pre_aggregated.more_from.filter(|_| is_passed));
         Ok(is_taken)
     }
 
@@ -180,12 +184,12 @@ impl Running<'_> {
             let Some(next) = self.combiner.pick(&next) else {
                 return;
             };
-            self.begin_stretch(next, share.digest_chunks);
+            self.begin_stretch(next, share.pre_aggregate_chunks);
         }
     }
 
-    fn begin_stretch(&mut self, source: i32, digest_chunks: usize) -> Option<()> {
-        let (digesting, task) = (self.digesting(source, digest_chunks), &*self.task);
+    fn begin_stretch(&mut self, source: i32, pre_aggregate_chunks: usize) -> Option<()> {
+        let (options, task) = (self.options(source, pre_aggregate_chunks), &*self.task);
         let log = task.sources.get(&source)?;
         let partition = self.ahead.partitions.get_mut(&source)?;
         let (stretches, _) = partition.stretches.get_or_insert_with(|| {
@@ -198,31 +202,35 @@ impl Running<'_> {
             };
             (Stretches::new(origin, partition.offset), Instant::now())
         });
-        stretches.extend(digesting);
+        stretches.extend(options);
         Some(())
     }
 
     /// `None` if the next stretch of a partition is only to be decoded.
-    fn digesting(&self, source: i32, digest_chunks: usize) -> Option<Digesting> {
+    fn options(&self, source: i32, pre_aggregate_chunks: usize) -> Option<PreAggregateOptions> {
         let ahead = &self.ahead;
         let mut begun = ahead.partitions.values().filter_map(Partition::stretches);
         if ahead.rests_until.is_some_and(|it| Instant::now() < it)
-            || !ahead.has_gained && begun.any(Stretches::has_digest)
+            || !ahead.has_gained && begun.any(Stretches::has_pre_aggregate)
         {
             return None;
         }
         let pre_aggregates = self.combiner.pre_aggregates(source);
-        // A digest of many chunks keeps more windows open at once.
+        // A pre-aggregate of many chunks keeps more windows open at once.
         if pre_aggregates && self.may_reach_limit() {
             return None;
         }
-        let digester = self.combiner.digester_ahead(source)?;
+        let pre_aggregator = self.combiner.pre_aggregator_ahead(source)?;
         let (task, input) = (&*self.task, split_source(source).0);
         let topic = *task.plan.source_topics().get(input)?;
         let topic_id = task.spec.inputs.get(input)?.topic.topic_id;
-        Some(Digesting {
-            digester,
-            chunks_max: if pre_aggregates { digest_chunks } else { 1 },
+        Some(PreAggregateOptions {
+            pre_aggregator,
+            chunks_max: if pre_aggregates {
+                pre_aggregate_chunks
+            } else {
+                1
+            },
             exposure: Exposure::of(&*task.job.cluster, topic, topic_id),
         })
     }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::future::{self, BoxFuture, FutureExt};
-use streamgauge_engine::combine::ahead::{DigestAhead, DigesterAhead};
+use streamgauge_engine::combine::ahead::{PreAggregateAhead, PreAggregatorAhead};
 use streamgauge_engine::combine::{CombineError, Combiner};
 use streamgauge_engine::flow::split_source;
 use streamgauge_protocol::batch::BatchIter;
@@ -24,23 +24,23 @@ use crate::spec::JobContext;
 pub enum Stretch {
     /// A chunk that was read from this offset.
     Decoded(i64, (Chunk, Option<JobColumns>)),
-    Digested(Box<Digested>),
+    PreAggregated(Box<PreAggregated>),
 }
 
-pub struct Digested {
-    pub digest: DigestAhead,
+pub struct PreAggregated {
+    pub pre_aggregate: PreAggregateAhead,
     pub chunks: usize,
     /// The memory of the largest chunk.
     pub chunk_bytes: usize,
-    /// False if the digest ends before the stretch does.
+    /// False if the pre-aggregate ends before the stretch does.
     pub is_whole: bool,
     /// The offset of the next stretch, unless this one has reached the end of the log.
     pub more_from: Option<i64>,
 }
 
-/// Asks for a digest of up to so many chunks.
-pub struct Digesting {
-    pub digester: DigesterAhead,
+/// Asks for a pre-aggregate of up to so many chunks.
+pub struct PreAggregateOptions {
+    pub pre_aggregator: PreAggregatorAhead,
     pub chunks_max: usize,
     pub exposure: Exposure,
 }
@@ -69,7 +69,7 @@ type Start = BoxFuture<'static, Option<i64>>;
 
 struct Task {
     handle: JoinHandle<Option<Stretch>>,
-    is_digest: bool,
+    is_pre_aggregate: bool,
 }
 
 impl Drop for Task {
@@ -92,30 +92,33 @@ impl Stretches {
         self.tasks.len() + usize::from(self.first.is_some())
     }
 
-    pub fn has_digest(&self) -> bool {
-        self.tasks.iter().any(|task| task.is_digest)
+    pub fn has_pre_aggregate(&self) -> bool {
+        self.tasks.iter().any(|task| task.is_pre_aggregate)
     }
 
-    /// Starts a task for one more stretch. Without `digesting`, it decodes one chunk.
-    pub fn extend(&mut self, digesting: Option<Digesting>) {
+    /// Starts a task for one more stretch. Without `options`, it decodes one chunk.
+    pub fn extend(&mut self, options: Option<PreAggregateOptions>) {
         let (ended, end) = oneshot::channel();
         let start = std::mem::replace(&mut self.end, end.map(Result::ok).boxed());
-        let (origin, is_digest) = (Arc::clone(&self.origin), digesting.is_some());
+        let (origin, is_pre_aggregate) = (Arc::clone(&self.origin), options.is_some());
         let handle = tokio::spawn(async move {
-            let chunks_max = digesting.as_ref().map_or(1, |it| it.chunks_max);
+            let chunks_max = options.as_ref().map_or(1, |it| it.chunks_max);
             let (mut chunks, more_from) = origin.read(start.await?, chunks_max).await;
             match more_from {
                 Some(offset) => _ = ended.send(offset),
                 None => drop(ended),
             }
-            let Some(digesting) = digesting.filter(|_| !chunks.is_empty()) else {
+            let Some(options) = options.filter(|_| !chunks.is_empty()) else {
                 let (offset, chunk) = chunks.pop()?;
                 return Some(Stretch::Decoded(offset, origin.reader.decode(chunk).await));
             };
-            let digested = origin.digest(digesting, chunks, more_from).await;
-            Some(Stretch::Digested(Box::new(digested)))
+            let pre_aggregated = origin.pre_aggregate(options, chunks, more_from).await;
+            Some(Stretch::PreAggregated(Box::new(pre_aggregated)))
         });
-        self.tasks.push_back(Task { handle, is_digest });
+        self.tasks.push_back(Task {
+            handle,
+            is_pre_aggregate,
+        });
     }
 
     /// Waits for the first stretch. `None` if the log ends before it, or cannot be read.
@@ -150,18 +153,18 @@ impl Origin {
         (chunks, Some(offset))
     }
 
-    async fn digest(
+    async fn pre_aggregate(
         &self,
-        digesting: Digesting,
+        options: PreAggregateOptions,
         chunks: Vec<(i64, Undecoded)>,
         more_from: Option<i64>,
-    ) -> Digested {
-        let (job, source, mut digester) = (&self.job, self.source, digesting.digester);
+    ) -> PreAggregated {
+        let (job, source, mut pre_aggregator) = (&self.job, self.source, options.pre_aggregator);
         let activity = job.cluster.crash_detector().activity(&job.plan.topic, 0);
         let (count, mut chunk_bytes, mut is_whole) = (chunks.len(), 0, true);
         for (offset, chunk) in chunks {
             let partition = split_source(source).1;
-            let lost = (digesting.exposure).lost(&*job.cluster, partition, chunk.chunk(), offset);
+            let lost = (options.exposure).lost(&*job.cluster, partition, chunk.chunk(), offset);
             // The combine task decides whether the job needed removed records.
             is_whole = lost.await.is_empty();
             if !is_whole {
@@ -170,7 +173,7 @@ impl Origin {
             let (read, now_ms) = (self.reader.decode(chunk).await, (job.config.clock)());
             chunk_bytes = chunk_bytes.max(bytes_of(&read));
             let added = activity.during("combine", source, offset, || {
-                digester.read(offset, |it| add_chunk(it, source, offset, &read, now_ms))
+                pre_aggregator.read(offset, |it| add_chunk(it, source, offset, &read, now_ms))
             });
             // After an error, the combine task reads the batch in pieces, or reports it.
             is_whole = matches!(added, Ok(true));
@@ -179,8 +182,8 @@ impl Origin {
             }
             tokio::task::yield_now().await;
         }
-        Digested {
-            digest: digester.finish(),
+        PreAggregated {
+            pre_aggregate: pre_aggregator.finish(),
             chunks: count,
             chunk_bytes,
             is_whole,
@@ -201,8 +204,8 @@ pub fn bytes_of((chunk, decoded): &(Chunk, Option<JobColumns>)) -> usize {
     of_columns.unwrap_or_else(|| chunk.slices.iter().map(|slice| slice.len()).sum())
 }
 
-/// Adds a chunk that was read from `offset` to a digester's combiner. Returns false if that has
-/// stopped before the end.
+/// Adds a chunk that was read from `offset` to a pre-aggregator's combiner. Returns false if that
+/// has stopped before the end.
 fn add_chunk(
     combiner: &mut Combiner,
     source: i32,

@@ -181,7 +181,10 @@ impl Running<'_> {
             .times
             .begin_read(&mut self.combiner, partition, now_ms)
             .map_err(combine_error)?;
-        if self.add_digest_ahead(&*source, partition, now_ms).await? {
+        if self
+            .add_pre_aggregate_ahead(&*source, partition, now_ms)
+            .await?
+        {
             return Ok(());
         }
         let offset = self.combiner.next_offset(partition).unwrap_or(0);

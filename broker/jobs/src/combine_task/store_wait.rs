@@ -36,7 +36,7 @@ impl Running<'_> {
     }
 
     /// True until it is time for the next attempt. The wait ends once the partition has advanced,
-    /// also by another broker's digest.
+    /// also by another broker's pre-aggregate.
     pub(super) fn awaits_store(&mut self) -> bool {
         let Some(wait) = &self.store_wait else {
             return false;

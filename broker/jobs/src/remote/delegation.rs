@@ -1,5 +1,5 @@
 //! Lets the leaders of busy source partitions fold their records, so that the job's home gets rows
-//! instead. The aggregator's `combine/digest.rs` says why the results are the same.
+//! instead. The aggregator's `combine/pre_aggregate.rs` says why the results are the same.
 //!
 //! Each broker has one request at a time, for all partitions that it leads. The home reads whatever
 //! is in no request: its own partitions, those with little traffic, and all after a failure.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use streamgauge_engine::combine::digest::{Digest, DigestStart};
+use streamgauge_engine::combine::pre_aggregate::{PreAggregate, PreAggregateStart};
 use streamgauge_engine::combine::{CombineError, Combiner};
 use streamgauge_engine::emission::Emission;
 use streamgauge_engine::flow::split_source;
@@ -44,7 +44,7 @@ struct Worker {
     /// The sum of their ends when the period began.
     ends: Option<i64>,
     is_busy: bool,
-    /// True if the last digest reached the ends of the logs.
+    /// True if the last pre-aggregate reached the ends of the logs.
     is_live: bool,
     rests_until: Option<Instant>,
     asked: Option<Asked>,
@@ -53,18 +53,18 @@ struct Worker {
 
 struct Asked {
     partitions: Vec<i32>,
-    start: DigestStart,
+    start: PreAggregateStart,
     is_held: bool,
-    digest: Option<Digest>,
+    pre_aggregate: Option<PreAggregate>,
 }
 
 /// Says how the combiner gets the next records of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
     Read,
-    /// A digest of this broker has them.
+    /// A pre-aggregate of this broker has them.
     Add(i32),
-    /// A digest is about to come. Later event times of other partitions wait for it.
+    /// A pre-aggregate is about to come. Later event times of other partitions wait for it.
     Await,
     /// A broker gathers the records for a while.
     Held,
@@ -88,7 +88,7 @@ impl Delegation {
             .filter_map(|(broker, worker)| Some((*broker, worker.asked.as_ref()?)));
         match asked.find(|(_, asked)| asked.partitions.binary_search(&partition).is_ok()) {
             None => Turn::Read,
-            Some((broker, asked)) if asked.digest.is_some() => Turn::Add(broker),
+            Some((broker, asked)) if asked.pre_aggregate.is_some() => Turn::Add(broker),
             Some((_, asked)) if asked.is_held => Turn::Held,
             Some(_) => Turn::Await,
         }
@@ -115,7 +115,8 @@ impl Delegation {
     }
 
     /// Asks the brokers that have enough records and no request. Partitions whose producers are
-    /// awaited are read here: a digest does not tell how far a held watermark may move later.
+    /// awaited are read here: a pre-aggregate does not tell how far a held watermark may move
+    /// later.
     pub fn ask(
         &mut self,
         combiner: &mut Combiner,
@@ -159,7 +160,7 @@ impl Delegation {
             partitions
                 .iter()
                 .try_for_each(|partition| times.begin_read(combiner, *partition, now_ms))?;
-            let start = combiner.digest_start(&partitions);
+            let start = combiner.pre_aggregate_start(&partitions);
             let request = Request::Fold(Box::new(FoldRequest {
                 topic: self.spec.name.clone(),
                 declaration: self.spec.version.declaration.clone(),
@@ -183,7 +184,7 @@ impl Delegation {
                 partitions,
                 start,
                 is_held: hold.is_some(),
-                digest: None,
+                pre_aggregate: None,
             });
         }
         Ok(())
@@ -233,12 +234,12 @@ impl Delegation {
             return Some(());
         };
         let worker = self.workers.get_mut(&broker)?;
-        let digest = answer.and_then(|mut answer| {
+        let pre_aggregate = answer.and_then(|mut answer| {
             worker.is_live = answer.try_get_u8() == Ok(0);
-            Digest::decode(&answer).map_err(|error| error.to_string())
+            PreAggregate::decode(&answer).map_err(|error| error.to_string())
         });
-        match digest {
-            Ok(digest) => worker.asked.as_mut()?.digest = Some(digest),
+        match pre_aggregate {
+            Ok(pre_aggregate) => worker.asked.as_mut()?.pre_aggregate = Some(pre_aggregate),
             Err(reason) => {
                 logging::debug!(
                     topic = self.spec.name,
@@ -263,12 +264,12 @@ impl Delegation {
         if let Some(worker) = self.workers.get_mut(&broker)
             && let Some(Asked {
                 start,
-                digest: Some(digest),
+                pre_aggregate: Some(pre_aggregate),
                 ..
             }) = worker.asked.take()
         {
-            let (saves_work, records) = (digest.saves_work(), digest.records());
-            let is_taken = combiner.add_digest(&start, digest, now_ms)?;
+            let (saves_work, records) = (pre_aggregate.saves_work(), pre_aggregate.records());
+            let is_taken = combiner.add_pre_aggregate(&start, pre_aggregate, now_ms)?;
             worker.records += if is_taken { records } else { 0 };
             worker.rests_until = (!is_taken || !saves_work).then(|| Instant::now() + PERIOD);
         }
@@ -277,7 +278,7 @@ impl Delegation {
 }
 
 /// Says how long a broker may gather records without delaying a result. `None` if the watermarks of
-/// these partitions may be moved meanwhile, which would spoil the digest.
+/// these partitions may be moved meanwhile, which would spoil the pre-aggregate.
 fn hold(
     job: &JobContext,
     spec: &JobSpec,

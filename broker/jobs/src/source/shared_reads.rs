@@ -44,8 +44,8 @@ const ENTRY_BYTES: usize = 512;
 
 /// A job reads ahead on at most so many threads, and has two stretches under way for each.
 const THREADS_MAX: usize = 16;
-/// The most chunks in a digest of partials. The more it has, the fewer rows it sends.
-const DIGEST_CHUNKS_MAX: usize = 16;
+/// The most chunks in a pre-aggregate. The more it has, the fewer rows it sends.
+const PRE_AGGREGATE_CHUNKS_MAX: usize = 16;
 
 /// The readers of a job.
 pub struct Readers {
@@ -115,7 +115,7 @@ pub(crate) struct Backlog(SharedReads);
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Share {
     pub stretches: usize,
-    pub digest_chunks: usize,
+    pub pre_aggregate_chunks: usize,
 }
 
 impl Backlog {
@@ -130,7 +130,8 @@ impl Backlog {
         };
         Share {
             stretches,
-            digest_chunks: (chunks / stretches.max(1)).clamp(1, kept.sizes.digest_chunks),
+            pre_aggregate_chunks: (chunks / stretches.max(1))
+                .clamp(1, kept.sizes.pre_aggregate_chunks),
         }
     }
 }
@@ -159,7 +160,7 @@ pub struct SharedReads(Arc<Mutex<Kept>>);
 struct Sizes {
     threads: usize,
     chunk_bytes: usize,
-    digest_chunks: usize,
+    pre_aggregate_chunks: usize,
 }
 
 #[derive(Default)]
@@ -229,7 +230,7 @@ impl SharedReads {
             sizes: Sizes {
                 threads: std::thread::available_parallelism().map_or(1, usize::from),
                 chunk_bytes: READ_BYTES_MAX,
-                digest_chunks: DIGEST_CHUNKS_MAX,
+                pre_aggregate_chunks: PRE_AGGREGATE_CHUNKS_MAX,
             },
             bytes_max,
             ..Kept::default()
@@ -242,7 +243,7 @@ impl SharedReads {
         shared.lock().sizes = Sizes {
             threads: 3,
             chunk_bytes: 256,
-            digest_chunks: 2,
+            pre_aggregate_chunks: 2,
         };
         shared
     }
@@ -780,7 +781,7 @@ mod tests {
         let share = |others: usize, chunk_mib: usize| {
             let _others = Vec::from_iter((0..others).map(|_| readers.begin_backlog()));
             let share = readers.begin_backlog().share(chunk_mib << 20);
-            (share.stretches, share.digest_chunks)
+            (share.stretches, share.pre_aggregate_chunks)
         };
         assert_eq!(share(0, 1), (8, 8));
         assert_eq!(share(1, 1), (4, 8));

@@ -202,7 +202,7 @@ impl SourceTimes {
         matches!(time, Some(SourceTime::Records))
     }
 
-    /// False if the partition's watermark needs event times that a digest does not have.
+    /// False if the partition's watermark needs event times that a pre-aggregate does not have.
     pub fn may_delegate(&self, partition: i32) -> bool {
         let time = self.partitions.get(&partition).map(|state| &state.time);
         !matches!(time, Some(SourceTime::Interleaved { .. }))

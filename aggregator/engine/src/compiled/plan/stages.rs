@@ -40,7 +40,7 @@ impl Plan {
         has_stages.then(|| Stages::plan(tree, wanted))
     }
 
-    /// The plan for all combiners, digesters and mergers of a version with this layout.
+    /// The plan for all combiners, pre-aggregators and mergers of a version with this layout.
     pub fn with_layout(&self, layout: &Layout) -> Result<Plan, String> {
         match self.stages_like(layout) {
             Some(stages) if stages.layout == *layout => Ok(Plan {

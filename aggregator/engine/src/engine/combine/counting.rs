@@ -17,7 +17,7 @@ use crate::windowing::window::WindowAssigner;
 pub(super) struct Counting {
     unreadable: u64,
     pub panes: PaneCounter,
-    /// The records that a digester leaves to the job's combiner.
+    /// The records that a pre-aggregator leaves to the job's combiner.
     pub left_over: u64,
     /// The least `Fold::earliest_ms` so far.
     pub earliest_ms: Option<i64>,
@@ -143,7 +143,7 @@ impl Combiner {
             };
             if source.source_counts != uncounted {
                 let mut source_counts = std::mem::take(&mut source.source_counts);
-                // A digest tells only its watermark, and its record that is furthest ahead.
+                // A pre-aggregate tells only its watermark, and its record that is furthest ahead.
                 let by_watermark = source
                     .own_watermark()
                     .saturating_add(self.job.max_out_of_orderness_ms + 1);

@@ -75,7 +75,7 @@ impl Combiner {
             Some(end) if is_over(end, told) => Due::Refinement,
             Some(end) if is_over(end, reached) => Due::Result,
             _ if self.all_pending().any(changes_results) => Due::Refinement,
-            // The rows of a digest are encoded already.
+            // The rows of a pre-aggregate are encoded already.
             _ if self.encoded_bytes > 0 && self.job.emission == Emission::OnChange => {
                 Due::Refinement
             }

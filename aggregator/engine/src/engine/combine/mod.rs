@@ -54,8 +54,8 @@
 //! a watermark, the job's waits for it, until it has not advanced for the idle timeout.
 //! Combine does the lookups in a small table itself; see [`broadcast`].
 //!
-//! **Other brokers** fold the records of the partitions that they lead; see [`digest`]. Other
-//! threads fold the later parts of a backlog; see [`ahead`].
+//! **Other brokers** fold the records of the partitions that they lead; see [`pre_aggregate`].
+//! Other threads fold the later parts of a backlog; see [`ahead`].
 //!
 //! **After a crash**, and when merge refuses a batch, the runtime builds a new combiner. It tells
 //! it what every internal partition has covered ([`Combiner::set_internal_state`]) and reads each
@@ -67,7 +67,6 @@ pub mod broadcast;
 mod counters;
 mod counting;
 mod deduplication;
-pub mod digest;
 pub mod due;
 mod floor;
 mod flush;
@@ -79,6 +78,7 @@ mod lost_groups;
 pub mod offset_counts;
 mod open_panes;
 pub mod pending;
+pub mod pre_aggregate;
 mod producers;
 mod rest;
 mod revisions;
@@ -256,8 +256,8 @@ pub struct Combiner {
     reports_early: bool,
     /// See [`Combiner::omit_unchanged_covers`].
     omits_covers: bool,
-    /// Set in a [`digest::Digester`].
-    leftovers: Option<Vec<digest::Leftover>>,
+    /// Set in a [`pre_aggregate::PreAggregator`].
+    leftovers: Option<Vec<pre_aggregate::Leftover>>,
     counters: CombinerCounters,
     counting: Counting,
 }

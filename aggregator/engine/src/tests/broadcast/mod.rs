@@ -15,8 +15,8 @@ use crate::compiled::layout::Layout;
 use crate::compiled::observed::Observed;
 use crate::compiled::plan::Plan;
 use crate::engine::combine::broadcast::{Fallback, TableLoader, Tables};
-use crate::engine::combine::digest::{Digest, DigestStart, Digester};
 use crate::engine::combine::offset_counts::{OffsetCounts, SourceCounts};
+use crate::engine::combine::pre_aggregate::{PreAggregate, PreAggregateStart, PreAggregator};
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
 use crate::formats::decode::columns::ColumnDecoder;
@@ -232,30 +232,35 @@ impl Rig {
     /// One round of the runtime.
     fn read(&mut self, topics: &Topics, is_remote: bool, may_wait: bool) {
         for source in self.admit(topics, may_wait) {
-            if !(is_remote && self.add_digest(topics, source)) {
+            if !(is_remote && self.add_pre_aggregate(topics, source)) {
                 fold(&self.plan, &mut self.combiner, topics, source, self.now_ms);
             }
         }
     }
 
-    fn add_digest(&mut self, topics: &Topics, source: i32) -> bool {
-        let start = self.combiner.digest_start(&[source]);
+    fn add_pre_aggregate(&mut self, topics: &Topics, source: i32) -> bool {
+        let start = self.combiner.pre_aggregate_start(&[source]);
         let sent = serde_json::to_string(&start).unwrap();
-        let mut sent: DigestStart = serde_json::from_str(&sent).unwrap();
+        let mut sent: PreAggregateStart = serde_json::from_str(&sent).unwrap();
         if let Some((extents, watermark)) = sent.tables() {
             self.worker.seek(extents, watermark);
             topics.load(&mut self.worker);
             self.worker.verify();
             sent.set_tables(self.worker.tables().clone());
         }
-        let (mut digester, mut bytes) = (Digester::new(Arc::clone(&self.plan), sent), Vec::new());
-        let read = digester.read(source, |combiner| {
+        let (mut pre_aggregator, mut bytes) =
+            (PreAggregator::new(Arc::clone(&self.plan), sent), Vec::new());
+        let read = pre_aggregator.read(source, |combiner| {
             fold(&self.plan, combiner, topics, source, self.now_ms);
             Ok(())
         });
-        digester.finish().encode(&mut bytes);
-        let digest = Digest::decode(&bytes.into()).unwrap();
-        read.is_ok() && (self.combiner.add_digest(&start, digest, self.now_ms)).unwrap()
+        pre_aggregator.finish().encode(&mut bytes);
+        let pre_aggregate = PreAggregate::decode(&bytes.into()).unwrap();
+        read.is_ok()
+            && (self
+                .combiner
+                .add_pre_aggregate(&start, pre_aggregate, self.now_ms))
+            .unwrap()
     }
 
     /// Loses the batch of one internal partition, if there is such a one.

@@ -2,8 +2,9 @@
 //!
 //! A stretch has the pieces of all partitions in the order of reading, and the query takes the
 //! stretches in that order. So no answer depends on the number of threads or on their timing. As
-//! in a job, a stretch also becomes a [digest](crate::engine::combine::digest) while that saves
-//! work. The query's own thread prepares stretches too, so it never waits for a free thread.
+//! in a job, a stretch also becomes a [pre-aggregate](crate::engine::combine::pre_aggregate) while
+//! that saves work. The query's own thread prepares stretches too, so it never waits for a free
+//! thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -16,7 +17,7 @@ use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
 use super::top_n_filter::TopNFilter;
 use crate::compiled::flow::split_source;
 use crate::compiled::plan::Plan;
-use crate::engine::combine::digest::{Digest, DigestStart, Digester};
+use crate::engine::combine::pre_aggregate::{PreAggregate, PreAggregateStart, PreAggregator};
 use crate::engine::combine::{CombineError, Combiner};
 use crate::formats::decode::cell::Cell;
 use crate::formats::decode::columns::{ColumnDecoder, Columns, Head, Outcome, Wanted};
@@ -28,7 +29,7 @@ const STRETCH_BYTES: usize = if cfg!(test) { 8 << 10 } else { 512 << 10 };
 const ROWS_PER_STRETCH: usize = 16;
 /// Partials that take more than this fraction of their stretch cost merge more than they save.
 const PARTIALS_DIVISOR: usize = if cfg!(test) { 2 } else { 16 };
-/// After a digest has failed, so many stretches are only decoded.
+/// After a pre-aggregate has failed, so many stretches are only decoded.
 const RESTING_STRETCHES: usize = if cfg!(test) { 1 } else { 64 };
 
 /// Runs a task on another thread, now, later or never.
@@ -48,11 +49,11 @@ pub(super) struct Piece {
     pub outcomes: Option<Vec<Outcome>>,
 }
 
-/// A prepared stretch. Its digest replaces the pieces, if combine accepts it.
+/// A prepared stretch. Its pre-aggregate replaces the pieces, if combine accepts it.
 #[derive(Debug, Default)]
 pub(super) struct Stretch {
     pub pieces: VecDeque<Piece>,
-    pub digest: Option<Digest>,
+    pub pre_aggregate: Option<PreAggregate>,
 }
 
 /// See the top of this file.
@@ -69,7 +70,7 @@ pub(super) struct ReadAhead {
     offsets: BTreeMap<i32, i64>,
     stretch_bytes: usize,
     bytes_max: usize,
-    /// So many more stretches get no digest.
+    /// So many more stretches get no pre-aggregate.
     resting: usize,
 }
 
@@ -77,7 +78,7 @@ pub(super) struct ReadAhead {
 struct Begun {
     result: Receiver<Stretch>,
     bytes: usize,
-    wants_digest: bool,
+    wants_pre_aggregate: bool,
 }
 
 #[derive(Debug)]
@@ -97,8 +98,8 @@ struct Shared {
 struct Task {
     pieces: Vec<Piece>,
     top_n_filter: Option<TopNFilter>,
-    /// With the most bytes that the digest may have.
-    digest: Option<(DigestStart, usize)>,
+    /// With the most bytes that the pre-aggregate may have.
+    pre_aggregate: Option<(PreAggregateStart, usize)>,
     now_ms: i64,
     result: SyncSender<Stretch>,
 }
@@ -137,7 +138,7 @@ impl ReadAhead {
             offsets: BTreeMap::new(),
             stretch_bytes: STRETCH_BYTES * scale.clamp(1, 8),
             bytes_max,
-            // A digest has only one sample for the warnings, so the first stretch gets none.
+            // A pre-aggregate has only one sample for the warnings, so the first stretch gets none.
             resting: if is_divisible && prefiltered.is_none() {
                 1
             } else {
@@ -150,7 +151,7 @@ impl ReadAhead {
         self.begun.is_empty()
     }
 
-    /// The memory of the stretches and their digests. A large piece has its own reservation.
+    /// The memory of the stretches and their pre-aggregates. A large piece has its own reservation.
     pub fn bytes(&self) -> usize {
         let begun: usize = self.begun.iter().map(|it| it.bytes).sum();
         2 * (begun + self.open.1).min(self.bytes_max)
@@ -190,14 +191,16 @@ impl ReadAhead {
         if pieces.is_empty() {
             return;
         }
-        let may_digest = self.threads.is_some() && self.resting == 0 && bytes <= WHOLE_BYTES_MAX;
-        let sources = may_digest.then(|| sources_of(&pieces));
-        let sources = sources.filter(|all| all.iter().all(|it| combiner.may_digest_ahead(*it)));
-        let digest = sources.map(|sources| {
+        let may_pre_aggregate =
+            self.threads.is_some() && self.resting == 0 && bytes <= WHOLE_BYTES_MAX;
+        let sources = may_pre_aggregate.then(|| sources_of(&pieces));
+        let sources =
+            sources.filter(|all| all.iter().all(|it| combiner.may_pre_aggregate_ahead(*it)));
+        let pre_aggregate = sources.map(|sources| {
             let has_partials = sources.iter().any(|it| combiner.pre_aggregates(*it));
             let divisor = if has_partials { PARTIALS_DIVISOR } else { 1 };
             (
-                combiner.digest_start(&sources),
+                combiner.pre_aggregate_start(&sources),
                 bytes.max(STRETCH_BYTES) / divisor,
             )
         });
@@ -206,13 +209,13 @@ impl ReadAhead {
         self.begun.push_back(Begun {
             result,
             bytes,
-            wants_digest: digest.is_some(),
+            wants_pre_aggregate: pre_aggregate.is_some(),
         });
         let top_n_filter = self.is_prefiltered.then(top_n_filter).flatten();
         lock(&self.shared.tasks).push_back(Task {
             pieces,
             top_n_filter,
-            digest,
+            pre_aggregate,
             now_ms,
             result: sender,
         });
@@ -237,7 +240,7 @@ impl ReadAhead {
                 break (first.result.recv()).map_err(|_| "a thread of the query has panicked")?;
             }
         };
-        if first.wants_digest && stretch.digest.is_none() {
+        if first.wants_pre_aggregate && stretch.pre_aggregate.is_none() {
             self.resting = RESTING_STRETCHES;
         }
         Ok(Some(stretch))
@@ -277,15 +280,19 @@ impl Shared {
         if let Some(top_n_filter) = task.top_n_filter {
             top_n_filter.apply(&self.plan, &self.places, &mut task.pieces);
         }
-        let digest = (task.digest).and_then(|it| self.digest(it, &task.pieces, task.now_ms));
-        if digest.is_some() {
+        let pre_aggregate =
+            (task.pre_aggregate).and_then(|it| self.pre_aggregate(it, &task.pieces, task.now_ms));
+        if pre_aggregate.is_some() {
             task.pieces
                 .iter_mut()
                 .for_each(|piece| piece.columns = None);
         }
         let pieces = task.pieces.into();
         // The query may have ended meanwhile.
-        drop(task.result.send(Stretch { pieces, digest }));
+        drop(task.result.send(Stretch {
+            pieces,
+            pre_aggregate,
+        }));
         true
     }
 
@@ -313,15 +320,15 @@ impl Shared {
     }
 
     /// `None` if the query is to fold the pieces itself, and to report any error in them.
-    fn digest(
+    fn pre_aggregate(
         &self,
-        (start, bytes_max): (DigestStart, usize),
+        (start, bytes_max): (PreAggregateStart, usize),
         pieces: &[Piece],
         now_ms: i64,
-    ) -> Option<Digest> {
-        let mut digester = Digester::new(Arc::clone(&self.plan), start);
+    ) -> Option<PreAggregate> {
+        let mut pre_aggregator = PreAggregator::new(Arc::clone(&self.plan), start);
         for turn in pieces.chunk_by(|one, other| one.source == other.source) {
-            let fits = digester.read(turn[0].source, |combiner| {
+            let fits = pre_aggregator.read(turn[0].source, |combiner| {
                 combiner.skip_to(turn[0].source, turn[0].from_offset)?;
                 Ok(turn.iter().all(|piece| {
                     matches!(self.fold(piece, combiner, now_ms), Ok(true))
@@ -330,7 +337,7 @@ impl Shared {
             });
             fits.ok()?.then_some(())?;
         }
-        Some(digester.finish()).filter(Digest::saves_work)
+        Some(pre_aggregator.finish()).filter(PreAggregate::saves_work)
     }
 
     fn fold(

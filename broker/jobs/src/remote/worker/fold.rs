@@ -1,7 +1,7 @@
-//! Makes a digest of source partitions on this broker. No request depends on an earlier one.
+//! Makes a pre-aggregate of source partitions on this broker. No request depends on an earlier one.
 //!
 //! ```text
-//! answer   more records wait u8 │ the digest
+//! answer   more records wait u8 │ the pre-aggregate
 //! ```
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::digest::{DigestStart, Digester};
+use streamgauge_engine::combine::pre_aggregate::{PreAggregateStart, PreAggregator};
 use streamgauge_engine::declaration::StoredJob;
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::plan::Plan;
@@ -24,7 +24,7 @@ use crate::source::losses::Exposure;
 use crate::source::schemas;
 use crate::source::shared_reads::{self, JobColumns};
 
-/// A digest of a backlog ends after so many bytes of the logs, or after this much time.
+/// A pre-aggregate of a backlog ends after so many bytes of the logs, or after this much time.
 const BYTES_MAX: usize = 32 << 20;
 const WORK_TIME_MAX: Duration = Duration::from_millis(200);
 
@@ -36,7 +36,7 @@ pub struct FoldRequest {
     /// The internal topic, which names the version of the job.
     #[serde(default)]
     pub internal: Option<TopicInfo>,
-    pub start: DigestStart,
+    pub start: PreAggregateStart,
     /// The clock of the job's home.
     pub now_ms: i64,
     pub hold: Hold,
@@ -55,8 +55,8 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
     let plan = host.plan(&request.topic, &request.declaration)?;
     plan.schemas.forget_unknown();
     let _tables = super::tables::provide(host, &plan, &mut request).await?;
-    let mut digester = Digester::new(Arc::clone(&plan), request.start);
-    let logs = digester.positions().into_iter().map(|(source, _)| {
+    let mut pre_aggregator = PreAggregator::new(Arc::clone(&plan), request.start);
+    let logs = pre_aggregator.positions().into_iter().map(|(source, _)| {
         let (input, partition) = split_source(source);
         let reader = host
             .cluster
@@ -75,11 +75,11 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
     let (mut bytes, mut read_at_ms) = (0, i64::MIN);
     let has_more = loop {
         logs.values().for_each(|log| log.wake(&committed));
-        let unread = digester
+        let unread = pre_aggregator
             .positions()
             .into_iter()
             .find_map(|(source, offset)| {
-                let end = digester.end_offset(source);
+                let end = pre_aggregator.end_offset(source);
                 let log = logs
                     .get(&source)
                     .filter(|log| offset < log.stable_offset().min(end))?;
@@ -87,10 +87,10 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
             });
         let ends_window = hold
             .to_watermark
-            .is_some_and(|end| digester.watermark() >= end);
+            .is_some_and(|end| pre_aggregator.watermark() >= end);
         let Some((source, offset, log)) = unread else {
             let revises = (plan.allowed_lateness_ms > 0 || plan.revises_closed_windows())
-                && digester.has_leftovers();
+                && pre_aggregator.has_leftovers();
             let more = shared_reads::more_records(&committed, read_at_ms, (host.config.clock)());
             let waiting = tokio::time::timeout_at(began + hold.time, more);
             if ends_window || revises || began.elapsed() >= hold.time || waiting.await.is_err() {
@@ -113,7 +113,16 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
                 return Err("records were removed from the partition".to_owned());
             }
         }
-        match fold(host, &plan, &mut digester, (source, offset), read, now_ms).await? {
+        match fold(
+            host,
+            &plan,
+            &mut pre_aggregator,
+            (source, offset),
+            read,
+            now_ms,
+        )
+        .await?
+        {
             Some(read) => bytes += read,
             None => break true,
         }
@@ -121,15 +130,15 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
     };
     readers.linger();
     let mut answer = vec![u8::from(has_more)];
-    digester.finish().encode(&mut answer);
+    pre_aggregator.finish().encode(&mut answer);
     Ok(answer)
 }
 
-/// Folds a chunk and returns its size, or `None` if the digest is full.
+/// Folds a chunk and returns its size, or `None` if the pre-aggregate is full.
 async fn fold(
     host: &Host,
     plan: &Plan,
-    digester: &mut Digester,
+    pre_aggregator: &mut PreAggregator,
     (source, offset): (i32, i64),
     (chunk, decoded): (Chunk, Option<JobColumns>),
     now_ms: i64,
@@ -144,7 +153,7 @@ async fn fold(
         .map_err(|error| error.to_string())?;
     let activity = host.cluster.crash_detector().activity(&plan.topic, 0);
     activity.begin("combine", source, offset);
-    let stopped = digester.read(source, |combiner| {
+    let stopped = pre_aggregator.read(source, |combiner| {
         if let Some(JobColumns { columns, places }) = &decoded
             && !combiner
                 .add_columns(source, columns, places, now_ms)?

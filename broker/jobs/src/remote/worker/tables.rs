@@ -1,4 +1,4 @@
-//! Keeps the tables of other brokers' jobs between their requests for digests.
+//! Keeps the tables of other brokers' jobs between their requests for pre-aggregates.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,8 +34,8 @@ impl HostedTables {
     }
 }
 
-/// Reads the tables as far as the job's leader has, and gives them to the start of the digest. Hold
-/// the result until the digest is complete.
+/// Reads the tables as far as the job's leader has, and gives them to the start of the
+/// pre-aggregate. Hold the result until the pre-aggregate is complete.
 pub(super) async fn provide(
     host: &Host,
     plan: &Arc<Plan>,

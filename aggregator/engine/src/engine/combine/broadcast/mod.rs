@@ -66,7 +66,7 @@ pub(super) struct Broadcasting {
     deferred: Deferred,
 }
 
-/// The part of a digest's start that is about lookups.
+/// The part of a pre-aggregate's start that is about lookups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LookupStart {
     pub extents: Vec<TableExtent>,
@@ -332,7 +332,7 @@ impl Combiner {
         })
     }
 
-    /// Prepares the combiner of a digester, once it has its sources.
+    /// Prepares the combiner of a pre-aggregator, once it has its sources.
     pub(super) fn begin_lookups(&mut self, start: LookupStart) {
         for (partition, offsets) in start.offsets {
             if let Some(source) = self.sources.get_mut(&partition) {

@@ -1,4 +1,4 @@
-//! The copies of a job's tables, which the combiner shares with the digesters on its broker.
+//! The copies of a job's tables, which the combiner shares with the pre-aggregators on its broker.
 
 use std::collections::BTreeMap;
 use std::fmt;

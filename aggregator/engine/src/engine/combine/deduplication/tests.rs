@@ -10,7 +10,7 @@ use streamgauge_protocol::batch::BatchBuilder;
 
 use super::{KEY_BYTES, REST_EVENTS, TRIAL_EVENTS};
 use crate::compiled::plan::Plan;
-use crate::engine::combine::digest::Digester;
+use crate::engine::combine::pre_aggregate::PreAggregator;
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::operator::Extent;
 use crate::engine::merge::{Merger, MergerConfig, Outputs};
@@ -118,7 +118,7 @@ impl Rig {
         combiner
     }
 
-    /// The records of the second partition arrive in digests.
+    /// The records of the second partition arrive in pre-aggregates.
     fn send(&mut self, source: i32, time: i64, key: i64, value: &Value) {
         let record = json!({ "id": self.log.len(), "k": key, "v": value }).to_string();
         let batch = BatchBuilder::new().base_offset(self.offsets[source as usize]);
@@ -126,10 +126,15 @@ impl Rig {
         let batch = batch.build().unwrap();
         self.offsets[source as usize] += 1;
         if source == 1 && self.combiner.may_delegate(1) {
-            let start = self.combiner.digest_start(&[1]);
-            let mut digester = Digester::new(Arc::clone(&self.plan), start.clone());
-            (digester.read(1, |it| it.add_batch(1, &batch, NOW_MS))).unwrap();
-            assert!((self.combiner.add_digest(&start, digester.finish(), NOW_MS)).unwrap());
+            let start = self.combiner.pre_aggregate_start(&[1]);
+            let mut pre_aggregator = PreAggregator::new(Arc::clone(&self.plan), start.clone());
+            (pre_aggregator.read(1, |it| it.add_batch(1, &batch, NOW_MS))).unwrap();
+            assert!(
+                (self
+                    .combiner
+                    .add_pre_aggregate(&start, pre_aggregator.finish(), NOW_MS))
+                .unwrap()
+            );
         } else {
             self.combiner.add_batch(source, &batch, NOW_MS).unwrap();
         }

@@ -1,30 +1,30 @@
-//! [Digests](crate::engine::combine::digest) of records that the combiner has not reached yet, so
-//! that several threads can fold one source partition.
+//! [Pre-aggregates](crate::engine::combine::pre_aggregate) of records that the combiner has not
+//! reached yet, so that several threads can fold one source partition.
 //!
-//! Such a digest cannot know the watermark at its first record, and starts from an earlier one. It
-//! could therefore take a late record as on time. So it notes the least event time that it has
-//! folded, and the combiner refuses it unless that time is on time by the true watermark.
+//! Such a pre-aggregate cannot know the watermark at its first record, and starts from an earlier
+//! one. It could therefore take a late record as on time. So it notes the least event time that it
+//! has folded, and the combiner refuses it unless that time is on time by the true watermark.
 
 use std::sync::Arc;
 
 use super::may_meet_closed_session;
 use crate::compiled::flow::split_source;
-use crate::engine::combine::digest::{Digest, Digester};
+use crate::engine::combine::pre_aggregate::{PreAggregate, PreAggregator};
 use crate::engine::combine::{CombineError, Combiner};
 use crate::windowing::watermark::WATERMARK_MIN;
 
-/// Makes a [`DigestAhead`].
-pub struct DigesterAhead {
-    digester: Digester,
+/// Makes a [`PreAggregateAhead`].
+pub struct PreAggregatorAhead {
+    pre_aggregator: PreAggregator,
     partition: i32,
     from_offset: Option<i64>,
     extent: Extent,
 }
 
-/// A digest of consecutive records of one source partition.
+/// A pre-aggregate of consecutive records of one source partition.
 #[derive(Debug)]
-pub struct DigestAhead {
-    digest: Digest,
+pub struct PreAggregateAhead {
+    pre_aggregate: PreAggregate,
     partition: i32,
     from_offset: Option<i64>,
     extent: Extent,
@@ -40,8 +40,9 @@ struct Extent {
     rows: usize,
 }
 
-impl DigesterAhead {
-    /// Like [`Digester::read`], for the records from `offset` on. Each call continues the last.
+impl PreAggregatorAhead {
+    /// Like [`PreAggregator::read`], for the records from `offset` on. Each call continues the
+    /// last.
     pub fn read<T>(
         &mut self,
         offset: i64,
@@ -49,7 +50,7 @@ impl DigesterAhead {
     ) -> Result<T, CombineError> {
         let (partition, extent) = (self.partition, &mut self.extent);
         self.from_offset.get_or_insert(offset);
-        self.digester.read(partition, |combiner| {
+        self.pre_aggregator.read(partition, |combiner| {
             combiner.skip_to(partition, offset)?;
             let outcome = read(combiner);
             let source = combiner.sources.get(&partition);
@@ -62,10 +63,10 @@ impl DigesterAhead {
         })
     }
 
-    pub fn finish(self) -> DigestAhead {
-        DigestAhead {
-            has_leftovers: self.digester.has_leftovers(),
-            digest: self.digester.finish(),
+    pub fn finish(self) -> PreAggregateAhead {
+        PreAggregateAhead {
+            has_leftovers: self.pre_aggregator.has_leftovers(),
+            pre_aggregate: self.pre_aggregator.finish(),
             partition: self.partition,
             from_offset: self.from_offset,
             extent: self.extent,
@@ -73,25 +74,25 @@ impl DigesterAhead {
     }
 }
 
-impl DigestAhead {
+impl PreAggregateAhead {
     /// True if some records are late or unreadable.
     pub fn has_leftovers(&self) -> bool {
         self.has_leftovers
     }
 
-    /// False if the job would have had less work without this digest. The combiner folds more
-    /// records into each row than a digest can, and each further row is work for merge.
+    /// False if the job would have had less work without this pre-aggregate. The combiner folds
+    /// more records into each row than a pre-aggregate can, and each further row is work for merge.
     pub fn saves_work(&self) -> bool {
         const FREE_ROWS: u64 = 1_024;
         const RECORDS_PER_ROW_MIN: u64 = 16;
-        let rows_max = FREE_ROWS + self.digest.records() / RECORDS_PER_ROW_MIN;
-        self.digest.saves_work() && self.extent.rows as u64 <= rows_max
+        let rows_max = FREE_ROWS + self.pre_aggregate.records() / RECORDS_PER_ROW_MIN;
+        self.pre_aggregate.saves_work() && self.extent.rows as u64 <= rows_max
     }
 }
 
 impl Combiner {
     /// False if the events or rows of a record depend on the records before it.
-    pub fn may_digest_ahead(&self, partition: i32) -> bool {
+    pub fn may_pre_aggregate_ahead(&self, partition: i32) -> bool {
         let (plan, input) = (&*self.job, split_source(partition).0);
         let time = plan.inputs().get(input).and_then(|(_, time)| *time);
         let scan = plan.tree.as_ref().and_then(|tree| tree.scans.get(input));
@@ -115,29 +116,35 @@ impl Combiner {
         self.job.folding(input).is_some() || is_joined && self.does_lookups()
     }
 
-    /// `None` unless [`Combiner::may_digest_ahead`].
-    pub fn digester_ahead(&self, partition: i32) -> Option<DigesterAhead> {
-        self.may_digest_ahead(partition).then(|| DigesterAhead {
-            digester: Digester::new(Arc::clone(&self.job), self.digest_start(&[partition])),
-            partition,
-            from_offset: None,
-            extent: Extent {
-                earliest_ms: None,
-                newest_ms: WATERMARK_MIN,
-                rows: 0,
-            },
-        })
+    /// `None` unless [`Combiner::may_pre_aggregate_ahead`].
+    pub fn pre_aggregator_ahead(&self, partition: i32) -> Option<PreAggregatorAhead> {
+        self.may_pre_aggregate_ahead(partition)
+            .then(|| PreAggregatorAhead {
+                pre_aggregator: PreAggregator::new(
+                    Arc::clone(&self.job),
+                    self.pre_aggregate_start(&[partition]),
+                ),
+                partition,
+                from_offset: None,
+                extent: Extent {
+                    earliest_ms: None,
+                    newest_ms: WATERMARK_MIN,
+                    rows: 0,
+                },
+            })
     }
 
-    /// Takes a digest as if it read the records. Returns false, and changes nothing, if they are
-    /// not the next ones, or if one that the digest has folded may be late.
-    pub fn add_digest_ahead(
+    /// Takes a pre-aggregate as if it read the records. Returns false, and changes nothing, if they
+    /// are not the next ones, or if one that the pre-aggregate has folded may be late.
+    pub fn add_pre_aggregate_ahead(
         &mut self,
-        ahead: DigestAhead,
+        ahead: PreAggregateAhead,
         now_ms: i64,
     ) -> Result<bool, CombineError> {
         let (partition, extent) = (ahead.partition, ahead.extent);
-        if self.next_offset(partition) != ahead.from_offset || !self.may_digest_ahead(partition) {
+        if self.next_offset(partition) != ahead.from_offset
+            || !self.may_pre_aggregate_ahead(partition)
+        {
             return Ok(false);
         }
         let Some(mut fold) = self.begin_fold(partition, now_ms) else {
@@ -167,8 +174,8 @@ impl Combiner {
                 fold.meter.count(time);
             }
         }
-        let start = self.digest_start(&[partition]);
-        let is_taken = self.add_digest(&start, ahead.digest, now_ms)?;
+        let start = self.pre_aggregate_start(&[partition]);
+        let is_taken = self.add_pre_aggregate(&start, ahead.pre_aggregate, now_ms)?;
         if let Some(source) = self.sources.get_mut(&partition).filter(|_| is_taken) {
             source.source_counts.disorder.add(&fold.meter.disorder);
             source.newest_ms = source.newest_ms.max(extent.newest_ms);

@@ -80,8 +80,8 @@ struct Fold {
     meter: DisorderMeter,
     /// See `Source::skew_ms`.
     skew_ms: i64,
-    /// In a digester: the least event time that was taken as on time, and that a higher watermark
-    /// would have made late.
+    /// In a pre-aggregator: the least event time that was taken as on time, and that a higher
+    /// watermark would have made late.
     earliest_ms: i64,
 }
 
@@ -151,7 +151,7 @@ impl Combiner {
             true => WATERMARK_MIN,
             false => others.min().unwrap_or(i64::MAX),
         };
-        // A digest has its own offset counts.
+        // A pre-aggregate has its own offset counts.
         self.settle();
         let job = self.job.clone();
         let (assigner, times) = match job

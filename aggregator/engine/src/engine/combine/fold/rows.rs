@@ -30,7 +30,7 @@ impl Combiner {
             Split::Whole => return false,
             Split::Unread(reading) => reading,
             Split::Rows(values) if values.places.is_empty() => Reading::Skipped,
-            // A digest cannot leave over some rows of a record.
+            // A pre-aggregate cannot leave over some rows of a record.
             Split::Rows(_) if self.leaves_over(record, fold.state.watermark, fold.skew_ms) => {
                 self.counters.records_in += 1;
                 return true;

@@ -86,17 +86,19 @@ impl Run {
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<Option<Step>, String> {
         let may_add = !self.has_folded && !self.combiner.is_full();
-        if let Some(digest) = self.stretch.digest.take_if(|_| may_add) {
-            // No record is late, so the digest holds at the present watermarks too.
+        if let Some(pre_aggregate) = self.stretch.pre_aggregate.take_if(|_| may_add) {
+            // No record is late, so the pre-aggregate holds at the present watermarks too.
             let start = self
                 .combiner
-                .digest_start(&sources_of(&self.stretch.pieces));
-            let is_taken = self.combiner.add_digest(&start, digest, now_ms);
+                .pre_aggregate_start(&sources_of(&self.stretch.pieces));
+            let is_taken = self
+                .combiner
+                .add_pre_aggregate(&start, pre_aggregate, now_ms);
             if is_taken.map_err(|error| error.to_string())? {
                 self.stretch.pieces.clear();
             }
         }
-        while let (None, Some(piece)) = (&self.stretch.digest, self.stretch.pieces.front()) {
+        while let (None, Some(piece)) = (&self.stretch.pre_aggregate, self.stretch.pieces.front()) {
             let held_bytes = self.memory.bytes() + self.scan.reserved_bytes();
             let source = piece.source;
             let _copies = match self

@@ -97,7 +97,8 @@ pub struct Run {
     ahead: ReadAhead,
     /// The rest of the stretch that combine is taking.
     stretch: Stretch,
-    /// True if combine has folded pieces since its last flush. A digest would overtake their rows.
+    /// True if combine has folded pieces since its last flush. A pre-aggregate would overtake their
+    /// rows.
     has_folded: bool,
     spill: Option<Spill>,
     combiner: Combiner,

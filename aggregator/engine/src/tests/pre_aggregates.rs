@@ -1,4 +1,4 @@
-//! A digest has the same effect as its records.
+//! A pre-aggregate has the same effect as its records.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use streamgauge_protocol::batch::{BatchBuilder, BatchHeader};
 
 use crate::compiled::plan::Plan;
-use crate::engine::combine::digest::{Digest, DigestStart, Digester};
 use crate::engine::combine::offset_counts::OffsetCounts;
+use crate::engine::combine::pre_aggregate::{PreAggregate, PreAggregateStart, PreAggregator};
 use crate::engine::combine::{Combiner, CombinerConfig};
 use crate::engine::merge::{Merger, MergerConfig};
 use crate::formats::decode::columns::ColumnDecoder;
@@ -52,35 +52,40 @@ fn combiner(plan: &Arc<Plan>) -> Combiner {
     combiner
 }
 
-fn digest(plan: &Arc<Plan>, start: &DigestStart, batches: &[(i32, Bytes)]) -> Digest {
-    let mut digester = Digester::new(Arc::clone(plan), start.clone());
+fn pre_aggregate(
+    plan: &Arc<Plan>,
+    start: &PreAggregateStart,
+    batches: &[(i32, Bytes)],
+) -> PreAggregate {
+    let mut pre_aggregator = PreAggregator::new(Arc::clone(plan), start.clone());
     for (source, batch) in batches {
-        digester
+        pre_aggregator
             .read(*source, |combiner| {
                 combiner.add_batch(*source, batch, NOW_MS)
             })
             .unwrap();
     }
     let mut bytes = Vec::new();
-    digester.finish().encode(&mut bytes);
-    Digest::decode(&bytes.into()).unwrap()
+    pre_aggregator.finish().encode(&mut bytes);
+    PreAggregate::decode(&bytes.into()).unwrap()
 }
 
-/// Flushes after each round. With digests, the first batch of a round is still read directly.
-fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<String> {
+/// Flushes after each round. With pre-aggregates, the first batch of a round is still read
+/// directly.
+fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_pre_aggregates: bool) -> Vec<String> {
     let mut combiner = combiner(plan);
     let mut mergers =
         [0, 1].map(|at| Merger::new(Arc::clone(plan), at, 3, MergerConfig::default()));
     let mut said = Vec::new();
     for round in batches.chunks(4) {
-        let (direct, others) = round.split_at(if by_digests { 1 } else { round.len() });
+        let (direct, others) = round.split_at(if by_pre_aggregates { 1 } else { round.len() });
         for (source, batch) in direct {
             combiner.add_batch(*source, batch, NOW_MS).unwrap();
         }
-        let start = combiner.digest_start(&SOURCES);
+        let start = combiner.pre_aggregate_start(&SOURCES);
         assert!(
             combiner
-                .add_digest(&start, digest(plan, &start, others), NOW_MS)
+                .add_pre_aggregate(&start, pre_aggregate(plan, &start, others), NOW_MS)
                 .unwrap()
         );
         said.push(format!(
@@ -116,8 +121,8 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_digests: bool) -> Vec<
     said
 }
 
-/// Reads each stretch directly, or by a digest that was begun before any of its round was added.
-/// Also returns the number of digests that were taken.
+/// Reads each stretch directly, or by a pre-aggregate that was begun before any of its round was
+/// added. Also returns the number of pre-aggregates that were taken.
 fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<String>, usize) {
     let mut combiner = combiner(plan);
     let mut mergers =
@@ -137,15 +142,19 @@ fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<S
             .chunks(2)
             .flat_map(|it| it.chunk_by(|a, b| a.0 == b.0));
         let stretches = Vec::from_iter(stretches.map(|stretch| {
-            let mut digester = combiner.digester_ahead(stretch[0].0).unwrap();
+            let mut pre_aggregator = combiner.pre_aggregator_ahead(stretch[0].0).unwrap();
             for batch in stretch {
                 let offset = BatchHeader::parse(&batch.1).unwrap().base_offset;
-                digester.read(offset, |it| add(it, batch)).unwrap();
+                pre_aggregator.read(offset, |it| add(it, batch)).unwrap();
             }
-            (stretch, digester.finish())
+            (stretch, pre_aggregator.finish())
         }));
-        for (stretch, digest) in stretches {
-            if way != Way::Direct && combiner.add_digest_ahead(digest, NOW_MS).unwrap() {
+        for (stretch, pre_aggregate) in stretches {
+            if way != Way::Direct
+                && combiner
+                    .add_pre_aggregate_ahead(pre_aggregate, NOW_MS)
+                    .unwrap()
+            {
                 taken += 1;
                 continue;
             }
@@ -199,7 +208,7 @@ fn batches_of(batches: Vec<(usize, Vec<(i64, u8)>)>) -> Vec<(i32, Bytes)> {
 }
 
 #[test]
-fn digests_ahead_of_ordered_records_are_taken() {
+fn pre_aggregates_ahead_of_ordered_records_are_taken() {
     let batches = batches_of(vec![(0, vec![(0, 1), (0, 2)]); 12]);
     for kind in 0..KINDS {
         assert_eq!(outputs_ahead(&plan(kind), &batches, Way::Columns).1, 6);
@@ -210,7 +219,7 @@ proptest! {
     #![proptest_config(test_scale::cases(256))]
 
     #[test]
-    fn digests_ahead_give_the_outputs_of_their_records(
+    fn pre_aggregates_ahead_give_the_outputs_of_their_records(
         kind in 0..KINDS,
         batches in prop::collection::vec((0..3usize, prop::collection::vec((0..8i64, 0..5u8), 1..6)), 1..40),
     ) {
@@ -222,7 +231,7 @@ proptest! {
     }
 
     #[test]
-    fn digests_give_the_outputs_of_their_records(
+    fn pre_aggregates_give_the_outputs_of_their_records(
         kind in 0..KINDS,
         batches in prop::collection::vec((0..3usize, prop::collection::vec((0..8i64, 0..5u8), 1..6)), 1..40),
     ) {
@@ -232,7 +241,7 @@ proptest! {
 }
 
 #[test]
-fn a_digest_is_refused_once_the_combiner_has_gone_on() {
+fn a_pre_aggregate_is_refused_once_the_combiner_has_gone_on() {
     let plan = plan(0);
     let batch = BatchBuilder::new()
         .record(0, None, Some(br#"{"t":1760000000000,"k":1}"#))
@@ -240,10 +249,14 @@ fn a_digest_is_refused_once_the_combiner_has_gone_on() {
         .unwrap();
     let is_taken_after = |meanwhile: fn(&mut Combiner)| {
         let mut combiner = combiner(&plan);
-        let start = combiner.digest_start(&[0]);
+        let start = combiner.pre_aggregate_start(&[0]);
         meanwhile(&mut combiner);
         combiner
-            .add_digest(&start, digest(&plan, &start, &[(0, batch.clone())]), 0)
+            .add_pre_aggregate(
+                &start,
+                pre_aggregate(&plan, &start, &[(0, batch.clone())]),
+                0,
+            )
             .unwrap()
     };
     assert!(is_taken_after(|combiner| combiner

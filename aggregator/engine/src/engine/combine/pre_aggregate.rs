@@ -1,13 +1,14 @@
-//! Digests: how other brokers fold records for a job's combiner.
+//! Pre-aggregates: how other brokers fold records for a job's combiner.
 //!
 //! The leader of a source partition does not know the job's watermark. But that is never above the
 //! partition's own, so a record that is on time by the partition's watermark is on time for the
-//! job. A [`Digester`] folds such records into rows. All others, and those that cannot be read, are
-//! *leftovers*: they travel whole, and the combiner classifies them. So a digest has the same
-//! effect as its records would have had, and one that is lost or refused costs nothing but time.
+//! job. A [`PreAggregator`] folds such records into rows. All others, and those that cannot be
+//! read, are *leftovers*: they travel whole, and the combiner classifies them. So a pre-aggregate
+//! has the same effect as its records would have had, and one that is lost or refused costs nothing
+//! but time.
 //!
 //! ```text
-//! digest   records in, filtered, rows unsigned
+//! pre-aggregate   records in, filtered, rows unsigned
 //!          | runs: count, each: source signed | to offset signed | watermark signed | active u8
 //!              | leftovers: count, each: watermark signed | a batch with the record, bytes
 //!          | internal partitions: count, each:
@@ -35,16 +36,16 @@ use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, p
 use crate::windowing::disorder::Disorder;
 use crate::windowing::pane_counts::PaneCounts;
 
-/// Says where a digest begins.
+/// Says where a pre-aggregate begins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DigestStart {
+pub struct PreAggregateStart {
     internal_partitions: i32,
     decompressed_bytes_max: usize,
     /// The watermark by which the combiner classifies.
     watermark: i64,
     sources: BTreeMap<i32, SourceStart>,
     scope: Scope,
-    /// Both are true. Without them, a broker of 0.1.6 leaves out the end of its digest.
+    /// Both are true. Without them, a broker of 0.1.6 leaves out the end of its pre-aggregate.
     observes: bool,
     counts: bool,
     /// The classes of values that need no exemplar.
@@ -57,8 +58,9 @@ pub struct DigestStart {
     skews_ms: Vec<i64>,
 }
 
-impl DigestStart {
-    /// The arguments of [`super::broadcast::TableLoader::seek`], if the digest can have lookups.
+impl PreAggregateStart {
+    /// The arguments of [`super::broadcast::TableLoader::seek`], if the pre-aggregate can have
+    /// lookups.
     pub fn tables(&self) -> Option<(Vec<TableExtent>, i64)> {
         let lookups = self.lookups.as_ref().filter(|it| !it.extents.is_empty())?;
         Some((lookups.extents.clone(), self.watermark))
@@ -81,7 +83,7 @@ struct SourceStart {
 
 /// See the top of this file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Digest {
+pub struct PreAggregate {
     /// Without the leftovers.
     records_in: u64,
     filtered: u64,
@@ -121,8 +123,8 @@ struct Share {
     records: Vec<Bytes>,
 }
 
-/// Makes a digest.
-pub struct Digester {
+/// Makes a pre-aggregate.
+pub struct PreAggregator {
     /// Has one source at a time, so that it classifies by that source's watermark.
     combiner: Combiner,
     sources: BTreeMap<i32, Source>,
@@ -131,8 +133,8 @@ pub struct Digester {
     leftovers: usize,
 }
 
-impl Digester {
-    pub fn new(job: Arc<Plan>, start: DigestStart) -> Digester {
+impl PreAggregator {
+    pub fn new(job: Arc<Plan>, start: PreAggregateStart) -> PreAggregator {
         let config = CombinerConfig {
             decompressed_bytes_max: start.decompressed_bytes_max,
             ..CombinerConfig::new(start.internal_partitions.max(1), 1)
@@ -153,7 +155,7 @@ impl Digester {
         if let Some(lookups) = start.lookups {
             combiner.begin_lookups(lookups);
         }
-        Digester {
+        PreAggregator {
             sources: std::mem::take(&mut combiner.sources),
             combiner,
             watermark: start.watermark,
@@ -191,8 +193,8 @@ impl Digester {
         self.leftovers > 0
     }
 
-    /// Lets `read` add records of one source partition. It must not flush: the digest is complete
-    /// when the combiner is full.
+    /// Lets `read` add records of one source partition. It must not flush: the pre-aggregate is
+    /// complete when the combiner is full.
     pub fn read<T>(
         &mut self,
         partition: i32,
@@ -226,7 +228,7 @@ impl Digester {
         outcome
     }
 
-    pub fn finish(mut self) -> Digest {
+    pub fn finish(mut self) -> PreAggregate {
         self.combiner.encode_rows();
         self.combiner.send_counts();
         let shares = self.combiner.internals.iter_mut().map(|internal| Share {
@@ -235,13 +237,13 @@ impl Digester {
         });
         let panes = std::mem::take(self.combiner.counting.panes.counts());
         let counters = self.combiner.counters;
-        Digest {
+        PreAggregate {
             records_in: counters.records_in.saturating_sub(self.leftovers as u64),
             filtered: counters.filtered,
             rows: counters.rows_out,
             runs: self.runs,
             shares: shares.collect(),
-            observed: counters.observed.for_digest(),
+            observed: counters.observed.for_pre_aggregate(),
             panes,
         }
     }
@@ -259,8 +261,8 @@ impl Combiner {
         source.is_some_and(|source| source.next_offset >= source.covered_max && !source.state.idle)
     }
 
-    /// The start of a digest of these source partitions.
-    pub fn digest_start(&self, partitions: &[i32]) -> DigestStart {
+    /// The start of a pre-aggregate of these source partitions.
+    pub fn pre_aggregate_start(&self, partitions: &[i32]) -> PreAggregateStart {
         let sources = partitions
             .iter()
             .filter_map(|partition| Some((*partition, self.source_start(*partition)?)));
@@ -268,7 +270,7 @@ impl Combiner {
         let skews_ms = sources
             .keys()
             .filter_map(|it| Some(self.sources.get(it)?.skew_ms));
-        DigestStart {
+        PreAggregateStart {
             skews_ms: skews_ms.collect(),
             internal_partitions: self.config.internal_partition_count,
             decompressed_bytes_max: self.config.decompressed_bytes_max,
@@ -295,32 +297,32 @@ impl Combiner {
         })
     }
 
-    /// Takes a digest as if it read the records. Returns false, and changes nothing, if the
+    /// Takes a pre-aggregate as if it read the records. Returns false, and changes nothing, if the
     /// combiner has gone on since `start` or lacks the schema of a leftover.
-    pub fn add_digest(
+    pub fn add_pre_aggregate(
         &mut self,
-        start: &DigestStart,
-        digest: Digest,
+        start: &PreAggregateStart,
+        pre_aggregate: PreAggregate,
         now_ms: i64,
     ) -> Result<bool, CombineError> {
-        let fits = digest.shares.len() == self.internals.len()
+        let fits = pre_aggregate.shares.len() == self.internals.len()
             && start.floor == self.floor
-            && digest
+            && pre_aggregate
                 .runs
                 .iter()
                 .all(|run| self.continues(start, run.source) && self.can_classify(run));
         if !fits {
             return Ok(false);
         }
-        self.counters.records_in += digest.records_in;
-        self.counters.filtered += digest.filtered;
-        self.counters.rows_out += digest.rows;
+        self.counters.records_in += pre_aggregate.records_in;
+        self.counters.filtered += pre_aggregate.filtered;
+        self.counters.rows_out += pre_aggregate.rows;
         if self.job.sends_events() {
-            self.encoded_bytes += digest.rows as usize * DELTA_SAVED_BYTES;
+            self.encoded_bytes += pre_aggregate.rows as usize * DELTA_SAVED_BYTES;
         }
-        self.counting.panes.counts().add_all(&digest.panes);
-        self.counters.observed.add(digest.observed, now_ms);
-        for (internal, share) in self.internals.iter_mut().zip(digest.shares) {
+        self.counting.panes.counts().add_all(&pre_aggregate.panes);
+        self.counters.observed.add(pre_aggregate.observed, now_ms);
+        for (internal, share) in self.internals.iter_mut().zip(pre_aggregate.shares) {
             for pane in share
                 .pane_starts
                 .into_iter()
@@ -335,13 +337,13 @@ impl Combiner {
         }
         // The rows stand for all runs, so no flush may come between these.
         let bytes_max = std::mem::replace(&mut self.config.pending_bytes_max, usize::MAX);
-        let added = (digest.runs.iter()).try_for_each(|run| self.add_run(run, now_ms));
+        let added = (pre_aggregate.runs.iter()).try_for_each(|run| self.add_run(run, now_ms));
         self.config.pending_bytes_max = bytes_max;
         added.map(|()| true)
     }
 
     /// True if the partition stands where it did, and its rows are still on time.
-    fn continues(&self, start: &DigestStart, partition: i32) -> bool {
+    fn continues(&self, start: &PreAggregateStart, partition: i32) -> bool {
         let classified_at = self.watermark.max(self.internal_watermark_max);
         start.sources.get(&partition).is_some_and(|from| {
             self.source_start(partition) == Some(*from)
@@ -398,7 +400,7 @@ impl Combiner {
         }
     }
 
-    /// In a digester: keeps the record for the job's combiner, and returns true.
+    /// In a pre-aggregator: keeps the record for the job's combiner, and returns true.
     #[cold]
     pub(super) fn leaves_over(
         &mut self,
@@ -412,7 +414,7 @@ impl Combiner {
         let headers = Vec::from_iter(record.headers.map_while(Result::ok));
         let mut builder = BatchBuilder::new().base_offset(record.offset);
         builder.push(record.timestamp, record.key, record.value, &headers);
-        // The combiner refuses a digest with a batch that it cannot open.
+        // The combiner refuses a pre-aggregate with a batch that it cannot open.
         let batch = builder.build().unwrap_or_default();
         self.encoded_bytes += batch.len();
         leftovers.push(Leftover {
@@ -425,7 +427,7 @@ impl Combiner {
     }
 }
 
-impl Digest {
+impl PreAggregate {
     /// False if the combiner would have had less work with the records themselves.
     pub fn saves_work(&self) -> bool {
         /// A leftover costs the combiner about as much as so many records.
@@ -473,10 +475,10 @@ impl Digest {
         }
     }
 
-    pub fn decode(bytes: &Bytes) -> Result<Digest, CodecError> {
+    pub fn decode(bytes: &Bytes) -> Result<PreAggregate, CodecError> {
         let mut reader = Reader::new("digest", bytes);
         let slice = |reader: &mut Reader<'_>| Ok(bytes.slice_ref(reader.bytes()?));
-        let mut digest = Digest {
+        let mut pre_aggregate = PreAggregate {
             records_in: reader.unsigned()?,
             filtered: reader.unsigned()?,
             rows: reader.unsigned()?,
@@ -506,19 +508,19 @@ impl Digest {
             observed: Observed::decode(&mut reader)?,
             panes: PaneCounts::default(),
         };
-        for Run { source_counts, .. } in &mut digest.runs {
+        for Run { source_counts, .. } in &mut pre_aggregate.runs {
             (source_counts.sent, source_counts.filtered) = (reader.unsigned()?, reader.unsigned()?);
             source_counts.disorder = Disorder::decode(&mut reader)?;
         }
-        digest.observed.decode_odd_values(&mut reader)?;
-        digest.panes = PaneCounts::decode(&mut reader)?;
-        for run in &mut digest.runs {
+        pre_aggregate.observed.decode_odd_values(&mut reader)?;
+        pre_aggregate.panes = PaneCounts::decode(&mut reader)?;
+        for run in &mut pre_aggregate.runs {
             for leftover in &mut run.leftovers {
                 leftover.skew_ms = reader.signed()?;
             }
             run.skew_ms = reader.signed()?;
         }
-        reader.finish().map(|()| digest)
+        reader.finish().map(|()| pre_aggregate)
     }
 }
 
