@@ -75,7 +75,7 @@ impl Rig {
     fn queue(&mut self, log: usize) -> Option<SyncTicket> {
         let (log, journal) = (&mut self.logs[log], &mut self.journals[log]);
         let ticket = log.sync_ticket()?;
-        log.synced(ticket.cover());
+        log.synced(ticket.scope());
         if ticket.fits_journal() && journal.has_room() {
             return Some(journal.write(vec![ticket], 0));
         }

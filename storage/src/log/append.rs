@@ -337,7 +337,7 @@ impl Log {
         }
         if let Some(ticket) = self.sync_ticket() {
             ticket.run().inspect_err(|_| self.failed = true)?;
-            self.synced(ticket.cover());
+            self.synced(ticket.scope());
         }
         self.leave_journal()?;
         self.write_recovery_point()?;

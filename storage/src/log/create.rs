@@ -102,7 +102,7 @@ impl Log {
         // If the log was created only now, not even the topic's id may be durable.
         if let Some(ticket) = self.sync_ticket() {
             ticket.run().inspect_err(|_| self.failed = true)?;
-            self.synced(ticket.cover());
+            self.synced(ticket.scope());
         }
         self.secure_active()?;
         let mut checkpoint = StartCheckpoint {

@@ -33,7 +33,7 @@ fn entry(log: &Log, records: i64) -> Entry {
 fn sync(log: &mut Log) {
     if let Some(ticket) = log.sync_ticket() {
         ticket.run().unwrap();
-        log.synced(ticket.cover());
+        log.synced(ticket.scope());
     }
 }
 

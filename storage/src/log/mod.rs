@@ -283,7 +283,7 @@ pub struct SyncedPoint {
 
 /// How much of a log a sync covers, as of the moment when the sync was requested.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SyncCover {
+pub struct SyncScope {
     truncations: u64,
     point: SyncedPoint,
 }
@@ -539,7 +539,7 @@ impl Log {
             files: std::mem::take(&mut self.dirty_files),
             directories: std::mem::take(&mut self.dirty_directories),
             name: self.directory.clone(),
-            cover: SyncCover {
+            scope: SyncScope {
                 point,
                 truncations: self.truncations,
             },
@@ -558,9 +558,9 @@ impl Log {
     }
 
     /// Tells the log that a ticket was run successfully, so that what it covers is durable.
-    pub fn synced(&mut self, cover: SyncCover) {
-        if cover.truncations == self.truncations {
-            self.synced = self.synced.max(cover.point);
+    pub fn synced(&mut self, scope: SyncScope) {
+        if scope.truncations == self.truncations {
+            self.synced = self.synced.max(scope.point);
         }
     }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::SyncCover;
+use super::SyncScope;
 use crate::disk::{Disk, DiskFile};
 use crate::error::StorageError;
 use crate::journal::{Step, Tail};
@@ -15,7 +15,7 @@ pub struct SyncTicket {
     pub(super) files: Vec<Arc<dyn DiskFile>>,
     pub(super) directories: Vec<PathBuf>,
     pub(super) name: PathBuf,
-    pub(super) cover: SyncCover,
+    pub(super) scope: SyncScope,
     /// Where a successful run notes how much of a file is durable.
     pub(super) mark: Option<(Arc<AtomicU64>, u64)>,
     /// The bytes that the ticket of a log is to make durable, if they are few.
@@ -37,7 +37,7 @@ impl SyncTicket {
             files,
             directories,
             name,
-            cover: SyncCover::default(),
+            scope: SyncScope::default(),
             mark: None,
             tail: None,
             step: None,
@@ -80,13 +80,13 @@ impl SyncTicket {
                 self.directories.push(directory);
             }
         }
-        self.cover = self.cover.max(later.cover);
+        self.scope = self.scope.max(later.scope);
         self.tail = self.tail.take().and_then(|tail| tail.joined(&later.tail?));
     }
 
     /// The part of the log that is durable once the ticket has been run.
-    pub fn cover(&self) -> SyncCover {
-        self.cover
+    pub fn scope(&self) -> SyncScope {
+        self.scope
     }
 
     /// Syncs. After an error it is unknown what the files hold, and a second try that succeeds

@@ -72,7 +72,7 @@ fn append(log: &mut Log, term: u64, records: usize) -> Entry {
 fn sync(log: &mut Log) {
     if let Some(ticket) = log.sync_ticket() {
         ticket.run().unwrap();
-        log.synced(ticket.cover());
+        log.synced(ticket.scope());
         log.write_recovery_point().unwrap();
     }
 }
@@ -558,7 +558,7 @@ fn check_history(steps: Vec<Step>) {
                     match ticket.run() {
                         Ok(()) => {
                             synced = appended.len();
-                            log.synced(ticket.cover());
+                            log.synced(ticket.scope());
                             if let Err(error) = log.write_recovery_point() {
                                 assert!(!powered, "{error}");
                             }
@@ -785,7 +785,7 @@ fn the_recovery_point_stays_within_a_log_truncated_during_a_sync() {
     let ticket = log.sync_ticket().unwrap();
     log.truncate_from(log.last_index()).unwrap();
     ticket.run().unwrap();
-    log.synced(ticket.cover());
+    log.synced(ticket.scope());
     log.write_recovery_point().unwrap();
     assert!(Log::recovery_point(&*handle, &directory()).position <= end);
 }

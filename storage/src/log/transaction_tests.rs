@@ -106,7 +106,7 @@ impl Host {
         self.log.append(std::slice::from_ref(entry), 0).unwrap();
         if let Some(ticket) = self.log.sync_ticket() {
             ticket.run().unwrap();
-            self.log.synced(ticket.cover());
+            self.log.synced(ticket.scope());
         }
         let header = entry.batch.header();
         let whole = [entry.batch.prefix(), &entry.batch.body()[..]].concat();

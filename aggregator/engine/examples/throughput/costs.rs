@@ -231,7 +231,7 @@ fn run(plan: &Arc<Plan>, topics: &[(&str, Topic)]) -> Outcome {
         let advanced = job.combiner.advance_watermark(*source, NOW_MS);
         advanced.expect("the source is assigned");
     }
-    job.combiner.send_all_covers();
+    job.combiner.send_all_ranges();
     job.flush(0);
     let with_state = ALLOCATED_BYTES.get();
     let states = job.mergers.drain(..).map(|it| it.state_size().bytes);

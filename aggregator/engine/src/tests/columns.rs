@@ -382,7 +382,7 @@ fn merged(plan: &Arc<Plan>, sent: &[PartialBatch]) -> Vec<Outputs> {
             report_to: START_MS + 86_400_000,
             reports_open: false,
             records: 0,
-            covers: Vec::new(),
+            offset_ranges: Vec::new(),
         };
         PartialBatchBuilder::default().finish(partition, header)
     });

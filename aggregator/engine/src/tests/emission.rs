@@ -33,7 +33,11 @@ impl Pipeline {
         let job = Arc::clone(&self.job);
         self.combiner = Combiner::new(job, CombinerConfig::new(1, 1));
         let merger = &self.merger;
-        let state = (merger.covers(), merger.watermark(), merger.open_panes());
+        let state = (
+            merger.offset_ranges(),
+            merger.watermark(),
+            merger.open_panes(),
+        );
         let known = self
             .combiner
             .set_internal_state(0, state.0, state.1, state.2);

@@ -387,8 +387,8 @@ proptest! {
     }
 }
 
-/// Merge goes to the watermark at which a late record arrived, although the covers of the same
-/// batch lead back behind it.
+/// Merge goes to the watermark at which a late record arrived, although the offset ranges of the
+/// same batch lead back behind it.
 #[test]
 fn a_source_that_was_idle_and_wakes_with_a_late_record_does_not_make_merge_refuse() {
     let job = TextJob {

@@ -144,8 +144,10 @@ impl Totals {
     fn restart(&mut self) {
         self.combiner = Combiner::new(Arc::clone(&self.plan), CombinerConfig::new(2, 1));
         for (at, merger) in (0..).zip(&self.mergers) {
-            let (covers, watermark) = (merger.covers(), merger.watermark());
-            let set = self.combiner.set_internal_state(at, covers, watermark, []);
+            let (offset_ranges, watermark) = (merger.offset_ranges(), merger.watermark());
+            let set = self
+                .combiner
+                .set_internal_state(at, offset_ranges, watermark, []);
             set.unwrap();
         }
         self.combiner.assign_source(0, 0, 0, NOW_MS);

@@ -42,7 +42,7 @@ fn plan(kind: usize) -> Arc<Plan> {
 
 fn combiner(plan: &Arc<Plan>) -> Combiner {
     let config = CombinerConfig {
-        empty_cover_interval_ms: 0,
+        empty_range_interval_ms: 0,
         ..CombinerConfig::new(2, 3)
     };
     let mut combiner = Combiner::new(Arc::clone(plan), config);

@@ -58,7 +58,8 @@ impl Job {
         let config = CombinerConfig::new(count, inputs as i32);
         let mut combiner = Combiner::new(Arc::clone(plan), config);
         for (at, merger) in (0..count).zip(&cluster.mergers) {
-            (combiner.set_internal_state(at, merger.covers(), merger.watermark(), [])).unwrap();
+            (combiner.set_internal_state(at, merger.offset_ranges(), merger.watermark(), []))
+                .unwrap();
         }
         for input in 0..inputs {
             combiner.assign_source(source_id(input, 0), 0, 0, NOW_MS);
@@ -116,7 +117,7 @@ impl Job {
     }
 
     fn settle(&mut self) -> &[ResultRecord] {
-        self.combiner.send_all_covers();
+        self.combiner.send_all_ranges();
         self.flush();
         self.cluster.work(true);
         &self.cluster.outputs.results
@@ -370,7 +371,7 @@ fn partials_between_stages_survive_a_change_of_their_aggregates() {
             assert_eq!(layout.stages.len() > 1, seed > 0);
             for start in (0..80).step_by(8) {
                 job.send_orders(start..start + 8);
-                job.combiner.send_all_covers();
+                job.combiner.send_all_ranges();
                 job.flush();
                 if start == 32 {
                     let plan = compile("t", &new).unwrap().with_layout(&layout);

@@ -337,14 +337,14 @@ impl World {
             ..CombinerConfig::new(self.internals.len() as i32, self.sources.len() as i32)
         };
         let mut combiner = Combiner::new(self.job.clone(), config);
-        combiner.omit_unchanged_covers();
+        combiner.omit_unchanged_ranges();
         for (index, internal) in self.internals.iter_mut().enumerate() {
             internal.merge();
             let merger = &internal.merger;
             combiner
                 .set_internal_state(
                     index as i32,
-                    merger.covers(),
+                    merger.offset_ranges(),
                     merger.watermark(),
                     merger.open_panes(),
                 )
@@ -483,7 +483,7 @@ impl World {
 
     /// A producer's records arrive as one batch for each of their sources, the last source first.
     /// `steps` follow each batch, except waits and the batches of a deposed combiner. The outdated
-    /// covers of these may call a source idle, which makes its records late but loses none.
+    /// offset ranges of these may call a source idle, which makes its records late but loses none.
     pub fn burst(&mut self, records: &[(usize, String)], steps: &[Step]) {
         let mut sources = Vec::new();
         for (source, _) in records.iter().rev() {

@@ -74,7 +74,7 @@ impl DryRun {
     pub fn simulated(plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
         let (plan, count) = (Arc::new(plan), sources.len() as i32);
         let config = CombinerConfig {
-            empty_cover_interval_ms: 0,
+            empty_range_interval_ms: 0,
             ..CombinerConfig::new(1, count)
         };
         let mut combiner = Combiner::new(Arc::clone(&plan), config);

@@ -57,7 +57,7 @@ fn log_of(keys: i64, fields: &str) -> (String, Vec<Vec<Bytes>>) {
     let text = format!("topic: t\ntime: record\nforget_after: 1h\n{fields}");
     let plan = Arc::new(compile("t", &text).unwrap_or_else(|error| panic!("{error}")));
     let config = CombinerConfig {
-        empty_cover_interval_ms: 0,
+        empty_range_interval_ms: 0,
         ..CombinerConfig::new(1, 1)
     };
     let (mut combiner, mut log) = (Combiner::new(plan, config), Vec::new());

@@ -201,8 +201,8 @@ impl CombineTask {
     }
 
     fn losses(&self, states: &[MergeState], now_ms: i64) -> Losses {
-        let covers = states.iter().flat_map(|state| &state.covers);
-        let begun = BTreeSet::from_iter(covers.map(|(source, _)| *source));
+        let offset_ranges = states.iter().flat_map(|state| &state.offset_ranges);
+        let begun = BTreeSet::from_iter(offset_ranges.map(|(source, _)| *source));
         let new = self.sources.keys().filter(|source| !begun.contains(source));
         let stored = states.iter().flat_map(|state| &state.current_at_ms);
         Losses::new(
@@ -215,29 +215,34 @@ impl CombineTask {
     }
 
     /// Fails if a source partition is older than the state. This must precede the first flush,
-    /// whose covers replace the leader epochs that show it. At a job's start it also waits until
-    /// the ends of the tables are known here, since a replica that lags would pass for a short one.
+    /// whose offset ranges replace the leader epochs that show it. At a job's start it also waits
+    /// until the ends of the tables are known here, since a replica that lags would pass for a
+    /// short one.
     fn check_sources(
         &self,
         states: &[MergeState],
         is_job_start: bool,
     ) -> BoxFuture<'_, Result<(), JobError>> {
         let (topics, mut checks) = (self.plan.source_topics(), Vec::new());
-        let covers = states.iter().map(|state| state.covers.iter().copied());
-        let covers = Vec::from_iter(covers.map(BTreeMap::from_iter));
+        let offset_ranges = states
+            .iter()
+            .map(|state| state.offset_ranges.iter().copied());
+        let offset_ranges = Vec::from_iter(offset_ranges.map(BTreeMap::from_iter));
         for (&source, log) in &self.sources {
             let input = split_source(source).0;
             let (Some(&topic), Some(spec)) = (topics.get(input), self.spec.inputs.get(input))
             else {
                 continue;
             };
-            let covers = covers.iter().filter_map(|of| of.get(&source).copied());
+            let offset_ranges = offset_ranges
+                .iter()
+                .filter_map(|of| of.get(&source).copied());
             let partition = SourcePartition {
                 topic,
                 topic_id: spec.topic.topic_id,
                 source,
                 log: Arc::clone(log),
-                progress: Progress::new(self.start.start_offset(source), covers),
+                progress: Progress::new(self.start.start_offset(source), offset_ranges),
             };
             checks.push(
                 partition
@@ -281,7 +286,7 @@ impl<'a> Running<'a> {
                 Emission::Every(..1_000) => PACED_PENDING_BYTES_MAX,
                 _ => usual.pending_bytes_max,
             },
-            empty_cover_interval_ms: WAIT_MS_MAX - WAIT_MS_MAX / pacing::PHASES,
+            empty_range_interval_ms: WAIT_MS_MAX - WAIT_MS_MAX / pacing::PHASES,
             ..usual
         };
         let mut combiner = Combiner::new(Arc::clone(&task.plan), config);
@@ -297,14 +302,20 @@ impl<'a> Running<'a> {
         let ran_at_ms = &mut producers.recovery.ran_at_ms;
         *ran_at_ms = ran_at_ms.or(last_ms.filter(|it| *it > 0));
         let reached_ms = states.iter().map(|state| state.watermark).max();
-        let mut covers = states.iter().flat_map(|state| &state.covers);
-        let is_resumed = covers.any(|(at, cover)| cover.to_offset > task.start.start_offset(*at));
+        let mut offset_ranges = states.iter().flat_map(|state| &state.offset_ranges);
+        let is_resumed = offset_ranges
+            .any(|(at, offset_range)| offset_range.to_offset > task.start.start_offset(*at));
         let newest = producers::newest_of_all(&states);
         let furthest = Vec::from_iter(states.iter().flat_map(|it| it.newest_by_source.clone()));
         for (index, state) in (0..).zip(states) {
             combiner.restore_floor(state.floor.unwrap_or(i64::MIN));
             combiner
-                .set_internal_state(index, state.covers, state.watermark, state.open_panes)
+                .set_internal_state(
+                    index,
+                    state.offset_ranges,
+                    state.watermark,
+                    state.open_panes,
+                )
                 .map_err(combine_error)?;
         }
         let mut epochs = Vec::with_capacity(task.sources.len());
@@ -375,7 +386,7 @@ impl<'a> Running<'a> {
         loop {
             if *stop.borrow_and_update() {
                 // Send what was read, so that the next start has little to read again.
-                self.combiner.send_all_covers();
+                self.combiner.send_all_ranges();
                 self.losses.store_next();
                 self.flush().await?;
                 return Ok(End::Stopped);

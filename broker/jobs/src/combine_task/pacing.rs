@@ -127,7 +127,8 @@ impl Running<'_> {
         was_asleep && !pacing.is_asleep
     }
 
-    /// When to flush next at the latest, to mark idle sources and to send covers without rows.
+    /// When to flush next at the latest, to mark idle sources and to send offset ranges without
+    /// rows.
     pub(super) fn tick_at_ms(&self) -> i64 {
         let after = |interval_ms: i64| self.flushed_at_ms.saturating_add(interval_ms);
         if !self.pacing.is_at_rest {

@@ -75,7 +75,7 @@ impl Running<'_> {
     /// producers knew of.
     async fn take_batches(&mut self, now_ms: i64) -> Vec<PartialBatch> {
         self.follow_floor();
-        self.combiner.omit_unchanged_covers();
+        self.combiner.omit_unchanged_ranges();
         let spare_bytes = self.limits().state_bytes.unwrap_or(0);
         self.combiner.deduplicate(spare_bytes / 4);
         self.collect_losses(now_ms).await;

@@ -263,7 +263,7 @@ impl HandoverTask {
     }
 
     /// Waits until every merge task is in this epoch, has written its outputs, and is as wanted.
-    /// Returns the states of the first stage, which alone has covers.
+    /// Returns the states of the first stage, which alone has offset ranges.
     async fn states(
         &self,
         is_wanted: impl Fn(&MergeState) -> bool,
@@ -322,10 +322,13 @@ impl HandoverTask {
     }
 
     fn covered(&self, state: &MergeState, source: i32) -> i64 {
-        let cover = state.covers.iter().find(|(covered, _)| *covered == source);
-        cover.map_or_else(
+        let offset_range = state
+            .offset_ranges
+            .iter()
+            .find(|(covered, _)| *covered == source);
+        offset_range.map_or_else(
             || self.start.start_offset(source),
-            |(_, cover)| cover.to_offset,
+            |(_, offset_range)| offset_range.to_offset,
         )
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::SourceCover;
+use streamgauge_engine::combine::SourceRange;
 use streamgauge_engine::combine::broadcast::TableSummary;
 use streamgauge_engine::merge::MergerConfig;
 use streamgauge_engine::plan::Plan;
@@ -74,7 +74,8 @@ pub struct MergeLinks {
 /// The state of a merge task from which a new combiner starts; see `Combiner::set_internal_state`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MergeState {
-    pub covers: Vec<(i32, SourceCover)>,
+    #[serde(rename = "covers")]
+    pub offset_ranges: Vec<(i32, SourceRange)>,
     pub watermark: i64,
     pub reported_to: i64,
     pub open_panes: Vec<Window>,

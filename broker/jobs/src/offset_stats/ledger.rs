@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use streamgauge_engine::combine::broadcast::TableSummary;
 use streamgauge_engine::combine::offset_counts::{OffsetCounts, SourceCounts};
-use streamgauge_engine::combine::{BadRecord, SourceCover};
+use streamgauge_engine::combine::{BadRecord, SourceRange};
 use streamgauge_engine::incomplete::{Incomplete, Loss};
 use streamgauge_engine::merge::{Dropped, Outputs};
 use streamgauge_engine::partial::SourceRecord;
@@ -280,10 +280,10 @@ impl LedgerWriter {
         }
     }
 
-    /// Ends the batch, if there is one. `covers` are those of the merger now.
+    /// Ends the batch, if there is one. `offset_ranges` are those of the merger now.
     pub fn finish(
         &mut self,
-        covers: impl Iterator<Item = (i32, SourceCover)>,
+        offset_ranges: impl Iterator<Item = (i32, SourceRange)>,
         start_offset: impl Fn(i32) -> i64,
     ) {
         let Some(Batch {
@@ -294,8 +294,8 @@ impl LedgerWriter {
         else {
             return;
         };
-        let mut covers = covers.peekable();
-        if covers.peek().is_none() {
+        let mut offset_ranges = offset_ranges.peekable();
+        if offset_ranges.peek().is_none() {
             // A later stage knows only the records that it has found late or unreadable.
             for (source, _) in troubles.keys().filter(|(source, _)| *source >= 0) {
                 self.ledger.0.entry(*source).or_default();
@@ -309,7 +309,7 @@ impl LedgerWriter {
                     .add(source_counts);
             }
         }
-        for (source, cover) in covers {
+        for (source, offset_range) in offset_ranges {
             let entry = self.ledger.0.entry(source).or_insert_with(|| Entry {
                 to_offset: start_offset(source),
                 ..Entry::default()
@@ -320,9 +320,12 @@ impl LedgerWriter {
                         entry.source_counts.add(source_counts);
                     }
                 }
-                None => entry.source_counts.uncounted += distance(entry.to_offset, cover.to_offset),
+                None => {
+                    entry.source_counts.uncounted +=
+                        distance(entry.to_offset, offset_range.to_offset)
+                }
             }
-            entry.to_offset = cover.to_offset;
+            entry.to_offset = offset_range.to_offset;
         }
         for ((source, _), trouble) in troubles {
             // A result that is too large may have no source record.
@@ -349,21 +352,21 @@ mod tests {
 
     #[test]
     fn offsets_that_an_earlier_release_has_read_are_uncounted() {
-        let covers = |to_offset| {
-            let cover = SourceCover {
+        let offset_ranges = |to_offset| {
+            let offset_range = SourceRange {
                 leader_epoch: 0,
                 to_offset,
                 state: SourceWatermark::NEW,
                 combiner_id: 0,
             };
-            [(0, cover)].into_iter()
+            [(0, offset_range)].into_iter()
         };
         let mut writer = LedgerWriter::new(Ledger::default());
-        writer.finish(covers(30), |_| 10);
+        writer.finish(offset_ranges(30), |_| 10);
         writer.begin(Some(OffsetCounts::default()), i64::MIN);
-        writer.finish(covers(35), |_| 10);
+        writer.finish(offset_ranges(35), |_| 10);
         writer.begin(None, i64::MIN);
-        writer.finish(covers(37), |_| 10);
+        writer.finish(offset_ranges(37), |_| 10);
         let entry = writer.ledger().0[&0];
         assert_eq!((entry.to_offset, entry.source_counts.uncounted), (37, 22));
     }

@@ -49,8 +49,8 @@ struct Passing {
 #[derive(Debug)]
 pub struct Sent {
     pub flushed_to: i64,
-    /// The end of the last cover for each internal partition. A partition without rows gets no
-    /// batch at each flush.
+    /// The end of the last offset range for each internal partition. A partition without rows gets
+    /// no batch at each flush.
     pub covered_to: Vec<i64>,
 }
 

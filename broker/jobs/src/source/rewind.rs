@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::combine::SourceCover;
+use streamgauge_engine::combine::SourceRange;
 use streamgauge_engine::flow::split_source;
 use streamgauge_protocol::batch::BatchIter;
 
@@ -38,18 +38,25 @@ const EPOCH_LAG_MAX: i32 = 100;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
     offset: i64,
-    /// -1 if the state has no cover of the partition.
+    /// -1 if the state has no offset range of the partition.
     leader_epoch: i32,
     /// False at the start offset: the records before it are not in the state.
     has_records: bool,
 }
 
 impl Progress {
-    /// `covers` are those that the internal partitions have of the source partition.
-    pub(crate) fn new(start_offset: i64, covers: impl Iterator<Item = SourceCover>) -> Progress {
-        let (offset, leader_epoch) = covers.fold((start_offset, -1), |(offset, epoch), cover| {
-            (offset.max(cover.to_offset), epoch.max(cover.leader_epoch))
-        });
+    /// `offset_ranges` are those that the internal partitions have of the source partition.
+    pub(crate) fn new(
+        start_offset: i64,
+        offset_ranges: impl Iterator<Item = SourceRange>,
+    ) -> Progress {
+        let (offset, leader_epoch) =
+            offset_ranges.fold((start_offset, -1), |(offset, epoch), offset_range| {
+                (
+                    offset.max(offset_range.to_offset),
+                    epoch.max(offset_range.leader_epoch),
+                )
+            });
         Progress {
             offset,
             leader_epoch,

@@ -186,8 +186,8 @@ impl History {
             let is_through = |(account, fates): &(Account, &[Fate])| {
                 (account.waiting, account.end_offset) == (0, fates.len() as u64)
             };
-            // An account does not wait for a partition that has no rows. If that lacks its cover
-            // when the source is deleted, a restart reports those offsets as missed.
+            // An account does not wait for a partition that has no rows. If that lacks its offset
+            // range when the source is deleted, a restart reports those offsets as missed.
             let positions = job.merges.values().map(|it| it.progress.source_position);
             matches!(versions.all(), [only] if only.number == job.version)
                 && accounts.len() == self.fates.len()
@@ -196,7 +196,7 @@ impl History {
         };
         let so = |lives: &Lives| lives.running().is_some_and(|job| is_settled(&job));
         lives.wait_until("the job settles", so).await;
-        // Covers without rows are sent later.
+        // Offset ranges without rows are sent later.
         tokio::time::sleep(Duration::from_secs(5)).await;
         lives.wait_until("the job stays settled", so).await;
         self.is_steady = true;
@@ -441,7 +441,8 @@ fn a_gap_outlives_a_change_and_shows_while_the_job_is_paused() {
         let account = || job().account.unwrap_or_default();
         send(&cluster, [1]);
         wait_until(|| account().processed == 1, &statuses).await;
-        // This record gives three internal partitions no rows, so only the stop sends its covers.
+        // This record gives three internal partitions no rows, so only the stop sends its offset
+        // ranges.
         send(&cluster, [1]);
         wait_until(|| account().end_offset == 2, &statuses).await;
         cluster.set_paused("out", true);

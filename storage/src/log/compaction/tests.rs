@@ -98,7 +98,7 @@ impl World {
     fn sync(&mut self) {
         if let Some(ticket) = self.log.sync_ticket() {
             ticket.run().unwrap();
-            self.log.synced(ticket.cover());
+            self.log.synced(ticket.scope());
         }
     }
 

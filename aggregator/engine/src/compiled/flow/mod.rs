@@ -34,8 +34,8 @@ pub(crate) use selection::{Selection, write_object};
 /// The distance between the numbers of two inputs' partitions.
 const SOURCES_PER_INPUT: i32 = 1_000_000;
 
-/// The number by which covers, positions and states name a partition of an input. The partitions of
-/// `from` keep their own numbers.
+/// The number by which offset ranges, positions and states name a partition of an input. The
+/// partitions of `from` keep their own numbers.
 pub fn source_id(input: usize, partition: i32) -> i32 {
     input as i32 * SOURCES_PER_INPUT + partition
 }

@@ -86,7 +86,9 @@ impl Counts {
 impl Internal {
     /// The offset up to which merge has a source partition, or will have it.
     fn covered_to(&self, source: i32) -> i64 {
-        self.sent.get(&source).map_or(0, |cover| cover.to_offset)
+        self.sent
+            .get(&source)
+            .map_or(0, |offset_range| offset_range.to_offset)
     }
 }
 

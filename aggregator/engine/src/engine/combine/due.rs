@@ -13,7 +13,7 @@ const AWAITED_STEP_MS: i64 = 50;
 /// What the next flush brings that somebody waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
-    /// Nothing but rows and covers for later.
+    /// Nothing but rows and offset ranges for later.
     Nothing,
     /// Records for windows that merge may have reported, or the first ones after a quiet time.
     Refinement,
@@ -91,6 +91,7 @@ impl Combiner {
             .internals
             .iter()
             .flat_map(|internal| internal.sent.values());
-        sent.all(|cover| cover.state.idle) && self.sources.values().any(|source| !source.state.idle)
+        sent.all(|offset_range| offset_range.state.idle)
+            && self.sources.values().any(|source| !source.state.idle)
     }
 }

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::{Combiner, Internal, SourceCover};
+use super::{Combiner, Internal, SourceRange};
 use crate::compiled::alert::hash::{HASH_START, hash_text};
 use crate::compiled::plan::Plan;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{
-    Cover, FloorMark, Flush, Marks, PartialBatch, PartialHeader, RuleMark, checksum_of_covers,
+    FloorMark, Flush, Marks, OffsetRange, PartialBatch, PartialHeader, RuleMark, checksum_of_ranges,
 };
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark};
 use crate::windowing::window::WindowAssigner;
 
 impl Combiner {
-    /// Lets batches omit the covers that have not changed.
-    pub fn omit_unchanged_covers(&mut self) {
-        self.omits_covers = true;
+    /// Lets batches omit the offset ranges that have not changed.
+    pub fn omit_unchanged_ranges(&mut self) {
+        self.omits_ranges = true;
     }
 
     /// A later stage waits for the barriers of all its senders. So in a job with several stages,
@@ -74,9 +74,9 @@ impl Combiner {
         (self.job.stages.as_ref()).is_some_and(|it| it.layout.stages.len() > 1)
     }
 
-    /// Makes a batch if there are rows for the internal partition, if its covers close a window, if
-    /// a window is over by the clock, if a backlog ends, or if the last covers were sent long enough
-    /// ago.
+    /// Makes a batch if there are rows for the internal partition, if its offset ranges close a
+    /// window, if a window is over by the clock, if a backlog ends, or if the last offset ranges
+    /// were sent long enough ago.
     fn flush_internal(
         &mut self,
         index: usize,
@@ -124,7 +124,7 @@ impl Combiner {
         let raises_floor = self.floor > internal.sent_floor.max(Some(WATERMARK_MIN));
         let ends_backlog = internal.is_holding_back && !is_backlog;
         let is_forced = is_forced || internal.awaits_producers && !self.awaits_producers;
-        let mut covers = Vec::new();
+        let mut offset_ranges = Vec::new();
         let mut has_news = false;
         for (partition, source) in &self.sources {
             let Some(sent) = internal.sent.get(partition) else {
@@ -145,15 +145,15 @@ impl Combiner {
                 false => news || report_to.is_some() || is_early_due || raises_floor,
             };
             has_news |= is_needed;
-            // Unchanged covers count too, because an earlier batch may be lost or refused.
+            // Unchanged offset ranges count too, because an earlier batch may be lost or refused.
             // Without them merge would take this one, and close windows that lack those records.
-            // Barriers are compared by the sum of all covers, so that none may be missing.
+            // Barriers are compared by the sum of all offset ranges, so that none may be missing.
             let is_unknown = internal.unreported.contains(partition) && !has_stages;
             let is_repeated = !(is_unknown || is_behind && state.idle);
             if !is_needed && !is_repeated {
                 continue;
             }
-            covers.push(Cover {
+            offset_ranges.push(OffsetRange {
                 source_partition: *partition,
                 leader_epoch: source.leader_epoch,
                 from_offset: sent.to_offset,
@@ -172,7 +172,7 @@ impl Combiner {
         }
         let due = internal
             .sent_at_ms
-            .is_none_or(|sent| now_ms.saturating_sub(sent) >= self.config.empty_cover_interval_ms);
+            .is_none_or(|sent| now_ms.saturating_sub(sent) >= self.config.empty_range_interval_ms);
         let (told, reached) = (internal.watermark, self.watermark);
         let closes_window = internal
             .open_panes
@@ -183,15 +183,15 @@ impl Combiner {
         if !internal.has_data && !due && !has_results && !is_forced {
             return None;
         }
-        // The first batch of a combiner has all covers, so that merge knows who sends them.
-        let may_omit = self.omits_covers && sole && internal.sent_at_ms.is_some();
-        let omitted_covers = may_omit
-            .then(|| internal.omit_unchanged(&mut covers, self.config.combiner_id))
+        // The first batch of a combiner has all offset ranges, so that merge knows who sends them.
+        let may_omit = self.omits_ranges && sole && internal.sent_at_ms.is_some();
+        let omitted_ranges = may_omit
+            .then(|| internal.omit_unchanged(&mut offset_ranges, self.config.combiner_id))
             .flatten();
-        for cover in &covers {
-            let sent = as_sent(cover, self.config.combiner_id);
-            internal.unreported.remove(&cover.source_partition);
-            internal.sent.insert(cover.source_partition, sent);
+        for offset_range in &offset_ranges {
+            let sent = as_sent(offset_range, self.config.combiner_id);
+            internal.unreported.remove(&offset_range.source_partition);
+            internal.sent.insert(offset_range.source_partition, sent);
         }
         (internal.sent_at_ms, internal.sent_floor) = (Some(now_ms), self.floor);
         (internal.has_data, internal.is_holding_back) = (false, is_backlog);
@@ -199,8 +199,8 @@ impl Combiner {
         internal.flushed_offset_counts = std::mem::take(&mut internal.offset_counts);
         let watermark_limit = match sole {
             true => internal.watermark,
-            // The covers of other combiners move merge's watermark as well. No limit is needed,
-            // because records whose windows they could close go to merge whole.
+            // The offset ranges of other combiners move merge's watermark as well. No limit is
+            // needed, because records whose windows they could close go to merge whole.
             false => i64::MAX,
         };
         let sources = &self.sources;
@@ -208,13 +208,13 @@ impl Combiner {
             .sent
             .iter()
             .filter(|(partition, _)| sources.contains_key(partition))
-            .map(|(_, cover)| cover.state);
+            .map(|(_, offset_range)| offset_range.state);
         if let Some(reached) = job_watermark(told) {
             internal.watermark = internal.watermark.max(reached);
         }
         if sole {
-            // Merge goes there before it adds these rows, even if the covers do not say so: a
-            // source that was idle then may hold the watermark back again.
+            // Merge goes there before it adds these rows, even if the offset ranges do not say so:
+            // a source that was idle then may hold the watermark back again.
             internal.watermark = internal.watermark.max(internal.classified_at);
         }
         internal.open_panes.close(internal.watermark);
@@ -245,7 +245,7 @@ impl Combiner {
             floor,
             rules,
             losses: self.lost.mark.clone(),
-            omitted_covers,
+            omitted_ranges,
             duplicates_to: self.deduplication.mark,
         };
         let header = PartialHeader {
@@ -255,21 +255,25 @@ impl Combiner {
             report_to: report_to.unwrap_or(WATERMARK_MIN),
             reports_open: is_early_due,
             records: 0,
-            covers,
+            offset_ranges,
         };
         Some(builder.finish(index as i32, header))
     }
 }
 
 impl Internal {
-    /// Removes the covers that repeat what merge has, and returns their checksum. The first one
-    /// stays, since a refusal names a cover.
-    fn omit_unchanged(&self, covers: &mut Vec<Cover>, combiner_id: i32) -> Option<u64> {
-        if covers.len() != self.sent.len() || covers.is_empty() {
+    /// Removes the offset ranges that repeat what merge has, and returns their checksum. The first
+    /// one stays, since a refusal names an offset range.
+    fn omit_unchanged(
+        &self,
+        offset_ranges: &mut Vec<OffsetRange>,
+        combiner_id: i32,
+    ) -> Option<u64> {
+        if offset_ranges.len() != self.sent.len() || offset_ranges.is_empty() {
             return None;
         }
         let (mut sent, mut omitted) = (self.sent.values().enumerate(), Vec::new());
-        covers.retain(|it| {
+        offset_ranges.retain(|it| {
             let next = as_sent(it, combiner_id);
             let is_same = sent
                 .next()
@@ -285,7 +289,7 @@ impl Internal {
             }
             !is_same
         });
-        (!omitted.is_empty()).then(|| checksum_of_covers(omitted.into_iter()))
+        (!omitted.is_empty()).then(|| checksum_of_ranges(omitted.into_iter()))
     }
 
     /// Notes that the next batch has a record which has arrived behind this watermark.
@@ -316,13 +320,13 @@ fn revises_later_windows(job: &Plan) -> bool {
             || job.has_sessions())
 }
 
-fn as_sent(cover: &Cover, combiner_id: i32) -> SourceCover {
-    SourceCover {
-        leader_epoch: cover.leader_epoch,
-        to_offset: cover.to_offset,
+fn as_sent(offset_range: &OffsetRange, combiner_id: i32) -> SourceRange {
+    SourceRange {
+        leader_epoch: offset_range.leader_epoch,
+        to_offset: offset_range.to_offset,
         state: SourceWatermark {
-            watermark: cover.watermark,
-            idle: cover.idle,
+            watermark: offset_range.watermark,
+            idle: offset_range.idle,
         },
         combiner_id,
     }

@@ -7,7 +7,7 @@
 //! runtime makes a [survey](super::survey) of the unread history. From then on the watermark
 //! follows the records as usual, but stops below each one that is out of order until that is read.
 //!
-//! Merge knows nothing of this: it sees only the watermarks in the covers.
+//! Merge knows nothing of this: it sees only the watermarks in the offset ranges.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -213,8 +213,8 @@ impl Combiner {
         }
     }
 
-    /// Takes a survey of the history that earlier combiners have read. Their covers do not say how
-    /// late its times are.
+    /// Takes a survey of the history that earlier combiners have read. Their offset ranges do not
+    /// say how late its times are.
     pub fn recall(&mut self, source_partition: i32, survey: &Survey) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             let mut state = SourceWatermark::NEW;

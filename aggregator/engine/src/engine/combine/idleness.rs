@@ -16,8 +16,8 @@
 //! **Mirrors.** A copy of another cluster's partition may lack records that the original has. Its
 //! idle timeout and grace period end only when the copy is known to be complete up to that time.
 //!
-//! Merge knows nothing of this. While an idle partition holds the watermark back, its covers show
-//! it as active, with the combiner's watermark.
+//! Merge knows nothing of this. While an idle partition holds the watermark back, its offset ranges
+//! show it as active, with the combiner's watermark.
 
 use std::collections::VecDeque;
 
@@ -178,8 +178,8 @@ impl Source {
         }
     }
 
-    /// The state for the partition's covers. `watermark` is the combiner's; for `unheld`, see
-    /// [`Combiner::unheld_watermark`].
+    /// The state for the partition's offset ranges. `watermark` is the combiner's; for `unheld`,
+    /// see [`Combiner::unheld_watermark`].
     pub(super) fn covered_state(&self, watermark: i64, unheld: i64) -> SourceWatermark {
         match self.state.idle && self.watermark_max() < unheld {
             true => SourceWatermark {
@@ -335,8 +335,8 @@ impl Combiner {
         reached.min().unwrap_or(WATERMARK_MIN)
     }
 
-    /// The watermark that covers would give an internal partition without grace periods. After a
-    /// crash, it may have records that this combiner has yet to read again.
+    /// The watermark that offset ranges would give an internal partition without grace periods.
+    /// After a crash, it may have records that this combiner has yet to read again.
     pub(super) fn unheld_watermark(&self, internal: &Internal) -> i64 {
         let states = self.sources.iter().map(|(partition, source)| {
             let mut state = source.state;

@@ -3,8 +3,8 @@
 //! A [`Combiner`] handles the source partitions that a broker combines for a job: usually all of
 //! them, but several combiners may share a job. It is a state machine without I/O: the runtime
 //! hands it committed batches ([`Combiner::add_batch`]) and appends what [`Combiner::flush`]
-//! returns, one record batch for each internal partition. The covers in these batches tell merge
-//! what it needs to take each record exactly once (see partial/mod.rs).
+//! returns, one record batch for each internal partition. The offset ranges in these batches tell
+//! merge what it needs to take each record exactly once (see partial/mod.rs).
 //!
 //! **Times from the future.** A record whose event time is too far ahead of the broker's clock does
 //! not move the watermark. It becomes a dead letter in the internal partition of its group, where
@@ -26,10 +26,10 @@
 //!
 //! This is safe only if merge never closes a window into which combine still folds records. With
 //! all of the job's partitions in one combiner that holds, because merge's watermark follows from
-//! the covers: for each internal partition, the combiner tracks the watermark that its covers lead
-//! to, and it classifies by the greater of the two. With several combiners it could fail for a
-//! partition that merge does not wait for, because the partition was just assigned or is marked
-//! idle. So a combiner that lacks a partition sends all records to merge whole.
+//! the offset ranges: for each internal partition, the combiner tracks the watermark that its
+//! offset ranges lead to, and it classifies by the greater of the two. With several combiners it
+//! could fail for a partition that merge does not wait for, because the partition was just assigned
+//! or is marked idle. So a combiner that lacks a partition sends all records to merge whole.
 //!
 //! **History.** Unless the job declares a bound on out-of-orderness, a partition's watermark stays
 //! below the unread records that were stored when the job began (`history.rs`).
@@ -41,7 +41,8 @@
 //! **Quiet streams.** A partition is quiet while it is idle and this combiner has seen its end.
 //! When all partitions are quiet, the combiner compares the windows that merge has not reported yet
 //! with its broker's clock, and names the time up to which merge is to report them. Such a batch
-//! has a cover of every partition, so merge refuses it if another combiner has read on meanwhile.
+//! has an offset range of every partition, so merge refuses it if another combiner has read on
+//! meanwhile.
 //!
 //! If the sources have the results of another job, that job can tell up to where it has reported
 //! them ([`Combiner::note_reported`]). Merge then goes by that time instead of the clock.
@@ -137,35 +138,35 @@ pub struct CombinerConfig {
     /// Once this many bytes are pending, the combiner takes no more records until the runtime
     /// flushes.
     pub pending_bytes_max: usize,
-    /// How often covers are sent that come without rows and close no window.
-    pub empty_cover_interval_ms: i64,
+    /// How often offset ranges are sent that come without rows and close no window.
+    pub empty_range_interval_ms: i64,
     /// The most that one source batch may decompress to.
     pub decompressed_bytes_max: usize,
 }
 
 impl CombinerConfig {
-    /// For a combiner of all source partitions: 4 MiB pending, an empty cover each second, 64 MiB
-    /// decompressed.
+    /// For a combiner of all source partitions: 4 MiB pending, an empty offset range each second,
+    /// 64 MiB decompressed.
     pub fn new(internal_partition_count: i32, source_partition_count: i32) -> CombinerConfig {
         CombinerConfig {
             combiner_id: 0,
             internal_partition_count,
             source_partition_count,
             pending_bytes_max: 4 << 20,
-            empty_cover_interval_ms: 1000,
+            empty_range_interval_ms: 1000,
             decompressed_bytes_max: 64 << 20,
         }
     }
 }
 
-/// The state of a source partition in one internal partition, as merge knows it: where its covers
-/// end, and what the last cover said.
+/// The state of a source partition in one internal partition, as merge knows it: where its offset
+/// ranges end, and what the last offset range said.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceCover {
+pub struct SourceRange {
     pub leader_epoch: i32,
     pub to_offset: i64,
     pub state: SourceWatermark,
-    /// The combiner that sent the last cover.
+    /// The combiner that sent the last offset range.
     pub combiner_id: i32,
 }
 
@@ -254,8 +255,8 @@ pub struct Combiner {
     scope: Scope,
     /// See [`Combiner::report_only_by_watermark`].
     reports_early: bool,
-    /// See [`Combiner::omit_unchanged_covers`].
-    omits_covers: bool,
+    /// See [`Combiner::omit_unchanged_ranges`].
+    omits_ranges: bool,
     /// Set in a [`pre_aggregate::PreAggregator`].
     leftovers: Option<Vec<pre_aggregate::Leftover>>,
     counters: CombinerCounters,
@@ -310,11 +311,11 @@ struct Source {
 #[derive(Debug, Default)]
 struct Internal {
     /// For each source partition, what merge will know once it has applied everything sent.
-    sent: BTreeMap<i32, SourceCover>,
-    /// Source partitions of which merge knows nothing and for which no cover was sent.
+    sent: BTreeMap<i32, SourceRange>,
+    /// Source partitions of which merge knows nothing and for which no offset range was sent.
     unreported: BTreeSet<i32>,
-    /// Merge's watermark once it has applied everything sent, as far as this combiner's covers move
-    /// it.
+    /// Merge's watermark once it has applied everything sent, as far as this combiner's offset
+    /// ranges move it.
     watermark: i64,
     builder: PartialBatchBuilder,
     has_data: bool,
@@ -397,7 +398,7 @@ impl Combiner {
             missing_schema: None,
             scope: Scope::default(),
             reports_early: true,
-            omits_covers: false,
+            omits_ranges: false,
             leftovers: None,
             counters: CombinerCounters::default(),
             counting,
@@ -422,13 +423,13 @@ impl Combiner {
         source.map_or(of_scope, |source| source.readable_to.min(of_scope))
     }
 
-    /// Sets what merge has in an internal partition: its covers, its watermark and its open panes.
-    /// Call this for every internal partition, also for empty ones, before the first
+    /// Sets what merge has in an internal partition: its offset ranges, its watermark and its open
+    /// panes. Call this for every internal partition, also for empty ones, before the first
     /// source is assigned. To take on more sources later, make a new combiner.
     pub fn set_internal_state(
         &mut self,
         internal_partition: i32,
-        covers: impl IntoIterator<Item = (i32, SourceCover)>,
+        offset_ranges: impl IntoIterator<Item = (i32, SourceRange)>,
         watermark: i64,
         open_panes: impl IntoIterator<Item = Window>,
     ) -> Result<(), CombineError> {
@@ -437,7 +438,7 @@ impl Combiner {
         let internal = index
             .and_then(|index| self.internals.get_mut(index))
             .ok_or(CombineError::UnknownInternalPartition(internal_partition))?;
-        internal.sent = covers.into_iter().collect();
+        internal.sent = offset_ranges.into_iter().collect();
         let may_hold_back = marks_backlogs || internal.classified_times.is_some();
         internal.is_holding_back = may_hold_back && !internal.sent.is_empty();
         internal.awaits_producers = self.has_group_time && !internal.sent.is_empty();
@@ -453,8 +454,8 @@ impl Combiner {
 
     /// Takes on a source partition in the given leader epoch, and returns the offset from which to
     /// read it. That is the lowest offset up to which an internal partition has covered the source;
-    /// one without a cover counts as `start_offset`. (Where merge has no cover of the source, it
-    /// begins at whatever offset the first cover names.)
+    /// one without an offset range counts as `start_offset`. (Where merge has no offset range of
+    /// the source, it begins at whatever offset the first offset range names.)
     pub fn assign_source(
         &mut self,
         source_partition: i32,
@@ -462,23 +463,23 @@ impl Combiner {
         start_offset: i64,
         now_ms: i64,
     ) -> i64 {
-        let covers = || {
+        let offset_ranges = || {
             self.internals
                 .iter()
                 .filter_map(|internal| internal.sent.get(&source_partition))
         };
-        let covered_max = covers()
-            .map(|cover| cover.to_offset)
+        let covered_max = offset_ranges()
+            .map(|offset_range| offset_range.to_offset)
             .max()
             .unwrap_or(start_offset);
         let some_have_none = self
             .internals
             .iter()
             .any(|internal| !internal.sent.contains_key(&source_partition));
-        let least = covers().min_by_key(|cover| cover.to_offset);
+        let least = offset_ranges().min_by_key(|offset_range| offset_range.to_offset);
         let (next_offset, state) = match least {
-            Some(cover) if !some_have_none || cover.to_offset <= start_offset => {
-                (cover.to_offset, cover.state)
+            Some(offset_range) if !some_have_none || offset_range.to_offset <= start_offset => {
+                (offset_range.to_offset, offset_range.state)
             }
             _ => (start_offset, SourceWatermark::NEW),
         };
@@ -489,7 +490,7 @@ impl Combiner {
             internal
                 .sent
                 .entry(source_partition)
-                .or_insert(SourceCover {
+                .or_insert(SourceRange {
                     leader_epoch,
                     to_offset: next_offset,
                     state: SourceWatermark::NEW,
@@ -702,9 +703,9 @@ impl Combiner {
         batches
     }
 
-    /// Makes the next flush send covers without rows, too. Call this before a stop: a partition
-    /// that lacks them would take the records for missed if they were deleted meanwhile.
-    pub fn send_all_covers(&mut self) {
+    /// Makes the next flush send offset ranges without rows, too. Call this before a stop: a
+    /// partition that lacks them would take the records for missed if they were deleted meanwhile.
+    pub fn send_all_ranges(&mut self) {
         for internal in &mut self.internals {
             internal.sent_at_ms = None;
         }

@@ -1,7 +1,7 @@
 //! The panes of which merge may still have something to report, as far as a combiner knows.
 //!
-//! A combiner keeps them for each internal partition. They tell it when covers close a window, and
-//! when a window of a quiet stream is over by the clock.
+//! A combiner keeps them for each internal partition. They tell it when offset ranges close a
+//! window, and when a window of a quiet stream is over by the clock.
 
 use std::collections::BTreeMap;
 

@@ -19,7 +19,7 @@ use streamgauge_protocol::batch::BatchRecords;
 use super::operator::StateSize;
 use super::{MergeError, Merger};
 use crate::query::declaration::Limits;
-use crate::windowing::partial::{Cover, PartialHeader, decode_header};
+use crate::windowing::partial::{OffsetRange, PartialHeader, decode_header};
 
 /// How far any batch may take the state past its limits.
 const EXCESS: Amount = Amount {
@@ -136,8 +136,9 @@ impl Merger {
 
     /// True if the batch, a later one of the log, ends a window. The state then becomes smaller, so
     /// it is worth applying the batches up to there even if the state is full. `ahead` has the
-    /// latest covers, by source partition, of the batches between, and gets those of this one.
-    pub fn is_relief(&self, batch: &Bytes, ahead: &mut BTreeMap<i32, Cover>) -> bool {
+    /// latest offset ranges, by source partition, of the batches between, and gets those of this
+    /// one.
+    pub fn is_relief(&self, batch: &Bytes, ahead: &mut BTreeMap<i32, OffsetRange>) -> bool {
         let Ok(records) = BatchRecords::open(batch, self.config.decompressed_bytes_max) else {
             return false;
         };
@@ -158,15 +159,17 @@ impl Merger {
     pub(super) fn watermark_ahead(
         &self,
         mut header: PartialHeader,
-        ahead: &mut BTreeMap<i32, Cover>,
+        ahead: &mut BTreeMap<i32, OffsetRange>,
     ) -> i64 {
-        for cover in &header.covers {
-            let latest = ahead.entry(cover.source_partition).or_insert(*cover);
-            if latest.to_offset <= cover.to_offset {
-                *latest = *cover;
+        for offset_range in &header.offset_ranges {
+            let latest = ahead
+                .entry(offset_range.source_partition)
+                .or_insert(*offset_range);
+            if latest.to_offset <= offset_range.to_offset {
+                *latest = *offset_range;
             }
         }
-        header.covers = ahead.values().copied().collect();
+        header.offset_ranges = ahead.values().copied().collect();
         self.watermark_after(&header)
     }
 

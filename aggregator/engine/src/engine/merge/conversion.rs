@@ -45,7 +45,10 @@ impl Merger {
         if plan.max_ahead_ms < self.job.max_ahead_ms {
             self.forget_times_after(now_ms.saturating_add(plan.max_ahead_ms));
         }
-        let watermarks = self.sources.values().map(|cover| cover.state.watermark);
+        let watermarks = self
+            .sources
+            .values()
+            .map(|offset_range| offset_range.state.watermark);
         let latest = match watermarks.fold(self.watermark, i64::max) {
             WATERMARK_MIN => now_ms,
             watermark => watermark.saturating_add(plan.max_out_of_orderness_ms + 1),
@@ -80,8 +83,8 @@ impl Merger {
 
     /// A total without a TTL takes records from any future. Their watermark would expire all keys.
     fn forget_times_after(&mut self, time_ms: i64) {
-        let covers = self.sources.values_mut().map(|it| &mut it.state.watermark);
-        for watermark in covers.chain([&mut self.watermark, &mut self.reported_to]) {
+        let offset_ranges = self.sources.values_mut().map(|it| &mut it.state.watermark);
+        for watermark in offset_ranges.chain([&mut self.watermark, &mut self.reported_to]) {
             if *watermark > time_ms {
                 *watermark = WATERMARK_MIN;
             }

@@ -19,7 +19,7 @@ use super::{Merger, decode_batch};
 use crate::compiled::tree::{Edge, Stages, Tree};
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Position;
-use crate::windowing::partial::{Cover, Event, Partial, PartialHeader, RowBytes};
+use crate::windowing::partial::{Event, OffsetRange, Partial, PartialHeader, RowBytes};
 
 /// Up to about so many keys, the count is exact. Above, its error is about 2 %.
 const SAMPLE_KEYS: usize = 4_096;
@@ -27,8 +27,8 @@ const SAMPLE_KEYS: usize = 4_096;
 /// What is known of the batches that wait. See the top of this file.
 #[derive(Debug)]
 pub struct Lookahead {
-    /// Their latest covers, by source partition.
-    covers: BTreeMap<i32, Cover>,
+    /// Their latest offset ranges, by source partition.
+    offset_ranges: BTreeMap<i32, OffsetRange>,
     /// How far the watermark must pass the time of a key for it to expire.
     lifetime_ms: i64,
     /// The latest event time of the keys that are held, as far as the watermark tells.
@@ -54,7 +54,7 @@ impl Merger {
         let disorder_ms = self.job.max_out_of_orderness_ms;
         let held_to = self.watermark.saturating_add(disorder_ms).saturating_add(1);
         Some(Lookahead {
-            covers: BTreeMap::new(),
+            offset_ranges: BTreeMap::new(),
             lifetime_ms: lifetime_ms.saturating_add(self.job.allowed_lateness_ms),
             held_to,
             newest: held_to,
@@ -83,10 +83,10 @@ impl Merger {
                 .iter()
                 .all(|it| ahead.add_exchanged(tree, it).is_ok());
             let values = values.iter().copied().map(Some);
-            (self.watermark_after_exchanged(values, &mut ahead.covers)).filter(|_| is_whole)
+            (self.watermark_after_exchanged(values, &mut ahead.offset_ranges)).filter(|_| is_whole)
         } else {
             let header = ahead.add_batch(tree, &values).ok();
-            header.map(|header| self.watermark_ahead(header, &mut ahead.covers))
+            header.map(|header| self.watermark_ahead(header, &mut ahead.offset_ranges))
         };
         let Some(watermark) = watermark else {
             return false;

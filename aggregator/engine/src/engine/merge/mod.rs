@@ -6,16 +6,16 @@
 //! number as before. The runtime asks the derived partition how many outputs it has and appends
 //! only the later ones, so each output is there exactly once.
 //!
-//! **Taking a batch.** The merger takes a batch only if every cover in it continues the merger's
-//! cover of that source partition: it begins where that one ends, and its leader epoch is not
-//! older. Where the merger has no cover, the batch's cover must be an initial one. Otherwise the
-//! whole batch is refused ([`Outputs::refused`]): it is a replay, or it comes from an older leader
-//! epoch of the source, or a batch before it was lost. The sender then starts anew from the
-//! merger's covers.
+//! **Taking a batch.** The merger takes a batch only if every offset range in it continues the
+//! merger's offset range of that source partition: it begins where that one ends, and its leader
+//! epoch is not older. Where the merger has no offset range, the batch's offset range must be an
+//! initial one. Otherwise the whole batch is refused ([`Outputs::refused`]): it is a replay, or it
+//! comes from an older leader epoch of the source, or a batch before it was lost. The sender then
+//! starts anew from the merger's offset ranges.
 //!
 //! The merger also refuses a batch if its own watermark is above the batch's limit. For a moment
 //! two brokers may combine the same sources. The one that has read less of a source could then send
-//! rows for windows that the other's covers have already closed.
+//! rows for windows that the other's offset ranges have already closed.
 //!
 //! **Time.** The watermark is the minimum over all source partitions of the job that are not marked
 //! idle, or the greatest if all are; a partition that has never reported holds it back. When it has
@@ -87,7 +87,7 @@ use std::collections::BTreeMap;
 use streamgauge_protocol::batch::{BatchError, BatchHeader, BatchRecords};
 use thiserror::Error;
 
-use super::combine::SourceCover;
+use super::combine::SourceRange;
 use super::snapshot::SnapshotWriter;
 use super::version::Scope;
 use crate::compiled::alert::{BatchTimes, Coverage, Forecast, Rules};
@@ -99,8 +99,8 @@ use crate::types::levels::LevelError;
 use crate::windowing::accumulator::row::RowLayout;
 use crate::windowing::accumulator::{AggregateFunction, empty_row, encode_all};
 use crate::windowing::partial::{
-    Cover, DeadLetter, Marks, Partial, PartialHeader, RowBytes, RowTime, SourceRecord,
-    checksum_of_covers, decode_marked_header, decode_partial,
+    DeadLetter, Marks, OffsetRange, Partial, PartialHeader, RowBytes, RowTime, SourceRecord,
+    checksum_of_ranges, decode_marked_header, decode_partial,
 };
 use crate::windowing::watermark::{SourceWatermark, WATERMARK_MIN, job_watermark, least_active};
 use crate::windowing::window::{Window, WindowAssigner};
@@ -234,11 +234,11 @@ pub struct Refusal {
 /// Why a batch was not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalReason {
-    /// A cover does not continue what the merger has of that source partition. This is the first
-    /// such cover, or the batch's first if it omits that one.
-    Cover {
-        cover: Cover,
-        known: Option<SourceCover>,
+    /// An offset range does not continue what the merger has of that source partition. This is the
+    /// first such offset range, or the batch's first if it omits that one.
+    OffsetRange {
+        offset_range: OffsetRange,
+        known: Option<SourceRange>,
     },
     /// The merger's watermark is above the batch's limit.
     Watermark { limit: i64, reached: i64 },
@@ -291,7 +291,7 @@ pub struct Merger {
     /// All internal offsets below this one have been applied.
     pub(crate) next_offset: i64,
     pub(crate) source_partition_count: i32,
-    pub(crate) sources: BTreeMap<i32, SourceCover>,
+    pub(crate) sources: BTreeMap<i32, SourceRange>,
     pub(crate) watermark: i64,
     pub(crate) floor: Option<Floor>,
     /// See [`Merger::note_first_time`].
@@ -318,7 +318,7 @@ pub struct Merger {
 
 impl Merger {
     /// An empty merger that begins at the start of its internal partition. `source_partition_count`
-    /// is the number of source partitions known so far; covers may raise it.
+    /// is the number of source partitions known so far; offset ranges may raise it.
     pub fn new(
         job: Arc<Plan>,
         internal_partition: i32,
@@ -431,7 +431,7 @@ impl Merger {
         }
         let (header, mut marks, partials) = decode_batch(values).map_err(corrupt)?;
         if let Some(refusal) = (self.refusal(&header))
-            .or_else(|| self.omitted_refusal(&header, marks.omitted_covers?))
+            .or_else(|| self.omitted_refusal(&header, marks.omitted_ranges?))
             .or_else(|| self.floor_refusal(header.combiner_id, marks.floor))
             .or_else(|| {
                 marks
@@ -450,7 +450,7 @@ impl Merger {
         self.check_state_bytes(header.records > 0, watermark_after)?;
 
         let size_before = self.operator.size();
-        self.take_covers(&header);
+        self.take_ranges(&header);
         self.operator.set_backlog(marks.is_backlog);
         if let Some(time_ms) = self.first_ms.map(|it| it.max(self.floor().unwrap_or(it))) {
             self.operator.set_read_from(time_ms);
@@ -566,18 +566,18 @@ impl Merger {
     }
 
     /// The offset up to which this merger has covered a source partition; `None` if it has no
-    /// cover.
-    pub fn cover(&self, source_partition: i32) -> Option<i64> {
+    /// offset range.
+    pub fn offset_range(&self, source_partition: i32) -> Option<i64> {
         self.sources
             .get(&source_partition)
-            .map(|cover| cover.to_offset)
+            .map(|offset_range| offset_range.to_offset)
     }
 
-    /// The covers to pass to [`super::combine::Combiner::set_internal_state`].
-    pub fn covers(&self) -> impl Iterator<Item = (i32, SourceCover)> + '_ {
+    /// The offset ranges to pass to [`super::combine::Combiner::set_internal_state`].
+    pub fn offset_ranges(&self) -> impl Iterator<Item = (i32, SourceRange)> + '_ {
         self.sources
             .iter()
-            .map(|(partition, cover)| (*partition, *cover))
+            .map(|(partition, offset_range)| (*partition, *offset_range))
     }
 
     /// The panes to pass to [`super::combine::Combiner::set_internal_state`].
@@ -731,16 +731,17 @@ impl Merger {
     }
 
     fn refusal(&self, header: &PartialHeader) -> Option<Refusal> {
-        let of_cover = header.covers.iter().find_map(|cover| {
-            let known = self.sources.get(&cover.source_partition).copied();
+        let of_range = header.offset_ranges.iter().find_map(|offset_range| {
+            let known = self.sources.get(&offset_range.source_partition).copied();
             let fits = match known {
-                None => cover.initial,
+                None => offset_range.initial,
                 Some(known) => {
-                    cover.from_offset == known.to_offset && cover.leader_epoch >= known.leader_epoch
+                    offset_range.from_offset == known.to_offset
+                        && offset_range.leader_epoch >= known.leader_epoch
                 }
             };
-            (!fits).then_some(RefusalReason::Cover {
-                cover: *cover,
+            (!fits).then_some(RefusalReason::OffsetRange {
+                offset_range: *offset_range,
                 known,
             })
         });
@@ -752,14 +753,14 @@ impl Merger {
         };
         Some(Refusal {
             combiner_id: header.combiner_id,
-            reason: of_cover.or_else(of_watermark)?,
+            reason: of_range.or_else(of_watermark)?,
         })
     }
 
-    /// Refuses a batch unless this merger has the covers that it omits.
+    /// Refuses a batch unless this merger has the offset ranges that it omits.
     fn omitted_refusal(&self, header: &PartialHeader, checksum: u64) -> Option<Refusal> {
         let mut listed = header
-            .covers
+            .offset_ranges
             .iter()
             .map(|it| it.source_partition)
             .peekable();
@@ -769,26 +770,32 @@ impl Merger {
         });
         let omitted =
             omitted.map(|(source, it)| (*source, it.leader_epoch, it.to_offset, it.state));
-        let cover = *header.covers.first()?;
-        let known = self.sources.get(&cover.source_partition).copied();
-        (checksum_of_covers(omitted) != checksum).then_some(Refusal {
+        let offset_range = *header.offset_ranges.first()?;
+        let known = self.sources.get(&offset_range.source_partition).copied();
+        (checksum_of_ranges(omitted) != checksum).then_some(Refusal {
             combiner_id: header.combiner_id,
-            reason: RefusalReason::Cover { cover, known },
+            reason: RefusalReason::OffsetRange {
+                offset_range,
+                known,
+            },
         })
     }
 
-    /// Refuses a batch that follows another combiner's. Even with the same covers, that one may
-    /// have found other records late.
+    /// Refuses a batch that follows another combiner's. Even with the same offset ranges, that one
+    /// may have found other records late.
     fn foreign_refusal(&self, header: &PartialHeader) -> Option<Refusal> {
-        let (combiner_id, cover) = (header.combiner_id, *header.covers.first()?);
-        let known = self.sources.get(&cover.source_partition).copied();
+        let (combiner_id, offset_range) = (header.combiner_id, *header.offset_ranges.first()?);
+        let known = self.sources.get(&offset_range.source_partition).copied();
         (self
             .sources
             .values()
             .any(|it| it.combiner_id != combiner_id))
         .then_some(Refusal {
             combiner_id,
-            reason: RefusalReason::Cover { cover, known },
+            reason: RefusalReason::OffsetRange {
+                offset_range,
+                known,
+            },
         })
     }
 
@@ -796,14 +803,14 @@ impl Merger {
         let mut states: BTreeMap<i32, SourceWatermark> = self
             .sources
             .iter()
-            .map(|(partition, cover)| (*partition, cover.state))
+            .map(|(partition, offset_range)| (*partition, offset_range.state))
             .collect();
-        for cover in &header.covers {
+        for offset_range in &header.offset_ranges {
             states.insert(
-                cover.source_partition,
+                offset_range.source_partition,
                 SourceWatermark {
-                    watermark: cover.watermark,
-                    idle: cover.idle,
+                    watermark: offset_range.watermark,
+                    idle: offset_range.idle,
                 },
             );
         }
@@ -817,21 +824,21 @@ impl Merger {
         job_watermark(sources).map_or(self.watermark, |reached| self.watermark.max(reached))
     }
 
-    fn take_covers(&mut self, header: &PartialHeader) {
+    fn take_ranges(&mut self, header: &PartialHeader) {
         self.source_partition_count = self
             .source_partition_count
             .max(header.source_partition_count);
-        for cover in &header.covers {
-            let known = SourceCover {
-                leader_epoch: cover.leader_epoch,
-                to_offset: cover.to_offset,
+        for offset_range in &header.offset_ranges {
+            let known = SourceRange {
+                leader_epoch: offset_range.leader_epoch,
+                to_offset: offset_range.to_offset,
                 state: SourceWatermark {
-                    watermark: cover.watermark,
-                    idle: cover.idle,
+                    watermark: offset_range.watermark,
+                    idle: offset_range.idle,
                 },
                 combiner_id: header.combiner_id,
             };
-            self.sources.insert(cover.source_partition, known);
+            self.sources.insert(offset_range.source_partition, known);
         }
     }
 
@@ -844,8 +851,8 @@ impl Merger {
         let others = self
             .sources
             .values()
-            .filter(|cover| cover.combiner_id != combiner_id)
-            .map(|cover| cover.state);
+            .filter(|offset_range| offset_range.combiner_id != combiner_id)
+            .map(|offset_range| offset_range.state);
         least_active(others).unwrap_or(i64::MAX)
     }
 }

@@ -1,7 +1,7 @@
 //! The border between the exactly-once half of merge and the windows of a job.
 //!
-//! The merger knows covers, watermarks and sequence numbers. An [`Operator`] knows what its rows
-//! amount to. It depends on its calls alone, so a replay gives the same reports.
+//! The merger knows offset ranges, watermarks and sequence numbers. An [`Operator`] knows what its
+//! rows amount to. It depends on its calls alone, so a replay gives the same reports.
 
 use std::fmt::Debug;
 use std::ops::Range;

@@ -50,8 +50,13 @@ impl Log {
     }
 }
 
-fn cover(source_partition: i32, from_offset: i64, to_offset: i64, watermark: i64) -> Cover {
-    Cover {
+fn offset_range(
+    source_partition: i32,
+    from_offset: i64,
+    to_offset: i64,
+    watermark: i64,
+) -> OffsetRange {
+    OffsetRange {
         source_partition,
         leader_epoch: 1,
         from_offset,
@@ -136,17 +141,17 @@ impl Builder {
         self
     }
 
-    fn covers(self, covers: &[Cover]) -> PartialBatch {
-        self.covers_from(0, 0, covers)
+    fn offset_ranges(self, offset_ranges: &[OffsetRange]) -> PartialBatch {
+        self.ranges_from(0, 0, offset_ranges)
     }
 
-    fn covers_from(
+    fn ranges_from(
         self,
         combiner_id: i32,
         source_partitions: i32,
-        covers: &[Cover],
+        offset_ranges: &[OffsetRange],
     ) -> PartialBatch {
-        self.finish(combiner_id, source_partitions, i64::MAX, covers)
+        self.finish(combiner_id, source_partitions, i64::MAX, offset_ranges)
     }
 
     fn finish(
@@ -154,7 +159,7 @@ impl Builder {
         combiner_id: i32,
         source_partition_count: i32,
         watermark_limit: i64,
-        covers: &[Cover],
+        offset_ranges: &[OffsetRange],
     ) -> PartialBatch {
         let header = PartialHeader {
             combiner_id,
@@ -163,7 +168,7 @@ impl Builder {
             report_to: self.1,
             reports_open: false,
             records: 0,
-            covers: covers.to_vec(),
+            offset_ranges: offset_ranges.to_vec(),
         };
         self.0.finish(0, header)
     }
@@ -180,9 +185,17 @@ fn texts(outputs: &Outputs) -> Vec<String> {
 #[test]
 fn a_window_fires_when_the_watermark_reaches_its_last_millisecond() {
     let mut log = Log::new(1);
-    let outputs = log.append(batch().row(0, "a", &[1, 2]).covers(&[cover(0, 0, 2, 8)]));
+    let outputs = log.append(
+        batch()
+            .row(0, "a", &[1, 2])
+            .offset_ranges(&[offset_range(0, 0, 2, 8)]),
+    );
     assert_eq!(outputs, Outputs::default());
-    let outputs = log.append(batch().row(0, "a", &[3]).covers(&[cover(0, 2, 3, 9)]));
+    let outputs = log.append(
+        batch()
+            .row(0, "a", &[3])
+            .offset_ranges(&[offset_range(0, 2, 3, 9)]),
+    );
     assert_eq!(texts(&outputs), ["0..10 a: 3 6 1 3 2"]);
     assert_eq!(
         (outputs.results[0].timestamp, outputs.results[0].sequence),
@@ -199,7 +212,7 @@ fn windows_fire_in_the_order_of_time_and_then_of_keys() {
             .row(10, "a", &[1])
             .row(0, "c", &[1])
             .row(0, "b", &[1])
-            .covers(&[cover(0, 0, 3, 100)]),
+            .offset_ranges(&[offset_range(0, 0, 3, 100)]),
     );
     assert_eq!(
         texts(&outputs),
@@ -222,37 +235,41 @@ fn windows_fire_in_the_order_of_time_and_then_of_keys() {
 #[test]
 fn the_least_source_holds_the_watermark_back_and_so_does_one_that_never_reported() {
     let mut log = Log::new(2);
-    log.append(batch().row(0, "a", &[1]).covers(&[cover(0, 0, 1, 50)]));
+    log.append(
+        batch()
+            .row(0, "a", &[1])
+            .offset_ranges(&[offset_range(0, 0, 1, 50)]),
+    );
     assert_eq!(log.merger.watermark(), WATERMARK_MIN);
-    log.append(batch().covers(&[cover(1, 0, 1, 5)]));
+    log.append(batch().offset_ranges(&[offset_range(1, 0, 1, 5)]));
     assert_eq!(log.merger.watermark(), 5);
-    let outputs = log.append(batch().covers(&[cover(1, 1, 1, 30)]));
+    let outputs = log.append(batch().offset_ranges(&[offset_range(1, 1, 1, 30)]));
     assert_eq!((log.merger.watermark(), outputs.results.len()), (30, 1));
 }
 
 #[test]
 fn an_idle_mark_takes_a_source_out_and_an_active_one_does_not_take_time_back() {
     let mut log = Log::new(2);
-    log.append(batch().covers(&[
-        cover(0, 0, 1, 50),
-        Cover {
+    log.append(batch().offset_ranges(&[
+        offset_range(0, 0, 1, 50),
+        OffsetRange {
             idle: true,
-            ..cover(1, 0, 0, WATERMARK_MIN)
+            ..offset_range(1, 0, 0, WATERMARK_MIN)
         },
     ]));
     assert_eq!(log.merger.watermark(), 50);
-    log.append(batch().covers(&[cover(1, 0, 1, 10)]));
+    log.append(batch().offset_ranges(&[offset_range(1, 0, 1, 10)]));
     assert_eq!(log.merger.watermark(), 50);
-    log.append(batch().covers(&[cover(0, 1, 2, 70)]));
+    log.append(batch().offset_ranges(&[offset_range(0, 1, 2, 70)]));
     assert_eq!(log.merger.watermark(), 50, "source 1 is active at 10");
-    log.append(batch().covers(&[
-        Cover {
+    log.append(batch().offset_ranges(&[
+        OffsetRange {
             idle: true,
-            ..cover(0, 2, 2, 70)
+            ..offset_range(0, 2, 2, 70)
         },
-        Cover {
+        OffsetRange {
             idle: true,
-            ..cover(1, 1, 1, 60)
+            ..offset_range(1, 1, 1, 60)
         },
     ]));
     assert_eq!(log.merger.watermark(), 70, "nobody is active");
@@ -261,27 +278,35 @@ fn an_idle_mark_takes_a_source_out_and_an_active_one_does_not_take_time_back() {
 #[test]
 fn a_source_topic_that_grows_holds_the_watermark_until_the_new_partition_reports() {
     let mut log = Log::new(1);
-    log.append(batch().covers(&[cover(0, 0, 1, 50)]));
-    log.append(batch().covers_from(0, 2, &[cover(0, 1, 2, 70)]));
+    log.append(batch().offset_ranges(&[offset_range(0, 0, 1, 50)]));
+    log.append(batch().ranges_from(0, 2, &[offset_range(0, 1, 2, 70)]));
     assert_eq!(log.merger.watermark(), 50);
-    log.append(batch().covers_from(0, 2, &[cover(1, 0, 1, 60)]));
+    log.append(batch().ranges_from(0, 2, &[offset_range(1, 0, 1, 60)]));
     assert_eq!(log.merger.watermark(), 60);
 }
 
 #[test]
 fn a_replayed_batch_is_refused_whole() {
     let mut log = Log::new(1);
-    log.append(batch().row(0, "a", &[1]).covers(&[cover(0, 0, 1, 5)]));
-    let outputs = log.append(batch().row(0, "a", &[1]).covers(&[cover(0, 0, 1, 5)]));
-    let RefusalReason::Cover {
-        cover: refused,
+    log.append(
+        batch()
+            .row(0, "a", &[1])
+            .offset_ranges(&[offset_range(0, 0, 1, 5)]),
+    );
+    let outputs = log.append(
+        batch()
+            .row(0, "a", &[1])
+            .offset_ranges(&[offset_range(0, 0, 1, 5)]),
+    );
+    let RefusalReason::OffsetRange {
+        offset_range: refused,
         known,
     } = outputs.refused.unwrap().reason
     else {
         panic!("{outputs:?}");
     };
     assert_eq!((refused.from_offset, known.unwrap().to_offset), (0, 1));
-    let outputs = log.append(batch().covers(&[cover(0, 1, 2, 9)]));
+    let outputs = log.append(batch().offset_ranges(&[offset_range(0, 1, 2, 9)]));
     assert_eq!(texts(&outputs), ["0..10 a: 1 1 1 1 1"]);
     assert_eq!(log.merger.counters().batches_refused, 1);
 }
@@ -289,66 +314,71 @@ fn a_replayed_batch_is_refused_whole() {
 #[test]
 fn rows_that_were_folded_below_the_watermark_of_the_merger_are_refused() {
     let mut log = Log::new(2);
-    log.append(batch().covers(&[cover(0, 0, 1, 30), cover(1, 0, 1, 5)]));
+    log.append(batch().offset_ranges(&[offset_range(0, 0, 1, 30), offset_range(1, 0, 1, 5)]));
     let rows = || batch().row(10, "a", &[1]);
     // Another combiner has read source 1 further, while this one still believes it to be at 5.
-    let others = batch().finish(2, 2, 5, &[cover(1, 1, 2, 25)]);
+    let others = batch().finish(2, 2, 5, &[offset_range(1, 1, 2, 25)]);
     assert_eq!(log.append(others).refused, None);
-    let outputs = log.append(rows().finish(1, 2, 5, &[cover(0, 1, 2, 30)]));
+    let outputs = log.append(rows().finish(1, 2, 5, &[offset_range(0, 1, 2, 30)]));
     let reason = RefusalReason::Watermark {
         limit: 5,
         reached: 25,
     };
     assert_eq!(outputs.refused.map(|refusal| refusal.reason), Some(reason));
-    assert_eq!(log.merger.cover(0), Some(1));
+    assert_eq!(log.merger.offset_range(0), Some(1));
     let again = batch().row(30, "a", &[1]);
-    let outputs = log.append(again.finish(1, 2, 25, &[cover(0, 1, 2, 30)]));
+    let outputs = log.append(again.finish(1, 2, 25, &[offset_range(0, 1, 2, 30)]));
     assert_eq!(outputs.refused, None);
 }
 
 #[test]
 fn a_gap_and_an_older_epoch_are_refused() {
     let mut log = Log::new(2);
-    log.append(batch().covers(&[Cover {
+    log.append(batch().offset_ranges(&[OffsetRange {
         leader_epoch: 3,
-        ..cover(0, 10, 20, 5)
+        ..offset_range(0, 10, 20, 5)
     }]));
     assert!(
-        log.append(batch().covers(&[Cover {
+        log.append(batch().offset_ranges(&[OffsetRange {
             leader_epoch: 3,
-            ..cover(0, 21, 22, 5)
+            ..offset_range(0, 21, 22, 5)
         }]))
         .refused
         .is_some()
     );
     assert!(
-        log.append(batch().covers(&[Cover {
+        log.append(batch().offset_ranges(&[OffsetRange {
             leader_epoch: 2,
-            ..cover(0, 20, 22, 5)
+            ..offset_range(0, 20, 22, 5)
         }]))
         .refused
         .is_some()
     );
-    // A single cover that does not fit gets the whole batch refused, because the rows hold records
-    // of all its covers.
+    // A single offset range that does not fit gets the whole batch refused, because the rows hold
+    // records of all its offset ranges.
     assert!(
-        log.append(batch().covers(&[
-            cover(1, 0, 1, 5),
-            Cover {
+        log.append(batch().offset_ranges(&[
+            offset_range(1, 0, 1, 5),
+            OffsetRange {
                 leader_epoch: 3,
-                ..cover(0, 21, 22, 5)
+                ..offset_range(0, 21, 22, 5)
             }
         ]))
         .refused
         .is_some()
     );
-    assert_eq!((log.merger.cover(0), log.merger.cover(1)), (Some(20), None));
+    assert_eq!(
+        (log.merger.offset_range(0), log.merger.offset_range(1)),
+        (Some(20), None)
+    );
 }
 
 #[test]
 fn a_batch_that_was_applied_changes_nothing() {
     let mut log = Log::new(1);
-    let first = batch().row(0, "a", &[1]).covers(&[cover(0, 0, 1, 9)]);
+    let first = batch()
+        .row(0, "a", &[1])
+        .offset_ranges(&[offset_range(0, 0, 1, 9)]);
     log.append(first.clone());
     log.next_offset = 0;
     assert_eq!(log.append(first), Outputs::default());
@@ -362,7 +392,7 @@ fn a_candidate_is_late_if_its_combiner_knew_that_the_window_was_over() {
         batch()
             .candidate(9, 0, "a", 4)
             .candidate(8, 0, "a", 5)
-            .covers(&[cover(0, 0, 6, 9)]),
+            .offset_ranges(&[offset_range(0, 0, 6, 9)]),
     );
     assert_eq!(
         outputs
@@ -382,18 +412,18 @@ fn a_candidate_is_late_if_its_combiner_knew_that_the_window_was_over() {
 #[test]
 fn a_source_of_another_combiner_keeps_a_candidates_window_open() {
     let mut log = Log::new(2);
-    log.append(batch().covers_from(1, 2, &[cover(1, 0, 1, 5)]));
-    let outputs = log.append(batch().candidate(100, 0, "a", 4).covers_from(
+    log.append(batch().ranges_from(1, 2, &[offset_range(1, 0, 1, 5)]));
+    let outputs = log.append(batch().candidate(100, 0, "a", 4).ranges_from(
         0,
         2,
-        &[cover(0, 0, 5, 100)],
+        &[offset_range(0, 0, 5, 100)],
     ));
     assert_eq!((outputs.late.len(), log.groups()), (0, 1));
-    log.append(batch().covers_from(1, 2, &[cover(1, 1, 2, 9)]));
-    let outputs = log.append(batch().candidate(100, 0, "a", 5).covers_from(
+    log.append(batch().ranges_from(1, 2, &[offset_range(1, 1, 2, 9)]));
+    let outputs = log.append(batch().candidate(100, 0, "a", 5).ranges_from(
         0,
         2,
-        &[cover(0, 5, 6, 100)],
+        &[offset_range(0, 5, 6, 100)],
     ));
     assert_eq!(outputs.late.len(), 1);
 }
@@ -405,7 +435,7 @@ fn dead_letters_pass_through_with_their_sequence() {
         batch()
             .dead_letter(3)
             .dead_letter(4)
-            .covers(&[cover(0, 0, 5, 0)]),
+            .offset_ranges(&[offset_range(0, 0, 5, 0)]),
     );
     assert_eq!(
         outputs
@@ -421,17 +451,27 @@ fn dead_letters_pass_through_with_their_sequence() {
 fn a_full_state_stops_before_it_changes_and_a_closing_window_frees_it() {
     let mut log = Log::new(1);
     log.merger.config.state_bytes_max = 1;
-    log.append(batch().row(0, "a", &[1]).covers(&[cover(0, 0, 1, 0)]));
-    let more = batch().row(0, "b", &[1]).covers(&[cover(0, 1, 2, 5)]);
+    log.append(
+        batch()
+            .row(0, "a", &[1])
+            .offset_ranges(&[offset_range(0, 0, 1, 0)]),
+    );
+    let more = batch()
+        .row(0, "b", &[1])
+        .offset_ranges(&[offset_range(0, 1, 2, 5)]);
     assert!(matches!(
         log.try_append(more.clone()),
         Err(MergeError::StateFull { size, .. }) if (size.windows, size.groups) == (1, 1)
     ));
-    assert_eq!(log.merger.cover(0), Some(1));
+    assert_eq!(log.merger.offset_range(0), Some(1));
     assert_eq!(
-        log.append(batch().row(0, "b", &[1]).covers(&[cover(0, 1, 2, 9)]))
-            .results
-            .len(),
+        log.append(
+            batch()
+                .row(0, "b", &[1])
+                .offset_ranges(&[offset_range(0, 1, 2, 9)])
+        )
+        .results
+        .len(),
         2
     );
 }
@@ -442,7 +482,7 @@ fn a_batch_that_is_not_whole_is_corrupt() {
     let mut cut = batch()
         .row(0, "a", &[1])
         .dead_letter(1)
-        .covers(&[cover(0, 0, 2, 0)]);
+        .offset_ranges(&[offset_range(0, 0, 2, 0)]);
     cut.records.pop();
     assert!(matches!(
         log.try_append(cut),
@@ -473,41 +513,53 @@ fn a_batch_of_a_newer_version_is_recognized() {
 #[test]
 fn a_batch_whose_predecessor_was_lost_cannot_be_the_first() {
     let mut log = Log::new(1);
-    let second = Cover {
+    let second = OffsetRange {
         initial: false,
-        ..cover(0, 2, 4, 5)
+        ..offset_range(0, 2, 4, 5)
     };
     let refusal = log
-        .append(batch().row(0, "a", &[1]).covers(&[second]))
+        .append(batch().row(0, "a", &[1]).offset_ranges(&[second]))
         .refused
         .unwrap();
     assert!(matches!(
         refusal.reason,
-        RefusalReason::Cover { known: None, .. }
+        RefusalReason::OffsetRange { known: None, .. }
     ));
     assert!(
-        log.append(batch().covers(&[cover(0, 0, 2, 5)]))
+        log.append(batch().offset_ranges(&[offset_range(0, 0, 2, 5)]))
             .refused
             .is_none()
     );
-    assert!(log.append(batch().covers(&[second])).refused.is_none());
+    assert!(
+        log.append(batch().offset_ranges(&[second]))
+            .refused
+            .is_none()
+    );
 }
 
 #[test]
 fn a_window_that_is_over_by_the_clock_is_reported_and_stays_open() {
     let mut log = Log::new(1);
     let row = |values: &[i64]| batch().row(0, "a", values);
-    let first = row(&[1]).report_to(8).covers(&[cover(0, 0, 1, 5)]);
+    let first = row(&[1])
+        .report_to(8)
+        .offset_ranges(&[offset_range(0, 0, 1, 5)]);
     assert_eq!(texts(&log.append(first)), [""; 0]);
-    let due = || batch().report_to(9).covers(&[cover(0, 1, 1, 5)]);
+    let due = || {
+        batch()
+            .report_to(9)
+            .offset_ranges(&[offset_range(0, 1, 1, 5)])
+    };
     assert_eq!(texts(&log.append(due())), ["0..10 a: 1 1 1 1 1"]);
     assert_eq!(texts(&log.append(due())), [""; 0], "nothing has changed");
     assert_eq!((log.merger.watermark(), log.groups()), (5, 1));
 
-    let more = row(&[3]).row(0, "b", &[2]).covers(&[cover(0, 1, 3, 5)]);
+    let more = row(&[3])
+        .row(0, "b", &[2])
+        .offset_ranges(&[offset_range(0, 1, 3, 5)]);
     assert_eq!(texts(&log.append(more)), [""; 0]);
     assert_eq!(log.groups(), 2);
-    let outputs = log.append(batch().covers(&[cover(0, 3, 4, 9)]));
+    let outputs = log.append(batch().offset_ranges(&[offset_range(0, 3, 4, 9)]));
     assert_eq!(
         texts(&outputs),
         ["0..10 a: 2 4 1 3 2 revision 1", "0..10 b: 1 2 2 2 2"]
@@ -526,7 +578,7 @@ fn a_result_that_the_job_no_longer_wants_is_taken_back() {
     let mut seen = Vec::new();
     for offset in 0..4 {
         let row = batch().row(0, "a", &[1]).report_to(9);
-        let outputs = log.append(row.covers(&[cover(0, offset, offset + 1, 5)]));
+        let outputs = log.append(row.offset_ranges(&[offset_range(0, offset, offset + 1, 5)]));
         seen.extend(texts(&outputs));
     }
     assert_eq!(
@@ -549,15 +601,15 @@ fn a_late_row_refines_the_result_until_the_allowed_lateness_is_over() {
     }
     .plan();
     let row = |values: &[i64]| batch().row(0, "a", values);
-    let outputs = log.append(row(&[1]).covers(&[cover(0, 0, 1, 15)]));
+    let outputs = log.append(row(&[1]).offset_ranges(&[offset_range(0, 0, 1, 15)]));
     assert_eq!(texts(&outputs), ["0..10 a: 1 1 1 1 1"]);
-    let outputs = log.append(row(&[3]).covers(&[cover(0, 1, 2, 28)]));
+    let outputs = log.append(row(&[3]).offset_ranges(&[offset_range(0, 1, 2, 28)]));
     assert_eq!(texts(&outputs), ["0..10 a: 2 4 1 3 2 revision 1"]);
     assert_eq!(log.groups(), 1);
-    let outputs = log.append(batch().covers(&[cover(0, 2, 3, 29)]));
+    let outputs = log.append(batch().offset_ranges(&[offset_range(0, 2, 3, 29)]));
     assert_eq!((outputs.results.len(), log.groups()), (0, 0));
     let late = batch().candidate(29, 0, "a", 3);
-    let outputs = log.append(late.covers(&[cover(0, 3, 4, 29)]));
+    let outputs = log.append(late.offset_ranges(&[offset_range(0, 3, 4, 29)]));
     assert_eq!((outputs.results.len(), outputs.late.len()), (0, 1));
 }
 
@@ -578,7 +630,7 @@ fn a_group_with_five_aggregates_takes_less_than_100_bytes_beside_its_name() {
             rows.0
                 .add_row(RowTime::First, 0, pane, &group_bytes(&name), row);
         }
-        log.append(rows.covers(&[cover(0, offset, offset + 1, pane.start())]));
+        log.append(rows.offset_ranges(&[offset_range(0, offset, offset + 1, pane.start())]));
     }
     let size = log.merger.state_size();
     assert_eq!(size.groups, GROUPS);

@@ -8,7 +8,8 @@
 //!          merge/live_runs) come before the head, and no item has a cell that is in the runs.
 //! head     internal partition signed32 | next offset signed | source partitions signed32
 //!          | watermark signed | counters: 7 times unsigned
-//!          | sources: count, each: a cover (see partial/mod.rs) from = to, combiner signed32
+//!          | sources: count, each: an offset range (see partial/mod.rs) from = to,
+//!            combiner signed32
 //!          | if the merger has several targets: the number of results of each, unsigned
 //!          | if the job has several stages: the numbers and waiting items (see merge/exchange)
 //!          | if the job has a floor: see merge/floor
@@ -26,7 +27,7 @@ use bytes::Bytes;
 use streamgauge_protocol::batch::header::crc32c;
 use thiserror::Error;
 
-use super::combine::SourceCover;
+use super::combine::SourceRange;
 use super::merge::operator::Extent;
 use super::merge::{Merger, MergerConfig, MergerCounters};
 use super::runs::RunSource;
@@ -34,7 +35,7 @@ use crate::compiled::plan::Plan;
 use crate::engine::merge::Floor;
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 use crate::types::levels::{self, Format, LevelError, Levels};
-use crate::windowing::partial::{Cover, put_cover, read_cover};
+use crate::windowing::partial::{OffsetRange, put_range, read_range};
 use crate::windowing::watermark::SourceWatermark;
 
 const CHUNK_HEADER_BYTES: usize = 10;
@@ -246,17 +247,17 @@ impl Merger {
         };
         self.sources.clear();
         for _ in 0..reader.count()? {
-            let cover = read_cover(reader)?;
-            let known = SourceCover {
-                leader_epoch: cover.leader_epoch,
-                to_offset: cover.to_offset,
+            let offset_range = read_range(reader)?;
+            let known = SourceRange {
+                leader_epoch: offset_range.leader_epoch,
+                to_offset: offset_range.to_offset,
                 state: SourceWatermark {
-                    watermark: cover.watermark,
-                    idle: cover.idle,
+                    watermark: offset_range.watermark,
+                    idle: offset_range.idle,
                 },
                 combiner_id: reader.signed32()?,
             };
-            self.sources.insert(cover.source_partition, known);
+            self.sources.insert(offset_range.source_partition, known);
         }
         match &mut self.sequences[..] {
             [only] => *only = self.counters.results,
@@ -301,7 +302,7 @@ impl Merger {
         }
         put_unsigned(&mut out, self.sources.len() as u64);
         for (partition, known) in &self.sources {
-            let cover = Cover {
+            let offset_range = OffsetRange {
                 source_partition: *partition,
                 leader_epoch: known.leader_epoch,
                 from_offset: known.to_offset,
@@ -310,7 +311,7 @@ impl Merger {
                 idle: known.state.idle,
                 initial: false,
             };
-            put_cover(&mut out, &cover);
+            put_range(&mut out, &offset_range);
             put_signed(&mut out, i64::from(known.combiner_id));
         }
         if self.sequences.len() > 1 {

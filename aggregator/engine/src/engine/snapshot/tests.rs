@@ -73,7 +73,7 @@ fn a_restored_merger_is_the_one_that_was_saved() {
         (saved.watermark(), saved.next_offset(), saved.counters())
     );
     assert_eq!(restored.state_size(), saved.state_size());
-    assert!(restored.covers().eq(saved.covers()));
+    assert!(restored.offset_ranges().eq(saved.offset_ranges()));
 }
 
 #[test]

@@ -182,13 +182,14 @@ impl Rig {
 
     fn restart(&mut self, topics: &Topics) {
         let config = CombinerConfig {
-            empty_cover_interval_ms: 0,
+            empty_range_interval_ms: 0,
             ..CombinerConfig::new(self.ledgers.len() as i32, self.sources.len() as i32)
         };
         self.combiner = Combiner::new(Arc::clone(&self.plan), config);
         let combiner = &mut self.combiner;
         for (at, merger) in (0..).zip(&self.mergers[..self.ledgers.len()]) {
-            (combiner.set_internal_state(at, merger.covers(), merger.watermark(), [])).unwrap();
+            (combiner.set_internal_state(at, merger.offset_ranges(), merger.watermark(), []))
+                .unwrap();
         }
         for source in &self.sources {
             combiner.assign_source(*source, 0, 0, self.now_ms);

@@ -79,7 +79,7 @@ impl Rig {
         let offsets: BTreeMap<i32, i64> = (0..plan.inputs().len()).flat_map(of_input).collect();
         let inputs = offsets.len();
         let config = CombinerConfig {
-            empty_cover_interval_ms: 0,
+            empty_range_interval_ms: 0,
             ..CombinerConfig::new(1, inputs as i32)
         };
         let mut combiner = Combiner::new(Arc::clone(&plan), config);
@@ -182,12 +182,15 @@ impl Rig {
         gather(&mut self.outputs, outputs);
         self.snapshots.clear();
         let config = CombinerConfig {
-            empty_cover_interval_ms: 0,
+            empty_range_interval_ms: 0,
             ..CombinerConfig::new(1, self.offsets.len() as i32)
         };
         self.combiner = Combiner::new(Arc::clone(&self.plan), config);
-        let (covers, watermark) = (self.merger.covers(), self.merger.watermark());
-        (self.combiner.set_internal_state(0, covers, watermark, [])).unwrap();
+        let (offset_ranges, watermark) = (self.merger.offset_ranges(), self.merger.watermark());
+        (self
+            .combiner
+            .set_internal_state(0, offset_ranges, watermark, []))
+        .unwrap();
         for source in self.offsets.keys() {
             self.combiner.assign_source(*source, 0, 0, self.now_ms);
         }

@@ -36,9 +36,9 @@ fn the_rows_of_a_record_count_once_after_a_restart_between_internal_partitions()
     for reached in [1, 2] {
         let mut combiner = Combiner::new(Arc::clone(&plan), CombinerConfig::new(2, 1));
         for (partition, merger) in (0..).zip(&mergers) {
-            let (covers, watermark) = (merger.covers(), merger.watermark());
+            let (offset_ranges, watermark) = (merger.offset_ranges(), merger.watermark());
             combiner
-                .set_internal_state(partition, covers, watermark, merger.open_panes())
+                .set_internal_state(partition, offset_ranges, watermark, merger.open_panes())
                 .unwrap();
         }
         combiner.assign_source(0, 0, 0, 0);

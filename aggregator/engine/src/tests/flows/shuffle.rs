@@ -51,7 +51,7 @@ type Sent = (usize, i64, String, bool);
 /// whose keys have no canonical text may be in any partition, and come fourth.
 fn run(plan: &Arc<Plan>, internals: i32, records: &[Sent]) -> ([Vec<String>; 4], Vec<i64>) {
     let config = CombinerConfig {
-        empty_cover_interval_ms: 0,
+        empty_range_interval_ms: 0,
         ..CombinerConfig::new(internals, 3)
     };
     let mut combiner = Combiner::new(Arc::clone(plan), config);
@@ -83,7 +83,7 @@ fn run_in_stages(plan: &Plan, parallelism: i32, records: &[Sent]) -> (Vec<String
     let layout = plan.layout_for(parallelism, false, 3).unwrap();
     let plan = Arc::new(plan.with_layout(&layout).unwrap());
     let config = CombinerConfig {
-        empty_cover_interval_ms: 0,
+        empty_range_interval_ms: 0,
         ..CombinerConfig::new(layout.sources(), 3)
     };
     let mut combiner = Combiner::new(Arc::clone(&plan), config);

@@ -166,7 +166,7 @@ impl Runtime {
         let internals = plan.layout().map_or(internals, |layout| layout.sources());
         let (plan, count) = (Arc::new(plan), sources.len() as i32);
         let config = CombinerConfig {
-            empty_cover_interval_ms: 0,
+            empty_range_interval_ms: 0,
             ..CombinerConfig::new(internals, count)
         };
         let mut combiner = Combiner::new(Arc::clone(&plan), config);

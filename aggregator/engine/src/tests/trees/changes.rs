@@ -182,7 +182,7 @@ fn in_tasks(plan: &Plan, records: Vec<(i32, BatchBuilder, bool)>, seed: u64) -> 
     assert_eq!(layout.stages, [layout.parallelism]);
     let plan = Arc::new(plan.with_layout(&layout).unwrap());
     let config = CombinerConfig {
-        empty_cover_interval_ms: 0,
+        empty_range_interval_ms: 0,
         ..CombinerConfig::new(layout.sources(), PARTITIONS as i32)
     };
     let mut combiner = Combiner::new(Arc::clone(&plan), config);

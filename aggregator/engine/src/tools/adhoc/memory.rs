@@ -35,7 +35,7 @@ impl Memory {
     }
 
     /// Fits the reservation to the query. Returns false if the query must end.
-    pub fn covers(
+    pub fn offset_ranges(
         &mut self,
         scan: &Scan,
         merger: &Merger,

@@ -4,13 +4,13 @@
 //! ```text
 //! header              level u8 | combiner signed32 | source partition count signed32
 //!                     | from level 2 on: watermark limit signed
-//!                     | records that follow unsigned | covers: count, then each
+//!                     | records that follow unsigned | offset ranges: count, then each
 //! late candidate      u8 = 2 | classified at signed | event time signed | its row
 //!                     | the source record
 //! ```
 
 use super::{
-    KIND_LATE_CANDIDATE, LateCandidate, Partial, PartialHeader, RowTime, read_cover, read_row,
+    KIND_LATE_CANDIDATE, LateCandidate, Partial, PartialHeader, RowTime, read_range, read_row,
     read_source_record,
 };
 use crate::types::codec::{CodecError, Reader};
@@ -34,8 +34,8 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<PartialHeader, CodecError> {
         report_to: WATERMARK_MIN,
         reports_open: false,
         records: reader.unsigned32()?,
-        covers: (0..reader.count()?)
-            .map(|_| read_cover(&mut reader))
+        offset_ranges: (0..reader.count()?)
+            .map(|_| read_range(&mut reader))
             .collect::<Result<_, _>>()?,
     };
     reader.finish()?;

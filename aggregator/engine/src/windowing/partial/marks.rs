@@ -1,4 +1,4 @@
-//! The marks in the header of a batch, beside its covers and requests.
+//! The marks in the header of a batch, beside its offset ranges and requests.
 //!
 //! ```text
 //! flush   id, 8 bytes | watermarks: count, each signed
@@ -26,8 +26,9 @@ pub(crate) struct Marks {
     pub rules: Option<RuleMark>,
     /// Set for rules from `metadata.version` 33 on.
     pub losses: Option<LossMark>,
-    /// The checksum of the unchanged covers, if the batch omits them. It has at least one other.
-    pub omitted_covers: Option<u64>,
+    /// The checksum of the unchanged offset ranges, if the batch omits them. It has at least one
+    /// other.
+    pub omitted_ranges: Option<u64>,
     /// Set while the combiner drops the duplicates of rows in its earlier batches, so that no other
     /// combiner's may stand in for those. No dropped row has a later event time.
     pub duplicates_to: Option<i64>,
@@ -153,7 +154,7 @@ impl FloorMark {
 /// The marks that all batches of one flush share.
 #[derive(Debug)]
 pub(crate) struct Flush {
-    /// Two batches have the same id only if their covers also end at the same offsets.
+    /// Two batches have the same id only if their offset ranges also end at the same offsets.
     pub id: u64,
     /// The watermarks at which the stragglers of any of the batches have arrived. Each partition
     /// reports at all of them.

@@ -1,5 +1,5 @@
-//! The format of the internal log, which combine appends to and merge reads: covers, partial rows,
-//! whole records.
+//! The format of the internal log, which combine appends to and merge reads: offset ranges, partial
+//! rows, whole records.
 //!
 //! A flush appends one record batch to an internal partition, so that it is in the log entirely or
 //! not at all:
@@ -8,14 +8,14 @@
 //! record 0   header:  level u8 | combiner signed32 | source partition count signed32
 //!                     | watermark limit signed | report to signed
 //!                     | flags u8 (1 reports open, 2 backlog, 4 names its flush, 8 has a floor,
-//!                       16 has the times for rules, 32 has losses, 64 omits covers,
+//!                       16 has the times for rules, 32 has losses, 64 omits offset ranges,
 //!                       128 drops duplicates)
 //!                     | records that follow unsigned
-//!                     | covers: count, then each
+//!                     | offset ranges: count, then each
 //!                       source signed32 | leader epoch signed32 | from signed
 //!                       | to - from unsigned | watermark signed | flags u8 (1 idle, 2 initial)
 //!                     | the marks that the flags name: as in `marks.rs`
-//!                     | if it omits covers: their checksum unsigned
+//!                     | if it omits offset ranges: their checksum unsigned
 //!                     | if it drops duplicates: their latest time signed
 //!                     | if its losses have senders, or its rules await producers: the senders
 //!                     | if its rules await producers: u8 = 1
@@ -40,11 +40,11 @@
 //!                     | headers: count, each: name bytes, value optional bytes
 //! ```
 //!
-//! A [`Cover`] is a range of offsets of a source partition that the batch accounts for, including
-//! offsets that hold no records. In each internal partition, the covers of one source follow one
-//! another without gaps or overlaps. Merge takes a batch only if all its covers continue what merge
-//! has. A batch may omit the covers that have not changed. Its checksum of them then shows merge
-//! whether an earlier batch was lost.
+//! An [`OffsetRange`] has the offsets of a source partition that the batch accounts for,
+//! including offsets that hold no records. In each internal partition, the offset ranges of one
+//! source follow one another without gaps or overlaps. Merge takes a batch only if all its offset
+//! ranges continue what merge has. A batch may omit the offset ranges that have not changed. Its
+//! checksum of them then shows merge whether an earlier batch was lost.
 
 mod event;
 pub(crate) mod legacy;
@@ -80,7 +80,7 @@ const ROWS_RECORD_BYTES: usize = 32 * 1024;
 
 /// The offsets `[from_offset, to_offset)` of a source partition, and its watermark after them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cover {
+pub struct OffsetRange {
     pub source_partition: i32,
     /// The source partition's leader epoch when the combiner took the partition on.
     pub leader_epoch: i32,
@@ -88,12 +88,12 @@ pub struct Cover {
     pub to_offset: i64,
     /// The source partition's own watermark at `to_offset`.
     pub watermark: i64,
-    /// If true, the source partition does not hold back the job's watermark, until a later cover
-    /// says otherwise.
+    /// If true, the source partition does not hold back the job's watermark, until a later offset
+    /// range says otherwise.
     pub idle: bool,
-    /// True if merge had told the sender that it has no cover of this source partition yet. Only
-    /// such a cover may be merge's first. If any cover could be the first, merge would take a batch
-    /// whose predecessor was lost.
+    /// True if merge had told the sender that it has no offset range of this source partition yet.
+    /// Only such an offset range may be merge's first. If any offset range could be the first,
+    /// merge would take a batch whose predecessor was lost.
     pub initial: bool,
 }
 
@@ -107,8 +107,8 @@ pub struct PartialHeader {
     /// waits for all of them.
     pub source_partition_count: i32,
     /// The highest watermark of merge at which it may take this batch: the windows of all rows are
-    /// open then. Merge's watermark can be higher if another combiner has sent covers of the same
-    /// sources. `i64::MAX` means that there is no limit.
+    /// open then. Merge's watermark can be higher if another combiner has sent offset ranges of the
+    /// same sources. `i64::MAX` means that there is no limit.
     pub watermark_limit: i64,
     /// All source partitions are quiet, and by the clock of the combiner's broker every window is
     /// over whose last millisecond is at or below this time. So merge reports these windows,
@@ -118,7 +118,7 @@ pub struct PartialHeader {
     pub reports_open: bool,
     /// How many records follow in the batch.
     pub records: u32,
-    pub covers: Vec<Cover>,
+    pub offset_ranges: Vec<OffsetRange>,
 }
 
 /// A whole record of the source topic.
@@ -295,7 +295,7 @@ impl PartialBatchBuilder {
 }
 
 fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u8> {
-    let mut out = Vec::with_capacity(24 + header.covers.len() * 24);
+    let mut out = Vec::with_capacity(24 + header.offset_ranges.len() * 24);
     out.push(Levels::KNOWN.partials);
     put_signed(&mut out, i64::from(header.combiner_id));
     put_signed(&mut out, i64::from(header.source_partition_count));
@@ -308,19 +308,19 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
             | u8::from(marks.floor.is_some()) << 3
             | u8::from(marks.rules.is_some()) << 4
             | u8::from(marks.losses.is_some()) << 5
-            | u8::from(marks.omitted_covers.is_some()) << 6
+            | u8::from(marks.omitted_ranges.is_some()) << 6
             | u8::from(marks.duplicates_to.is_some()) << 7,
     );
     put_unsigned(&mut out, records as u64);
-    put_unsigned(&mut out, header.covers.len() as u64);
-    for cover in &header.covers {
-        put_cover(&mut out, cover);
+    put_unsigned(&mut out, header.offset_ranges.len() as u64);
+    for offset_range in &header.offset_ranges {
+        put_range(&mut out, offset_range);
     }
     marks.flush.iter().for_each(|flush| flush.encode(&mut out));
     marks.floor.iter().for_each(|floor| floor.encode(&mut out));
     marks.rules.iter().for_each(|rules| rules.encode(&mut out));
     marks.losses.iter().for_each(|it| it.encode(&mut out));
-    if let Some(checksum) = marks.omitted_covers {
+    if let Some(checksum) = marks.omitted_ranges {
         put_unsigned(&mut out, checksum);
     }
     if let Some(time) = marks.duplicates_to {
@@ -335,12 +335,12 @@ fn encode_header(header: &PartialHeader, marks: &Marks, records: usize) -> Vec<u
     out
 }
 
-/// The [checksum](Marks::omitted_covers) of covers, each as its source, leader epoch, end offset and
-/// state. Each step is a bijection, so a difference in one value always shows.
-pub(crate) fn checksum_of_covers(
-    covers: impl Iterator<Item = (i32, i32, i64, SourceWatermark)>,
+/// The [checksum](Marks::omitted_ranges) of offset ranges, each as its source, leader epoch, end
+/// offset and state. Each step is a bijection, so a difference in one value always shows.
+pub(crate) fn checksum_of_ranges(
+    offset_ranges: impl Iterator<Item = (i32, i32, i64, SourceWatermark)>,
 ) -> u64 {
-    let words = covers.flat_map(|(source, epoch, offset, state)| {
+    let words = offset_ranges.flat_map(|(source, epoch, offset, state)| {
         [
             source.into(),
             epoch.into(),
@@ -355,20 +355,23 @@ pub(crate) fn checksum_of_covers(
     })
 }
 
-pub(crate) fn put_cover(out: &mut Vec<u8>, cover: &Cover) {
+pub(crate) fn put_range(out: &mut Vec<u8>, offset_range: &OffsetRange) {
     debug_assert!(
-        cover.from_offset <= cover.to_offset,
-        "{cover:?} runs backwards"
+        offset_range.from_offset <= offset_range.to_offset,
+        "{offset_range:?} runs backwards"
     );
-    put_signed(out, i64::from(cover.source_partition));
-    put_signed(out, i64::from(cover.leader_epoch));
-    put_signed(out, cover.from_offset);
-    put_unsigned(out, (cover.to_offset - cover.from_offset) as u64);
-    put_signed(out, cover.watermark);
-    out.push(u8::from(cover.idle) | u8::from(cover.initial) << 1);
+    put_signed(out, i64::from(offset_range.source_partition));
+    put_signed(out, i64::from(offset_range.leader_epoch));
+    put_signed(out, offset_range.from_offset);
+    put_unsigned(
+        out,
+        (offset_range.to_offset - offset_range.from_offset) as u64,
+    );
+    put_signed(out, offset_range.watermark);
+    out.push(u8::from(offset_range.idle) | u8::from(offset_range.initial) << 1);
 }
 
-pub(crate) fn read_cover(reader: &mut Reader<'_>) -> Result<Cover, CodecError> {
+pub(crate) fn read_range(reader: &mut Reader<'_>) -> Result<OffsetRange, CodecError> {
     let source_partition = reader.signed32()?;
     let leader_epoch = reader.signed32()?;
     let from_offset = reader.signed()?;
@@ -378,7 +381,7 @@ pub(crate) fn read_cover(reader: &mut Reader<'_>) -> Result<Cover, CodecError> {
         .ok_or_else(|| reader.invalid("a cover past the last offset"))?;
     let watermark = reader.signed()?;
     let [idle, initial] = read_flags(reader)?;
-    Ok(Cover {
+    Ok(OffsetRange {
         source_partition,
         leader_epoch,
         from_offset,
@@ -521,13 +524,13 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
         has_floor,
         has_rules,
         has_losses,
-        omits_covers,
+        omits_ranges,
         drops_duplicates,
     ] = read_flags(&mut reader)?;
     let records = reader.unsigned32()?;
-    let mut covers = Vec::new();
+    let mut offset_ranges = Vec::new();
     for _ in 0..reader.count()? {
-        covers.push(read_cover(&mut reader)?);
+        offset_ranges.push(read_range(&mut reader)?);
     }
     let flush = has_flush.then(|| Flush::decode(&mut reader)).transpose()?;
     let floor = has_floor
@@ -539,7 +542,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
     let mut losses = has_losses
         .then(|| LossMark::decode(&mut reader))
         .transpose()?;
-    let omitted_covers = omits_covers.then(|| reader.unsigned()).transpose()?;
+    let omitted_ranges = omits_ranges.then(|| reader.unsigned()).transpose()?;
     let duplicates_to = drops_duplicates.then(|| reader.signed()).transpose()?;
     if let Some(losses) = losses.as_mut().filter(|_| !reader.is_empty()) {
         losses.senders = marks::read_ranges(&mut reader)?;
@@ -555,7 +558,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
         report_to,
         reports_open,
         records,
-        covers,
+        offset_ranges,
     };
     Ok((
         header,
@@ -565,7 +568,7 @@ pub(crate) fn decode_marked_header(bytes: &[u8]) -> Result<(PartialHeader, Marks
             floor,
             rules,
             losses,
-            omitted_covers,
+            omitted_ranges,
             duplicates_to,
         },
     ))
@@ -705,7 +708,7 @@ mod tests {
             &record(),
         ));
         builder.add_encoded(encode_dead_letter("not JSON", &record()));
-        let cover = Cover {
+        let offset_range = OffsetRange {
             source_partition: 3,
             leader_epoch: 2,
             from_offset: 70,
@@ -721,7 +724,7 @@ mod tests {
             report_to: 59_999,
             reports_open: true,
             records: 0,
-            covers: vec![cover],
+            offset_ranges: vec![offset_range],
         };
         builder.finish(1, header)
     }
@@ -740,8 +743,8 @@ mod tests {
         );
         assert_eq!((header.watermark_limit, header.report_to), (-3, 59_999));
         assert!(header.reports_open);
-        assert_eq!(header.covers[0].to_offset, 78);
-        assert!(header.covers[0].idle);
+        assert_eq!(header.offset_ranges[0].to_offset, 78);
+        assert!(header.offset_ranges[0].idle);
         let mut rows = Vec::new();
         for bytes in &batch.records[1..] {
             match decode_partial(bytes).unwrap() {

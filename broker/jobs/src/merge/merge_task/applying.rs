@@ -272,7 +272,7 @@ impl Running {
             );
             let start_offset = |source| self.task.start.start_offset(source);
             self.ledger_writer
-                .finish(self.merger.covers(), start_offset);
+                .finish(self.merger.offset_ranges(), start_offset);
         }
         let status = &self.task.links.status;
         if let Some(latest) = outputs.late.last() {

@@ -142,7 +142,9 @@ impl Running {
         if let Some(checkpoint) = &checkpoint {
             ledger_writer.losses.clone_from(&checkpoint.losses);
         }
-        ledger_writer.finish(merger.covers(), |source| task.start.start_offset(source));
+        ledger_writer.finish(merger.offset_ranges(), |source| {
+            task.start.start_offset(source)
+        });
         let batch_at_ms = checkpoint.as_ref().map_or(0, |it| it.batch_at_ms);
         let fence = checkpoint
             .map(|checkpoint| *checkpoint.fence)

@@ -26,7 +26,7 @@ impl Running {
         self.waiting = waiting;
         for (_, reply) in ready {
             let state = MergeState {
-                covers: self.merger.covers().collect(),
+                offset_ranges: self.merger.offset_ranges().collect(),
                 watermark: self.merger.watermark(),
                 reported_to: self
                     .merger

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use streamgauge_engine::merge::Lookahead;
-use streamgauge_engine::partial::Cover;
+use streamgauge_engine::partial::OffsetRange;
 
 use super::Running;
 use super::applying::read_batches;
@@ -21,7 +21,7 @@ pub(super) struct Pause {
     /// No batch from the next one up to this offset frees state.
     pub searched_to: i64,
     /// How far these batches lead, by source partition.
-    covers: BTreeMap<i32, Cover>,
+    offset_ranges: BTreeMap<i32, OffsetRange>,
     /// The size of these batches.
     bytes: usize,
     /// Set if the state has a TTL.
@@ -35,7 +35,7 @@ impl Running {
         self.pause = Some(Pause {
             limits,
             searched_to: self.position,
-            covers: BTreeMap::new(),
+            offset_ranges: BTreeMap::new(),
             bytes: 0,
             expiry: self.merger.look_ahead(),
             examined_to: None,
@@ -64,7 +64,7 @@ impl Running {
             };
             if drains {
                 self.drain_to = header.last_offset() + 1;
-            } else if self.merger.is_relief(batch, &mut pause.covers) {
+            } else if self.merger.is_relief(batch, &mut pause.offset_ranges) {
                 self.relief_at = header.last_offset() + 1;
             } else {
                 continue;

@@ -313,7 +313,7 @@ impl Opening {
             // they may be in the page cache only.
             if let Some(ticket) = log.sync_ticket() {
                 ticket.run()?;
-                log.synced(ticket.cover());
+                log.synced(ticket.scope());
             }
             log
         } else {

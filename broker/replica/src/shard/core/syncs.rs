@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use streamgauge_storage::StorageError;
 use streamgauge_storage::hard_state::SavedState;
 use streamgauge_storage::journal::Journal;
-use streamgauge_storage::log::{SyncCover, SyncTicket};
+use streamgauge_storage::log::{SyncScope, SyncTicket};
 
 use super::{IdSet, Shard, group_key};
 use crate::shard::event::{Effect, PartitionId, SyncOf};
@@ -51,7 +51,7 @@ pub(super) struct Syncs {
 struct Owed {
     /// The last `Ready`, which stands for the earlier ones.
     ready: Option<ReadyToken>,
-    cover: Option<SyncCover>,
+    scope: Option<SyncScope>,
     /// The write of the group's state that must be durable, too.
     state_number: u64,
     is_deleted: bool,
@@ -98,7 +98,7 @@ impl Shard {
             (None, sync) => *ticket = sync,
         }
         owed.ready = ready.or(owed.ready);
-        owed.cover = ticket.as_ref().map(SyncTicket::cover);
+        owed.scope = ticket.as_ref().map(SyncTicket::scope);
         owed.state_number = state_number;
         self.syncs.due.insert(id);
     }
@@ -220,8 +220,8 @@ impl Shard {
             let Some(partition) = shard.partition(id) else {
                 return;
             };
-            if let Some(cover) = owed.cover {
-                partition.durable(cover);
+            if let Some(scope) = owed.scope {
+                partition.durable(scope);
             }
             if let Some(token) = owed.ready {
                 let key = partition.view.key();
@@ -281,7 +281,7 @@ impl Shard {
                 return Err(error);
             }
             if let Some(partition) = self.partition(id) {
-                partition.durable(ticket.cover());
+                partition.durable(ticket.scope());
             }
         }
         self.save_now(key, state)

@@ -4,7 +4,7 @@ use raft::eraftpb::Message;
 use streamgauge_config::Flush;
 use streamgauge_process::logging;
 use streamgauge_storage::hard_state::SavedState;
-use streamgauge_storage::log::{Log, LogStart, SyncCover, SyncTicket};
+use streamgauge_storage::log::{Log, LogStart, SyncScope, SyncTicket};
 use streamgauge_storage::producer_state::{CompletedTransaction, ProducerBatch};
 use streamgauge_storage::{RaftIndex, StorageError};
 
@@ -255,9 +255,9 @@ impl Partition {
     }
 
     /// Tells the log that everything covered by that sync is durable.
-    pub fn durable(&mut self, cover: SyncCover) {
+    pub fn durable(&mut self, scope: SyncScope) {
         if let Some(log) = self.log_mut() {
-            log.synced(cover);
+            log.synced(scope);
         }
     }
 }

@@ -109,9 +109,9 @@ impl Combiner {
         let Some(tree) = self.job.tree.as_ref().filter(|_| has_rules) else {
             return;
         };
-        // Merge refuses a marked batch that follows the covers of another combiner.
-        let mut covers = self.internals.iter().flat_map(|it| it.sent.values());
-        let may_mark = is_sole && covers.all(|it| it.combiner_id == self.config.combiner_id);
+        // Merge refuses a marked batch that follows the offset ranges of another combiner.
+        let mut offset_ranges = self.internals.iter().flat_map(|it| it.sent.values());
+        let may_mark = is_sole && offset_ranges.all(|it| it.combiner_id == self.config.combiner_id);
         let is_resting = self.counters.rows_out < state.rests_to;
         if may_mark && !is_resting && self.encoded_bytes >= FLUSH_BYTES_MIN {
             state.used_at_ms = now_ms;

@@ -99,7 +99,7 @@ impl Rig {
     fn successor(&self, combiner_id: i32) -> Combiner {
         let config = CombinerConfig {
             combiner_id,
-            empty_cover_interval_ms: 0,
+            empty_range_interval_ms: 0,
             ..CombinerConfig::new(self.mergers.len() as i32, 2)
         };
         let mut combiner = Combiner::new(Arc::clone(&self.plan), config);
@@ -107,7 +107,8 @@ impl Rig {
             combiner.deduplicate(bytes_max);
         }
         for (at, merger) in (0..).zip(&self.mergers) {
-            (combiner.set_internal_state(at, merger.covers(), merger.watermark(), [])).unwrap();
+            (combiner.set_internal_state(at, merger.offset_ranges(), merger.watermark(), []))
+                .unwrap();
         }
         for source in 0..2 {
             combiner.assign_source(source, 0, 0, NOW_MS);

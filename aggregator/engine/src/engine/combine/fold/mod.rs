@@ -826,8 +826,8 @@ impl Combiner {
     #[cold]
     fn is_covered(&self, fold: &Fold, offset: i64, internal_partition: i32) -> bool {
         let internal = self.internals.get(internal_partition as usize);
-        let cover = internal.and_then(|internal| internal.sent.get(&fold.source_partition));
-        cover.is_some_and(|cover| offset < cover.to_offset)
+        let offset_range = internal.and_then(|internal| internal.sent.get(&fold.source_partition));
+        offset_range.is_some_and(|offset_range| offset < offset_range.to_offset)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Folds a record that has several rows: the elements of a list, or lines.
 //!
-//! No flush comes between the rows of a record, so covers account for them exactly once as they do
-//! for records. Each row is counted, late or unreadable by itself.
+//! No flush comes between the rows of a record, so offset ranges account for them exactly once as
+//! they do for records. Each row is counted, late or unreadable by itself.
 
 use streamgauge_protocol::batch::RecordRef;
 

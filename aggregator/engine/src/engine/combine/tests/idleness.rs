@@ -35,7 +35,7 @@ fn watermark_at(combiner: &mut Combiner, now_ms: i64) -> i64 {
     combiner.watermark()
 }
 
-fn covers(combiner: &mut Combiner, now_ms: i64) -> Vec<String> {
+fn offset_ranges(combiner: &mut Combiner, now_ms: i64) -> Vec<String> {
     let mut described = describe(&combiner.flush(now_ms));
     described.retain(|text| text.contains('@'));
     described
@@ -87,15 +87,15 @@ fn merge_waits_for_idle_partitions_until_their_grace_period_is_over() {
     add_at(&mut combiner, 0, &[100, 900], WAKE_MS);
     assert_eq!(combiner.due(), Due::Refinement, "other jobs are to know");
     assert_eq!(
-        covers(&mut combiner, WAKE_MS),
+        offset_ranges(&mut combiner, WAKE_MS),
         ["0: 1..3 @ 899", "1: 0..0 @ 49", "2: 0..0 @ 49"]
     );
     assert_eq!(watermark_at(&mut combiner, WAKE_MS + 1_000), 899);
     assert_eq!(
-        covers(&mut combiner, WAKE_MS + 1_000),
+        offset_ranges(&mut combiner, WAKE_MS + 1_000),
         ["0: 3..3 @ 899", "1: 0..0 @ 49 idle", "2: 0..0 @ 49 idle"]
     );
-    assert_eq!(covers(&mut combiner, WAKE_MS + 5_000), [""; 0]);
+    assert_eq!(offset_ranges(&mut combiner, WAKE_MS + 5_000), [""; 0]);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn after_a_restart_idle_partitions_get_the_whole_idle_timeout() {
         idle_timeout_ms: Some(IDLE_TIMEOUT_MS),
         ..TextJob::new(10, 0)
     };
-    let cover = SourceCover {
+    let offset_range = SourceRange {
         leader_epoch: 1,
         to_offset: 0,
         state: SourceWatermark {
@@ -149,7 +149,7 @@ fn after_a_restart_idle_partitions_get_the_whole_idle_timeout() {
         combiner_id: 0,
     };
     let mut combiner = Combiner::new(job.plan(), CombinerConfig::new(1, 3));
-    let known = [0, 1, 2].map(|source| (source, cover));
+    let known = [0, 1, 2].map(|source| (source, offset_range));
     combiner.set_internal_state(0, known, 49, []).unwrap();
     for source in 0..3 {
         combiner.assign_source(source, 1, 0, 0);

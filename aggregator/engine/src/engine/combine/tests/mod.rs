@@ -44,22 +44,22 @@ fn add(combiner: &mut Combiner, source: i32, values: &[&str]) {
     );
 }
 
-/// Describes batches as text: covers as `source: from..to @ watermark`, rows as
+/// Describes batches as text: offset ranges as `source: from..to @ watermark`, rows as
 /// `window start/group`, candidates as `late offset`, dead letters as `bad offset`.
 fn describe(batches: &[PartialBatch]) -> Vec<String> {
     let mut out = Vec::new();
     for batch in batches {
         let header = decode_header(&batch.records[0]).unwrap();
-        for cover in header.covers {
-            let idle = if cover.idle { " idle" } else { "" };
-            let watermark = if cover.watermark == WATERMARK_MIN {
+        for offset_range in header.offset_ranges {
+            let idle = if offset_range.idle { " idle" } else { "" };
+            let watermark = if offset_range.watermark == WATERMARK_MIN {
                 "-".to_owned()
             } else {
-                cover.watermark.to_string()
+                offset_range.watermark.to_string()
             };
             out.push(format!(
                 "{}: {}..{} @ {watermark}{idle}",
-                cover.source_partition, cover.from_offset, cover.to_offset
+                offset_range.source_partition, offset_range.from_offset, offset_range.to_offset
             ));
         }
         for bytes in &batch.records[1..] {
@@ -379,7 +379,7 @@ fn a_full_combiner_stops_within_a_batch_and_goes_on_after_a_flush() {
 }
 
 #[test]
-fn empty_covers_travel_once_a_second_or_when_they_close_a_window() {
+fn empty_ranges_travel_once_a_second_or_when_they_close_a_window() {
     let mut combiner = combiner(1, &[0]);
     add(&mut combiner, 0, &["1,a,1"]);
     assert_eq!(describe(&combiner.flush(5000)).len(), 2);
@@ -416,14 +416,16 @@ fn what_an_internal_partition_has_is_skipped_for_it_alone() {
         watermark: 3,
         idle: false,
     };
-    let cover = SourceCover {
+    let offset_range = SourceRange {
         leader_epoch: 1,
         to_offset: 4,
         state,
         combiner_id: 0,
     };
     second.set_internal_state(0, [], WATERMARK_MIN, []).unwrap();
-    second.set_internal_state(1, [(0, cover)], 3, []).unwrap();
+    second
+        .set_internal_state(1, [(0, offset_range)], 3, [])
+        .unwrap();
     assert_eq!(second.assign_source(0, 1, 0, 0), 0);
     add(&mut second, 0, &["1,a,1", "2,b,1", "3,c,1", "4,d,1"]);
     let again = second.flush(FIRST_FLUSH_MS);
@@ -454,7 +456,7 @@ fn batches_for_unassigned_partitions_are_refused() {
 
 #[test]
 fn a_new_combiner_goes_on_from_the_watermarks_that_merge_knows() {
-    let cover = |watermark, idle| SourceCover {
+    let offset_range = |watermark, idle| SourceRange {
         leader_epoch: 1,
         to_offset: 4,
         state: SourceWatermark { watermark, idle },
@@ -462,7 +464,12 @@ fn a_new_combiner_goes_on_from_the_watermarks_that_merge_knows() {
     };
     let mut combiner = Combiner::new(TextJob::new(10, 0).plan(), CombinerConfig::new(1, 2));
     combiner
-        .set_internal_state(0, [(0, cover(70, false)), (1, cover(30, true))], 70, [])
+        .set_internal_state(
+            0,
+            [(0, offset_range(70, false)), (1, offset_range(30, true))],
+            70,
+            [],
+        )
         .unwrap();
     assert_eq!(
         (
@@ -633,7 +640,7 @@ fn the_clock_reports_windows_only_when_all_sources_are_quiet_and_once() {
         let reports = headers.filter(|header| header.report_to > WATERMARK_MIN);
         reports
             .map(|header| {
-                assert_eq!(header.covers.len(), 2);
+                assert_eq!(header.offset_ranges.len(), 2);
                 header.report_to
             })
             .collect()
@@ -644,11 +651,11 @@ fn the_clock_reports_windows_only_when_all_sources_are_quiet_and_once() {
 }
 
 #[test]
-fn a_batch_omits_unchanged_covers_and_is_refused_after_a_lost_one() {
+fn a_batch_omits_unchanged_ranges_and_is_refused_after_a_lost_one() {
     use crate::engine::merge::{Merger, MergerConfig};
     for lost in [None, Some(1), Some(2)] {
         let mut combiner = combiner(1, &Vec::from_iter(0..50));
-        combiner.omit_unchanged_covers();
+        combiner.omit_unchanged_ranges();
         let mut merger = Merger::new(Arc::clone(&combiner.job), 0, 50, MergerConfig::default());
         for at in 0..5 {
             // One batch changes only a watermark.
@@ -658,8 +665,8 @@ fn a_batch_omits_unchanged_covers_and_is_refused_after_a_lost_one() {
                 _ => combiner.skip_to(10 + at as i32, 2).unwrap(),
             }
             let records = combiner.flush(FIRST_FLUSH_MS * (at + 1)).remove(0).records;
-            let covers = decode_header(&records[0]).unwrap().covers;
-            assert_eq!(covers.len(), if at == 0 { 50 } else { 2 });
+            let offset_ranges = decode_header(&records[0]).unwrap().offset_ranges;
+            assert_eq!(offset_ranges.len(), if at == 0 { 50 } else { 2 });
             if lost != Some(at) {
                 let refused = merger.apply(at, at + 1, &[&records[0]]).unwrap().refused;
                 assert_eq!(refused.is_some(), lost.is_some_and(|it| it < at));

@@ -34,7 +34,7 @@ use crate::types::codec::{CodecError, Reader, put_unsigned};
 use crate::windowing::accumulator::Position;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{
-    Cover, Event, Marks, Partial, RowBytes, Straggler, decode_partial, encode_late_candidate,
+    Event, Marks, OffsetRange, Partial, RowBytes, Straggler, decode_partial, encode_late_candidate,
     put_source_record, read_source_record,
 };
 pub use format::is_exchange_record;
@@ -228,7 +228,7 @@ impl Merger {
 
     /// True if all source partitions are idle, as far as this stage has heard.
     pub fn are_sources_idle(&self) -> bool {
-        (self.exchange.as_ref()).map_or_else(|| self.has_idle_covers(), |it| it.reached.is_idle)
+        (self.exchange.as_ref()).map_or_else(|| self.has_idle_ranges(), |it| it.reached.is_idle)
     }
 
     fn covered(&self) -> u64 {
@@ -236,13 +236,13 @@ impl Merger {
         offsets.fold(0, u64::saturating_add)
     }
 
-    fn has_idle_covers(&self) -> bool {
+    fn has_idle_ranges(&self) -> bool {
         !self.sources.is_empty() && self.sources.values().all(|it| it.state.idle)
     }
 
     /// Adds the barrier that ends a batch of combine to its steps.
     pub(super) fn end_with_barrier(&mut self, due: Due, marks: &Marks) {
-        let (position, is_idle) = (self.covered(), self.has_idle_covers());
+        let (position, is_idle) = (self.covered(), self.has_idle_ranges());
         if let Some(exchange) = &mut self.exchange {
             exchange.reached.is_backlog = marks.is_backlog;
             exchange.reached.flush = marks.flush.as_ref().map(|flush| flush.id);
@@ -300,7 +300,7 @@ impl Merger {
     pub(super) fn watermark_after_exchanged<'v>(
         &self,
         values: impl Iterator<Item = Option<&'v [u8]>>,
-        ahead: &mut BTreeMap<i32, Cover>,
+        ahead: &mut BTreeMap<i32, OffsetRange>,
     ) -> Option<i64> {
         let exchange = self.exchange.as_ref()?;
         for value in values {
@@ -308,7 +308,7 @@ impl Merger {
             if exchange.inbox.is_peer(record.sender) {
                 continue;
             }
-            let cover = ahead.entry(record.sender).or_insert(Cover {
+            let offset_range = ahead.entry(record.sender).or_insert(OffsetRange {
                 source_partition: record.sender,
                 leader_epoch: 0,
                 from_offset: 0,
@@ -317,7 +317,7 @@ impl Merger {
                 idle: false,
                 initial: false,
             });
-            cover.watermark = cover.watermark.max(record.watermark);
+            offset_range.watermark = offset_range.watermark.max(record.watermark);
         }
         let watermark = (exchange.inbox).watermark_after(|it| Some(ahead.get(&it)?.watermark));
         Some(watermark.max(self.watermark))

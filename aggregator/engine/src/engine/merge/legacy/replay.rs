@@ -44,14 +44,14 @@ impl Merger {
             self.counters.batches_refused += 1;
             return Ok(outputs);
         }
-        self.take_covers(&header);
+        self.take_ranges(&header);
         let others = self.least_of_other_combiners(header.combiner_id);
         for partial in partials {
             self.add_legacy(partial, others, &mut outputs)
                 .map_err(corrupt)?;
         }
         let have_reported = self.sources.len() as i64 >= i64::from(self.source_partition_count);
-        let least = least_active(self.sources.values().map(|cover| cover.state));
+        let least = least_active(self.sources.values().map(|offset_range| offset_range.state));
         self.steps
             .extend(least.filter(|_| have_reported).map(Step::Advance));
         self.counters.batches += 1;
@@ -134,10 +134,11 @@ mod tests {
     use crate::tests::text_job::{FUNCTIONS, TextJob, group_bytes};
     use crate::types::codec::{put_bytes, put_signed, put_unsigned, put_written};
     use crate::windowing::accumulator::{Accumulator, encode_all};
-    use crate::windowing::partial::{Cover, put_cover, put_window};
+    use crate::windowing::partial::{OffsetRange, put_range, put_window};
     use crate::windowing::window::Window;
 
-    /// A header with a cover for each of two sources: its watermark, and whether it is idle.
+    /// A header with an offset range for each of two sources: its watermark, and whether it is
+    /// idle.
     fn header(from_offset: i64, sources: [(i64, bool); 2], records: u64) -> Vec<u8> {
         let mut out = vec![2];
         for number in [1, 2, i64::MAX] {
@@ -146,7 +147,7 @@ mod tests {
         put_unsigned(&mut out, records);
         put_unsigned(&mut out, 2);
         for (source_partition, (watermark, idle)) in (0..).zip(sources) {
-            let cover = Cover {
+            let offset_range = OffsetRange {
                 source_partition,
                 leader_epoch: 0,
                 from_offset,
@@ -155,7 +156,7 @@ mod tests {
                 idle,
                 initial: from_offset == 0,
             };
-            put_cover(&mut out, &cover);
+            put_range(&mut out, &offset_range);
         }
         out
     }

@@ -144,7 +144,7 @@ impl Run {
         one_row.add_partitions(&mut partitions);
         let (plan, count) = (Arc::new(plan), partitions.len() as i32);
         let config = CombinerConfig {
-            empty_cover_interval_ms: 0,
+            empty_range_interval_ms: 0,
             ..CombinerConfig::new(1, count)
         };
         let (mut combiner, mut scan) = (Combiner::new(Arc::clone(&plan), config), Scan::default());
@@ -279,7 +279,7 @@ impl Run {
         let buffer_bytes = self.ahead.bytes()
             + self.spill.as_ref().map_or(0, Spill::bytes)
             + self.rows.external.as_ref().map_or(0, ExternalSort::bytes);
-        (self.memory).covers(&self.scan, &self.merger, &self.rows, buffer_bytes)
+        (self.memory).offset_ranges(&self.scan, &self.merger, &self.rows, buffer_bytes)
     }
 
     /// Decides what comes next when no batch is ready.
