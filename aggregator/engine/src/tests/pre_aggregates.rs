@@ -121,7 +121,7 @@ fn outputs(plan: &Arc<Plan>, batches: &[(i32, Bytes)], by_pre_aggregates: bool) 
     said
 }
 
-/// Reads each stretch directly, or by a pre-aggregate that was begun before any of its round was
+/// Reads each split directly, or by a pre-aggregate that was begun before any of its round was
 /// added. Also returns the number of pre-aggregates that were taken.
 fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<String>, usize) {
     let mut combiner = combiner(plan);
@@ -138,18 +138,18 @@ fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<S
     };
     let (mut said, mut taken) = (Vec::new(), 0);
     for round in batches.chunks(6) {
-        let stretches = round
+        let splits = round
             .chunks(2)
             .flat_map(|it| it.chunk_by(|a, b| a.0 == b.0));
-        let stretches = Vec::from_iter(stretches.map(|stretch| {
-            let mut pre_aggregator = combiner.pre_aggregator_ahead(stretch[0].0).unwrap();
-            for batch in stretch {
+        let splits = Vec::from_iter(splits.map(|split| {
+            let mut pre_aggregator = combiner.pre_aggregator_ahead(split[0].0).unwrap();
+            for batch in split {
                 let offset = BatchHeader::parse(&batch.1).unwrap().base_offset;
                 pre_aggregator.read(offset, |it| add(it, batch)).unwrap();
             }
-            (stretch, pre_aggregator.finish())
+            (split, pre_aggregator.finish())
         }));
-        for (stretch, pre_aggregate) in stretches {
+        for (split, pre_aggregate) in splits {
             if way != Way::Direct
                 && combiner
                     .add_pre_aggregate_ahead(pre_aggregate, NOW_MS)
@@ -158,7 +158,7 @@ fn outputs_ahead(plan: &Arc<Plan>, batches: &[(i32, Bytes)], way: Way) -> (Vec<S
                 taken += 1;
                 continue;
             }
-            for batch in stretch {
+            for batch in split {
                 add(&mut combiner, batch).unwrap();
             }
         }

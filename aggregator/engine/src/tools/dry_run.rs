@@ -163,7 +163,7 @@ impl DryRun {
 
     /// Ends the dry run.
     pub fn conclude(mut self) -> Result<Outcome, String> {
-        for source in self.combiner.unsurveyed() {
+        for source in self.combiner.unscanned() {
             self.combiner.end_history(source);
         }
         self.flush()?;

@@ -1,8 +1,8 @@
-//! Decides which stretches of a backlog other threads [read ahead](super::read_ahead), and
+//! Decides which splits of a backlog other threads [read ahead](super::read_ahead), and
 //! takes their results.
 //!
 //! A partition has a backlog if a full chunk ends before the log does, so a job that keeps up with
-//! its stream reads by itself. Stretches are pre-aggregated while that saves work. Otherwise they
+//! its stream reads by itself. Splits are pre-aggregated while that saves work. Otherwise they
 //! are only decoded, which is right for any job.
 
 use std::collections::BTreeMap;
@@ -12,16 +12,16 @@ use std::time::Duration;
 use streamgauge_engine::flow::split_source;
 use tokio::time::Instant;
 
-use super::read_ahead::{Origin, PreAggregateOptions, Stretch, Stretches, bytes_of, more_from};
+use super::read_ahead::{Origin, PreAggregateOptions, Split, Splits, bytes_of, more_from};
 use super::{Running, combine_error};
 use crate::error::JobError;
 use crate::partitions::log::{Chunk, JobLog, LogError};
 use crate::source::losses::Exposure;
 use crate::source::shared_reads::{Backlog, JobColumns};
 
-/// After a pre-aggregate that has not saved work, stretches are only decoded for this long.
+/// After a pre-aggregate that has not saved work, splits are only decoded for this long.
 const REST: Duration = Duration::from_secs(1);
-/// Stretches are dropped if the job takes none of them for this long. They keep memory and files.
+/// Splits are dropped if the job takes none of them for this long. They keep memory and files.
 const UNUSED_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -41,16 +41,16 @@ struct Partition {
     /// The first offset that the combine task has not taken.
     offset: i64,
     /// With the time at which they were begun, or one of them was taken.
-    stretches: Option<(Stretches, Instant)>,
+    splits: Option<(Splits, Instant)>,
 }
 
 impl Partition {
-    fn stretches(&self) -> Option<&Stretches> {
-        self.stretches.as_ref().map(|(stretches, _)| stretches)
+    fn splits(&self) -> Option<&Splits> {
+        self.splits.as_ref().map(|(splits, _)| splits)
     }
 
     fn count(&self) -> usize {
-        self.stretches().map_or(0, Stretches::count)
+        self.splits().map_or(0, Splits::count)
     }
 }
 
@@ -64,23 +64,23 @@ impl ReadAhead {
         let is_old = |at: &Instant| at.elapsed() >= UNUSED_TIME_MAX;
         self.backlog.take_if(|(_, at)| is_old(at));
         self.partitions.retain(|_, partition| {
-            let stretches = partition.stretches.as_ref();
-            self.backlog.is_some() && !stretches.is_some_and(|(_, at)| is_old(at))
+            let splits = partition.splits.as_ref();
+            self.backlog.is_some() && !splits.is_some_and(|(_, at)| is_old(at))
         });
     }
 
-    /// Takes the stretch at an offset, if there is one and it is wanted.
+    /// Takes the split at an offset, if there is one and it is wanted.
     async fn take(
         &mut self,
         (source, offset): (i32, i64),
         log: &dyn JobLog,
-        is_wanted: fn(&Stretch) -> bool,
-    ) -> Option<Stretch> {
+        is_wanted: fn(&Split) -> bool,
+    ) -> Option<Split> {
         let partition = self.partitions.get_mut(&source)?;
-        let (stretches, at) = partition.stretches.as_mut()?;
+        let (splits, at) = partition.splits.as_mut()?;
         let mut first = None;
         if partition.offset == offset {
-            first = Some(stretches.first().await);
+            first = Some(splits.first().await);
         }
         // Deleted records must not come back.
         let Some(first) = first.filter(|it| it.is_some() && offset >= log.start_offset()) else {
@@ -102,12 +102,12 @@ impl Running<'_> {
         now_ms: i64,
     ) -> Result<bool, JobError> {
         let offset = self.combiner.next_offset(source).unwrap_or(0);
-        let is_pre_aggregate = |it: &Stretch| matches!(it, Stretch::PreAggregated(_));
+        let is_pre_aggregate = |it: &Split| matches!(it, Split::PreAggregated(_));
         let taken = self
             .ahead
             .take((source, offset), log, is_pre_aggregate)
             .await;
-        let Some(Stretch::PreAggregated(pre_aggregated)) = taken else {
+        let Some(Split::PreAggregated(pre_aggregated)) = taken else {
             return Ok(false);
         };
         // Partitions take turns chunk by chunk. Longer turns would change which records are late.
@@ -140,7 +140,7 @@ impl Running<'_> {
         now_ms: i64,
     ) -> Result<(Chunk, Option<JobColumns>), LogError> {
         let read = match self.ahead.take((source, offset), log, |_| true).await {
-            Some(Stretch::Decoded(from, read)) if from == offset => read,
+            Some(Split::Decoded(from, read)) if from == offset => read,
             _ => {
                 self.ahead.partitions.remove(&source);
                 self.task.readers.read(log, source, offset, now_ms).await?
@@ -155,16 +155,16 @@ impl Running<'_> {
         Ok(read)
     }
 
-    /// Starts as many stretches as the job may have. `more_from` is the offset of the backlog that
+    /// Starts as many splits as the job may have. `more_from` is the offset of the backlog that
     /// is left in the partition which was just read.
     fn read_ahead(&mut self, source: i32, more_from: Option<i64>) {
         let is_remote = self.delegation.has_worker(source) && self.combiner.may_delegate(source);
         let ahead = &mut self.ahead;
         let known = ahead.partitions.remove(&source);
         if let Some(offset) = more_from.filter(|_| !is_remote) {
-            let stretches = known.and_then(|it| it.stretches);
-            let stretches = stretches.filter(|(stretches, _)| stretches.count() > 0);
-            (ahead.partitions).insert(source, Partition { offset, stretches });
+            let splits = known.and_then(|it| it.splits);
+            let splits = splits.filter(|(splits, _)| splits.count() > 0);
+            (ahead.partitions).insert(source, Partition { offset, splits });
         }
         let backlog = ahead.backlog.take().map(|(backlog, _)| backlog);
         if ahead.partitions.is_empty() {
@@ -174,7 +174,7 @@ impl Running<'_> {
         let share = backlog.share(ahead.chunk_bytes);
         ahead.backlog = Some((backlog, Instant::now()));
         let begun: usize = ahead.partitions.values().map(Partition::count).sum();
-        for _ in begun..share.stretches {
+        for _ in begun..share.splits {
             // The partition that was just read has its next turn last.
             let rank = |(at, it): (&i32, &Partition)| (it.count(), *at == source);
             let partitions = self.ahead.partitions.iter();
@@ -184,15 +184,15 @@ impl Running<'_> {
             let Some(next) = self.combiner.pick(&next) else {
                 return;
             };
-            self.begin_stretch(next, share.pre_aggregate_chunks);
+            self.begin_split(next, share.pre_aggregate_chunks);
         }
     }
 
-    fn begin_stretch(&mut self, source: i32, pre_aggregate_chunks: usize) -> Option<()> {
+    fn begin_split(&mut self, source: i32, pre_aggregate_chunks: usize) -> Option<()> {
         let (options, task) = (self.options(source, pre_aggregate_chunks), &*self.task);
         let log = task.sources.get(&source)?;
         let partition = self.ahead.partitions.get_mut(&source)?;
-        let (stretches, _) = partition.stretches.get_or_insert_with(|| {
+        let (splits, _) = partition.splits.get_or_insert_with(|| {
             let origin = Origin {
                 job: task.job.clone(),
                 log: Arc::clone(log),
@@ -200,18 +200,18 @@ impl Running<'_> {
                 source,
                 end_offset: self.combiner.end_offset(source),
             };
-            (Stretches::new(origin, partition.offset), Instant::now())
+            (Splits::new(origin, partition.offset), Instant::now())
         });
-        stretches.extend(options);
+        splits.extend(options);
         Some(())
     }
 
-    /// `None` if the next stretch of a partition is only to be decoded.
+    /// `None` if the next split of a partition is only to be decoded.
     fn options(&self, source: i32, pre_aggregate_chunks: usize) -> Option<PreAggregateOptions> {
         let ahead = &self.ahead;
-        let mut begun = ahead.partitions.values().filter_map(Partition::stretches);
+        let mut begun = ahead.partitions.values().filter_map(Partition::splits);
         if ahead.rests_until.is_some_and(|it| Instant::now() < it)
-            || !ahead.has_gained && begun.any(Stretches::has_pre_aggregate)
+            || !ahead.has_gained && begun.any(Splits::has_pre_aggregate)
         {
             return None;
         }

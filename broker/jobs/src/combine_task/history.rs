@@ -1,34 +1,35 @@
-//! Surveys the records that were stored when the job began. The aggregator's `combine/history.rs`
-//! says when and why.
+//! Scans the event times of the records that were stored when the job began. The aggregator's
+//! `combine/history.rs` says when and why.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_engine::combine::survey::Survey;
+use streamgauge_engine::combine::time_scan::TimeScan;
 use streamgauge_engine::declaration::Limits;
 
 use super::{QUIET_TICK_MS, Running};
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};
-use crate::source::stretches::read_stretch;
+use crate::source::scan_splits::read_split;
 use crate::source::{remote_store, schemas};
 
-/// The size of a stretch. A survey keeps up to 16 bytes for each.
-const STRETCH_BYTES: usize = 1 << 20;
-/// So many stretches are read in parallel.
-const STRETCHES_IN_FLIGHT_MAX: usize = 8;
+/// The size of a split. A time scan keeps up to 16 bytes for each.
+const SPLIT_BYTES: usize = 1 << 20;
+/// So many splits are read in parallel.
+const SPLITS_IN_FLIGHT_MAX: usize = 8;
 
 impl Running<'_> {
-    /// Call this before a flush. Returns false if the job is stopped before a survey is complete.
-    pub(super) async fn survey_if_needed(&mut self) -> Result<bool, JobError> {
-        let sources = self.combiner.unsurveyed();
-        if sources.is_empty() || !self.needs_survey() {
+    /// Call this before a flush. Returns false if the job is stopped before a time scan is
+    /// complete.
+    pub(super) async fn scan_times_if_needed(&mut self) -> Result<bool, JobError> {
+        let sources = self.combiner.unscanned();
+        if sources.is_empty() || !self.needs_time_scan() {
             return Ok(true);
         }
         self.await_commits().await?;
-        self.is_surveying = true;
+        self.is_scanning_times = true;
         let mut disorder_ms = 0;
         for source in sources {
             let Some(unread) = self.combiner.unread_history(source) else {
@@ -36,20 +37,20 @@ impl Running<'_> {
             };
             if self.is_resumed {
                 let read = self.task.start.start_offset(source)..unread.start;
-                let mut survey = Survey::new(&self.task.plan, i64::MIN);
-                if !self.survey(source, read, &mut survey).await? {
+                let mut time_scan = TimeScan::new(&self.task.plan, i64::MIN);
+                if !self.time_scan(source, read, &mut time_scan).await? {
                     return Ok(false);
                 }
-                self.combiner.recall(source, &survey);
+                self.combiner.recall(source, &time_scan);
             }
-            let mut survey = self.combiner.begin_survey(source);
-            if !self.survey(source, unread, &mut survey).await? {
+            let mut time_scan = self.combiner.begin_time_scan(source);
+            if !self.time_scan(source, unread, &mut time_scan).await? {
                 return Ok(false);
             }
-            disorder_ms = disorder_ms.max(survey.disorder_ms());
-            self.combiner.end_survey(source, survey);
+            disorder_ms = disorder_ms.max(time_scan.disorder_ms());
+            self.combiner.end_time_scan(source, time_scan);
         }
-        self.is_surveying = false;
+        self.is_scanning_times = false;
         let cause = (disorder_ms > 0).then(|| unordered_history(disorder_ms));
         self.task.pauses.set_cause_of_state(cause);
         Ok(true)
@@ -66,28 +67,29 @@ impl Running<'_> {
         }
     }
 
-    fn needs_survey(&self) -> bool {
+    fn needs_time_scan(&self) -> bool {
         // A job downstream has results already, and keeps their windows open for this watermark.
         let is_awaited = self.task.derived_times.wanted_ms().is_some();
-        self.combiner.needs_survey(self.limits(), self.is_resumed)
+        self.combiner
+            .needs_time_scan(self.limits(), self.is_resumed)
             || is_awaited && self.task.plan.writes_before_watermark()
     }
 
-    /// Adds the records at these offsets to a survey. Returns false if the job is stopped first.
-    async fn survey(
+    /// Adds the records at these offsets to a time scan. Returns false if the job is stopped first.
+    async fn time_scan(
         &mut self,
         source: i32,
         mut offsets: Range<i64>,
-        survey: &mut Survey,
+        time_scan: &mut TimeScan,
     ) -> Result<bool, JobError> {
         let Some(log) = self.task.sources.get(&source).cloned() else {
             return Ok(true);
         };
-        let mut stretches = FuturesOrdered::new();
+        let mut splits = FuturesOrdered::new();
         while !*self.task.stop.borrow() {
             let now_ms = (self.task.clock)();
-            if !offsets.is_empty() && stretches.len() < STRETCHES_IN_FLIGHT_MAX {
-                let outcome = log.read(offsets.start, STRETCH_BYTES).await;
+            if !offsets.is_empty() && splits.len() < SPLITS_IN_FLIGHT_MAX {
+                let outcome = log.read(offsets.start, SPLIT_BYTES).await;
                 if outcome.as_ref().is_err_and(LogError::is_of_remote_store) {
                     self.show_store_wait(source);
                     self.publish(now_ms);
@@ -112,24 +114,18 @@ impl Running<'_> {
                     _ => offsets.end,
                 };
                 let plan = Arc::clone(&self.task.plan);
-                let stretch = survey.stretch(&plan, source, offsets.start..end, now_ms);
-                stretches.push_back(tokio::spawn(read_stretch(
-                    plan,
-                    source,
-                    stretch,
-                    chunk.slices,
-                )));
+                let split = time_scan.split(&plan, source, offsets.start..end, now_ms);
+                splits.push_back(tokio::spawn(read_split(plan, source, split, chunk.slices)));
                 offsets.start = end;
                 continue;
             }
-            let Some(stretch) = stretches.next().await else {
+            let Some(split) = splits.next().await else {
                 return Ok(true);
             };
-            let stretch =
-                stretch.map_err(|error| JobError::retry("a task has failed", error))??;
-            survey.add(&stretch);
-            if let Some(id) = stretch.missing_schema() {
-                (stretches, offsets.start) = (FuturesOrdered::new(), stretch.end_offset());
+            let split = split.map_err(|error| JobError::retry("a task has failed", error))??;
+            time_scan.add(&split);
+            if let Some(id) = split.missing_schema() {
+                (splits, offsets.start) = (FuturesOrdered::new(), split.end_offset());
                 self.try_to_fetch(id).await;
             } else if now_ms.saturating_sub(self.published_at_ms) >= QUIET_TICK_MS {
                 self.publish(now_ms);

@@ -146,7 +146,7 @@ struct Running<'a> {
     is_outgrown: bool,
     /// True if an earlier combiner has sent records.
     is_resumed: bool,
-    is_surveying: bool,
+    is_scanning_times: bool,
     store_wait: Option<store_wait::StoreWait>,
     /// When the clock ends the next window, or when somebody is to be asked again whether it has.
     time_due_ms: Option<i64>,
@@ -369,7 +369,7 @@ impl<'a> Running<'a> {
             dirty: false,
             is_outgrown: false,
             is_resumed,
-            is_surveying: false,
+            is_scanning_times: false,
             store_wait: None,
             time_due_ms: None,
         })
@@ -380,7 +380,7 @@ impl<'a> Running<'a> {
         let mut stop = self.task.stop.clone();
         let derived_times = Arc::clone(&self.task.derived_times);
         let mut read_at_ms = i64::MIN;
-        if self.is_resumed && !self.survey_if_needed().await? {
+        if self.is_resumed && !self.scan_times_if_needed().await? {
             return Ok(End::Stopped);
         }
         loop {

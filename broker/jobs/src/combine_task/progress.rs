@@ -112,7 +112,7 @@ impl Running<'_> {
             mirror_stable_age_ms: self.mirrors.stable_age().map(|age| age.as_millis() as i64),
             table_wait_ms,
             producer_wait_ms: self.producers.awaited().map(|(_, waited_ms)| waited_ms),
-            is_surveying: self.is_surveying,
+            is_scanning_times: self.is_scanning_times,
             transaction_ms_max: task.job.cluster.transaction_timeout_ms_max(),
             appends: Cursor::new(answered, self.appended),
             merges: task.merge_cursors().collect(),

@@ -1,8 +1,8 @@
-//! Reads, decodes and folds the next *stretches* of a backlog on other tasks.
+//! Reads, decodes and folds the next *splits* of a backlog on other tasks.
 //!
 //! The tasks of a partition read their chunks in turn, each from where the one before has ended.
 //! So the chunks are those that the combine task would read, and jobs still share them. All else
-//! runs in parallel. A stretch that is dropped costs only time.
+//! runs in parallel. A split that is dropped costs only time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::source::shared_reads::{ChunkReader, JobColumns, Undecoded};
 use crate::spec::JobContext;
 
 /// The work of one task.
-pub enum Stretch {
+pub enum Split {
     /// A chunk that was read from this offset.
     Decoded(i64, (Chunk, Option<JobColumns>)),
     PreAggregated(Box<PreAggregated>),
@@ -32,9 +32,9 @@ pub struct PreAggregated {
     pub chunks: usize,
     /// The memory of the largest chunk.
     pub chunk_bytes: usize,
-    /// False if the pre-aggregate ends before the stretch does.
+    /// False if the pre-aggregate ends before the split does.
     pub is_whole: bool,
-    /// The offset of the next stretch, unless this one has reached the end of the log.
+    /// The offset of the next split, unless this one has reached the end of the log.
     pub more_from: Option<i64>,
 }
 
@@ -45,7 +45,7 @@ pub struct PreAggregateOptions {
     pub exposure: Exposure,
 }
 
-/// The partition that stretches are read from.
+/// The partition that splits are read from.
 pub struct Origin {
     pub job: JobContext,
     pub log: Arc<dyn JobLog>,
@@ -55,20 +55,20 @@ pub struct Origin {
     pub end_offset: i64,
 }
 
-/// Consecutive stretches of one partition. Dropping this ends their tasks.
-pub struct Stretches {
+/// Consecutive splits of one partition. Dropping this ends their tasks.
+pub struct Splits {
     origin: Arc<Origin>,
     tasks: VecDeque<Task>,
-    /// The first stretch, once its task has ended.
-    first: Option<Stretch>,
-    /// Where the last stretch ends; `None` at the end of the log.
+    /// The first split, once its task has ended.
+    first: Option<Split>,
+    /// Where the last split ends; `None` at the end of the log.
     end: Start,
 }
 
 type Start = BoxFuture<'static, Option<i64>>;
 
 struct Task {
-    handle: JoinHandle<Option<Stretch>>,
+    handle: JoinHandle<Option<Split>>,
     is_pre_aggregate: bool,
 }
 
@@ -78,9 +78,9 @@ impl Drop for Task {
     }
 }
 
-impl Stretches {
-    pub fn new(origin: Origin, offset: i64) -> Stretches {
-        Stretches {
+impl Splits {
+    pub fn new(origin: Origin, offset: i64) -> Splits {
+        Splits {
             origin: Arc::new(origin),
             tasks: VecDeque::new(),
             first: None,
@@ -96,7 +96,7 @@ impl Stretches {
         self.tasks.iter().any(|task| task.is_pre_aggregate)
     }
 
-    /// Starts a task for one more stretch. Without `options`, it decodes one chunk.
+    /// Starts a task for one more split. Without `options`, it decodes one chunk.
     pub fn extend(&mut self, options: Option<PreAggregateOptions>) {
         let (ended, end) = oneshot::channel();
         let start = std::mem::replace(&mut self.end, end.map(Result::ok).boxed());
@@ -110,10 +110,10 @@ impl Stretches {
             }
             let Some(options) = options.filter(|_| !chunks.is_empty()) else {
                 let (offset, chunk) = chunks.pop()?;
-                return Some(Stretch::Decoded(offset, origin.reader.decode(chunk).await));
+                return Some(Split::Decoded(offset, origin.reader.decode(chunk).await));
             };
             let pre_aggregated = origin.pre_aggregate(options, chunks, more_from).await;
-            Some(Stretch::PreAggregated(Box::new(pre_aggregated)))
+            Some(Split::PreAggregated(Box::new(pre_aggregated)))
         });
         self.tasks.push_back(Task {
             handle,
@@ -121,8 +121,8 @@ impl Stretches {
         });
     }
 
-    /// Waits for the first stretch. `None` if the log ends before it, or cannot be read.
-    pub async fn first(&mut self) -> &mut Option<Stretch> {
+    /// Waits for the first split. `None` if the log ends before it, or cannot be read.
+    pub async fn first(&mut self) -> &mut Option<Split> {
         if self.first.is_none()
             && let Some(mut task) = self.tasks.pop_front()
         {

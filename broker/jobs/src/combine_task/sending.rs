@@ -43,7 +43,7 @@ impl Running<'_> {
 
     /// Prepares a flush. Returns false at the gate, and if the job is stopped before it is ready.
     pub(super) async fn may_flush(&mut self) -> Result<bool, JobError> {
-        Ok(self.survey_if_needed().await? && !self.is_at_gate())
+        Ok(self.scan_times_if_needed().await? && !self.is_at_gate())
     }
 
     /// Sends everything pending, one batch to each internal partition.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use streamgauge_engine::catalogue;
-use streamgauge_engine::combine::survey::{Stretch, Survey};
+use streamgauge_engine::combine::time_scan::{ScanSplit, TimeScan};
 use streamgauge_engine::flow::split_source;
 use streamgauge_engine::version::{Begin, Position, Version};
 use streamgauge_replica::topics::aggregation_topic;
@@ -16,8 +16,8 @@ use streamgauge_replica::topics::aggregation_topic;
 use super::clear::{result_log, visit_records};
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
+use crate::source::scan_splits::read_split;
 use crate::source::schemas;
-use crate::source::stretches::read_stretch;
 use crate::spec::{JobContext, JobSpec};
 use crate::state::internal::{Replaced, StartMark};
 use crate::state::scan::{Found, scan};
@@ -146,7 +146,7 @@ async fn newest_of_former_source(
     Ok(newest_ms)
 }
 
-/// See [`Stretch::least_time`], for the first records from an offset on.
+/// See [`ScanSplit::least_time`], for the first records from an offset on.
 async fn first_times(
     job: &JobContext,
     source: i32,
@@ -159,28 +159,23 @@ async fn first_times(
             break;
         }
         let chunk = log.read(offset, READ_BYTES_MAX).await?;
-        let stretch = Survey::new(plan, i64::MIN).stretch(
+        let split = TimeScan::new(plan, i64::MIN).split(
             plan,
             source,
             offset..chunk.read_to(offset),
             now_ms,
         );
-        let stretch: Stretch = read_stretch(
-            Arc::clone(plan),
-            source,
-            stretch.decoding_all(),
-            chunk.slices,
-        )
-        .await?;
-        if let Some(times) = stretch.least_time() {
+        let split: ScanSplit =
+            read_split(Arc::clone(plan), source, split.decoding_all(), chunk.slices).await?;
+        if let Some(times) = split.least_time() {
             return Ok(Some(times));
         }
-        if let Some(id) = stretch.missing_schema() {
+        if let Some(id) = split.missing_schema() {
             schemas::fetch(&*job.config.registry, id, &plan.schemas)
                 .await
                 .map_err(JobError::Retry)?;
         }
-        offset = stretch.end_offset();
+        offset = split.end_offset();
     }
     Ok(None)
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
 use streamgauge_engine::check::{SourceTopic, compile_skipping_rules};
-use streamgauge_engine::combine::survey::Survey;
+use streamgauge_engine::combine::time_scan::TimeScan;
 use streamgauge_engine::flow::source_id;
 use streamgauge_engine::plan::Plan;
 use streamgauge_engine::version::Offsets;
 use streamgauge_process::clock;
 
+use super::scan_splits::read_split;
 use super::schemas::{self, SchemaRegistry};
-use super::stretches::read_stretch;
 use crate::error::JobError;
 use crate::partitions::cluster::JobCluster;
 use crate::partitions::log::JobLog;
@@ -114,15 +114,14 @@ impl Partition {
             if offsets.is_empty() {
                 return Err(JobError::Retry("a read has returned no records".to_owned()));
             }
-            let survey = Survey::new(plan, i64::MIN);
-            let stretch = survey.stretch(plan, self.source, offsets, clock::now_ms());
-            let stretch = stretch.decoding_all();
-            let stretch =
-                read_stretch(Arc::clone(plan), self.source, stretch, chunk.slices).await?;
-            let found = stretch.least_time().map(|(time_ms, _)| time_ms);
+            let time_scan = TimeScan::new(plan, i64::MIN);
+            let split = time_scan.split(plan, self.source, offsets, clock::now_ms());
+            let split = split.decoding_all();
+            let split = read_split(Arc::clone(plan), self.source, split, chunk.slices).await?;
+            let found = split.least_time().map(|(time_ms, _)| time_ms);
             self.least_ms = self.least_ms.into_iter().chain(found).min();
-            self.next_offset = stretch.end_offset();
-            if let Some(id) = stretch.missing_schema() {
+            self.next_offset = split.end_offset();
+            if let Some(id) = split.missing_schema() {
                 let fetched = schemas::fetch(registry, id, &plan.schemas).await;
                 fetched.map_err(JobError::Retry)?;
             }

@@ -42,7 +42,7 @@ const MERGED_CHUNKS_MIN: usize = 4;
 const TRICKLE_BYTES_MAX: usize = 16 << 10;
 const ENTRY_BYTES: usize = 512;
 
-/// A job reads ahead on at most so many threads, and has two stretches under way for each.
+/// A job reads ahead on at most so many threads, and has two splits under way for each.
 const THREADS_MAX: usize = 16;
 /// The most chunks in a pre-aggregate. The more it has, the fewer rows it sends.
 const PRE_AGGREGATE_CHUNKS_MAX: usize = 16;
@@ -114,7 +114,7 @@ pub(crate) struct Backlog(SharedReads);
 /// How far a job may read ahead.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Share {
-    pub stretches: usize,
+    pub splits: usize,
     pub pre_aggregate_chunks: usize,
 }
 
@@ -124,13 +124,13 @@ impl Backlog {
         let kept = self.0.lock();
         let (Sizes { threads, .. }, jobs) = (kept.sizes, kept.backlogs.max(1));
         let chunks = kept.bytes_max / jobs / chunk_bytes.max(1);
-        let stretches = match jobs < threads {
+        let splits = match jobs < threads {
             true => (2 * threads / jobs).min(2 * THREADS_MAX).min(chunks),
             false => 0,
         };
         Share {
-            stretches,
-            pre_aggregate_chunks: (chunks / stretches.max(1))
+            splits,
+            pre_aggregate_chunks: (chunks / splits.max(1))
                 .clamp(1, kept.sizes.pre_aggregate_chunks),
         }
     }
@@ -781,7 +781,7 @@ mod tests {
         let share = |others: usize, chunk_mib: usize| {
             let _others = Vec::from_iter((0..others).map(|_| readers.begin_backlog()));
             let share = readers.begin_backlog().share(chunk_mib << 20);
-            (share.stretches, share.pre_aggregate_chunks)
+            (share.splits, share.pre_aggregate_chunks)
         };
         assert_eq!(share(0, 1), (8, 8));
         assert_eq!(share(1, 1), (4, 8));

@@ -185,8 +185,8 @@ pub(crate) struct Sample {
     pub table_wait_ms: Option<i64>,
     /// For how long the watermark has waited for the producers of a vanished broker.
     pub producer_wait_ms: Option<i64>,
-    /// True if combine has just read a part of a survey of the job's history.
-    pub is_surveying: bool,
+    /// True if combine has just read a part of a time scan of the job's history.
+    pub is_scanning_times: bool,
     /// The longest time for which a producer may keep a transaction open.
     pub transaction_ms_max: i64,
     pub appends: Cursor,
@@ -292,7 +292,7 @@ impl Tracker {
         }
         let table_wait_ms = sample.table_wait_ms;
         let awaits_table = table_wait_ms.is_some_and(|it| it <= sample.transaction_ms_max);
-        if awaits_table || sample.is_surveying {
+        if awaits_table || sample.is_scanning_times {
             read.end = read.position;
         }
         let known = inner_cursors().map(|cursor| (cursor, Some(now_ms)));
@@ -330,7 +330,7 @@ impl Tracker {
                 "a source partition has no leader, or the job's replica of it lags"
             }
             None if mirrored_at_ms.is_none_or(is_stale) => "the link of its source lags",
-            None if sample.is_surveying => "it checks the order of its stored records",
+            None if sample.is_scanning_times => "it checks the order of its stored records",
             None if !read.is_at_end() => "it has unread records",
             None if has_unread => "an open transaction in its source holds back records",
             None if !event_time.is_at_end() => {

@@ -86,7 +86,7 @@ fn total(world: &World, topic: &str) -> i64 {
 #[test]
 fn history_counts_in_any_order_through_crashes() {
     for seed in seeds() {
-        // The limit is out of reach, but near enough for a survey.
+        // The limit is out of reach, but near enough for a time scan.
         let limits = ["", "limits: { state_per_partition: 100KB }\n"][seed as usize % 2];
         let (sources, derived) = (1 + seed as usize % 3, 1 + seed as usize / 3 % 3);
         let mut world = world(seed, sources, derived, seed, limits);

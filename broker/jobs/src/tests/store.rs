@@ -67,7 +67,7 @@ fn a_job_reports_the_windows_before_an_unreadable_record_and_no_other() {
 }
 
 #[test]
-fn a_survey_waits_for_the_store() {
+fn a_time_scan_waits_for_the_store() {
     let owned = World::new(0, 1, 1);
     let world = &owned;
     let unbounded = DECLARATION.replace(" max_out_of_orderness: 300ms,", "");

@@ -4,7 +4,7 @@
 //! While a partition has unread history, its watermark stays below the least event time in that.
 //! At first nothing is known of those times, so the watermark does not move at all. That costs
 //! only the state of the windows that stay open. Before a flush would make that state large, the
-//! runtime makes a [survey](super::survey) of the unread history. From then on the watermark
+//! runtime makes a [time scan](super::time_scan) of the unread history. From then on the watermark
 //! follows the records as usual, but stops below each one that is out of order until that is read.
 //!
 //! Merge knows nothing of this: it sees only the watermarks in the offset ranges.
@@ -13,13 +13,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::pending::PendingRows;
-use super::survey::{Straggler, Survey};
+use super::time_scan::{Straggler, TimeScan};
 use super::{Combiner, Source};
 use crate::compiled::flow::split_source;
 use crate::query::declaration::Limits;
 use crate::windowing::watermark::{SourceWatermark, UNORDERED, WATERMARK_MIN};
 
-/// Beyond this much state, keeping windows open takes longer than a survey.
+/// Beyond this much state, keeping windows open takes longer than a time scan.
 const HELD_BYTES_MAX: usize = 128 << 20;
 /// An upper bound on merge's memory for a group in a pane, without its key and accumulators.
 const ROW_BYTES: usize = 256;
@@ -45,7 +45,7 @@ pub(super) struct Hold {
     pub to_offset: i64,
     /// The watermark that the partition would have otherwise.
     watermark: i64,
-    /// `None` until the survey.
+    /// `None` until the time scan.
     stragglers: Option<VecDeque<Straggler>>,
 }
 
@@ -142,23 +142,24 @@ impl Combiner {
         }
     }
 
-    /// The partitions whose unread history has had no survey.
-    pub fn unsurveyed(&self) -> Vec<i32> {
-        let lacks_survey = |it: &Source| it.hold.as_ref().is_some_and(|it| it.stragglers.is_none());
-        let sources = self.sources.iter().filter(|(_, it)| lacks_survey(it));
+    /// The partitions whose unread history has had no time scan.
+    pub fn unscanned(&self) -> Vec<i32> {
+        let lacks_time_scan =
+            |it: &Source| it.hold.as_ref().is_some_and(|it| it.stragglers.is_none());
+        let sources = self.sources.iter().filter(|(_, it)| lacks_time_scan(it));
         sources.map(|(partition, _)| *partition).collect()
     }
 
-    /// True if, without a survey, the next flush could take the state near one of these limits.
+    /// True if, without a time scan, the next flush could take the state near one of these limits.
     /// `is_resumed` says that an earlier combiner has sent a part of the history.
-    pub fn needs_survey(&self, limits: Limits, is_resumed: bool) -> bool {
+    pub fn needs_time_scan(&self, limits: Limits, is_resumed: bool) -> bool {
         let plan = &self.job;
         plan.frees_state_by_watermark()
             && (is_resumed || !plan.keeps_only_partials() || self.may_not_fit(limits))
     }
 
     /// Stops holding back the watermark for history that is far out of order and may not fit, if
-    /// the job can revise its windows instead. Call this after the surveys, before a flush.
+    /// the job can revise its windows instead. Call this after the time scans, before a flush.
     pub fn release_history(&mut self, limits: Limits) {
         let Some(windows) = self
             .job
@@ -195,30 +196,30 @@ impl Combiner {
             || rows > part(limits.groups) / parts
     }
 
-    /// Begins the survey of a partition's unread history.
-    pub fn begin_survey(&self, source_partition: i32) -> Survey {
+    /// Begins the time scan of a partition's unread history.
+    pub fn begin_time_scan(&self, source_partition: i32) -> TimeScan {
         let source = self.sources.get(&source_partition);
         let watermark = source.map_or(WATERMARK_MIN, Source::own_watermark);
-        Survey::new(&self.job, watermark.saturating_add(1))
+        TimeScan::new(&self.job, watermark.saturating_add(1))
     }
 
-    /// Takes the survey of all the unread history of a partition.
-    pub fn end_survey(&mut self, source_partition: i32, survey: Survey) {
+    /// Takes the time scan of all the unread history of a partition.
+    pub fn end_time_scan(&mut self, source_partition: i32, time_scan: TimeScan) {
         if let Some(source) = self.sources.get_mut(&source_partition)
             && let Some(hold) = &mut source.hold
         {
-            hold.stragglers = Some(survey.stragglers);
+            hold.stragglers = Some(time_scan.stragglers);
             let offset = source.next_offset;
             self.pass_history(source_partition, offset);
         }
     }
 
-    /// Takes a survey of the history that earlier combiners have read. Their offset ranges do not
-    /// say how late its times are.
-    pub fn recall(&mut self, source_partition: i32, survey: &Survey) {
+    /// Takes a time scan of the history that earlier combiners have read. Their offset ranges do
+    /// not say how late its times are.
+    pub fn recall(&mut self, source_partition: i32, time_scan: &TimeScan) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             let mut state = SourceWatermark::NEW;
-            let latest_ms = survey.latest_usable_ms.min(source.active_at_ms);
+            let latest_ms = time_scan.latest_usable_ms.min(source.active_at_ms);
             state.observe(latest_ms, source.disorder_ms);
             source.raise(state.watermark);
             self.grace.raise(state.watermark);

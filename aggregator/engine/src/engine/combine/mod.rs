@@ -83,7 +83,7 @@ pub mod pre_aggregate;
 mod producers;
 mod rest;
 mod revisions;
-pub mod survey;
+pub mod time_scan;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

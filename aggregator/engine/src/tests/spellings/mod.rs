@@ -255,13 +255,14 @@ impl Report {
         }
     }
 
-    /// Compares the job on its backlog with and without a survey, and then with the ad hoc query.
+    /// Compares the job on its backlog with and without a time scan, and then with the ad hoc
+    /// query.
     fn check_stored(&mut self, case: &Case) {
         self.cases += 1;
         let written = Job::on_backlog(&case.declaration, case, Checks::State(0)).unwrap();
         let checks = repeated(Checks::State(0));
-        let surveyed = runs::as_job(&written.plan, case, Arrival::Surveyed, checks);
-        let (text, outcomes) = (&written.text, [&written.backlog, &surveyed]);
+        let scanned = runs::as_job(&written.plan, case, Arrival::TimeScanned, checks);
+        let (text, outcomes) = (&written.text, [&written.backlog, &scanned]);
         assert!(written.plan.holds_history(), "{text}");
         assert!(
             !outcomes.iter().any(|it| it.has_stragglers),

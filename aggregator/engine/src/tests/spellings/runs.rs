@@ -69,7 +69,7 @@ pub enum Arrival {
     /// All records are there when the job starts, and combine chooses the order of reading.
     Backlog,
     /// The same, for a job whose limits leave no room to hold back its watermark blindly.
-    Surveyed,
+    TimeScanned,
     /// Live, but the streams fall quiet now and then. They do not end, so only the clock brings
     /// the last results.
     Quiet,
@@ -137,9 +137,9 @@ pub fn as_job(plan: &Plan, case: &Case, arrival: Arrival, checks: Checks) -> Out
                 }
             }
         }
-        Arrival::Backlog | Arrival::Surveyed => {
+        Arrival::Backlog | Arrival::TimeScanned => {
             let logs = logs(plan, case);
-            runtime.set_history(&logs, arrival == Arrival::Surveyed);
+            runtime.set_history(&logs, arrival == Arrival::TimeScanned);
             runtime.read(logs, 1_000_000);
         }
     }
@@ -199,27 +199,27 @@ impl Runtime {
         }
     }
 
-    /// Each batch is a stretch of the survey, and is begun before the one before it is taken.
-    fn set_history(&mut self, logs: &Logs, is_surveyed: bool) {
+    /// Each batch is a split of the time scan, and is begun before the one before it is taken.
+    fn set_history(&mut self, logs: &Logs, is_scanned: bool) {
         for (source, log) in logs {
             let open = |batch| BatchRecords::open(batch, usize::MAX).unwrap();
             let batches = Vec::from_iter(log.iter().map(open));
             let end = batches.last().map_or(0, |it| it.header().next_offset());
             self.combiner.set_history(*source, end);
-            if !is_surveyed && !self.combiner.needs_survey(Limits::default(), false) {
+            if !is_scanned && !self.combiner.needs_time_scan(Limits::default(), false) {
                 continue;
             }
-            let mut survey = self.combiner.begin_survey(*source);
+            let mut time_scan = self.combiner.begin_time_scan(*source);
             for batches in batches.chunks(2) {
-                let stretches = Vec::from_iter(batches.iter().map(|batch| {
+                let splits = Vec::from_iter(batches.iter().map(|batch| {
                     let offsets = batch.header().base_offset..batch.header().next_offset();
-                    let mut stretch = survey.stretch(&self.plan, *source, offsets, NOW_MS);
-                    stretch.add(&self.plan, batch);
-                    stretch
+                    let mut split = time_scan.split(&self.plan, *source, offsets, NOW_MS);
+                    split.add(&self.plan, batch);
+                    split
                 }));
-                stretches.iter().for_each(|stretch| survey.add(stretch));
+                splits.iter().for_each(|split| time_scan.add(split));
             }
-            self.combiner.end_survey(*source, survey);
+            self.combiner.end_time_scan(*source, time_scan);
         }
     }
 

@@ -1,9 +1,9 @@
-//! Reads the event times of a stretch of a source partition.
+//! Reads the event times of a split of a source partition.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_engine::combine::survey::Stretch;
+use streamgauge_engine::combine::time_scan::ScanSplit;
 use streamgauge_engine::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
@@ -11,12 +11,12 @@ use streamgauge_protocol::memory::{BUDGET, Shortage};
 
 use crate::error::JobError;
 
-pub async fn read_stretch(
+pub async fn read_split(
     plan: Arc<Plan>,
     source: i32,
-    mut stretch: Stretch,
+    mut split: ScanSplit,
     slices: Vec<Bytes>,
-) -> Result<Stretch, JobError> {
+) -> Result<ScanSplit, JobError> {
     let unreadable = |error: &dyn std::fmt::Display| {
         JobError::Retry(format!("source partition {source}: {error}"))
     };
@@ -25,25 +25,25 @@ pub async fn read_stretch(
         if header.is_internal() || header.is_control() {
             continue;
         }
-        let before = stretch.clone();
-        while let Some(bytes) = add(&plan, source, &mut stretch, &batch)
+        let before = split.clone();
+        while let Some(bytes) = add(&plan, source, &mut split, &batch)
             .await
             .map_err(|error| unreadable(&error))?
         {
             // The task holds no memory now, so it may wait.
             let reserved = BUDGET.reserve(bytes).await;
             drop(reserved.map_err(|error| unreadable(&error))?);
-            stretch = before.clone();
+            split = before.clone();
         }
     }
-    Ok(stretch)
+    Ok(split)
 }
 
-/// Adds a batch to a stretch. Returns the working memory that it needs, if that is not free now.
+/// Adds a batch to a split. Returns the working memory that it needs, if that is not free now.
 async fn add(
     plan: &Plan,
     source: i32,
-    stretch: &mut Stretch,
+    split: &mut ScanSplit,
     batch: &Bytes,
 ) -> Result<Option<usize>, String> {
     let pieces = Pieces::open_waiting(batch).await;
@@ -52,7 +52,7 @@ async fn add(
     for piece in pieces {
         let piece = piece.map_err(|error| error.to_string())?;
         match plan.reserve_for_copies(source, &piece, held_bytes) {
-            Ok(_copies) => stretch.add(plan, &piece),
+            Ok(_copies) => split.add(plan, &piece),
             Err(Shortage::Busy { bytes, .. }) => return Ok(Some(held_bytes + bytes)),
             // The records of such a piece are unreadable.
             Err(Shortage::TooLarge { .. }) => {}

@@ -1,8 +1,8 @@
-//! A survey reads the event times of unread [history](super::history), to find the records that
+//! A time scan reads the event times of unread [history](super::history), to find the records that
 //! are out of order.
 //!
-//! The log is cut into [`Stretch`]es, which can be read in parallel. The [`Survey`] takes them in
-//! order. It keeps at most one entry for each, and none for ordered history.
+//! The log is cut into [`ScanSplit`]es, which can be read in parallel. The [`TimeScan`] takes them
+//! in order. It keeps at most one entry for each, and none for ordered history.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use crate::formats::decode::reading::{Reading, Split};
 
 /// The records that are out of order in a part of a source partition.
 #[derive(Debug)]
-pub struct Survey {
+pub struct TimeScan {
     /// Their offsets rise, and so do their watermarks.
     pub(super) stragglers: VecDeque<Straggler>,
     latest_ms: i64,
@@ -36,7 +36,7 @@ pub(super) struct Straggler {
 
 /// The event times of some neighbouring records of a source partition.
 #[derive(Debug, Clone)]
-pub struct Stretch {
+pub struct ScanSplit {
     source: i32,
     offsets: Range<i64>,
     usable_to_ms: i64,
@@ -48,14 +48,14 @@ pub struct Stretch {
     latest_usable_ms: i64,
     disorder_ms: i64,
     missing_schema: Option<i32>,
-    /// After [`Stretch::decoding_all`]: the least time of any record, also of a filtered one.
+    /// After [`ScanSplit::decoding_all`]: the least time of any record, also of a filtered one.
     least_of_all_ms: Option<i64>,
 }
 
-impl Survey {
-    /// No record before the survey is later than `latest_ms`.
-    pub fn new(plan: &Plan, latest_ms: i64) -> Survey {
-        Survey {
+impl TimeScan {
+    /// No record before the time scan is later than `latest_ms`.
+    pub fn new(plan: &Plan, latest_ms: i64) -> TimeScan {
+        TimeScan {
             stragglers: VecDeque::new(),
             latest_ms,
             latest_usable_ms: latest_ms,
@@ -64,9 +64,9 @@ impl Survey {
         }
     }
 
-    /// Begins a stretch, without waiting for those before it.
-    pub fn stretch(&self, plan: &Plan, source: i32, offsets: Range<i64>, now_ms: i64) -> Stretch {
-        Stretch {
+    /// Begins a split, without waiting for those before it.
+    pub fn split(&self, plan: &Plan, source: i32, offsets: Range<i64>, now_ms: i64) -> ScanSplit {
+        ScanSplit {
             source,
             offsets,
             usable_to_ms: now_ms.saturating_add(plan.max_ahead_ms),
@@ -81,16 +81,16 @@ impl Survey {
         }
     }
 
-    /// Takes the next stretch.
-    pub fn add(&mut self, stretch: &Stretch) {
-        let behind_ms = match stretch.least_ms.saturating_sub(self.margin_ms) < self.latest_ms {
-            true => stretch.least_ms,
-            false => stretch.least_behind_ms,
+    /// Takes the next split.
+    pub fn add(&mut self, split: &ScanSplit) {
+        let behind_ms = match split.least_ms.saturating_sub(self.margin_ms) < self.latest_ms {
+            true => split.least_ms,
+            false => split.least_behind_ms,
         };
-        let disorder_ms = self.latest_usable_ms.saturating_sub(stretch.least_ms);
-        self.disorder_ms = self.disorder_ms.max(disorder_ms).max(stretch.disorder_ms);
-        self.latest_ms = self.latest_ms.max(stretch.latest_ms);
-        self.latest_usable_ms = self.latest_usable_ms.max(stretch.latest_usable_ms);
+        let disorder_ms = self.latest_usable_ms.saturating_sub(split.least_ms);
+        self.disorder_ms = self.disorder_ms.max(disorder_ms).max(split.disorder_ms);
+        self.latest_ms = self.latest_ms.max(split.latest_ms);
+        self.latest_usable_ms = self.latest_usable_ms.max(split.latest_usable_ms);
         if behind_ms == i64::MAX {
             return;
         }
@@ -98,18 +98,18 @@ impl Survey {
         let is_implied = |it: &mut Straggler| it.watermark_max >= watermark_max;
         while self.stragglers.pop_back_if(is_implied).is_some() {}
         self.stragglers.push_back(Straggler {
-            to_offset: stretch.offsets.end,
+            to_offset: split.offsets.end,
             watermark_max,
         });
     }
 
-    /// How far a record of the survey lies behind an earlier one, at most.
+    /// How far a record of the time scan lies behind an earlier one, at most.
     pub fn disorder_ms(&self) -> i64 {
         self.disorder_ms
     }
 }
 
-impl Stretch {
+impl ScanSplit {
     /// Takes a batch of records, or a piece of one. Those at other offsets are skipped.
     pub fn add(&mut self, plan: &Plan, records: &BatchRecords) {
         let header = records.header();
@@ -162,10 +162,10 @@ impl Stretch {
         }
     }
 
-    /// Does without the fast path, as [`Stretch::least_time`] needs.
+    /// Does without the fast path, as [`ScanSplit::least_time`] needs.
     #[must_use]
-    pub fn decoding_all(self) -> Stretch {
-        Stretch {
+    pub fn decoding_all(self) -> ScanSplit {
+        ScanSplit {
             least_of_all_ms: Some(i64::MAX),
             ..self
         }
@@ -179,12 +179,12 @@ impl Stretch {
         ))
     }
 
-    /// The offset after the stretch.
+    /// The offset after the split.
     pub fn end_offset(&self) -> i64 {
         self.offsets.end
     }
 
-    /// If set, the stretch has ended early, at a record that needs this schema.
+    /// If set, the split has ended early, at a record that needs this schema.
     pub fn missing_schema(&self) -> Option<i32> {
         self.missing_schema
     }
