@@ -1,4 +1,4 @@
-//! Queries that skip stretches of their topics. The aggregator's tests compare the rules with
+//! Queries that skip zones of their topics. The aggregator's tests compare the rules with
 //! scans.
 
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Asks the brokers for the bounds by which a query skips stretches of its topics.
+//! Asks the brokers for the bounds by which a query skips zones of its topics.
 
 use streamgauge_client::StartOffset;
 use streamgauge_engine::adhoc::skipping::{Need, Skipping};
@@ -41,7 +41,7 @@ pub(super) async fn skipping(
             continue;
         }
         let partition = prepared.partition_of(scan.source)?;
-        // Append times never go back, so the offsets after this time need no survey.
+        // Append times never go back, so the offsets after this time need no index.
         let end_ms = scan.period.end.min(scan.last_ms.saturating_add(1));
         let end = match prepared.traits_of(partition).has_append_times && end_ms < i64::MAX {
             true => StartOffset::Time(end_ms),
@@ -54,15 +54,15 @@ pub(super) async fn skipping(
     Ok(Some(skipping))
 }
 
-/// Why [`survey`] has returned.
+/// Why [`load_zones`] has returned.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Surveyed {
+pub(super) enum ZonesLoaded {
     Enough,
     Late,
 }
 
 /// Calls [`Skipping`] on a blocking thread, since it evaluates the query's expressions for each
-/// stretch, and sorts the stretches. A panic leaves `None`.
+/// zone, and sorts the zones. A panic leaves `None`.
 pub(super) async fn with_skipping<T: Send + 'static>(
     skipping: &mut Option<Skipping>,
     work: impl FnOnce(&mut Skipping) -> T + Send + 'static,
@@ -75,16 +75,16 @@ pub(super) async fn with_skipping<T: Send + 'static>(
 }
 
 /// Gets what the next pass needs.
-pub(super) async fn survey(
+pub(super) async fn load_zones(
     session: &mut Session,
     prepared: &Prepared,
     skipping: &mut Option<Skipping>,
     is_late: impl Fn() -> bool,
-) -> Result<Surveyed, OperationError> {
+) -> Result<ZonesLoaded, OperationError> {
     while let needs @ [_, ..] = &with_skipping(skipping, Skipping::needs).await?[..] {
         for &(source, ref need) in needs {
             if is_late() {
-                return Ok(Surveyed::Late);
+                return Ok(ZonesLoaded::Late);
             }
             let partition = prepared.partition_of(source)?;
             let target = match need {
@@ -123,5 +123,5 @@ pub(super) async fn survey(
             }
         }
     }
-    Ok(Surveyed::Enough)
+    Ok(ZonesLoaded::Enough)
 }

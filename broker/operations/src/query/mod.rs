@@ -133,7 +133,7 @@ pub struct Query<'s> {
     /// `None` if the query reads all its offsets.
     skipping: Option<Skipping>,
     choice: Choice,
-    is_survey_late: bool,
+    is_index_late: bool,
     last_key: LastKey,
     fallback: Option<Box<Fallback>>,
     /// See [`Run::keep_rows`].
@@ -178,7 +178,7 @@ impl<'s> Query<'s> {
             has_begun: false,
             skipping: None,
             choice: Choice::default(),
-            is_survey_late: false,
+            is_index_late: false,
             last_key: LastKey::default(),
             fallback: None,
             keeps_rows: false,
@@ -339,7 +339,7 @@ impl<'s> Query<'s> {
         Ok(rows)
     }
 
-    /// The chosen stretches are within the limit already, so it applies to the other offsets.
+    /// The chosen zones are within the limit already, so it applies to the other offsets.
     fn bytes_left(&self) -> u64 {
         let bytes_max = self.options.bytes_max.saturating_add(self.choice.bytes);
         bytes_max.saturating_sub(self.summary.bytes)

@@ -1,4 +1,4 @@
-//! Runs a query over the stretches that [`Skipping`] chooses, and again if those prove too few.
+//! Runs a query over the zones that [`Skipping`] chooses, and again if those prove too few.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use streamgauge_engine::adhoc::skipping::{Choice, Skipping, Verdict};
 use streamgauge_engine::adhoc::{Row, Step};
 use streamgauge_engine::health::Warning;
 
-use super::bounds::{Surveyed, skipping, survey, with_skipping};
+use super::bounds::{ZonesLoaded, load_zones, skipping, with_skipping};
 use super::summary::Period;
 use super::{Limit, Query, Summary, new_run};
 use crate::error::OperationError;
@@ -102,12 +102,12 @@ impl Query<'_> {
             options.cancel.load(Ordering::Relaxed)
                 || (options.time_max).is_some_and(|it| started.elapsed() >= it / 2)
         };
-        let surveyed = survey(self.session, &self.prepared, &mut self.skipping, is_late).await;
+        let loaded = load_zones(self.session, &self.prepared, &mut self.skipping, is_late).await;
         let chosen = with_skipping(&mut self.skipping, Skipping::choose).await;
         self.choice = chosen.unwrap_or_default();
-        let may_skip = match surveyed {
-            Ok(surveyed) => {
-                self.is_survey_late = surveyed == Surveyed::Late;
+        let may_skip = match loaded {
+            Ok(loaded) => {
+                self.is_index_late = loaded == ZonesLoaded::Late;
                 true
             }
             Err(error) => {
@@ -179,7 +179,7 @@ impl Query<'_> {
                 self.restart();
                 return Vec::new();
             }
-            Verdict::Limited(period) if self.is_survey_late => {
+            Verdict::Limited(period) if self.is_index_late => {
                 self.mark_incomplete(Limit::Time, period);
             }
             Verdict::Limited(period) => self.mark_incomplete(Limit::Bytes, period),

@@ -1,6 +1,6 @@
-//! The least and greatest values in each stretch of a partition, by which queries skip records.
+//! The least and greatest values in each zone of a partition, by which queries skip records.
 //!
-//! The leader surveys the offsets that a query first asks for, and keeps the result in memory.
+//! The leader indexes the offsets that a query first asks for, and keeps the result in memory.
 //! Appends do nothing for it.
 
 use std::ops::Range;
@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use indexmap::IndexMap;
-use streamgauge_engine::adhoc::skipping::{BoundsIndex, SurveyedField, Surveyor};
+use streamgauge_engine::adhoc::skipping::{BoundsIndex, IndexedField, ZoneBuilder};
 use streamgauge_engine::decode::Schemas;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::schemas;
@@ -23,10 +23,10 @@ use super::{Answer, ApiRequest, Problem, json, topics};
 
 /// Beyond this, the indexes that were used least recently are dropped.
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// The memory of an index beside its stretches and the text of its field.
+/// The memory of an index beside its zones and the text of its field.
 const ENTRY_BYTES: usize = 512;
-/// After so long, a request gets the stretches that are known, and the query asks again.
-const SURVEY_TIME_MAX: Duration = Duration::from_secs(1);
+/// After so long, a request gets the zones that are known, and the query asks again.
+const INDEXING_TIME_MAX: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 2 << 20;
 /// The most schemas that one request fetches. Any bytes may look like an id.
 const LOOKUPS_MAX: usize = 32;
@@ -94,7 +94,7 @@ pub(super) async fn find(
     };
     let (offsets, bytes) = (number("start")?..number("end")?, number("bytes")? as u64);
     let text = request.parameter("field").unwrap_or("null");
-    let field: Option<SurveyedField> = serde_json::from_str(text)
+    let field: Option<IndexedField> = serde_json::from_str(text)
         .map_err(|error| Problem::bad_request(format!("field: {error}")))?;
     let partition = i32::try_from(number("partition")?).unwrap_or(i32::MAX);
     let log = topic.partition(partition);
@@ -109,23 +109,23 @@ pub(super) async fn find(
         leader_epoch: log.view().leader_epoch(),
         field: text.to_owned(),
     };
-    let deadline = Instant::now() + SURVEY_TIME_MAX;
+    let deadline = Instant::now() + INDEXING_TIME_MAX;
     let index = CACHE.lock().await.index(&key, &topic);
     let mut index = index.lock().await;
     let local = log.view().reader();
     index.start_at(log.start_offset());
     index.check_size(local.log_start_offset(), local.size_in_bytes());
-    let mut survey = Survey {
+    let mut indexer = Indexer {
         broker,
         log: &log,
         field,
-        surveyor: None,
+        builder: None,
         schemas: Schemas::default().for_topics([name]),
         lookups: 0,
     };
     let mut missing = index.missing(&offsets, bytes);
     while let Some(step) = missing {
-        let rest = survey.read(&step, &mut index).await?..step.end;
+        let rest = indexer.read(&step, &mut index).await?..step.end;
         index.coarsen(topic.partition_count().unsigned_abs().into());
         CACHE.lock().await.resize(&key, index.memory_bytes());
         missing = match rest.is_empty() {
@@ -137,16 +137,16 @@ pub(super) async fn find(
     json(&index.page(&offsets, bytes))
 }
 
-struct Survey<'s> {
+struct Indexer<'s> {
     broker: &'s Broker,
     log: &'s PartitionHandle,
-    field: Option<SurveyedField>,
-    surveyor: Option<Surveyor>,
+    field: Option<IndexedField>,
+    builder: Option<ZoneBuilder>,
     schemas: Schemas,
     lookups: usize,
 }
 
-impl Survey<'_> {
+impl Indexer<'_> {
     /// Adds the first batches of some offsets to the index. Returns the offset at which to
     /// continue.
     async fn read(
@@ -159,17 +159,17 @@ impl Survey<'_> {
         let chunk = Arc::new(chunk.map_err(unavailable)?);
         let end = chunk.read_to(start).min(offsets.end);
         loop {
-            let (surveyor, chunk) = (self.surveyor.take(), Arc::clone(&chunk));
+            let (builder, chunk) = (self.builder.take(), Arc::clone(&chunk));
             let (field, known) = (self.field.clone(), self.schemas.clone());
-            let surveyed = spawn_blocking(move || {
-                let mut surveyor = surveyor.or_else(|| Surveyor::new(field.as_ref(), &known))?;
-                Some((surveyor.survey(&chunk.slices, start..end), surveyor))
+            let indexed = spawn_blocking(move || {
+                let mut builder = builder.or_else(|| ZoneBuilder::new(field.as_ref(), &known))?;
+                Some((builder.build(&chunk.slices, start..end), builder))
             });
-            let (stretches, surveyor) = (surveyed.await.map_err(unavailable)?)
+            let (zones, builder) = (indexed.await.map_err(unavailable)?)
                 .ok_or_else(|| Problem::bad_request("field: the path or the format is invalid"))?;
-            let missing = self.surveyor.insert(surveyor).take_missing_schema();
+            let missing = self.builder.insert(builder).take_missing_schema();
             let Some(id) = missing.filter(|_| self.lookups < LOOKUPS_MAX) else {
-                index.insert(start, stretches.map_err(unavailable)?);
+                index.insert(start, zones.map_err(unavailable)?);
                 return Ok(end);
             };
             self.lookups += 1;

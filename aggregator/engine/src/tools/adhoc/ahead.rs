@@ -1,9 +1,9 @@
-//! Decodes the next *stretches* of a query's records on several threads.
+//! Decodes the next *chunks* of a query's records on several threads.
 //!
-//! A stretch has the pieces of all partitions in the order of reading, and the query takes the
-//! stretches in that order. So no answer depends on the number of threads or on their timing. As
-//! in a job, a stretch also becomes a [pre-aggregate](crate::engine::combine::pre_aggregate) while
-//! that saves work. The query's own thread prepares stretches too, so it never waits for a free
+//! A chunk has the pieces of all partitions in the order of reading, and the query takes the
+//! chunks in that order. So no answer depends on the number of threads or on their timing. As
+//! in a job, a chunk also becomes a [pre-aggregate](crate::engine::combine::pre_aggregate) while
+//! that saves work. The query's own thread prepares chunks too, so it never waits for a free
 //! thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,14 +23,14 @@ use crate::formats::decode::cell::Cell;
 use crate::formats::decode::columns::{ColumnDecoder, Columns, Head, Outcome, Wanted};
 use crate::windowing::accumulator::AggregateFunction;
 
-/// The memory of a stretch with its columns, unless one piece is larger.
-const STRETCH_BYTES: usize = if cfg!(test) { 8 << 10 } else { 512 << 10 };
-/// Each stretch of a top-N can have N candidates. So it has [`STRETCH_BYTES`] for so many rows.
-const ROWS_PER_STRETCH: usize = 16;
-/// Partials that take more than this fraction of their stretch cost merge more than they save.
+/// The memory of a chunk with its columns, unless one piece is larger.
+const CHUNK_BYTES: usize = if cfg!(test) { 8 << 10 } else { 512 << 10 };
+/// Each chunk of a top-N can have N candidates. So it has [`CHUNK_BYTES`] for so many rows.
+const ROWS_PER_CHUNK: usize = 16;
+/// Partials that take more than this fraction of their chunk cost merge more than they save.
 const PARTIALS_DIVISOR: usize = if cfg!(test) { 2 } else { 16 };
-/// After a pre-aggregate has failed, so many stretches are only decoded.
-const RESTING_STRETCHES: usize = if cfg!(test) { 1 } else { 64 };
+/// After a pre-aggregate has failed, so many chunks are only decoded.
+const RESTING_CHUNKS: usize = if cfg!(test) { 1 } else { 64 };
 
 /// Runs a task on another thread, now, later or never.
 pub type Spawn = fn(Box<dyn FnOnce() + Send>);
@@ -49,9 +49,9 @@ pub(super) struct Piece {
     pub outcomes: Option<Vec<Outcome>>,
 }
 
-/// A prepared stretch. Its pre-aggregate replaces the pieces, if combine accepts it.
+/// A prepared chunk. Its pre-aggregate replaces the pieces, if combine accepts it.
 #[derive(Debug, Default)]
-pub(super) struct Stretch {
+pub(super) struct Chunk {
     pub pieces: VecDeque<Piece>,
     pub pre_aggregate: Option<PreAggregate>,
 }
@@ -63,20 +63,20 @@ pub(super) struct ReadAhead {
     /// The number of other threads, and the way to them.
     pub threads: Option<(usize, Spawn)>,
     pub is_prefiltered: bool,
-    /// The pieces of the next stretch, and their memory.
+    /// The pieces of the next chunk, and their memory.
     open: (Vec<Piece>, usize),
     begun: VecDeque<Begun>,
     /// By source: the offset after its last piece.
     offsets: BTreeMap<i32, i64>,
-    stretch_bytes: usize,
+    chunk_bytes: usize,
     bytes_max: usize,
-    /// So many more stretches get no pre-aggregate.
+    /// So many more chunks get no pre-aggregate.
     resting: usize,
 }
 
 #[derive(Debug)]
 struct Begun {
-    result: Receiver<Stretch>,
+    result: Receiver<Chunk>,
     bytes: usize,
     wants_pre_aggregate: bool,
 }
@@ -90,7 +90,7 @@ struct Shared {
     places: Vec<Vec<usize>>,
     /// Sets of decoders that no thread is using. They have learned the layouts of the records.
     decoders: Mutex<Vec<Vec<Option<ColumnDecoder>>>>,
-    /// The stretches that no thread has taken yet.
+    /// The chunks that no thread has taken yet.
     tasks: Mutex<VecDeque<Task>>,
 }
 
@@ -101,11 +101,11 @@ struct Task {
     /// With the most bytes that the pre-aggregate may have.
     pre_aggregate: Option<(PreAggregateStart, usize)>,
     now_ms: i64,
-    result: SyncSender<Stretch>,
+    result: SyncSender<Chunk>,
 }
 
 impl ReadAhead {
-    /// No piece is added once the stretches have `bytes_max`. With 0, there is one at a time.
+    /// No piece is added once the chunks have `bytes_max`. With 0, there is one at a time.
     pub fn new(plan: &Arc<Plan>, top_n_filter: Option<TopNFilter>, bytes_max: usize) -> ReadAhead {
         let prefiltered = top_n_filter.and_then(|it| Some((it.wanted_columns(plan)?, it.wanted)));
         let wanted = Vec::from_iter((0..plan.inputs().len()).map(|input| match &prefiltered {
@@ -115,7 +115,7 @@ impl ReadAhead {
         let places = |it: &Option<Arc<Wanted>>| it.as_ref().and_then(|it| it.columns_of(it));
         let scale = prefiltered
             .as_ref()
-            .map_or(1, |(_, rows)| rows / ROWS_PER_STRETCH);
+            .map_or(1, |(_, rows)| rows / ROWS_PER_CHUNK);
         // These estimates depend on how their input is divided.
         let nodes = plan.tree.iter().flat_map(|tree| &tree.nodes);
         let mut functions = nodes.flat_map(|node| &node.functions);
@@ -136,9 +136,9 @@ impl ReadAhead {
             open: Default::default(),
             begun: VecDeque::new(),
             offsets: BTreeMap::new(),
-            stretch_bytes: STRETCH_BYTES * scale.clamp(1, 8),
+            chunk_bytes: CHUNK_BYTES * scale.clamp(1, 8),
             bytes_max,
-            // A pre-aggregate has only one sample for the warnings, so the first stretch gets none.
+            // A pre-aggregate has only one sample for the warnings, so the first chunk gets none.
             resting: if is_divisible && prefiltered.is_none() {
                 1
             } else {
@@ -151,18 +151,18 @@ impl ReadAhead {
         self.begun.is_empty()
     }
 
-    /// The memory of the stretches and their pre-aggregates. A large piece has its own reservation.
+    /// The memory of the chunks and their pre-aggregates. A large piece has its own reservation.
     pub fn bytes(&self) -> usize {
         let begun: usize = self.begun.iter().map(|it| it.bytes).sum();
         2 * (begun + self.open.1).min(self.bytes_max)
     }
 
     pub fn has_room(&self) -> bool {
-        let stretches_max = self.threads.map_or(1, |(count, _)| 2 * (count + 1));
-        self.begun.len() < stretches_max && self.bytes() < 2 * self.bytes_max
+        let chunks_max = self.threads.map_or(1, |(count, _)| 2 * (count + 1));
+        self.begun.len() < chunks_max && self.bytes() < 2 * self.bytes_max
     }
 
-    /// Adds a piece to the next stretch. Returns true if that is full.
+    /// Adds a piece to the next chunk. Returns true if that is full.
     pub fn push(&mut self, mut piece: Piece) -> bool {
         let header = piece.records.header();
         let offset = self
@@ -177,10 +177,10 @@ impl ReadAhead {
             + piece.records.as_bytes().len()
             + usize::try_from(header.records_count).unwrap_or(0) * record_bytes;
         self.open.0.push(piece);
-        self.open.1 >= self.stretch_bytes
+        self.open.1 >= self.chunk_bytes
     }
 
-    /// Begins the work on the next stretch, unless it is empty.
+    /// Begins the work on the next chunk, unless it is empty.
     pub fn begin(
         &mut self,
         combiner: &Combiner,
@@ -201,7 +201,7 @@ impl ReadAhead {
             let divisor = if has_partials { PARTIALS_DIVISOR } else { 1 };
             (
                 combiner.pre_aggregate_start(&sources),
-                bytes.max(STRETCH_BYTES) / divisor,
+                bytes.max(CHUNK_BYTES) / divisor,
             )
         });
         self.resting = self.resting.saturating_sub(1);
@@ -227,26 +227,26 @@ impl ReadAhead {
         }
     }
 
-    /// The first stretch, if any was begun.
-    pub fn take(&mut self) -> Result<Option<Stretch>, String> {
+    /// The first chunk, if any was begun.
+    pub fn take(&mut self) -> Result<Option<Chunk>, String> {
         let Some(first) = self.begun.pop_front() else {
             return Ok(None);
         };
-        let stretch = loop {
-            if let Ok(stretch) = first.result.try_recv() {
-                break stretch;
+        let chunk = loop {
+            if let Ok(chunk) = first.result.try_recv() {
+                break chunk;
             }
             if !self.shared.run_next() {
                 break (first.result.recv()).map_err(|_| "a thread of the query has panicked")?;
             }
         };
-        if first.wants_pre_aggregate && stretch.pre_aggregate.is_none() {
-            self.resting = RESTING_STRETCHES;
+        if first.wants_pre_aggregate && chunk.pre_aggregate.is_none() {
+            self.resting = RESTING_CHUNKS;
         }
-        Ok(Some(stretch))
+        Ok(Some(chunk))
     }
 
-    /// Drops all stretches.
+    /// Drops all chunks.
     pub fn clear(&mut self) {
         lock(&self.shared.tasks).clear();
         self.begun.clear();
@@ -289,7 +289,7 @@ impl Shared {
         }
         let pieces = task.pieces.into();
         // The query may have ended meanwhile.
-        drop(task.result.send(Stretch {
+        drop(task.result.send(Chunk {
             pieces,
             pre_aggregate,
         }));

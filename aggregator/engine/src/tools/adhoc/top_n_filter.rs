@@ -1,8 +1,8 @@
 //! A top-N of records compares their sort keys in decoded columns, so that combine builds rows only
 //! for the *candidates*. `rows.rs` still sorts these, so a candidate too many costs only time.
 //!
-//! A record loses against the cutoff of the rows before its stretch, or against N records of that
-//! stretch. The stretch is visited backwards. So input that is sorted in either direction loses at
+//! A record loses against the cutoff of the rows before its chunk, or against N records of that
+//! chunk. The chunk is visited backwards. So input that is sorted in either direction loses at
 //! one of these two comparisons.
 
 use std::ops::Range;
@@ -25,7 +25,7 @@ const BLOCK_RECORDS: usize = if cfg!(test) { 5 } else { 512 };
 /// The years 1 to 9998. Such a time is a valid event time, and its JSON reads as the same time.
 const USUAL_TIMES: Range<i64> = -62_135_596_800_000..253_370_764_800_000;
 
-/// The state of a top-N when a stretch is begun.
+/// The state of a top-N when a chunk is begun.
 #[derive(Debug)]
 pub(super) struct TopNFilter {
     pub order: Vec<OrderKey>,
@@ -37,10 +37,10 @@ pub(super) struct TopNFilter {
     pub examples: Vec<SortedValues>,
 }
 
-/// The position of a piece in its stretch, and that of a record in the piece.
+/// The position of a piece in its chunk, and that of a record in the piece.
 type Place = (usize, usize);
 
-/// The findings about a stretch so far.
+/// The findings about a chunk so far.
 #[derive(Default)]
 struct Findings {
     /// The best records, fewer than twice as many as are wanted.

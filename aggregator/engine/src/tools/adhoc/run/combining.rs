@@ -1,4 +1,4 @@
-//! The way from fetched batches to combine, in [stretches](crate::tools::adhoc::ahead).
+//! The way from fetched batches to combine, in [chunks](crate::tools::adhoc::ahead).
 
 use streamgauge_protocol::batch::ReadError;
 
@@ -6,7 +6,7 @@ use super::{Run, Step, Watermarks};
 use crate::tools::adhoc::ahead::{Piece, sources_of};
 
 impl Run {
-    /// Takes the next stretch. Returns a step if there is none.
+    /// Takes the next chunk. Returns a step if there is none.
     pub(super) fn read(
         &mut self,
         now_ms: i64,
@@ -27,7 +27,7 @@ impl Run {
         (self.ahead).begin(&self.combiner, || self.rows.top_n_filter(), now_ms);
         match (self.ahead.take()?, opened) {
             // Earlier pieces may hold the memory that is lacking.
-            (Some(stretch), Ok(_) | Err(ReadError::Memory(_))) => self.stretch = stretch,
+            (Some(chunk), Ok(_) | Err(ReadError::Memory(_))) => self.chunk = chunk,
             (_, Err(error)) => return self.fail_to_read(error),
             (None, Ok(true)) => {}
             (None, Ok(false)) => return self.pause(now_ms, is_stopped).map(Some),
@@ -35,7 +35,7 @@ impl Run {
         Ok(None)
     }
 
-    /// Fills as many stretches as there is room for. Returns false if no batch was ready.
+    /// Fills as many chunks as there is room for. Returns false if no batch was ready.
     fn open_pieces(&mut self, now_ms: i64) -> Result<bool, ReadError> {
         let mut has_read = false;
         while self.ahead.has_room() || self.ahead.is_empty() && !has_read {
@@ -79,26 +79,26 @@ impl Run {
         }
     }
 
-    /// Passes the stretch to combine, as far as that takes it before a flush.
+    /// Passes the chunk to combine, as far as that takes it before a flush.
     pub(super) fn combine(
         &mut self,
         now_ms: i64,
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<Option<Step>, String> {
         let may_add = !self.has_folded && !self.combiner.is_full();
-        if let Some(pre_aggregate) = self.stretch.pre_aggregate.take_if(|_| may_add) {
+        if let Some(pre_aggregate) = self.chunk.pre_aggregate.take_if(|_| may_add) {
             // No record is late, so the pre-aggregate holds at the present watermarks too.
             let start = self
                 .combiner
-                .pre_aggregate_start(&sources_of(&self.stretch.pieces));
+                .pre_aggregate_start(&sources_of(&self.chunk.pieces));
             let is_taken = self
                 .combiner
                 .add_pre_aggregate(&start, pre_aggregate, now_ms);
             if is_taken.map_err(|error| error.to_string())? {
-                self.stretch.pieces.clear();
+                self.chunk.pieces.clear();
             }
         }
-        while let (None, Some(piece)) = (&self.stretch.pre_aggregate, self.stretch.pieces.front()) {
+        while let (None, Some(piece)) = (&self.chunk.pre_aggregate, self.chunk.pieces.front()) {
             let held_bytes = self.memory.bytes() + self.scan.reserved_bytes();
             let source = piece.source;
             let _copies = match self
@@ -111,7 +111,7 @@ impl Run {
             self.has_folded = true;
             let is_complete = self.ahead.fold(piece, &mut self.combiner, now_ms);
             if is_complete.map_err(|error| error.to_string())? {
-                self.stretch.pieces.pop_front();
+                self.chunk.pieces.pop_front();
             } else if let Some(id) = self.combiner.missing_schema() {
                 let batch = piece.batch.clone();
                 return Ok(Some(Step::NeedsSchema { id, source, batch }));
@@ -119,9 +119,9 @@ impl Run {
                 break;
             }
         }
-        // The candidates of a top-N raise the cutoff for the next stretches.
+        // The candidates of a top-N raise the cutoff for the next chunks.
         let has_candidates = self.ahead.is_prefiltered && self.combiner.pending_bytes() > 0;
-        if self.stretch.pieces.is_empty() && !has_candidates {
+        if self.chunk.pieces.is_empty() && !has_candidates {
             return Ok(None);
         }
         let step = self.flush(now_ms, is_stopped)?;

@@ -11,7 +11,7 @@ use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 
 use super::AdHoc;
-use super::ahead::{ReadAhead, Spawn, Stretch};
+use super::ahead::{Chunk, ReadAhead, Spawn};
 use super::memory::Memory;
 use super::one_row::OneRow;
 use super::rows::{DELETED, Row, Rows};
@@ -95,8 +95,8 @@ pub struct Run {
     plan: Arc<Plan>,
     options: RunOptions,
     ahead: ReadAhead,
-    /// The rest of the stretch that combine is taking.
-    stretch: Stretch,
+    /// The rest of the chunk that combine is taking.
+    chunk: Chunk,
     /// True if combine has folded pieces since its last flush. A pre-aggregate would overtake their
     /// rows.
     has_folded: bool,
@@ -170,7 +170,7 @@ impl Run {
                 true => ReadAhead::new(&plan, rows.top_n_filter(), ahead_bytes),
                 false => ReadAhead::new(&plan, None, 0),
             },
-            stretch: Stretch::default(),
+            chunk: Chunk::default(),
             has_folded: false,
             spill: None,
             rows,
@@ -265,7 +265,7 @@ impl Run {
                 () if is_stopped() => Some(Step::Stopped),
                 () if self.has_ended => Some(self.conclude(now_ms, is_stopped)?),
                 () if !self.merger.is_done() => self.go_on(is_stopped)?,
-                () if !self.stretch.pieces.is_empty() => self.combine(now_ms, is_stopped)?,
+                () if !self.chunk.pieces.is_empty() => self.combine(now_ms, is_stopped)?,
                 () => self.read(now_ms, is_stopped)?,
             };
             if let Some(step) = step {
@@ -337,7 +337,7 @@ impl Run {
         self.is_finished = true;
         self.scan.close();
         self.ahead.clear();
-        self.stretch = Stretch::default();
+        self.chunk = Chunk::default();
         let unread = std::mem::take(&mut self.scan.partitions).into_values();
         self.ended.extend(unread.map(|it| it.scan));
         if self.rows.is_complete() && !self.has_ended {

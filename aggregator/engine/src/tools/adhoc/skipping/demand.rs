@@ -1,9 +1,9 @@
-//! Finds the filter and the order by which a query can skip stretches of one input.
+//! Finds the filter and the order by which a query can skip zones of one input.
 
 use std::cmp::Ordering;
 
-use super::index::Stretch;
-use super::survey::{PATH_STEPS_MAX, SurveyedField, read_format};
+use super::index::Zone;
+use super::zone_builder::{IndexedField, PATH_STEPS_MAX, read_format};
 use crate::compiled::plan::Plan;
 use crate::compiled::tree::{Kind as Operator, Output, Tree};
 use crate::formats::decode::PathStep;
@@ -26,7 +26,7 @@ pub(super) struct Demand {
     /// The first key of a top-N of records.
     order: Option<(Monotone, OrderKey)>,
     /// The column whose extents the broker is asked for.
-    pub field: Option<(Leaf, SurveyedField)>,
+    pub field: Option<(Leaf, IndexedField)>,
 }
 
 impl Demand {
@@ -63,9 +63,9 @@ impl Demand {
             let field = match &value.leaf {
                 Leaf::Offset => return None,
                 Leaf::Timestamp if needs_only_max && value.is_plain() => return None,
-                Leaf::Timestamp => SurveyedField::default(),
+                Leaf::Timestamp => IndexedField::default(),
                 Leaf::Field(_) if input.rows.unnests() => return None,
-                Leaf::Field(path) => surveyed(path, format?)?,
+                Leaf::Field(path) => indexed(path, format?)?,
             };
             Some((value.leaf.clone(), field))
         });
@@ -92,7 +92,7 @@ impl Demand {
             .take_if(|(value, _)| matches!(value.leaf, Leaf::Field(_)));
         Demand {
             filter: Necessary::All(vec![self.filter, end]),
-            field: Some((Leaf::Timestamp, SurveyedField::default())),
+            field: Some((Leaf::Timestamp, IndexedField::default())),
             order: self.order,
         }
     }
@@ -105,26 +105,26 @@ impl Demand {
         self.order.is_some()
     }
 
-    /// True if the score of a stretch is its greatest timestamp.
+    /// True if the score of a zone is its greatest timestamp.
     pub fn is_newest_first(&self) -> bool {
         self.order.as_ref().is_none_or(|(value, key)| {
             value.leaf == Leaf::Timestamp && value.is_plain() && key.is_descending
         })
     }
 
-    pub fn may_match(&self, stretch: &Stretch) -> bool {
-        self.filter.may_hold(&|leaf| self.extents(leaf, stretch))
+    pub fn may_match(&self, zone: &Zone) -> bool {
+        self.filter.may_hold(&|leaf| self.extents(leaf, zone))
     }
 
-    /// The greatest score that a row of the stretch can have.
-    pub fn score(&self, stretch: &Stretch) -> Score {
+    /// The greatest score that a row of the zone can have.
+    pub fn score(&self, zone: &Zone) -> Score {
         let Some((value, key)) = self.order.as_ref().filter(|_| !self.is_newest_first()) else {
-            return stretch.max_timestamp.into();
+            return zone.max_timestamp.into();
         };
         if key.nulls_first && !value.is_plain() {
             return Score::MAX;
         }
-        let extents = self.extents(&value.leaf, stretch).into_iter();
+        let extents = self.extents(&value.leaf, zone).into_iter();
         let images = extents.flat_map(|it| value.image(it));
         let best = images.map(|it| scores(it, key).1).max();
         best.unwrap_or(Score::MIN)
@@ -135,13 +135,13 @@ impl Demand {
         Some(scores(extent, &self.order.as_ref()?.1).0)
     }
 
-    fn extents(&self, leaf: &Leaf, stretch: &Stretch) -> Vec<Extent> {
+    fn extents(&self, leaf: &Leaf, zone: &Zone) -> Vec<Extent> {
         if self.field.as_ref().is_some_and(|it| it.0 == *leaf) {
-            return stretch.values.clone();
+            return zone.values.clone();
         }
         vec![match leaf {
-            Leaf::Timestamp => Extent::of_numbers(i64::MIN, stretch.max_timestamp),
-            Leaf::Offset => Extent::of_numbers(stretch.offsets.start, stretch.offsets.end - 1),
+            Leaf::Timestamp => Extent::of_numbers(i64::MIN, zone.max_timestamp),
+            Leaf::Offset => Extent::of_numbers(zone.offsets.start, zone.offsets.end - 1),
             Leaf::Field(_) => Kind::Unknown.into(),
         }]
     }
@@ -171,7 +171,7 @@ pub(super) fn format_text<'t>(format: &Format, written: Option<&'t str>) -> Opti
     named.or_else(|| written.filter(|it| read_format(it).as_ref() == Some(format)))
 }
 
-fn surveyed(path: &[PathStep], format: &str) -> Option<SurveyedField> {
+fn indexed(path: &[PathStep], format: &str) -> Option<IndexedField> {
     let names = path.iter().map(|step| match step {
         PathStep::Field(name) => Some(name.clone()),
         PathStep::Element(_) => None,
@@ -179,7 +179,7 @@ fn surveyed(path: &[PathStep], format: &str) -> Option<SurveyedField> {
     let (path, format): (Vec<_>, _) = (names.collect::<Option<_>>()?, format.to_owned());
     (1..=PATH_STEPS_MAX)
         .contains(&path.len())
-        .then_some(SurveyedField { path, format })
+        .then_some(IndexedField { path, format })
 }
 
 /// Puts the columns of a node's input into their slots.

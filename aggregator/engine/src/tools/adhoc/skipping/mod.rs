@@ -1,22 +1,22 @@
-//! Chooses the stretches of its topics that a query reads.
+//! Chooses the zones of its topics that a query reads.
 //!
-//! A broker `survey`s a partition when a query first asks, and keeps an `index` of stretches with
+//! A broker scans a partition when a query first asks, and keeps an `index` of zones with
 //! the least and greatest values of a field. From those, the query's `demand` says whether a
-//! stretch can pass WHERE, and gives it a score: the best place of its rows in a top-N, or else its
-//! greatest timestamp. A pass reads the matching stretches with the best scores, up to a number of
+//! zone can pass WHERE, and gives it a score: the best place of its rows in a top-N, or else its
+//! greatest timestamp. A pass reads the matching zones with the best scores, up to a number of
 //! bytes.
 //!
 //! Most queries have one pass, up to their scan limit. A top-N begins with a small one, and starts
-//! again with a larger one until no unread stretch can reach its last row. Each pass is an ordinary
+//! again with a larger one until no unread zone can reach its last row. Each pass is an ordinary
 //! [`Run`] that reads forwards, so the rows are those of a scan. Only ties between
 //! partitions may fall differently.
 //!
-//! A query over upserts skips no stretch. If WHERE names its `keys`, it reads their records alone.
+//! A query over upserts skips no zone. If WHERE names its `keys`, it reads their records alone.
 
 mod demand;
 mod index;
 mod keys;
-mod survey;
+mod zone_builder;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,14 +28,14 @@ use crate::compiled::plan::Plan;
 use crate::formats::format::Format;
 use crate::query::expression::ranges::{Extent, Kind};
 use demand::{Demand, Score, format_text};
-use index::STRETCH_BYTES;
-pub use index::{BoundsIndex, Stretch};
+use index::ZONE_BYTES;
+pub use index::{BoundsIndex, Zone};
 pub use keys::KeyFilter;
-pub use survey::{SurveyedField, Surveyor};
+pub use zone_builder::{IndexedField, ZoneBuilder};
 
 /// A smaller input is read whole, so that its warnings are about all of its records.
-const SKIPPED_INPUT_BYTES_MIN: u64 = 4 * STRETCH_BYTES;
-const FIRST_PASS_BYTES: u64 = 2 * STRETCH_BYTES;
+const SKIPPED_INPUT_BYTES_MIN: u64 = 4 * ZONE_BYTES;
+const FIRST_PASS_BYTES: u64 = 2 * ZONE_BYTES;
 const PASS_GROWTH: u64 = 4;
 /// A pass that would read over this fraction of the candidates reads them all. The earlier passes
 /// then add at most a sixth.
@@ -53,7 +53,7 @@ pub struct Skipping {
     early_limit: Option<usize>,
     /// True if a row does not depend on which other records are read.
     is_stateless: bool,
-    /// True if the pass has left out stretches for its size, or for lack of their bounds.
+    /// True if the pass has left out zones for its size, or for lack of their bounds.
     is_cut: bool,
 }
 
@@ -64,18 +64,18 @@ struct Input {
     /// The last timestamp that the query reads.
     last_ms: i64,
     partitions: BTreeMap<i32, Partition>,
-    stretches: Vec<Rated>,
-    /// True once a stretch has had a time or a number in the field.
+    zones: Vec<Rated>,
+    /// True once a zone has had a time or a number in the field.
     has_ordered_values: bool,
 }
 
 #[derive(Debug)]
 struct Partition {
-    /// The offsets before the surveyed ones, with the bounds that are known of them.
-    unsurveyed: Stretch,
-    surveyed_bytes: u64,
+    /// The offsets before the indexed ones, with the bounds that are known of them.
+    unindexed: Zone,
+    indexed_bytes: u64,
     end_offset: i64,
-    /// True if a search by timestamp has found a candidate among the unsurveyed offsets.
+    /// True if a search by timestamp has found a candidate among the unindexed offsets.
     has_candidate: bool,
 }
 
@@ -98,7 +98,7 @@ pub enum Need {
     Page {
         offsets: Range<i64>,
         bytes: u64,
-        field: Option<SurveyedField>,
+        field: Option<IndexedField>,
     },
     /// Pass the first offset with this timestamp or a later one to [`Skipping::add_offset`].
     Offset { time_ms: i64 },
@@ -109,7 +109,7 @@ pub enum Need {
 pub struct Choice {
     /// By source, the offsets not to read. They ascend, and do not touch.
     pub skipped: BTreeMap<i32, Vec<Range<i64>>>,
-    /// The size of the chosen stretches.
+    /// The size of the chosen zones.
     pub bytes: u64,
     /// True if the filter has ruled out records that a scan would report as unreadable.
     pub skips_bad_values: bool,
@@ -170,7 +170,7 @@ impl Skipping {
                 demand: end_ms.into_iter().fold(demand, Demand::until),
                 last_ms: end_ms.map_or(i64::MAX, |it| it.saturating_sub(1)),
                 partitions: BTreeMap::new(),
-                stretches: Vec::new(),
+                zones: Vec::new(),
                 has_ordered_values: false,
             }
         });
@@ -192,7 +192,7 @@ impl Skipping {
         })
     }
 
-    /// The number of rows with which the first records may answer the query, without a survey.
+    /// The number of rows with which the first records may answer the query, without an index.
     pub fn early_limit(&self) -> Option<usize> {
         self.early_limit
     }
@@ -228,8 +228,8 @@ impl Skipping {
         inputs.flat_map(|it| it.needs(bytes, cutoff)).collect()
     }
 
-    /// Returns false if the page does not continue the stretches that are known.
-    pub fn add_page(&mut self, source: i32, page: Vec<Stretch>) -> bool {
+    /// Returns false if the page does not continue the zones that are known.
+    pub fn add_page(&mut self, source: i32, page: Vec<Zone>) -> bool {
         let input = self.inputs.get_mut(split_source(source).0);
         input.is_some_and(|input| page.into_iter().all(|it| input.add(source, it).is_some()))
     }
@@ -237,8 +237,8 @@ impl Skipping {
     pub fn add_offset(&mut self, source: i32, time_ms: i64, offset: i64) {
         let input = self.inputs.get_mut(split_source(source).0);
         match input.and_then(|it| it.partitions.get_mut(&source)) {
-            Some(it) if offset < it.unsurveyed.offsets.end => it.has_candidate = true,
-            Some(it) => it.unsurveyed.max_timestamp = time_ms.saturating_sub(1),
+            Some(it) if offset < it.unindexed.offsets.end => it.has_candidate = true,
+            Some(it) => it.unindexed.max_timestamp = time_ms.saturating_sub(1),
             None => {}
         }
     }
@@ -276,14 +276,12 @@ impl Skipping {
         let (share, mut choice) = (self.share(), Choice::default());
         for input in &mut self.inputs {
             self.is_cut |= input.choose(share, self.cutoff).is_some();
-            let unread = input.stretches.iter().filter(|it| !it.is_chosen);
+            let unread = input.zones.iter().filter(|it| !it.is_chosen);
             let is_bad = |it: &Rated| it.score.is_none() && it.has_bad_values;
             choice.skips_bad_values |= unread.clone().any(is_bad);
             let unread = unread.map(|it| (it.source, &it.offsets));
-            let unsurveyed = input
-                .unsurveyed()
-                .map(|it| (it.0, &it.1.unsurveyed.offsets));
-            for (source, offsets) in unread.chain(unsurveyed) {
+            let unindexed = input.unindexed().map(|it| (it.0, &it.1.unindexed.offsets));
+            for (source, offsets) in unread.chain(unindexed) {
                 let skipped = choice.skipped.entry(source).or_default();
                 skipped.push(offsets.clone());
             }
@@ -296,7 +294,7 @@ impl Skipping {
                 touches
             });
         }
-        choice.bytes = total(self.stretches().filter(|it| it.is_chosen));
+        choice.bytes = total(self.zones().filter(|it| it.is_chosen));
         choice
     }
 
@@ -316,7 +314,7 @@ impl Skipping {
                 false => period,
             });
         }
-        let read = total(self.stretches().filter(|it| it.is_chosen));
+        let read = total(self.zones().filter(|it| it.is_chosen));
         self.pass_bytes = self.pass_bytes.max(read).saturating_mul(PASS_GROWTH);
         let all = self.inputs.iter().map(|it| it.estimated_bytes(self.cutoff));
         if self.pass_bytes > all.max().unwrap_or(0).min(self.bytes_max) / LAST_PASS_DIVISOR {
@@ -329,56 +327,56 @@ impl Skipping {
     /// change the rows of the pass. `None` if there is no such record at any time.
     pub fn covered(&self) -> Option<Range<i64>> {
         let missed = self.inputs.iter().flat_map(|it| it.missed(self.cutoff));
-        let newest_ms = self.stretches().map(|it| it.max_timestamp).max();
+        let newest_ms = self.zones().map(|it| it.max_timestamp).max();
         Some(missed.max()?.saturating_add(1)..newest_ms.unwrap_or(i64::MIN).saturating_add(1))
     }
 
-    fn stretches(&self) -> impl Iterator<Item = &Rated> {
-        self.inputs.iter().flat_map(|it| &it.stretches)
+    fn zones(&self) -> impl Iterator<Item = &Rated> {
+        self.inputs.iter().flat_map(|it| &it.zones)
     }
 }
 
-fn total<'r>(stretches: impl Iterator<Item = &'r Rated>) -> u64 {
-    stretches.map(|it| it.bytes).fold(0, u64::saturating_add)
+fn total<'r>(zones: impl Iterator<Item = &'r Rated>) -> u64 {
+    zones.map(|it| it.bytes).fold(0, u64::saturating_add)
 }
 
 impl Partition {
     fn new(offsets: Range<i64>) -> Partition {
         Partition {
             end_offset: offsets.end,
-            unsurveyed: Stretch {
+            unindexed: Zone {
                 max_timestamp: i64::MAX,
                 values: vec![Kind::Unknown.into()],
-                ..Stretch::empty(offsets)
+                ..Zone::empty(offsets)
             },
-            surveyed_bytes: 0,
+            indexed_bytes: 0,
             has_candidate: false,
         }
     }
 }
 
 impl Input {
-    fn add(&mut self, source: i32, mut stretch: Stretch) -> Option<()> {
+    fn add(&mut self, source: i32, mut zone: Zone) -> Option<()> {
         let partition = self.partitions.get_mut(&source)?;
-        let rest = &mut partition.unsurveyed.offsets;
-        if rest.is_empty() || !stretch.offsets.contains(&(rest.end - 1)) {
+        let rest = &mut partition.unindexed.offsets;
+        if rest.is_empty() || !zone.offsets.contains(&(rest.end - 1)) {
             return None;
         }
-        stretch.offsets = stretch.offsets.start.max(rest.start)..rest.end;
-        rest.end = stretch.offsets.start;
-        partition.surveyed_bytes = partition.surveyed_bytes.saturating_add(stretch.bytes);
+        zone.offsets = zone.offsets.start.max(rest.start)..rest.end;
+        rest.end = zone.offsets.start;
+        partition.indexed_bytes = partition.indexed_bytes.saturating_add(zone.bytes);
         partition.has_candidate = false;
-        stretch.max_timestamp = stretch.max_timestamp.min(self.last_ms);
-        let mut values = stretch.values.iter();
+        zone.max_timestamp = zone.max_timestamp.min(self.last_ms);
+        let mut values = zone.values.iter();
         self.has_ordered_values |= values.clone().any(|it| it.ends().is_some());
-        let may_match = stretch.bytes > 0 && self.demand.may_match(&stretch);
-        self.stretches.push(Rated {
+        let may_match = zone.bytes > 0 && self.demand.may_match(&zone);
+        self.zones.push(Rated {
             source,
-            score: may_match.then(|| self.demand.score(&stretch)),
+            score: may_match.then(|| self.demand.score(&zone)),
             has_bad_values: values.any(|it| matches!(it.kind, Kind::Invalid | Kind::Unreadable)),
-            bytes: stretch.bytes,
-            max_timestamp: stretch.max_timestamp,
-            offsets: stretch.offsets,
+            bytes: zone.bytes,
+            max_timestamp: zone.max_timestamp,
+            offsets: zone.offsets,
             is_chosen: false,
         });
         Some(())
@@ -386,33 +384,33 @@ impl Input {
 
     /// Gives up a field whose newest values are neither times nor numbers, and rule nothing out.
     fn drop_useless_field(&mut self) {
-        let has_candidates = self.stretches.iter().any(|it| it.score.is_some());
+        let has_candidates = self.zones.iter().any(|it| it.score.is_some());
         if self.demand.field.is_none() || self.has_ordered_values || !has_candidates {
             return;
         }
-        (self.demand, self.stretches) = Default::default();
+        (self.demand, self.zones) = Default::default();
         for it in self.partitions.values_mut() {
-            *it = Partition::new(it.unsurveyed.offsets.start..it.end_offset);
+            *it = Partition::new(it.unindexed.offsets.start..it.end_offset);
         }
     }
 
-    fn unsurveyed(&self) -> impl Iterator<Item = (i32, &Partition)> {
+    fn unindexed(&self) -> impl Iterator<Item = (i32, &Partition)> {
         let all = self.partitions.iter().map(|(source, it)| (*source, it));
-        all.filter(|(_, it)| !it.unsurveyed.offsets.is_empty())
+        all.filter(|(_, it)| !it.unindexed.offsets.is_empty())
     }
 
-    /// Marks the best stretches. Returns the best score for which the bytes have not sufficed.
+    /// Marks the best zones. Returns the best score for which the bytes have not sufficed.
     fn choose(&mut self, bytes: u64, cutoff: Score) -> Option<Score> {
-        let is_small = total(self.stretches.iter()) <= SKIPPED_INPUT_BYTES_MIN;
+        let is_small = total(self.zones.iter()) <= SKIPPED_INPUT_BYTES_MIN;
         let rank = |it: &Rated| Reverse((it.score, it.max_timestamp, it.offsets.start));
-        self.stretches.sort_by_key(rank);
+        self.zones.sort_by_key(rank);
         let mut taken: u64 = 0;
-        for it in &mut self.stretches {
-            // Even without candidates, one stretch is read: warnings show its values.
+        for it in &mut self.zones {
+            // Even without candidates, one zone is read: warnings show its values.
             it.is_chosen = is_small || taken == 0 || it.score >= Some(cutoff) && taken < bytes;
             taken = taken.saturating_add(it.bytes);
         }
-        let unread = self.stretches.iter().find(|it| !it.is_chosen)?;
+        let unread = self.zones.iter().find(|it| !it.is_chosen)?;
         unread.score.filter(|it| *it >= cutoff)
     }
 
@@ -427,41 +425,41 @@ impl Input {
         let need = |partition: &Partition| match time_ms {
             Some(time_ms) if !partition.has_candidate => Need::Offset { time_ms },
             _ => Need::Page {
-                offsets: partition.unsurveyed.offsets.clone(),
-                bytes: STRETCH_BYTES.max(match field {
-                    Some(_) if partition.surveyed_bytes == 0 => 0,
+                offsets: partition.unindexed.offsets.clone(),
+                bytes: ZONE_BYTES.max(match field {
+                    Some(_) if partition.indexed_bytes == 0 => 0,
                     Some(_) if !is_newest_first => u64::MAX,
-                    _ if cutoff > Score::MIN => partition.surveyed_bytes,
-                    _ => share.max(partition.surveyed_bytes / 2),
+                    _ if cutoff > Score::MIN => partition.indexed_bytes,
+                    _ => share.max(partition.indexed_bytes / 2),
                 }),
                 field: field.cloned(),
             },
         };
-        let open = (self.unsurveyed()).filter(|(_, it)| self.demand.score(&it.unsurveyed) >= least);
+        let open = (self.unindexed()).filter(|(_, it)| self.demand.score(&it.unindexed) >= least);
         open.map(|(source, it)| (source, need(it))).collect()
     }
 
     fn candidate_bytes(&self, cutoff: Score) -> u64 {
-        total(self.stretches.iter().filter(|it| it.score >= Some(cutoff)))
+        total(self.zones.iter().filter(|it| it.score >= Some(cutoff)))
     }
 
-    /// The same with the unsurveyed offsets, if their records are as large as the others.
+    /// The same with the unindexed offsets, if their records are as large as the others.
     fn estimated_bytes(&self, cutoff: Score) -> u64 {
-        let unsurveyed = self.unsurveyed().map(|(_, it)| {
-            let Range { start, end } = it.unsurveyed.offsets;
-            let surveyed = it.end_offset.abs_diff(end).max(1);
-            end.abs_diff(start).saturating_mul(it.surveyed_bytes) / surveyed
+        let unindexed = self.unindexed().map(|(_, it)| {
+            let Range { start, end } = it.unindexed.offsets;
+            let indexed = it.end_offset.abs_diff(end).max(1);
+            end.abs_diff(start).saturating_mul(it.indexed_bytes) / indexed
         });
-        unsurveyed.fold(self.candidate_bytes(cutoff), u64::saturating_add)
+        unindexed.fold(self.candidate_bytes(cutoff), u64::saturating_add)
     }
 
-    /// The greatest timestamp of each unread stretch that could change the rows.
+    /// The greatest timestamp of each unread zone that could change the rows.
     fn missed(&self, cutoff: Score) -> impl Iterator<Item = i64> {
-        let unread = self.stretches.iter().filter(|it| !it.is_chosen);
+        let unread = self.zones.iter().filter(|it| !it.is_chosen);
         let unread = unread.map(|it| (it.score, it.max_timestamp));
-        let unsurveyed = self.unsurveyed().map(|(_, it)| &it.unsurveyed);
-        let unsurveyed = unsurveyed.map(|it| (Some(self.demand.score(it)), it.max_timestamp));
-        let all = unread.chain(unsurveyed);
+        let unindexed = self.unindexed().map(|(_, it)| &it.unindexed);
+        let unindexed = unindexed.map(|it| (Some(self.demand.score(it)), it.max_timestamp));
+        let all = unread.chain(unindexed);
         all.filter_map(move |(score, time)| (score >= Some(cutoff)).then_some(time))
     }
 }

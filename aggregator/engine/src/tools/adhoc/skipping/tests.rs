@@ -151,14 +151,14 @@ impl Topic {
                 bytes,
                 field,
             } => {
-                let mut surveyor = Surveyor::new(field.as_ref(), &Schemas::default()).unwrap();
+                let mut builder = ZoneBuilder::new(field.as_ref(), &Schemas::default()).unwrap();
                 let key = (source, format!("{field:?}"));
                 let index = self.indexes.entry(key).or_default();
                 while let Some(step) = index.missing(&offsets, bytes) {
                     let log = self.logs[source as usize].iter();
                     let read = log.filter(|it| it.0.next_offset() > step.start);
                     let slices = Vec::from_iter(read.map(|it| it.1.clone()));
-                    index.insert(step.start, surveyor.survey(&slices, step).unwrap());
+                    index.insert(step.start, builder.build(&slices, step).unwrap());
                     index.coarsen(1000);
                 }
                 let page = index.page(&offsets, bytes).into_iter().cloned();
@@ -294,18 +294,18 @@ fn an_open_end_does_not_displace_a_row_of_a_top_n() {
 fn an_index_grows_with_the_logarithm_of_its_log() {
     let mut index = BoundsIndex::default();
     for start in (0..100_000).step_by(100) {
-        let stretches = (start..start + 100).map(|it| Stretch {
-            bytes: STRETCH_BYTES,
-            ..Stretch::empty(it..it + 1)
+        let zones = (start..start + 100).map(|it| Zone {
+            bytes: ZONE_BYTES,
+            ..Zone::empty(it..it + 1)
         });
-        index.insert(start, stretches.collect());
+        index.insert(start, zones.collect());
         index.coarsen(1000);
     }
     assert_eq!(index.missing(&(0..100_000), u64::MAX), None);
     assert!(index.page(&(0..100_000), u64::MAX).len() < 300);
     index.start_at(99_999);
     assert_eq!(index.page(&(0..100_000), u64::MAX).len(), 2);
-    index.check_size(99_999, STRETCH_BYTES - 1);
+    index.check_size(99_999, ZONE_BYTES - 1);
     assert_eq!(index.missing(&(0..100_000), 1), Some(99_999..100_000));
 }
 
@@ -378,7 +378,7 @@ proptest! {
         let records = Vec::from_iter(records.into_iter().map(|it| (it.0, "0".to_owned())));
         let mut topic = Topic::new(partitions, &records);
         let (rows, read, verdict) = topic.answer(&planned("SELECT id FROM s", "UTC"), bytes_max);
-        prop_assert!(read * 50 <= bytes_max + 3 * STRETCH_BYTES);
+        prop_assert!(read * 50 <= bytes_max + 3 * ZONE_BYTES);
         let period = match verdict {
             Verdict::Limited(period) => period,
             _ => i64::MIN..i64::MAX,

@@ -1,4 +1,4 @@
-//! Reads batches on the broker, and notes the extents of one field in each stretch.
+//! Reads batches on the broker, and notes the extents of one field in each zone.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use streamgauge_protocol::batch::{BatchIter, BatchRecords, Pieces, ReadError, RecordRef};
 use streamgauge_protocol::memory::Wait;
 
-use super::index::{STRETCH_BYTES_MIN, Stretch};
+use super::index::{ZONE_BYTES_MIN, Zone};
 use crate::formats::decode::member_times::{Literal, MemberSearch};
 use crate::formats::decode::reading::Split;
 use crate::formats::decode::rows::Rows;
@@ -23,9 +23,9 @@ use crate::types::timestamp::TimestampReader;
 const VALUE_BYTES_MAX: usize = 1 << 20;
 pub(super) const PATH_STEPS_MAX: usize = 16;
 
-/// The field whose extents a survey notes.
+/// The field whose extents an index build notes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SurveyedField {
+pub struct IndexedField {
     /// Empty for the record's timestamp.
     pub(super) path: Vec<String>,
     /// As in a declaration.
@@ -33,7 +33,7 @@ pub struct SurveyedField {
 }
 
 #[derive(Debug)]
-pub struct Surveyor(Method);
+pub struct ZoneBuilder(Method);
 
 #[derive(Debug)]
 enum Method {
@@ -64,12 +64,12 @@ pub(super) fn read_format(text: &str) -> Option<Format> {
     Some(declaration.ok()?.sources().next()?.format.clone())
 }
 
-impl Surveyor {
+impl ZoneBuilder {
     /// Without a field, only the headers of batches are read. `None` if the field is invalid.
-    pub fn new(field: Option<&SurveyedField>, schemas: &Schemas) -> Option<Surveyor> {
+    pub fn new(field: Option<&IndexedField>, schemas: &Schemas) -> Option<ZoneBuilder> {
         let field = match field {
-            None => return Some(Surveyor(Method::Headers)),
-            Some(field) if field.path.is_empty() => return Some(Surveyor(Method::Timestamps)),
+            None => return Some(ZoneBuilder(Method::Headers)),
+            Some(field) if field.path.is_empty() => return Some(ZoneBuilder(Method::Timestamps)),
             Some(field) if field.path.len() > PATH_STEPS_MAX => return None,
             Some(field) => field,
         };
@@ -79,7 +79,7 @@ impl Surveyor {
         let mut row = Row::new();
         // A query may tolerate bad values in other columns.
         row.bad_values_are_null = true;
-        Some(Surveyor(Method::Field(Box::new(FieldReader {
+        Some(ZoneBuilder(Method::Field(Box::new(FieldReader {
             rows: Rows::of_format(&format),
             decoder: Decoder::new(&format, projection, schemas),
             search: match (&field.path[..], &format) {
@@ -91,14 +91,10 @@ impl Surveyor {
         }))))
     }
 
-    /// The stretches of the batches with these offsets, all of which `slices` must have. This may
+    /// The zones of the batches with these offsets, all of which `slices` must have. This may
     /// wait for working memory.
-    pub fn survey(
-        &mut self,
-        slices: &[Bytes],
-        offsets: Range<i64>,
-    ) -> Result<Vec<Stretch>, ReadError> {
-        let (mut all, mut open) = (Vec::new(), Stretch::empty(offsets.clone()));
+    pub fn build(&mut self, slices: &[Bytes], offsets: Range<i64>) -> Result<Vec<Zone>, ReadError> {
+        let (mut all, mut open) = (Vec::new(), Zone::empty(offsets.clone()));
         for batch in slices.iter().cloned().flat_map(BatchIter::new) {
             let (header, batch) = batch?;
             if header.base_offset >= offsets.end {
@@ -107,9 +103,9 @@ impl Surveyor {
             if header.is_control() || header.is_internal() || header.records_count == 0 {
                 continue;
             }
-            if open.bytes >= STRETCH_BYTES_MIN {
+            if open.bytes >= ZONE_BYTES_MIN {
                 open.offsets.end = header.base_offset;
-                let next = Stretch::empty(header.base_offset..offsets.end);
+                let next = Zone::empty(header.base_offset..offsets.end);
                 all.push(std::mem::replace(&mut open, next));
             }
             open.offsets.start = open.offsets.start.min(header.base_offset);
@@ -122,7 +118,7 @@ impl Surveyor {
         Ok(all)
     }
 
-    /// The id of a schema that a survey has lacked. Its records count as having any value.
+    /// The id of a schema that an index build has lacked. Its records count as having any value.
     pub fn take_missing_schema(&mut self) -> Option<i32> {
         match &mut self.0 {
             Method::Field(reader) => reader.missing_schema.take(),
