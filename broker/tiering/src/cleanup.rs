@@ -12,7 +12,7 @@ use streamgauge_storage::log::remote::{Extent, RemoteLog};
 use crate::epochs::Fence;
 use crate::names::Folder;
 use crate::reader::Reader;
-use crate::survey::Survey;
+use crate::store_check::StoreCheck;
 
 pub enum Cleanup {
     /// The objects of a state that end at or before a position, after retention has removed them.
@@ -46,9 +46,9 @@ impl Cleanup {
             }
             Self::Tail(remote) => Vec::from_iter(remote.tail),
             Self::Sweep(remote) => {
-                let survey = Survey::of(fence.store, folder, remote).await?;
-                let missing = survey.missing();
-                fence.delete(survey.orphans).await?;
+                let check = StoreCheck::of(fence.store, folder, remote).await?;
+                let missing = check.missing();
+                fence.delete(check.orphans).await?;
                 return Ok(missing);
             }
         };

@@ -30,7 +30,7 @@ mod cache;
 mod document;
 mod epochs;
 mod object;
-mod survey;
+mod store_check;
 
 mod names;
 mod reaches;

@@ -139,7 +139,7 @@ pub(super) async fn alter(
 }
 
 /// Starts reassignments, or cancels those with the target `None`. It skips partitions that have
-/// been deleted or changed meanwhile; the caller's next survey shows them.
+/// been deleted or changed meanwhile; the caller's next read of the cluster state shows them.
 pub(super) async fn reassign(
     client: &mut Client,
     targets: &[(TopicPartition, Option<Vec<i32>>)],
@@ -181,7 +181,8 @@ pub(super) async fn reassign(
     Ok(())
 }
 
-/// Holds preferred leader elections. The caller's next survey shows their results.
+/// Holds preferred leader elections. The caller's next read of the cluster state shows their
+/// results.
 pub(super) async fn elect(client: &mut Client, ids: &[TopicPartition]) -> Result<(), ClientError> {
     let topics = ids.iter().map(|id| {
         TopicPartitions::default()

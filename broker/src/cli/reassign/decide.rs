@@ -1,4 +1,5 @@
-//! Turns a survey into the moves of a command, or into a refusal with its remedy. No I/O or clock.
+//! Turns the cluster state into the moves of a command, or into a refusal with its remedy. No I/O
+//! or clock.
 
 use indicatif::HumanBytes;
 use streamgauge_client::TopicPartition;
@@ -7,17 +8,17 @@ use streamgauge_replica::topics::METRICS_TOPIC;
 
 use super::Options;
 use super::admin::Quorum;
+use super::cluster_state::ClusterState;
 use super::plan::{self, Move, Obstacle};
 use super::state::Task;
-use super::survey::Survey;
 
 /// The moves that copy data come first.
-pub(super) fn moves(survey: &Survey, options: &Options) -> Result<Vec<Move>, String> {
-    let brokers = survey.plan_brokers(options.free_percent_min);
-    let partitions = survey.plan_partitions();
+pub(super) fn moves(cluster: &ClusterState, options: &Options) -> Result<Vec<Move>, String> {
+    let brokers = cluster.plan_brokers(options.free_percent_min);
+    let partitions = cluster.plan_partitions();
     let mut moves = match options.task {
         Task::Rebalance => {
-            if let Some(id) = first_down(survey, None) {
+            if let Some(id) = first_down(cluster, None) {
                 return Err(format!(
                     "broker {id} is down. Start it, or remove it with {}",
                     Task::Remove(id)
@@ -29,10 +30,10 @@ pub(super) fn moves(survey: &Survey, options: &Options) -> Result<Vec<Move>, Str
             if !brokers.iter().any(|it| it.id != id && it.takes_replicas()) {
                 return Err(format!(
                     "no other broker can take over. {}",
-                    more_brokers(survey, id)
+                    more_brokers(cluster, id)
                 ));
             }
-            if let Some(partition) = leaderless(survey, id) {
+            if let Some(partition) = leaderless(cluster, id) {
                 return Err(format!(
                     "{partition} has no leader, so its replica on broker {id} cannot be replaced. \
                      Start its brokers. If they are lost, delete the topic or use `streamgauge \
@@ -40,7 +41,7 @@ pub(super) fn moves(survey: &Survey, options: &Options) -> Result<Vec<Move>, Str
                 ));
             }
             plan::remove(&brokers, &partitions, id, options.ignore_racks)
-                .map_err(|obstacle| explain(&obstacle, survey, id, options))?
+                .map_err(|obstacle| explain(&obstacle, cluster, id, options))?
         }
     };
     moves.sort_by_key(|it| !it.copies());
@@ -49,16 +50,16 @@ pub(super) fn moves(survey: &Survey, options: &Options) -> Result<Vec<Move>, Str
 
 /// A partition of the broker that has no leader. The controller drops the metrics topic when it
 /// unregisters the broker with the only replica.
-pub(super) fn leaderless(survey: &Survey, broker: i32) -> Option<&TopicPartition> {
-    let found = survey.partitions.iter().find(|(id, it)| {
+pub(super) fn leaderless(cluster: &ClusterState, broker: i32) -> Option<&TopicPartition> {
+    let found = cluster.partitions.iter().find(|(id, it)| {
         let is_dropped = id.topic == METRICS_TOPIC && it.replicas == [broker];
         it.leader.is_none() && it.replicas.contains(&broker) && !is_dropped
     });
     found.map(|(id, _)| id)
 }
 
-fn explain(obstacle: &Obstacle, survey: &Survey, id: i32, options: &Options) -> String {
-    let more = more_brokers(survey, id);
+fn explain(obstacle: &Obstacle, cluster: &ClusterState, id: i32, options: &Options) -> String {
+    let more = more_brokers(cluster, id);
     match obstacle {
         Obstacle::Brokers(partition) => format!(
             "too few brokers would be left: each other available broker already has a replica of \
@@ -81,16 +82,16 @@ fn explain(obstacle: &Obstacle, survey: &Survey, id: i32, options: &Options) -> 
     }
 }
 
-fn more_brokers(survey: &Survey, leaving: i32) -> String {
-    match first_down(survey, Some(leaving)) {
+fn more_brokers(cluster: &ClusterState, leaving: i32) -> String {
+    match first_down(cluster, Some(leaving)) {
         Some(down) => format!("Start broker {down}, or add a broker"),
         None => "Add a broker".to_owned(),
     }
 }
 
-fn first_down(survey: &Survey, except: Option<i32>) -> Option<i32> {
-    let mut ids = survey.brokers.keys().copied();
-    ids.find(|id| !survey.is_up(*id) && !survey.is_cordoned(*id) && Some(*id) != except)
+fn first_down(cluster: &ClusterState, except: Option<i32>) -> Option<i32> {
+    let mut ids = cluster.brokers.keys().copied();
+    ids.find(|id| !cluster.is_up(*id) && !cluster.is_cordoned(*id) && Some(*id) != except)
 }
 
 /// What becomes of a broker's vote on the metadata.

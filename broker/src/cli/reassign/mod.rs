@@ -1,12 +1,14 @@
 //! `broker remove` and `broker rebalance`.
 //!
-//! `survey` reads the cluster, `plan` and `decide` choose the moves, and `mover` carries them out
-//! with Kafka's reassignments, a few at a time. `state` lets a later run continue or cancel them.
+//! `cluster_state` reads the cluster, `plan` and `decide` choose the moves, and `mover` carries
+//! them out with Kafka's reassignments, a few at a time. `state` lets a later run continue or
+//! cancel them.
 //!
 //! Scripts switch a broker off when `broker remove` succeeds. So unlike other commands, these fail
 //! when they are interrupted, and continue when stdout is closed.
 
 mod admin;
+mod cluster_state;
 mod decide;
 mod mover;
 mod output;
@@ -14,7 +16,6 @@ mod plan;
 mod prepare;
 mod raise;
 mod state;
-mod survey;
 mod throttle;
 
 use std::time::{Duration, Instant};
@@ -29,13 +30,13 @@ use super::ask::{AnswerArgs, Format};
 use super::error::CommandError;
 use super::terminal::{print, stop_signal};
 use admin::{Edit, Resource};
+use cluster_state::ClusterState;
 use mover::{Mover, Step};
 use output::{Outcome, Progress};
 use plan::Move;
 use prepare::Prepared;
 pub(super) use raise::raise;
 use state::{State, Task};
-use survey::Survey;
 
 /// The least pause between two steps. It grows with the time that a step takes.
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -108,7 +109,7 @@ async fn run(task: Task, ignore_racks: bool, args: &MoveArgs) -> Result<(), Comm
     }
     let prepared = prepare::prepare(client, &options).await?;
     let Prepared {
-        survey,
+        cluster,
         moves,
         notes,
         ..
@@ -117,10 +118,10 @@ async fn run(task: Task, ignore_racks: bool, args: &MoveArgs) -> Result<(), Comm
         .iter()
         .flat_map(|note| [note.as_str(), "\n"])
         .collect();
-    let plan = output::plan_text(survey, moves) + &notes_text;
+    let plan = output::plan_text(cluster, moves) + &notes_text;
     if args.dry_run {
         let text = format!("{}{plan}This was a dry run.", output::moves_text(moves));
-        return report(format, &text, Outcome::Planned, survey, moves, notes);
+        return report(format, &text, Outcome::Planned, cluster, moves, notes);
     }
     prepare::check_permissions(client, &prepared, &options).await?;
     if format == Format::Text {
@@ -136,20 +137,20 @@ async fn carry_out(
     format: Format,
 ) -> Result<(), CommandError> {
     let Prepared {
-        survey,
+        cluster,
         mut state,
         moves,
         mut notes,
     } = prepared;
     let (task, owner) = (options.task, Uuid::new_v4().to_string());
-    let edits = state.claim(&survey, &owner, options.throttle);
+    let edits = state.claim(&cluster, &owner, options.throttle);
     admin::alter(client, Resource::Defaults, edits).await?;
     let mut mover = Mover::new(client, options, owner, state, moves);
     let ended = tokio::select! {
         ended = drive(&mut mover, task) => ended,
         _ = stop_signal() => Err(unfinished("interrupted", task)),
     };
-    let (outcome, survey) = ended?;
+    let (outcome, cluster) = ended?;
     let mut text = match (task, outcome) {
         (Task::Remove(id), Outcome::Drained) => format!(
             "Broker {id} holds nothing and gets nothing new. It can be switched off.\n\
@@ -159,7 +160,7 @@ async fn carry_out(
         (Task::Rebalance, _) if mover.done.is_empty() => "No partition had to move.".to_owned(),
         (Task::Rebalance, _) => format!("Partitions reassigned: {}.", mover.done.len()),
     };
-    if let (Task::Rebalance, count @ 1..) = (task, survey.misled().count()) {
+    if let (Task::Rebalance, count @ 1..) = (task, cluster.misled().count()) {
         let note = format!("Partitions whose preferred leader has not taken over yet: {count}.");
         text = format!("{text}\n{note}");
         notes.push(note);
@@ -168,16 +169,16 @@ async fn carry_out(
         text = format!("{text}\n{note}");
         notes.push(note.clone());
     }
-    report(format, &text, outcome, &survey, &mover.done, &notes)
+    report(format, &text, outcome, &cluster, &mover.done, &notes)
 }
 
-async fn drive(mover: &mut Mover<'_>, task: Task) -> Result<(Outcome, Survey), CommandError> {
+async fn drive(mover: &mut Mover<'_>, task: Task) -> Result<(Outcome, ClusterState), CommandError> {
     let mut progress = Progress::new();
     let mut working_at = Instant::now();
     loop {
         let begun = Instant::now();
         let failure = match mover.step().await {
-            Ok(Step::Done(outcome, survey)) => return Ok((outcome, survey)),
+            Ok(Step::Done(outcome, cluster)) => return Ok((outcome, cluster)),
             Ok(Step::Disowned(how)) => return Err(CommandError::Refused(format!("{task} {how}"))),
             Ok(Step::Working(status)) => {
                 progress.show(&status);
@@ -199,16 +200,17 @@ async fn drive(mover: &mut Mover<'_>, task: Task) -> Result<(Outcome, Survey), C
 }
 
 async fn cancel(client: &mut Client, task: Task, format: Format) -> Result<(), CommandError> {
-    let mut survey = prepare::survey(client, |_| true).await?;
-    let stored = |survey: &Survey| State::load(survey).map(|it| it.filter(|it| it.task == task));
+    let mut cluster = prepare::cluster(client, |_| true).await?;
+    let stored =
+        |cluster: &ClusterState| State::load(cluster).map(|it| it.filter(|it| it.task == task));
     let mut notes = Vec::new();
-    if let Some(State { voters, .. }) = stored(&survey)? {
+    if let Some(State { voters, .. }) = stored(&cluster)? {
         // This stops a process that still runs the command, which may just have changed the state.
         let disown = vec![(REASSIGNMENT_OWNER, Edit::Delete)];
         admin::alter(client, Resource::Defaults, disown).await?;
-        survey = prepare::survey(client, |_| true).await?;
-        if let Some(state) = stored(&survey)? {
-            state.release(client, &survey).await?;
+        cluster = prepare::cluster(client, |_| true).await?;
+        if let Some(state) = stored(&cluster)? {
+            state.release(client, &cluster).await?;
         }
         notes.push(format!(
             "Cancelled {task}. What has already moved stays where it is."
@@ -221,14 +223,14 @@ async fn cancel(client: &mut Client, task: Task, format: Format) -> Result<(), C
         }
     }
     if let Task::Remove(id) = task
-        && survey.is_cordoned(id)
+        && cluster.is_cordoned(id)
     {
-        state::uncordon(client, &survey, id).await?;
+        state::uncordon(client, &cluster, id).await?;
         notes.push(format!("Broker {id} takes new replicas again."));
     }
-    survey = prepare::survey(client, |_| true).await?;
+    cluster = prepare::cluster(client, |_| true).await?;
     if notes.is_empty() {
-        if let Some(other) = State::load(&survey)? {
+        if let Some(other) = State::load(&cluster)? {
             let reason = format!(
                 "the unfinished command is {}; help: cancel that one",
                 other.task
@@ -241,7 +243,7 @@ async fn cancel(client: &mut Client, task: Task, format: Format) -> Result<(), C
         format,
         &notes.join("\n"),
         Outcome::Cancelled,
-        &survey,
+        &cluster,
         &[],
         &notes,
     )
@@ -251,7 +253,7 @@ fn report(
     format: Format,
     text: &str,
     outcome: Outcome,
-    survey: &Survey,
+    cluster: &ClusterState,
     moves: &[Move],
     notes: &[String],
 ) -> Result<(), CommandError> {
@@ -259,7 +261,7 @@ fn report(
         Format::Text => print(&format!("{text}\n")),
         Format::Json => print(&format!(
             "{}\n",
-            output::json(outcome, survey, moves, notes)
+            output::json(outcome, cluster, moves, notes)
         )),
     }
 }

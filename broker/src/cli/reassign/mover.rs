@@ -1,4 +1,4 @@
-//! Carries out a command. Each step surveys the cluster and does what is due, so a step that fails
+//! Carries out a command. Each step reads the cluster and does what is due, so a step that fails
 //! halfway can be repeated, by this process or by another.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -11,11 +11,11 @@ use streamgauge_protocol::error::ErrorCode;
 use super::super::ask::{call_with, parse};
 use super::super::error::CommandError;
 use super::admin::{self, Resource};
+use super::cluster_state::ClusterState;
 use super::decide::{self, Vote};
 use super::output::{Outcome, Status};
 use super::plan::{self, Move};
 use super::state::{self, Started, State, Task};
-use super::survey::Survey;
 use super::{Options, throttle};
 
 /// Sizes change under a rebalance, so it stops after this many undisturbed plans.
@@ -30,7 +30,7 @@ pub(super) enum Step {
     Blocked(String),
     /// Another process has cancelled the command or taken it over.
     Disowned(&'static str),
-    Done(Outcome, Survey),
+    Done(Outcome, ClusterState),
 }
 
 pub(super) struct Mover<'a> {
@@ -74,15 +74,15 @@ impl<'a> Mover<'a> {
     }
 
     pub async fn step(&mut self) -> Result<Step, CommandError> {
-        let survey = Survey::take(self.client).await?;
-        let stored = State::load(&survey)?.map_or_else(Vec::new, |it| it.moves);
-        match survey.defaults.get(REASSIGNMENT_OWNER) {
+        let cluster = ClusterState::take(self.client).await?;
+        let stored = State::load(&cluster)?.map_or_else(Vec::new, |it| it.moves);
+        match cluster.defaults.get(REASSIGNMENT_OWNER) {
             Some(owner) if *owner == self.owner => {
                 // The previous owner's last step may have come after the takeover.
                 let unknown = |it: &Started| self.state.moves.iter().all(|own| own.id() != it.id());
                 let adopted = stored
                     .into_iter()
-                    .filter(|it| unknown(it) && it.is_moving(&survey));
+                    .filter(|it| unknown(it) && it.is_moving(&cluster));
                 let mut adopted = Vec::from_iter(adopted);
                 self.state.moves.append(&mut adopted);
             }
@@ -90,42 +90,42 @@ impl<'a> Mover<'a> {
                 // Or the takeover has overwritten that step.
                 let moves = &mut self.state.moves;
                 moves.retain(|own| stored.iter().all(|it| it.id() != own.id()));
-                state::revert(self.client, &survey, moves).await?;
+                state::revert(self.client, &cluster, moves).await?;
                 return Ok(Step::Disowned("has been taken over by another process"));
             }
             // This process has released the state, and the response was lost.
             None if self.is_releasing => {}
             None => {
                 // The last step may have started moves that the cancellation did not see.
-                self.state.release(self.client, &survey).await?;
+                self.state.release(self.client, &cluster).await?;
                 return Ok(Step::Disowned("has been ended by another process"));
             }
         }
-        self.collect(&survey).await?;
+        self.collect(&cluster).await?;
         if self.queue.is_empty() && self.state.moves.is_empty() {
             if self.options.task != Task::Rebalance || self.plans < PLANS_MAX {
-                match decide::moves(&survey, self.options) {
+                match decide::moves(&cluster, self.options) {
                     Ok(moves) => self.queue = moves.into(),
                     Err(reason) => return Ok(Step::Blocked(reason)),
                 }
             }
             if self.queue.is_empty() {
-                return self.finish(survey).await;
+                return self.finish(cluster).await;
             }
             self.plans += 1;
         }
-        self.start(&survey).await?;
-        Ok(Step::Working(self.status(&survey)))
+        self.start(&cluster).await?;
+        Ok(Step::Working(self.status(&cluster)))
     }
 
     /// Takes the moves that have ended, in whatever way, out of the state.
-    async fn collect(&mut self, survey: &Survey) -> Result<(), ClientError> {
+    async fn collect(&mut self, cluster: &ClusterState) -> Result<(), ClientError> {
         let all = self.state.moves.iter().cloned();
-        let (moving, ended): (Vec<_>, Vec<_>) = all.partition(|it| it.is_moving(survey));
-        throttle::lift(self.client, survey, &ended).await?;
+        let (moving, ended): (Vec<_>, Vec<_>) = all.partition(|it| it.is_moving(cluster));
+        throttle::lift(self.client, cluster, &ended).await?;
         self.state.moves = moving;
         for it in ended {
-            if it.throttled.is_some() && it.is_retargeted(survey) {
+            if it.throttled.is_some() && it.is_retargeted(cluster) {
                 self.notes.insert(format!(
                     "Somebody else has reassigned {}, so its throttled replicas stay listed. \
                      kafka-reassign-partitions.sh --verify removes them.",
@@ -133,8 +133,8 @@ impl<'a> Mover<'a> {
                 ));
             }
             self.is_dirty = true;
-            match survey.partitions.get(&it.id()) {
-                Some(now) if now.replicas == it.to => self.done.push(as_move(&it, survey)),
+            match cluster.partitions.get(&it.id()) {
+                Some(now) if now.replicas == it.to => self.done.push(as_move(&it, cluster)),
                 _ => self.plans = 0,
             }
         }
@@ -143,14 +143,14 @@ impl<'a> Mover<'a> {
 
     /// Starts queued moves up to the limit. It drops those that the cluster has outdated, which
     /// the next plan replaces.
-    async fn start(&mut self, survey: &Survey) -> Result<(), ClientError> {
-        let mut brokers = survey.plan_brokers(self.options.free_percent_min);
+    async fn start(&mut self, cluster: &ClusterState) -> Result<(), ClientError> {
+        let mut brokers = cluster.plan_brokers(self.options.free_percent_min);
         let (mut targets, mut reorders) = (Vec::new(), Vec::new());
         while self.state.moves.len() < self.options.moves_max
             && reorders.len() < REORDERS_MAX
             && let Some(next) = self.queue.pop_front()
         {
-            if !admit(&next, survey, &mut brokers) {
+            if !admit(&next, cluster, &mut brokers) {
                 self.plans = 0;
                 continue;
             }
@@ -183,14 +183,14 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
-    async fn finish(&mut self, survey: Survey) -> Result<Step, CommandError> {
-        let misled = self.misled(&survey);
+    async fn finish(&mut self, cluster: ClusterState) -> Result<Step, CommandError> {
+        let misled = self.misled(&cluster);
         let waiting = if !misled.is_empty() && self.election_rounds < ELECTION_ROUNDS_MAX {
             self.election_rounds += 1;
             admin::elect(self.client, &misled).await?;
             Some("electing the preferred leaders".to_owned())
         } else if let Task::Remove(id) = self.options.task {
-            self.retire(&survey, id).await?
+            self.retire(&cluster, id).await?
         } else {
             None
         };
@@ -198,12 +198,12 @@ impl<'a> Mover<'a> {
             let note = Some(note);
             return Ok(Step::Working(Status {
                 note,
-                ..self.status(&survey)
+                ..self.status(&cluster)
             }));
         }
         let outcome = match self.options.task {
             Task::Rebalance => Outcome::Balanced,
-            Task::Remove(id) if survey.brokers.contains_key(&id) => Outcome::Drained,
+            Task::Remove(id) if cluster.brokers.contains_key(&id) => Outcome::Drained,
             Task::Remove(id) => {
                 // DescribeCluster omits the brokers that lack the client's listener.
                 let target = assignment_path(id);
@@ -214,7 +214,7 @@ impl<'a> Mover<'a> {
                          Use a --bootstrap-server on a listener that all brokers have"
                     )));
                 }
-                state::uncordon(self.client, &survey, id).await?;
+                state::uncordon(self.client, &cluster, id).await?;
                 Outcome::Removed
             }
         };
@@ -229,25 +229,29 @@ impl<'a> Mover<'a> {
             }
         }
         self.is_releasing = true;
-        self.state.release(self.client, &survey).await?;
-        Ok(Step::Done(outcome, survey))
+        self.state.release(self.client, &cluster).await?;
+        Ok(Step::Done(outcome, cluster))
     }
 
     /// The partitions that this command should hand to their preferred leaders.
-    fn misled(&self, survey: &Survey) -> Vec<TopicPartition> {
+    fn misled(&self, cluster: &ClusterState) -> Vec<TopicPartition> {
         let moved = BTreeSet::from_iter(self.done.iter().map(|it| &it.partition));
         let own = |id: &&TopicPartition| self.options.task == Task::Rebalance || moved.contains(id);
-        survey.misled().filter(own).cloned().collect()
+        cluster.misled().filter(own).cloned().collect()
     }
 
     /// Moves the broker's vote, and unregisters the broker if it is down. Returns what there is to
     /// wait for.
-    async fn retire(&mut self, survey: &Survey, id: i32) -> Result<Option<String>, CommandError> {
-        if !survey.brokers.contains_key(&id) {
+    async fn retire(
+        &mut self,
+        cluster: &ClusterState,
+        id: i32,
+    ) -> Result<Option<String>, CommandError> {
+        if !cluster.brokers.contains_key(&id) {
             return Ok(None);
         }
         let quorum = admin::quorum(self.client).await?;
-        let brokers = survey.plan_brokers(0);
+        let brokers = cluster.plan_brokers(0);
         let (note, result) = match decide::vote(&brokers, &quorum, id, self.state.voters) {
             Err(reason) => return Ok(Some(reason)),
             Ok(Vote::PassTo(next)) => {
@@ -263,8 +267,8 @@ impl<'a> Mover<'a> {
             Ok(Vote::None) => {
                 let body = call_with(self.client, "GET", &assignment_path(id), None).await?;
                 let assigned: Assigned = parse(&body)?;
-                let remains = decide::remains(&assigned, id, survey.is_up(id));
-                if remains.is_some() || survey.is_up(id) {
+                let remains = decide::remains(&assigned, id, cluster.is_up(id));
+                if remains.is_some() || cluster.is_up(id) {
                     return Ok(remains);
                 }
                 let unregistered = admin::unregister(self.client, id).await;
@@ -291,12 +295,12 @@ impl<'a> Mover<'a> {
         }
     }
 
-    fn status(&self, survey: &Survey) -> Status {
-        let started = Vec::from_iter(self.state.moves.iter().map(|it| as_move(it, survey)));
+    fn status(&self, cluster: &ClusterState) -> Status {
+        let started = Vec::from_iter(self.state.moves.iter().map(|it| as_move(it, cluster)));
         let all = || self.done.iter().chain(&started).chain(&self.queue);
         let lacking = started.iter().flat_map(|it| {
             it.adding()
-                .map(move |broker| survey.lacking_bytes(&it.partition, broker))
+                .map(move |broker| cluster.lacking_bytes(&it.partition, broker))
         });
         Status {
             moves_done: self.done.len(),
@@ -305,7 +309,7 @@ impl<'a> Mover<'a> {
             bytes_left: lacking
                 .chain(self.queue.iter().map(Move::copied_bytes))
                 .sum(),
-            note: started.iter().find_map(|it| hindrance(it, survey)),
+            note: started.iter().find_map(|it| hindrance(it, cluster)),
         }
     }
 }
@@ -316,10 +320,10 @@ fn assignment_path(id: i32) -> String {
     format!("/api/brokers/{id}/assignment")
 }
 
-fn as_move(started: &Started, survey: &Survey) -> Move {
+fn as_move(started: &Started, cluster: &ClusterState) -> Move {
     let partition = started.id();
     Move {
-        bytes: survey.partitions.get(&partition).map_or(0, |it| it.bytes),
+        bytes: cluster.partitions.get(&partition).map_or(0, |it| it.bytes),
         partition,
         from: started.from.clone(),
         to: started.to.clone(),
@@ -327,8 +331,8 @@ fn as_move(started: &Started, survey: &Survey) -> Move {
 }
 
 /// Whether a planned move is still possible. If so, reserves disk space on its new brokers.
-fn admit(next: &Move, survey: &Survey, brokers: &mut [plan::Broker]) -> bool {
-    let Some(now) = survey.partitions.get(&next.partition) else {
+fn admit(next: &Move, cluster: &ClusterState, brokers: &mut [plan::Broker]) -> bool {
+    let Some(now) = cluster.partitions.get(&next.partition) else {
         return false;
     };
     let takes = |it: &plan::Broker| it.takes_replicas() && plan::fits(now.bytes, it.room);
@@ -345,11 +349,11 @@ fn admit(next: &Move, survey: &Survey, brokers: &mut [plan::Broker]) -> bool {
     is_possible
 }
 
-fn hindrance(started: &Move, survey: &Survey) -> Option<String> {
+fn hindrance(started: &Move, cluster: &ClusterState) -> Option<String> {
     let id = &started.partition;
-    if survey.partitions.get(id)?.leader.is_none() {
+    if cluster.partitions.get(id)?.leader.is_none() {
         return Some(format!("{id} has no leader"));
     }
-    let down = started.to.iter().find(|broker| !survey.is_up(**broker))?;
+    let down = started.to.iter().find(|broker| !cluster.is_up(**broker))?;
     Some(format!("broker {down}, a target of {id}, is down"))
 }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::super::terminal::{or_dash, printable, table};
 use super::super::topic::row;
+use super::cluster_state::ClusterState;
 use super::plan::Move;
-use super::survey::Survey;
 
 /// The time between two progress lines if stderr is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -46,10 +46,10 @@ struct Share {
 }
 
 /// The broker's share after `moves`.
-fn share(survey: &Survey, moves: &[Move], broker: i32) -> Share {
+fn share(cluster: &ClusterState, moves: &[Move], broker: i32) -> Share {
     let targets: HashMap<_, _> = moves.iter().map(|it| (&it.partition, &it.to)).collect();
     let mut share = Share::default();
-    for (id, partition) in &survey.partitions {
+    for (id, partition) in &cluster.partitions {
         let replicas = targets.get(id).copied().unwrap_or(&partition.replicas);
         if replicas.contains(&broker) {
             share.replicas += 1;
@@ -61,7 +61,7 @@ fn share(survey: &Survey, moves: &[Move], broker: i32) -> Share {
 }
 
 /// Each broker now and after the moves, and their sum.
-pub(super) fn plan_text(survey: &Survey, moves: &[Move]) -> String {
+pub(super) fn plan_text(cluster: &ClusterState, moves: &[Move]) -> String {
     let change = |old: String, new: String| match old == new {
         true => old,
         false => format!("{old} -> {new}"),
@@ -69,9 +69,9 @@ pub(super) fn plan_text(survey: &Survey, moves: &[Move]) -> String {
     let mut rows = vec![row([
         "BROKER", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE",
     ])];
-    for (&id, broker) in &survey.brokers {
-        let (old, new) = (share(survey, &[], id), share(survey, moves, id));
-        let state = match (broker.is_up, survey.is_cordoned(id)) {
+    for (&id, broker) in &cluster.brokers {
+        let (old, new) = (share(cluster, &[], id), share(cluster, moves, id));
+        let state = match (broker.is_up, cluster.is_cordoned(id)) {
             (false, _) => "down",
             (true, true) => "cordoned",
             (true, false) => "up",
@@ -117,18 +117,23 @@ pub(super) fn moves_text(moves: &[Move]) -> String {
 }
 
 /// `moves` are the planned ones for a dry run, and otherwise those that are complete.
-pub(super) fn json(outcome: Outcome, survey: &Survey, moves: &[Move], notes: &[String]) -> Value {
+pub(super) fn json(
+    outcome: Outcome,
+    cluster: &ClusterState,
+    moves: &[Move],
+    notes: &[String],
+) -> Value {
     let pending = if outcome == Outcome::Planned {
         moves
     } else {
         &[]
     };
-    let brokers = survey.brokers.iter().map(|(&id, broker)| {
+    let brokers = cluster.brokers.iter().map(|(&id, broker)| {
         let Share {
             replicas,
             leaders,
             bytes,
-        } = share(survey, pending, id);
+        } = share(cluster, pending, id);
         json!({
             "id": id, "rack": broker.rack, "up": broker.is_up,
             "replicas": replicas, "leaders": leaders, "bytes": bytes,

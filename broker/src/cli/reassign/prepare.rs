@@ -8,10 +8,10 @@ use streamgauge_config::CORDONED_BROKERS;
 
 use super::super::error::CommandError;
 use super::admin::{self, Resource};
+use super::cluster_state::ClusterState;
 use super::decide::{self, Vote};
 use super::plan::Move;
 use super::state::{State, Task};
-use super::survey::Survey;
 use super::throttle::{RATES, elements};
 use super::{Options, STEP_INTERVAL, is_transient};
 
@@ -20,23 +20,24 @@ const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const FOUNDERS: &str = "controller.quorum.voters";
 
 pub(super) struct Prepared {
-    pub survey: Survey,
+    pub cluster: ClusterState,
     pub state: State,
     pub moves: Vec<Move>,
     /// What the operator should know besides the moves.
     pub notes: Vec<String>,
 }
 
-/// Takes a survey, with retries. `is_settled` tells whether it is worth waiting for a later one.
-pub(super) async fn survey(
+/// Reads the cluster state, with retries. `is_settled` tells whether it is worth waiting for a
+/// later one.
+pub(super) async fn cluster(
     client: &mut Client,
-    is_settled: impl Fn(&Survey) -> bool,
-) -> Result<Survey, CommandError> {
+    is_settled: impl Fn(&ClusterState) -> bool,
+) -> Result<ClusterState, CommandError> {
     let begun = Instant::now();
     loop {
         let may_wait = begun.elapsed() < SETTLE_TIME_MAX;
-        match Survey::take(client).await {
-            Ok(survey) if may_wait && !is_settled(&survey) => {}
+        match ClusterState::take(client).await {
+            Ok(cluster) if may_wait && !is_settled(&cluster) => {}
             Err(error) if may_wait && is_transient(&error) => {}
             result => return Ok(result?),
         }
@@ -49,14 +50,14 @@ pub(super) async fn prepare(
     options: &Options,
 ) -> Result<Prepared, CommandError> {
     let task = options.task;
-    let survey = survey(client, |survey| match task {
-        Task::Remove(id) => decide::leaderless(survey, id).is_none(),
+    let cluster = cluster(client, |cluster| match task {
+        Task::Remove(id) => decide::leaderless(cluster, id).is_none(),
         Task::Rebalance => true,
     })
     .await?;
     let quorum = admin::quorum(client).await?;
     let mut notes = Vec::new();
-    let state = match State::load(&survey)? {
+    let state = match State::load(&cluster)? {
         Some(state) if state.task != task => {
             return Err(CommandError::Refused(format!(
                 "{} is unfinished. Let it finish, run it again, or run it with --cancel",
@@ -74,7 +75,7 @@ pub(super) async fn prepare(
         }
         None => {
             if let Task::Remove(id) = task
-                && !survey.brokers.contains_key(&id)
+                && !cluster.brokers.contains_key(&id)
             {
                 return Err(CommandError::Refused(format!(
                     "broker {id} is not registered; help: run `streamgauge broker list`"
@@ -84,8 +85,8 @@ pub(super) async fn prepare(
         }
     };
     let refuse = |reason| CommandError::Refused(format!("{reason}. Nothing was changed."));
-    let moves = decide::moves(&survey, options).map_err(refuse)?;
-    let brokers = survey.plan_brokers(options.free_percent_min);
+    let moves = decide::moves(&cluster, options).map_err(refuse)?;
+    let brokers = cluster.plan_brokers(options.free_percent_min);
     if let Task::Remove(id) = task {
         match decide::vote(&brokers, &quorum, id, state.voters).map_err(refuse)? {
             Vote::PassTo(next) => {
@@ -113,17 +114,17 @@ pub(super) async fn prepare(
             ));
         }
     }
-    let moving = survey
+    let moving = cluster
         .partitions
         .values()
         .filter(|it| it.reassignment.is_some());
-    let own = state.moves.iter().filter(|it| it.is_moving(&survey));
+    let own = state.moves.iter().filter(|it| it.is_moving(&cluster));
     if let others @ 1.. = moving.count().saturating_sub(own.count()) {
         notes.push(format!(
             "Reassignments by others, which are left alone: {others}."
         ));
     }
-    check_brokers(client, &survey, &state, options, &mut notes).await?;
+    check_brokers(client, &cluster, &state, options, &mut notes).await?;
     if options.throttle.or(state.throttle).is_some() {
         notes.push(
             "The throttle also applies to replicas that topics already list as throttled."
@@ -131,7 +132,7 @@ pub(super) async fn prepare(
         );
     }
     Ok(Prepared {
-        survey,
+        cluster,
         state,
         moves,
         notes,
@@ -141,7 +142,7 @@ pub(super) async fn prepare(
 /// Checks the versions of the running brokers, and notes the settings that affect the command.
 async fn check_brokers(
     client: &mut Client,
-    survey: &Survey,
+    cluster: &ClusterState,
     state: &State,
     options: &Options,
     notes: &mut Vec<String>,
@@ -154,16 +155,16 @@ async fn check_brokers(
         }));
     };
     for (side, name) in RATES.into_iter().enumerate() {
-        let rate = survey.defaults.get(name);
+        let rate = cluster.defaults.get(name);
         note_rate(
             "The cluster",
             name,
-            rate.filter(|_| !state.owns_rate(survey, side)),
+            rate.filter(|_| !state.owns_rate(cluster, side)),
         );
     }
     let names = [RATES[0], RATES[1], CORDONED_BROKERS, FOUNDERS];
     let mut founders = BTreeSet::<i32>::new();
-    for &id in survey.brokers.keys().filter(|id| survey.is_up(**id)) {
+    for &id in cluster.brokers.keys().filter(|id| cluster.is_up(**id)) {
         let configs = admin::configs(client, Resource::Broker(id), &names).await?;
         if !configs.contains_key(CORDONED_BROKERS) {
             return Err(CommandError::Refused(format!(
@@ -177,7 +178,7 @@ async fn check_brokers(
         let listed = elements(configs.get(FOUNDERS));
         founders.extend(listed.filter_map(|it| it.split_once('@')?.0.parse::<i32>().ok()));
     }
-    founders.retain(|id| survey.brokers.contains_key(id));
+    founders.retain(|id| cluster.brokers.contains_key(id));
     if let Task::Remove(id) = options.task
         && founders == BTreeSet::from([id])
     {

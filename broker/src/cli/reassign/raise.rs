@@ -6,8 +6,8 @@ use streamgauge_client::Client;
 use streamgauge_engine::message::with_help;
 
 use super::super::error::CommandError;
+use super::cluster_state::ClusterState;
 use super::plan::{Broker, Partition, fits};
-use super::survey::Survey;
 use super::{FREE_PERCENT_MIN, admin};
 
 /// Returns the number of partitions that get more replicas.
@@ -17,9 +17,9 @@ pub(in crate::cli) async fn raise(
     factor: usize,
 ) -> Result<usize, CommandError> {
     client.describe_topic(topic).await?;
-    let survey = Survey::take(client).await?;
-    let mut brokers = survey.plan_brokers(FREE_PERCENT_MIN);
-    let grown = plan(&mut brokers, survey.plan_partitions(), topic, factor);
+    let cluster = ClusterState::take(client).await?;
+    let mut brokers = cluster.plan_brokers(FREE_PERCENT_MIN);
+    let grown = plan(&mut brokers, cluster.plan_partitions(), topic, factor);
     let grown = grown.map_err(CommandError::Refused)?.into_iter();
     let targets = Vec::from_iter(grown.map(|it| (it.id, Some(it.replicas))));
     admin::reassign(client, &targets, true).await?;

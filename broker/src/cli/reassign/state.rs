@@ -2,7 +2,8 @@
 //! each change, so that any later run can continue or undo it, and tell it from others' changes.
 //!
 //! A separate setting names the process that owns the state. That process writes it only once, so
-//! it cannot overwrite a takeover or a cancellation, and notices either in its next survey.
+//! it cannot overwrite a takeover or a cancellation, and notices either in its next read of the
+//! cluster state.
 
 use std::fmt;
 
@@ -12,7 +13,7 @@ use streamgauge_config::{CORDONED_BROKERS, REASSIGNMENT_OWNER, REASSIGNMENT_STAT
 
 use super::super::error::CommandError;
 use super::admin::{self, Edit, Edits, Resource};
-use super::survey::Survey;
+use super::cluster_state::ClusterState;
 use super::throttle::{self, RATES};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,14 +61,14 @@ impl Started {
         TopicPartition::new(&self.topic, self.partition)
     }
 
-    pub fn is_moving(&self, survey: &Survey) -> bool {
-        survey.moving_to(&self.id(), &self.to).is_some()
+    pub fn is_moving(&self, cluster: &ClusterState) -> bool {
+        cluster.moving_to(&self.id(), &self.to).is_some()
     }
 
     /// Whether the partition is being reassigned to another target.
-    pub fn is_retargeted(&self, survey: &Survey) -> bool {
-        let now = survey.partitions.get(&self.id());
-        now.is_some_and(|it| it.reassignment.is_some()) && !self.is_moving(survey)
+    pub fn is_retargeted(&self, cluster: &ClusterState) -> bool {
+        let now = cluster.partitions.get(&self.id());
+        now.is_some_and(|it| it.reassignment.is_some()) && !self.is_moving(cluster)
     }
 }
 
@@ -82,8 +83,8 @@ impl State {
         }
     }
 
-    pub fn load(survey: &Survey) -> Result<Option<State>, CommandError> {
-        let text = survey.defaults.get(REASSIGNMENT_STATE);
+    pub fn load(cluster: &ClusterState) -> Result<Option<State>, CommandError> {
+        let text = cluster.defaults.get(REASSIGNMENT_STATE);
         let state = text.map(|text| serde_json::from_str(text)).transpose();
         state.map_err(|error| {
             CommandError::Refused(format!(
@@ -94,17 +95,17 @@ impl State {
     }
 
     /// Whether the default rate at this position of [`RATES`] still has this command's value.
-    pub fn owns_rate(&self, survey: &Survey, side: usize) -> bool {
+    pub fn owns_rate(&self, cluster: &ClusterState, side: usize) -> bool {
         let own = self.throttle.map(|rate| rate.to_string());
-        self.owns_rates[side] && survey.defaults.get(RATES[side]) == own.as_ref()
+        self.owns_rates[side] && cluster.defaults.get(RATES[side]) == own.as_ref()
     }
 
     /// The edits that make `owner` the process that runs the command, with a new rate if given.
-    pub fn claim(&mut self, survey: &Survey, owner: &str, throttle: Option<u64>) -> Edits {
+    pub fn claim(&mut self, cluster: &ClusterState, owner: &str, throttle: Option<u64>) -> Edits {
         let mut edits = vec![(REASSIGNMENT_OWNER, Edit::Set(owner.to_owned()))];
         if let Some(rate) = throttle {
             for (side, name) in RATES.into_iter().enumerate() {
-                let is_free = !survey.defaults.contains_key(name) || self.owns_rate(survey, side);
+                let is_free = !cluster.defaults.contains_key(name) || self.owns_rate(cluster, side);
                 self.owns_rates[side] = is_free;
                 edits.extend(is_free.then(|| (name, Edit::Set(rate.to_string()))));
             }
@@ -124,9 +125,13 @@ impl State {
     }
 
     /// Cancels the command's reassignments, and removes its throttles and its state.
-    pub async fn release(&self, client: &mut Client, survey: &Survey) -> Result<(), ClientError> {
-        revert(client, survey, &self.moves).await?;
-        let rates = (0..2).filter(|side| self.owns_rate(survey, *side));
+    pub async fn release(
+        &self,
+        client: &mut Client,
+        cluster: &ClusterState,
+    ) -> Result<(), ClientError> {
+        revert(client, cluster, &self.moves).await?;
+        let rates = (0..2).filter(|side| self.owns_rate(cluster, *side));
         let names = rates.map(|side| RATES[side]);
         let names = names.chain([REASSIGNMENT_OWNER, REASSIGNMENT_STATE]);
         let edits = Vec::from_iter(names.map(|name| (name, Edit::Delete)));
@@ -137,25 +142,25 @@ impl State {
 /// Cancels those of the moves that are in progress, and lifts the throttles of all.
 pub(super) async fn revert(
     client: &mut Client,
-    survey: &Survey,
+    cluster: &ClusterState,
     moves: &[Started],
 ) -> Result<(), ClientError> {
-    let moving = moves.iter().filter(|it| it.is_moving(survey));
+    let moving = moves.iter().filter(|it| it.is_moving(cluster));
     admin::reassign(
         client,
         &Vec::from_iter(moving.map(|it| (it.id(), None))),
         false,
     )
     .await?;
-    throttle::lift(client, survey, moves).await
+    throttle::lift(client, cluster, moves).await
 }
 
 pub(super) async fn uncordon(
     client: &mut Client,
-    survey: &Survey,
+    cluster: &ClusterState,
     id: i32,
 ) -> Result<(), ClientError> {
-    match throttle::without(survey.defaults.get(CORDONED_BROKERS), &[id.to_string()]) {
+    match throttle::without(cluster.defaults.get(CORDONED_BROKERS), &[id.to_string()]) {
         Some(edit) => {
             admin::alter(client, Resource::Defaults, vec![(CORDONED_BROKERS, edit)]).await
         }

@@ -11,8 +11,8 @@ use streamgauge_config::{ConfigMap, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RA
 use streamgauge_protocol::error::ErrorCode;
 
 use super::admin::{self, Edit, Edits, Resource};
+use super::cluster_state::ClusterState;
 use super::state::Started;
-use super::survey::Survey;
 
 pub(super) const RATES: [&str; 2] = [LEADER_THROTTLED_RATE, FOLLOWER_THROTTLED_RATE];
 const LISTS: [&str; 2] = [
@@ -49,10 +49,15 @@ pub(super) async fn impose(client: &mut Client, moves: &[Started]) -> Result<(),
 /// Skips partitions that somebody else has retargeted, whose throttle may have the same elements.
 pub(super) async fn lift(
     client: &mut Client,
-    survey: &Survey,
+    cluster: &ClusterState,
     moves: &[Started],
 ) -> Result<(), ClientError> {
-    let own = Vec::from_iter(moves.iter().filter(|it| !it.is_retargeted(survey)).cloned());
+    let own = Vec::from_iter(
+        moves
+            .iter()
+            .filter(|it| !it.is_retargeted(cluster))
+            .cloned(),
+    );
     edit(client, &own, without).await
 }
 

@@ -15,7 +15,7 @@ use crate::images;
 use crate::manifest::{self, Manifest};
 use crate::names::Folder;
 use crate::store::Store;
-use crate::survey::{Survey, load_page};
+use crate::store_check::{StoreCheck, load_page};
 
 pub const PARTITIONS_AT_ONCE: usize = 16;
 const EARLIER_MANIFESTS_MAX: usize = 64;
@@ -147,7 +147,7 @@ async fn examine(
         return Ok(None);
     }
     let folder = Folder::of(key, remote);
-    let mut objects = Survey::of(store, folder, remote).await?.objects;
+    let mut objects = StoreCheck::of(store, folder, remote).await?.objects;
     objects.retain(|(object, _)| object.end_offset > remote.start_offset);
     if let Some(tail) = remote.tail.take() {
         remote.extents.push(tail);

@@ -12,7 +12,7 @@ use crate::document;
 use crate::names::Folder;
 use crate::object::Index;
 use crate::store::Store;
-use crate::survey::load_page;
+use crate::store_check::load_page;
 
 /// The marker of a transaction may lie after the last object. So aborted batches lose their
 /// records, and the others count as written outside of a transaction.

@@ -23,7 +23,7 @@ use crate::names::{Folder, random_id};
 use crate::object::{Object, Sizes};
 use crate::points::point::{self, Keeping, SavePoint, SavedLog, SavedTopic};
 use crate::store::Store;
-use crate::survey::Survey;
+use crate::store_check::StoreCheck;
 
 const CANDIDATES_MAX: usize = 16;
 const STATE_LOST: &str = "the job cannot go on from the save point, since the store lacks some of \
@@ -321,7 +321,7 @@ pub async fn cut(
     end_offset: i64,
 ) -> Result<(), String> {
     let folder = Folder::of(key, remote);
-    let objects = Survey::of(store, folder, remote).await?.objects;
+    let objects = StoreCheck::of(store, folder, remote).await?.objects;
     if let Some((last, _)) = objects.into_iter().find(|it| it.0.end_offset > end_offset) {
         cut_before(store, folder, remote, last).await?;
         let mut batches =

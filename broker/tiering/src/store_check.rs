@@ -8,7 +8,7 @@ use crate::names::{Folder, sequence_of};
 use crate::store::Store;
 use crate::tree::{self, Page};
 
-pub struct Survey {
+pub struct StoreCheck {
     /// The state's objects in order, each with whether it exists. A page that does not exist stands
     /// for its objects.
     pub objects: Vec<(Extent, bool)>,
@@ -16,7 +16,7 @@ pub struct Survey {
     pub orphans: Vec<String>,
 }
 
-impl Survey {
+impl StoreCheck {
     pub async fn of(store: &dyn Store, folder: Folder, remote: &RemoteLog) -> Result<Self, String> {
         let mut listed = BTreeSet::from_iter(store.list(&folder.path()).await?);
         let (mut stack, mut objects) = (remote.extents.clone(), Vec::new());

@@ -14,7 +14,7 @@ use super::admin::{self, Resource, check};
 use super::plan;
 use super::throttle::{RATES, elements};
 
-pub(super) struct Survey {
+pub(super) struct ClusterState {
     /// All that are registered.
     pub brokers: BTreeMap<i32, BrokerState>,
     pub partitions: BTreeMap<TopicPartition, PartitionState>,
@@ -45,8 +45,8 @@ pub(super) struct Reassignment {
     pub adding: Vec<i32>,
 }
 
-impl Survey {
-    pub async fn take(client: &mut Client) -> Result<Survey, ClientError> {
+impl ClusterState {
+    pub async fn take(client: &mut Client) -> Result<ClusterState, ClientError> {
         // Finds the current controller.
         client.metadata(Some(&[])).await?;
         // A partition lists extra replicas while it moves. So it counts as moving if it does so
@@ -77,13 +77,13 @@ impl Survey {
         }
         let own = [CORDONED_BROKERS, REASSIGNMENT_OWNER, REASSIGNMENT_STATE];
         let names = [&own[..], &RATES].concat();
-        let survey = Survey {
+        let cluster = ClusterState {
             brokers,
             partitions,
             defaults: admin::configs(client, Resource::Defaults, &names).await?,
         };
-        survey.check_complete(client).await?;
-        Ok(survey)
+        cluster.check_complete(client).await?;
+        Ok(cluster)
     }
 
     /// Metadata silently leaves out the topics that the caller may not describe.
