@@ -153,7 +153,7 @@ fn apply_warns_of_receivers_that_the_file_lacks() {
 }
 
 #[test]
-fn mistakes_in_the_receivers_are_named_at_start() {
+fn errors_in_the_receivers_are_named_at_start() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("receivers.yaml");
     let text = "receivers:\n  ops: { slack: { url_file: nowhere } }\n  am: {}\n";

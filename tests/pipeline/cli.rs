@@ -19,7 +19,7 @@ aggregate:
 ";
 
 #[test]
-fn validate_takes_a_good_file_and_names_every_mistake_of_a_bad_one() {
+fn validate_takes_a_good_file_and_names_every_error_of_a_bad_one() {
     let good = cli(
         &["validate", "-f", &orders_yaml().display().to_string()],
         "",
@@ -32,15 +32,15 @@ fn validate_takes_a_good_file_and_names_every_mistake_of_a_bad_one() {
     let refused = cli(&["validate", "-f", &bad.display().to_string()], "");
     assert!(!refused.status.success(), "a bad file was taken");
     let said = refused.stdout + &refused.stderr;
-    for (mistake, hint) in [
+    for (error, hint) in [
         ("tiem", "time"),
         ("jsn", "json"),
         ("fortnight", "tumbling"),
         ("summ", "sum"),
     ] {
         assert!(
-            said.contains(mistake) && said.contains(hint),
-            "nothing of {mistake} and {hint} in:\n{said}"
+            said.contains(error) && said.contains(hint),
+            "nothing of {error} and {hint} in:\n{said}"
         );
     }
     assert!(

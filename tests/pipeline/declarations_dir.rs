@@ -25,10 +25,10 @@ fn a_broker_applies_its_declarations_at_each_start_and_names_bad_files() {
     let mut broker = Broker::start_with("declarations-dir", &[&setting]);
 
     wait_for(&broker, "retention.bytes: 10737418240");
-    let mistake = poll(TIME_MAX, || {
+    let error = poll(TIME_MAX, || {
         broker.log_tail().contains("bad.yaml:1:1").then_some(())
     });
-    assert!(mistake.is_some(), "{}", broker.log_tail());
+    assert!(error.is_some(), "{}", broker.log_tail());
 
     // Unchanged ones are left alone, and changed ones are changed.
     broker.stop();

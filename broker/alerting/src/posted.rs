@@ -96,7 +96,7 @@ pub struct Posting {
 /// The reply to a sender about the alerts of its request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
-    /// The index of each invalid alert, and its mistake.
+    /// The index of each invalid alert, and its error.
     pub invalid: Vec<(usize, String)>,
     /// The number of new alerts that found no room.
     pub left_out: usize,

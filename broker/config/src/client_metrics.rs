@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_get_kafkas_messages() {
+    fn errors_get_kafkas_messages() {
         let illegal = |text: &str| {
             SubscriptionError::Config(format!("Illegal client matching pattern: {text}"))
         };

@@ -238,7 +238,7 @@ impl ConfigLoader {
     }
 
     fn set(&mut self, key: &str, value: &str, origin: Origin) {
-        // Kafka's defaults do not apply to flags like `--peers`, where an empty value is a mistake.
+        // Kafka's defaults do not apply to flags like `--peers`, where an empty value is an error.
         let is_own_flag = matches!(&origin, Origin::Flag { name } if name != "--set");
         if kafka::may_ignore(key, value) && !(is_own_flag && find(key).is_some()) {
             let text = value.to_owned();

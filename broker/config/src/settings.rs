@@ -161,7 +161,7 @@ impl StaticSettings {
     /// The value in force: the one that was given, or else the default; `None` if there is neither.
     ///
     /// # Panics
-    /// If `name` is not in the table, which is a mistake in this program.
+    /// If `name` is not in the table, which is a bug.
     pub fn value(&self, name: &str) -> Option<ConfigValue> {
         let definition = broker_definition(name)
             .unwrap_or_else(|| panic!("{name} is not in the table of broker settings"));

@@ -243,7 +243,7 @@ fn flags_win_over_environment_over_file_over_program() {
 }
 
 #[test]
-fn every_mistake_is_reported_at_once_with_its_place() {
+fn every_error_is_reported_at_once_with_its_place() {
     let error = load(
         "num.partition: 3\nlog.dirs: /a\nlog:\n  dirs: /b\nnode.id: x\nlisteners: [foo, SSL://:1]\ngroup.min.session.timeout.ms: 2000000\n",
     )

@@ -189,7 +189,7 @@ impl TopicConfig {
     /// reasons are returned.
     ///
     /// # Panics
-    /// If a default in the table is not valid, which is a mistake in this program.
+    /// If a default in the table is not valid, which is a bug.
     pub fn resolve_valid(
         overrides: &ConfigMap,
         layers: &BrokerLayers<'_>,

@@ -192,7 +192,7 @@ fn unchecked_reset(from: &Position, is_forced: bool) -> (String, String) {
     (AGGREGATION_RESET.to_owned(), reset.to_string())
 }
 
-/// The harm for which the broker refuses the reset in a change. Mistakes in the declaration are
+/// The harm for which the broker refuses the reset in a change. Errors in the declaration are
 /// left to the validation of all changes, since they may depend on each other.
 async fn harm_by_broker(client: &mut Client, change: &TopicChange) -> Option<String> {
     match submit(client, change, true).await {

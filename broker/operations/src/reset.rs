@@ -64,7 +64,7 @@ impl Recomputation {
         is_adopted: bool,
     ) -> Result<Recomputation, ClientError> {
         let retained = Retained::of(client, old, new).await?;
-        // The broker refuses a declaration with mistakes.
+        // The broker refuses a declaration with errors.
         let plans = retained.plans.each_ref();
         let results = plans.map(|it| it.as_ref().map_or(Results::Windows, Results::of));
         let written_to_ms = match written_to_ms(&retained) {

@@ -22,7 +22,7 @@ pub struct Retained {
     /// `None` if the broker does not tell it.
     pub status: Option<JobStatus>,
     pub shortfall: Option<Shortfall>,
-    /// Of the running declaration and of the next, unless they have mistakes.
+    /// Of the running declaration and of the next, unless they have errors.
     pub plans: [Option<Plan>; 2],
 }
 

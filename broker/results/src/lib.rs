@@ -106,8 +106,11 @@ pub enum ResultsError {
     HasAlerts(String),
     #[error("topic {0} has single records, and no results of windows; another job can count them")]
     HasRecords(String),
-    #[error("the declaration of topic {topic} has errors: {mistakes}")]
-    Declaration { topic: String, mistakes: String },
+    #[error("the declaration of topic {topic} has errors: {validation_errors}")]
+    Declaration {
+        topic: String,
+        validation_errors: String,
+    },
     #[error("the rows of topic {0} are still being read; try again")]
     Loading(String),
     #[error("topic {0} has too many rows for this request; read it with a Kafka consumer")]

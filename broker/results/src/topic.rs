@@ -64,9 +64,9 @@ impl ResultTopic {
         let plan = compiled.map_err(|failure| match failure {
             // Only alert rules need their source.
             CompileFailure::NoSource(_) => ResultsError::HasAlerts(derived.name.clone()),
-            CompileFailure::Mistakes(mistakes) => ResultsError::Declaration {
+            CompileFailure::Invalid(validation_errors) => ResultsError::Declaration {
                 topic: derived.name.clone(),
-                mistakes,
+                validation_errors,
             },
         })?;
         let front = derived.versions.front();

@@ -55,12 +55,12 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
         Some(topic) => {
             let mut client = args.connect.connect_briefly().await?;
             let text = declaration_of(&mut client, topic).await?;
-            let has_mistakes = |_| {
+            let has_errors = |_| {
                 CommandError::Refused(format!(
                     "the declaration has errors; help: run `streamgauge job describe {topic}`"
                 ))
             };
-            let declarations = Declaration::parse_all(&text, topic).map_err(has_mistakes)?;
+            let declarations = Declaration::parse_all(&text, topic).map_err(has_errors)?;
             (
                 Sources::look_up(&mut client, &declarations).await,
                 declarations,

@@ -16,7 +16,7 @@ pub(super) enum CommandError {
     Io { what: String, source: io::Error },
     #[error("{0}")]
     Refused(String),
-    /// Every mistake has been reported already.
+    /// Every error has been reported already.
     #[error("failed")]
     Reported,
     /// An error of `diff`, whose exit code 1 means that there are differences.

@@ -56,7 +56,7 @@ pub(super) async fn run(
         ));
     }
     // For example, a stored rule may name a column that its job has lost.
-    for error in Declared::read(std::slice::from_ref(directory)).mistakes {
+    for error in Declared::read(std::slice::from_ref(directory)).validation_errors {
         report::warn(format!("apply would refuse this: {error}"));
     }
     print(&written)

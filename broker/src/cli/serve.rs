@@ -169,7 +169,7 @@ fn is_meant_instead(volume: &Path, default: &Path) -> bool {
         && !default.join("meta.properties").exists()
 }
 
-/// Returns the settings, or prints every mistake to stderr.
+/// Returns the settings, or prints every error to stderr.
 pub(super) fn finish(loader: ConfigLoader) -> Result<BrokerConfig, CommandError> {
     loader.finish(&local_hostname()).map_err(|error| {
         for problem in error.problems {

@@ -42,7 +42,7 @@ const LINES_BEFORE: usize = 3;
 const INDENT: usize = 2;
 
 impl StatementArgs {
-    /// The declaration; `None` if no statement is given. Every mistake goes to stderr, with its
+    /// The declaration; `None` if no statement is given. Every error goes to stderr, with its
     /// place in the statement.
     pub(super) fn declaration(&self) -> Result<Option<Declaration>, CommandError> {
         let (Some(statement), Some(topic)) = (&self.statement, &self.topic) else {
@@ -62,9 +62,9 @@ impl StatementArgs {
                 }
                 Ok(declarations.into_iter().next())
             }
-            Err(mistakes) => {
-                for mistake in mistakes {
-                    report(&in_arguments(mistake, statement));
+            Err(validation_errors) => {
+                for error in validation_errors {
+                    report(&in_arguments(error, statement));
                 }
                 Err(CommandError::Reported)
             }
@@ -103,16 +103,16 @@ fn sources(job: &Declaration, format: &str) -> String {
     }
 }
 
-/// The mistake with its place in the statement, or else with the option that has it.
-fn in_arguments(mut mistake: Diagnostic, statement: &str) -> Message {
-    let is_of_format = mistake.field.contains(".format");
-    if mistake.line > LINES_BEFORE && !is_of_format {
-        mistake.line -= LINES_BEFORE;
-        mistake.column = mistake.column.saturating_sub(INDENT).max(1);
-        mistake.field.clear();
-        return Message::located(Severity::Error, &mistake, statement);
+/// The error with its place in the statement, or else with the option that has it.
+fn in_arguments(mut error: Diagnostic, statement: &str) -> Message {
+    let is_of_format = error.field.contains(".format");
+    if error.line > LINES_BEFORE && !is_of_format {
+        error.line -= LINES_BEFORE;
+        error.column = error.column.saturating_sub(INDENT).max(1);
+        error.field.clear();
+        return Message::located(Severity::Error, &error, statement);
     }
-    let option = match mistake.field.as_str() {
+    let option = match error.field.as_str() {
         "topic" => "--topic",
         "time.unit" => "--time-unit",
         "time.max_out_of_orderness" => "--max-out-of-orderness",
@@ -120,8 +120,8 @@ fn in_arguments(mut mistake: Diagnostic, statement: &str) -> Message {
         _ => "-e",
     };
     Message {
-        help: mistake.suggestion,
-        ..Message::error(mistake.reason).about(option)
+        help: error.suggestion,
+        ..Message::error(error.reason).about(option)
     }
 }
 
@@ -173,12 +173,12 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_their_place_in_the_statement_or_name_the_option() {
+    fn errors_have_their_place_in_the_statement_or_name_the_option() {
         let told = |arguments: StatementArgs| {
             let statement = arguments.statement.clone().unwrap();
             let text = arguments.text(arguments.topic.as_ref().unwrap(), &statement);
-            let mistakes = Declaration::parse_all(&text, "-e").unwrap_err();
-            let told: Vec<String> = mistakes
+            let validation_errors = Declaration::parse_all(&text, "-e").unwrap_err();
+            let told: Vec<String> = validation_errors
                 .into_iter()
                 .map(|it| in_arguments(it, &statement).line())
                 .collect();

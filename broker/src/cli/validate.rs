@@ -1,4 +1,4 @@
-//! `validate -f`: reports every mistake in declarations, without a broker.
+//! `validate -f`: reports every error in declarations, without a broker.
 
 use std::path::PathBuf;
 

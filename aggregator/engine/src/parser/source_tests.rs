@@ -19,7 +19,7 @@ const ALERTS: &str = "topic: a\nfrom: { topic: t }\nrules: [{ alert: A, expr: n 
 fn read(text: &str) -> Declaration {
     match Declaration::parse_all(text, "f") {
         Ok(mut declarations) => declarations.remove(0),
-        Err(mistakes) => panic!("{text}\n{mistakes:#?}"),
+        Err(diagnostics) => panic!("{text}\n{diagnostics:#?}"),
     }
 }
 
@@ -29,8 +29,8 @@ fn with(old: &str, new: &str) -> Declaration {
 
 #[track_caller]
 fn check_refused(text: &str, part: &str) {
-    let mistakes = Declaration::parse_all(text, "f").unwrap_err();
-    let found: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+    let diagnostics = Declaration::parse_all(text, "f").unwrap_err();
+    let found: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
     assert!(found.iter().any(|it| it.contains(part)), "{found:#?}");
 }
 

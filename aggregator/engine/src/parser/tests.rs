@@ -19,7 +19,7 @@ allowed_lateness: 2m
 late: { topic: orders-late }
 ";
 
-fn mistakes(text: &str) -> Vec<String> {
+fn diagnostics(text: &str) -> Vec<String> {
     Declaration::parse_all(text, "f.yaml")
         .unwrap_err()
         .iter()
@@ -69,11 +69,11 @@ fn several_documents_keep_their_own_text() {
             declaration.topic
         );
     }
-    assert!(mistakes(&format!("{GOOD}---\n{GOOD}"))[0].contains("declared twice"));
+    assert!(diagnostics(&format!("{GOOD}---\n{GOOD}"))[0].contains("declared twice"));
 }
 
 #[test]
-fn every_mistake_is_told_at_once_with_its_place() {
+fn every_error_is_told_at_once_with_its_place() {
     let text = "\
 topic: bad name
 frm: { topic: orders }
@@ -84,7 +84,7 @@ group_by: [shop, window_end: x]
 window: { tumbling: 1m, offset: 2m }
 aggregate: { a: summ(x), shop: count(*) }
 ";
-    let found = mistakes(text);
+    let found = diagnostics(text);
     for part in [
         "f.yaml:1:8: topic: 'bad name' is not a valid topic name",
         "f.yaml:2:1: frm: unknown field (did you mean 'from'?)",
@@ -97,7 +97,7 @@ aggregate: { a: summ(x), shop: count(*) }
         "f.yaml:8:17: aggregate.a: unknown aggregate function 'summ' (did you mean 'sum'?)",
     ] {
         assert!(
-            found.iter().any(|mistake| mistake.contains(part)),
+            found.iter().any(|error| error.contains(part)),
             "{part}\n{found:#?}"
         );
     }
@@ -110,7 +110,7 @@ fn every_kind_of_window_is_read_and_checked() {
         let declarations = Declaration::parse_all(&text, "f.yaml");
         declarations
             .map(|declarations| declarations[0].window.clone().unwrap())
-            .map_err(|mistakes| mistakes[0].to_string())
+            .map_err(|diagnostics| diagnostics[0].to_string())
     };
     let fixed = |kind| {
         Ok(Window {
@@ -169,8 +169,8 @@ fn every_kind_of_window_is_read_and_checked() {
             "window.offset: unknown field",
         ),
     ] {
-        let mistake = window(text).unwrap_err();
-        assert!(mistake.contains(reason), "{text}: {mistake}");
+        let error = window(text).unwrap_err();
+        assert!(error.contains(reason), "{text}: {error}");
     }
 }
 
@@ -180,7 +180,7 @@ fn it_is_declared_when_results_are_written_and_under_which_key() {
         let declarations = Declaration::parse_all(&format!("{GOOD}{line}\n"), "f.yaml");
         declarations
             .map(|declarations| declarations[0].clone())
-            .map_err(|mistakes| mistakes[0].to_string())
+            .map_err(|diagnostics| diagnostics[0].to_string())
     };
     let default = read("").unwrap();
     assert_eq!(
@@ -206,12 +206,12 @@ fn it_is_declared_when_results_are_written_and_under_which_key() {
             "forget_after: has an effect with 'empty: zero' only",
         ),
     ] {
-        let mistake = read(line).unwrap_err();
-        assert!(mistake.contains(reason), "{line}: {mistake}");
+        let error = read(line).unwrap_err();
+        assert!(error.contains(reason), "{line}: {error}");
     }
     // This declaration has `allowed_lateness`.
     let text = GOOD.replace("{ tumbling: 1m }", "{ hopping: 1d, every: 1s }");
-    let found = mistakes(&text);
+    let found = diagnostics(&text);
     assert!(found[0].contains("more than 1,000 windows"), "{found:?}");
 }
 
@@ -288,7 +288,7 @@ fn days_weeks_and_months_follow_the_calendar() {
         ("{ tumbling: 0mo }", "must be greater than 0"),
         ("{ tumbling: 9999999999y }", "longer than a thousand years"),
     ] {
-        let found = mistakes(&text(window));
+        let found = diagnostics(&text(window));
         assert!(found[0].contains(expected), "{window}: {found:#?}");
     }
 }
@@ -319,13 +319,13 @@ fn event_time_may_come_from_a_clock() {
         let declaration = &Declaration::parse_all(&text, "f.yaml").unwrap()[0];
         assert_eq!(declaration.time.clock, clock);
     }
-    let found = mistakes(&GOOD.replace(time, "apend"));
+    let found = diagnostics(&GOOD.replace(time, "apend"));
     assert!(found[0].contains("did you mean 'append'?"), "{found:#?}");
 }
 
 #[test]
-fn mistakes_in_expressions_have_their_place_in_the_file() {
-    let found = mistakes(
+fn errors_in_expressions_have_their_place_in_the_file() {
+    let found = diagnostics(
         &GOOD
             .replace("status = 'paid'", "a AND lowr(b) = 'c'")
             .replace("sum(amount)", "summ(amount)")
@@ -342,7 +342,7 @@ fn mistakes_in_expressions_have_their_place_in_the_file() {
         )),
         "{found:#?}"
     );
-    let found = mistakes(&GOOD.replace("status = 'paid'", "1 + 1"));
+    let found = diagnostics(&GOOD.replace("status = 'paid'", "1 + 1"));
     assert!(
         found[0].contains("where: must be a condition, but is a number"),
         "{found:#?}"
@@ -350,18 +350,18 @@ fn mistakes_in_expressions_have_their_place_in_the_file() {
 }
 
 #[test]
-fn mistakes_on_later_lines_of_an_expression_have_their_place_too() {
+fn errors_on_later_lines_of_an_expression_have_their_place_too() {
     let block = GOOD.replace(
         "where: status = 'paid'",
         "where: |\n    status = 'paid' AND\n      lowr(b) = 'c'",
     );
-    let found = mistakes(&block);
+    let found = diagnostics(&block);
     assert!(
         found[0].starts_with("f.yaml:7:7: where: unknown"),
         "{found:#?}"
     );
     let quoted = GOOD.replace("status = 'paid'", "'b = ''x'' AND\n  lowr(b) = ''c'''");
-    let found = mistakes(&quoted);
+    let found = diagnostics(&quoted);
     assert!(
         found[0].starts_with("f.yaml:6:3: where: unknown"),
         "{found:#?}"
@@ -370,20 +370,20 @@ fn mistakes_on_later_lines_of_an_expression_have_their_place_too() {
 
 #[test]
 fn missing_parts_and_zero_sizes_are_refused() {
-    let found = mistakes("topic: t\ngroup_by: [k]\n");
+    let found = diagnostics("topic: t\ngroup_by: [k]\n");
     for field in ["from", "aggregate"] {
         assert!(
             found
                 .iter()
-                .any(|mistake| mistake.contains(&format!("{field}: is missing"))),
+                .any(|error| error.contains(&format!("{field}: is missing"))),
             "{found:#?}"
         );
     }
-    assert!(mistakes(&GOOD.replace("1m", "0s"))[0].contains("greater than 0"));
-    assert!(mistakes(&GOOD.replace("orders-late", "orders"))[0].contains("already the source"));
-    assert!(mistakes("")[0].contains("no declaration"));
-    assert!(mistakes("a: [")[0].contains("not YAML"));
-    assert!(mistakes("a: &x 1\nb: *x")[0].contains("aliases"));
+    assert!(diagnostics(&GOOD.replace("1m", "0s"))[0].contains("greater than 0"));
+    assert!(diagnostics(&GOOD.replace("orders-late", "orders"))[0].contains("already the source"));
+    assert!(diagnostics("")[0].contains("no declaration"));
+    assert!(diagnostics("a: [")[0].contains("not YAML"));
+    assert!(diagnostics("a: &x 1\nb: *x")[0].contains("aliases"));
 }
 
 #[test]
@@ -443,14 +443,14 @@ fn a_file_may_have_dashboards_beside_declarations() {
 }
 
 #[test]
-fn the_mistakes_of_a_dashboard_have_their_lines() {
-    let mistakes = |text: &str| {
-        let mistakes = Documents::parse(text, "f").unwrap_err();
-        let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+fn the_errors_of_a_dashboard_have_their_lines() {
+    let diagnostics = |text: &str| {
+        let diagnostics = Documents::parse(text, "f").unwrap_err();
+        let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
         lines.join("\n")
     };
     let found =
-        mistakes("dashboard: a b\ncharts:\n  - { topic: t, largest: 99 }\n  - { colum: n }\n");
+        diagnostics("dashboard: a b\ncharts:\n  - { topic: t, largest: 99 }\n  - { colum: n }\n");
     for part in [
         "f:1:",
         "f:3:",
@@ -461,7 +461,7 @@ fn the_mistakes_of_a_dashboard_have_their_lines() {
     ] {
         assert!(found.contains(part), "{part}: {found}");
     }
-    assert!(mistakes("dashboard: a\ncharts: []\n").contains("1 to 50"));
+    assert!(diagnostics("dashboard: a\ncharts: []\n").contains("1 to 50"));
     let twice = "dashboard: a\ncharts: [{ topic: t }]\n---\ndashboard: a\ncharts: [{ topic: t }]\n";
-    assert!(mistakes(twice).contains("declared twice"));
+    assert!(diagnostics(twice).contains("declared twice"));
 }

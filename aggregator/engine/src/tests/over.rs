@@ -250,7 +250,7 @@ proptest! {
             all["later"] = json!(sorted.get(at + 3).map_or(Some(-1), |it| it.x));
             all
         });
-        let plan = compile("t", &declaration).unwrap_or_else(|mistakes| panic!("{mistakes}"));
+        let plan = compile("t", &declaration).unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
         let found = by_id(trees::values(&trees::run(&plan, &sent(&rows), 3, 2)));
         prop_assert_eq!(found, Vec::from_iter(expected), "{}", declaration);
     }

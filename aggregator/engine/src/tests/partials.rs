@@ -43,7 +43,7 @@ fn plan_of(sql: &str, settings: &str) -> Result<Plan, String> {
         "topic: t\ntime: {{ field: t, unit: ms, max_out_of_orderness: 500ms }}\n{settings}\n\
          dead_letter: {{ topic: d }}\nsql: |\n  {sql}\n"
     );
-    compile("t", &text).map_err(|mistakes| mistakes.to_string())
+    compile("t", &text).map_err(|diagnostics| diagnostics.to_string())
 }
 
 /// After each flush: the rows of the derived topic, the late records and the dead letters.

@@ -89,7 +89,7 @@ fn a_job_ends_with_the_rows_of_its_query() {
             }
             let sql = serde_json::json!(tables(true) + &query);
             let plan = compile("t", format!("topic: t\nsql: {sql}\n"));
-            let plan = plan.unwrap_or_else(|mistakes| panic!("{query}: {mistakes}"));
+            let plan = plan.unwrap_or_else(|diagnostics| panic!("{query}: {diagnostics}"));
             records.retain(|it| plan.source_topics().contains(&&*it.topic));
             let outputs = run(&plan, &records, batch, partitions);
             prop_assert!(outputs.dead_letters.is_empty(), "{}", query);

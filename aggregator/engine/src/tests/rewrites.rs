@@ -10,7 +10,7 @@ use crate::validation::check::parse;
 
 fn declaration(sql: &str) -> Declaration {
     let text = format!("topic: t\ntime: {{ max_out_of_orderness: 1h }}\nsql: |\n  {sql}\n");
-    parse(&text).unwrap_or_else(|mistakes| panic!("{sql}: {mistakes:?}"))
+    parse(&text).unwrap_or_else(|diagnostics| panic!("{sql}: {diagnostics:?}"))
 }
 
 /// The operators of the plan that runs, each before its inputs.

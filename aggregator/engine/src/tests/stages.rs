@@ -25,7 +25,7 @@ const JOINED: &str = "FROM a JOIN b ON a.k = b.k AND b._timestamp BETWEEN a._tim
 
 fn plan(sql: &str, fields: &str) -> Plan {
     let text = format!("topic: t\nsql: {}\n{fields}", serde_json::json!(sql));
-    compile("t", &text).unwrap_or_else(|mistakes| panic!("{mistakes}\n{text}"))
+    compile("t", &text).unwrap_or_else(|diagnostics| panic!("{diagnostics}\n{text}"))
 }
 
 /// An offset, a time, a key and a value.

@@ -1,11 +1,11 @@
-//! A mistake in a declaration: where it is, what is wrong, and what was probably meant.
+//! An error in a declaration: where it is, what is wrong, and what was probably meant.
 
 use std::fmt;
 
 /// Stands between a sentence and its remedy in the one-line form of a message.
 pub(super) const HELP_SEPARATOR: &str = "; help: ";
 
-/// A mistake. `Display` gives `file:line:column: field: reason (suggestion)`.
+/// An error. `Display` gives `file:line:column: field: reason (suggestion)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
     pub file: String,

@@ -29,7 +29,7 @@ pub const CHAIN_JOBS_MAX: u32 = crate::query::declaration::CHAIN_JOBS_MAX;
 /// `find` looks up the source topic of alert rules.
 ///
 /// Call this for CreateTopics (where `old` is `None`) and for AlterConfigs. The error is meant for
-/// the client. It has one line for each mistake in the text, with line and column in the
+/// the client. It has one line for each error in the text, with line and column in the
 /// declaration and the field.
 pub fn check_aggregation(
     topic: &str,
@@ -160,7 +160,7 @@ pub fn check_partition_growth(topic: &str, aggregation: Option<&str>) -> Result<
     }
 }
 
-/// Compiles the declaration of a topic. The error has one line for each mistake. Alert rules need
+/// Compiles the declaration of a topic. `Err` has one line for each error. Alert rules need
 /// [`compile_over`].
 pub fn compile(topic: &str, job: impl Into<StoredJob>) -> Result<Plan, String> {
     compile_over(topic, job, |_| SourceTopic::Missing).map_err(|failure| failure.to_string())
@@ -176,7 +176,7 @@ pub fn compile_over(
     let definition = Definition::of(job);
     let job = definition.declaration()?;
     if job.topic != topic {
-        return Err(CompileFailure::Mistakes(format!(
+        return Err(CompileFailure::Invalid(format!(
             "{FILE_NAME}: topic: the declaration is of '{}', but this topic is '{topic}'",
             job.topic
         )));
@@ -195,7 +195,7 @@ pub fn compile_skipping_rules(
     find: impl Fn(&str) -> SourceTopic,
 ) -> Result<Plan, CompileFailure> {
     let failure = match compile_over(topic, job, &find) {
-        Err(failure @ CompileFailure::Mistakes(_)) => failure,
+        Err(failure @ CompileFailure::Invalid(_)) => failure,
         compiled => return compiled,
     };
     let mut declaration = parse(job)?;
@@ -227,14 +227,14 @@ pub fn remove_misfits(
     let titles = Vec::from_iter(alerts.rules.iter().map(|rule| rule_title(alerts, rule)));
     for (mut rule, title) in std::mem::take(&mut alerts.rules).into_iter().zip(titles) {
         alerts.rules = vec![rule.clone()];
-        let mut mistakes = rules_plan(alerts, source, find).err().unwrap_or_default();
+        let mut diagnostics = rules_plan(alerts, source, find).err().unwrap_or_default();
         let annotations = format!("rules.{}.annotations.", rule.alert.text);
-        mistakes.retain(|mistake| {
-            let annotation = mistake.field.strip_prefix(&annotations);
+        diagnostics.retain(|diagnostic| {
+            let annotation = diagnostic.field.strip_prefix(&annotations);
             annotation.is_none_or(|name| rule.annotations.shift_remove(name).is_none())
         });
-        match mistakes.into_iter().next() {
-            Some(mistake) => drop(removed.insert(title, mistake.reason)),
+        match diagnostics.into_iter().next() {
+            Some(diagnostic) => drop(removed.insert(title, diagnostic.reason)),
             None => fitting.push(rule),
         }
     }
@@ -275,7 +275,7 @@ fn rules_over_source(
              declaration that creates it"
         )));
     }
-    rules_plan(declaration, made_by, find).map_err(|mistakes| in_lines(&mistakes))
+    rules_plan(declaration, made_by, find).map_err(|diagnostics| in_lines(&diagnostics))
 }
 
 /// Compiles alert rules over the results of `source`. `find` looks up the topics that lead to it.
@@ -294,7 +294,7 @@ pub fn rules_plan(
 /// The plan by which charts and PromQL read the results of a job. It shows the job's key as
 /// `group_by`, and must not be run. An error says why the rows are no time series, and what to add.
 pub fn series_plan(job: &Declaration, find: &impl Fn(&str) -> SourceTopic) -> Result<Plan, String> {
-    let plan = plan_of(job).map_err(|mistakes| in_lines(&mistakes).to_string())?;
+    let plan = plan_of(job).map_err(|diagnostics| in_lines(&diagnostics).to_string())?;
     with_stored_layout(&plan, job).into_series(job, &|topic| job_of(find(topic)))
 }
 
@@ -341,7 +341,7 @@ fn source_disorder_ms(
         .unwrap_or(0)
 }
 
-/// The topic that a declaration reads; `None` if the declaration has mistakes.
+/// The topic that a declaration reads; `None` if the declaration has errors.
 pub fn source_topic(job: &StoredJob) -> Option<String> {
     Some(catalogue::declaration(job)?.from.topic.clone())
 }
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_come_back_with_line_and_field() {
+    fn errors_come_back_with_line_and_field() {
         let error =
             |from: &str, to: &str| check("t", None, Some(&TEXT.replace(from, to)), 2).unwrap_err();
         let unknown = error("from:", "frm:");

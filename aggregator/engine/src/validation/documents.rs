@@ -9,24 +9,24 @@ use crate::parser::{AdHocJob, Draft, File, SCRIPT_MARGIN, declarations_of_script
 use crate::query::declaration::{Dashboard, Declaration, PlainTopic, Redeclare, StoredJob};
 use crate::types::diagnostic::Diagnostic;
 
-/// Stands for the file name in the mistakes of a declaration:
+/// Stands for the file name in the errors of a declaration:
 /// `aggregation:line:column: field: reason`.
 pub(super) const FILE_NAME: &str = "aggregation";
 
 /// Why a declaration cannot be compiled.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CompileFailure {
-    /// One line for each mistake.
+    /// One line for each error.
     #[error("{0}")]
-    Mistakes(String),
+    Invalid(String),
     /// The rules cannot be evaluated before there is an aggregation that makes the source topic.
     #[error("{0}")]
     NoSource(String),
 }
 
-pub(super) fn in_lines(mistakes: &[Diagnostic]) -> CompileFailure {
-    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-    CompileFailure::Mistakes(lines.join("\n"))
+pub(super) fn in_lines(diagnostics: &[Diagnostic]) -> CompileFailure {
+    let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
+    CompileFailure::Invalid(lines.join("\n"))
 }
 
 /// Everything that a file declares.
@@ -93,7 +93,7 @@ impl Documents {
 
 impl Declaration {
     /// Reads a file of one or several documents. Returns either all declarations, with valid
-    /// expressions, or every mistake.
+    /// expressions, or every error.
     pub fn parse_all(text: &str, file_name: &str) -> Result<Vec<Declaration>, Vec<Diagnostic>> {
         Documents::parse(text, file_name).map(|documents| documents.declarations)
     }
@@ -150,7 +150,7 @@ fn validated_by(
                 if declaration.sql.is_some() {
                     name_statement(&mut errors);
                 }
-                file.mistakes.extend(errors);
+                file.diagnostics.extend(errors);
             }
         }
         declarations.extend(is_complete.then_some(declaration));
@@ -159,16 +159,16 @@ fn validated_by(
         let declared = |topic: &str| declarations.iter().find(|other| other.topic == topic);
         if let Err(mut errors) = check_rules_among(declaration, declared) {
             // Some errors show without the source as well.
-            errors.retain(|error| !file.mistakes.contains(error));
-            file.mistakes.extend(errors);
+            errors.retain(|error| !file.diagnostics.contains(error));
+            file.diagnostics.extend(errors);
         }
     }
-    match file.mistakes.is_empty() {
+    match file.diagnostics.is_empty() {
         true => Ok(Documents {
             declarations,
             dashboards: file.dashboards,
         }),
-        false => Err(file.into_mistakes(text)),
+        false => Err(file.into_diagnostics(text)),
     }
 }
 

@@ -243,8 +243,8 @@ mod tests {
         for (count, expected) in [("0", 6), ("auto", 6), ("65", 64)] {
             assert_eq!(partitions(script(count), 1, Some(6)), Some(expected));
             assert_eq!(parse(script(count)).unwrap().warnings.len(), 1);
-            let mistake = parse(yaml(count)).unwrap_err().to_string();
-            assert!(mistake.contains("from 1 to 64"), "{mistake}");
+            let error = parse(yaml(count)).unwrap_err().to_string();
+            assert!(error.contains("from 1 to 64"), "{error}");
         }
     }
 

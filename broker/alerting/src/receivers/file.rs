@@ -25,7 +25,7 @@ use streamgauge_transport::tls::http::Proxy;
 
 use super::files::Files;
 use super::intervals::{self, Intervals};
-use super::settings::{Mistake, Notes, Settings};
+use super::settings::{ConfigError, Notes, Settings};
 use super::{Email, Endpoint, PagerDuty, Receiver, Receivers, Slack, Target, alertmanager, routes};
 use crate::matcher::Dialect;
 use crate::notification::Notification;
@@ -45,14 +45,14 @@ pub(super) const IMPLICIT_TLS_PORT: u16 = 465;
 trait ReadSecret: FnMut(&str) -> Result<String, String> {}
 impl<F: FnMut(&str) -> Result<String, String>> ReadSecret for F {}
 
-/// `file` names the text in mistakes, of which there is at least one in an error.
+/// `file` names the text in the errors. `Err` has at least one.
 pub(super) fn parse(
     file: &str,
     text: &str,
     files: &mut dyn Files,
 ) -> Result<Receivers, Vec<String>> {
     let mut notes = Notes::default();
-    let read = document(text, files, &mut notes).map_err(|mistake| notes.refuse(mistake));
+    let read = document(text, files, &mut notes).map_err(|config_error| notes.refuse(config_error));
     let [errors, warnings] = [notes.errors, notes.warnings].map(|all| {
         Vec::from_iter(
             all.iter()
@@ -68,9 +68,13 @@ pub(super) fn parse(
     }
 }
 
-/// Notes the mistakes after which it can read on, and returns any other.
-fn document(text: &str, files: &mut dyn Files, notes: &mut Notes) -> Result<Receivers, Mistake> {
-    let wrong = |line, reason: &str| Mistake {
+/// Notes the errors after which it can read on, and returns any other.
+fn document(
+    text: &str,
+    files: &mut dyn Files,
+    notes: &mut Notes,
+) -> Result<Receivers, ConfigError> {
+    let wrong = |line, reason: &str| ConfigError {
         line,
         reason: reason.to_owned(),
     };
@@ -95,7 +99,7 @@ fn document(text: &str, files: &mut dyn Files, notes: &mut Notes) -> Result<Rece
             // The second is the name in Alertmanager before 0.24.
             "time_intervals" | "mute_time_intervals" => {
                 let read = intervals::read(node, &mut time_intervals, receivers.dialect, notes);
-                read.map_err(|mistake| mistake.within(&key.text))
+                read.map_err(|config_error| config_error.within(&key.text))
             }
             "receivers" if receivers.dialect == Dialect::Native => {
                 native_receivers(node, &mut receivers, files, notes)
@@ -111,7 +115,9 @@ fn document(text: &str, files: &mut dyn Files, notes: &mut Notes) -> Result<Rece
                 continue;
             }
         };
-        has_all_names &= read.map_err(|mistake| notes.refuse(mistake)).is_ok();
+        has_all_names &= read
+            .map_err(|config_error| notes.refuse(config_error))
+            .is_ok();
     }
     if has_all_names {
         let routing = routing(file.0, &mut receivers, integrations, &time_intervals, notes)?;
@@ -172,7 +178,7 @@ fn native_receivers(
     let mut seen = BTreeSet::new();
     for (key, node) in named {
         let (name, line) = (&key.text, key.line);
-        let mut refuse = |reason| notes.refuse(Mistake { line, reason });
+        let mut refuse = |reason| notes.refuse(ConfigError { line, reason });
         if !seen.insert(name) {
             refuse(format!("receiver {name} is defined twice"));
         }
@@ -198,7 +204,7 @@ fn routing(
     integrations: Integrations,
     known: &Intervals,
     notes: &mut Notes,
-) -> Result<Routing, Mistake> {
+) -> Result<Routing, ConfigError> {
     let lists = file.iter().filter(|(key, _)| key.text == "receivers");
     let named = lists.filter_map(|(_, node)| entries(node)).flatten();
     let names = named.map(|(key, _)| &key.text).chain(integrations.keys());
@@ -206,7 +212,7 @@ fn routing(
     let mut reader = routes::Reader::new(&names, receivers, notes, known);
     let (mut routing, mut inhibit_rules) = (Routing::default(), Vec::new());
     for (key, node) in file {
-        let named = |mistake: Mistake| mistake.within(&key.text);
+        let named = |config_error: ConfigError| config_error.within(&key.text);
         match key.text.as_str() {
             "route" => routing = reader.tree(node).map_err(named)?,
             "inhibit_rules" => inhibit_rules.extend(reader.inhibit_rules(node).map_err(named)?),
@@ -763,7 +769,7 @@ mod tests {
             Ok("https://a.example".to_owned())
         });
         let receivers = receivers
-            .map_err(|mistakes| mistakes.join("\n"))
+            .map_err(|config_errors| config_errors.join("\n"))
             .unwrap_or_default();
         assert_eq!(receivers.by_name.len(), 8);
         let alert = crate::recipients::imagined(&["BrokerDown", "severity=critical"], &[], 0);
@@ -792,10 +798,10 @@ mod tests {
             ),
         ] {
             let text = format!("route: {route}\nreceivers:\n  ops: {{ {receiver} }}\n");
-            let mistakes = parsed(&text).err().unwrap_or_default();
+            let config_errors = parsed(&text).err().unwrap_or_default();
             assert!(
-                matches!(&mistakes[..], [only] if only.contains(expected)),
-                "{text}: {mistakes:?}"
+                matches!(&config_errors[..], [only] if only.contains(expected)),
+                "{text}: {config_errors:?}"
             );
         }
     }
@@ -807,7 +813,7 @@ mod tests {
              am: { alertmanager: http://am:9093/base/ }\n",
         );
         let receivers = receivers
-            .map_err(|mistakes| mistakes.join("\n"))
+            .map_err(|config_errors| config_errors.join("\n"))
             .unwrap_or_default();
         assert_eq!(receivers.by_name["hook"].policy, Policy::native());
         assert!(!receivers.by_name["ops"].policy.send_resolved);
@@ -832,7 +838,7 @@ mod tests {
             "receivers:\n  a:\n    email: { server: 'mail:25', from: a@b, to: c@d, user: 1, password: 007 }\n",
         );
         let receivers = receivers
-            .map_err(|mistakes| mistakes.join("\n"))
+            .map_err(|config_errors| config_errors.join("\n"))
             .unwrap_or_default();
         let Target::Email(email) = &receivers.by_name["a"].target else {
             panic!("not an e-mail");
@@ -842,8 +848,8 @@ mod tests {
     }
 
     #[test]
-    fn all_mistakes_are_reported_by_name() {
-        let Err(mistakes) = parsed(
+    fn all_errors_are_reported_by_name() {
+        let Err(config_errors) = parsed(
             "receivers:\n  none: {}\n  two: { webhook: http://a, slack: http://b }\n  \
              field: { webhook: { uri: http://a } }\n  wait: { webhook: http://a, group_wait: soon }\n  \
              gone: { slack: { url_file: nowhere } }\n  ftp: { webhook: ftp://a }\n  \
@@ -863,9 +869,12 @@ mod tests {
             "r.yaml:9: receiver mail: ",
             "r.yaml:10: unknown setting more",
         ];
-        assert_eq!(mistakes.len(), expected.len(), "{mistakes:#?}");
-        for (mistake, expected) in mistakes.iter().zip(expected) {
-            assert!(mistake.starts_with(expected), "{mistake}\n{expected}");
+        assert_eq!(config_errors.len(), expected.len(), "{config_errors:#?}");
+        for (config_error, expected) in config_errors.iter().zip(expected) {
+            assert!(
+                config_error.starts_with(expected),
+                "{config_error}\n{expected}"
+            );
         }
         for text in [
             "receivers: 5",

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jiff::tz::TimeZone;
 use streamgauge_engine::declaration::yaml::{Node, items};
 
-use super::settings::{Mistake, Notes, Settings, scalar};
+use super::settings::{ConfigError, Notes, Settings, scalar};
 use crate::matcher::Dialect;
 use crate::routing::intervals::{DAY_MINUTES, Interval, Named};
 
@@ -31,13 +31,13 @@ pub(super) fn read(
     all: &mut Intervals,
     dialect: Dialect,
     notes: &mut Notes,
-) -> Result<(), Mistake> {
+) -> Result<(), ConfigError> {
     for node in items(list) {
         let settings = Settings::of(node, &["name", "time_intervals"])?;
         let name: Option<String> = settings.read("name")?;
-        let name = name.ok_or_else(|| Mistake::at(node, "an interval needs a name"))?;
+        let name = name.ok_or_else(|| ConfigError::at(node, "an interval needs a name"))?;
         if all.contains_key(&name) {
-            return Err(Mistake::at(
+            return Err(ConfigError::at(
                 node,
                 format!("{name} is defined twice; rename one"),
             ));
@@ -47,8 +47,8 @@ pub(super) fn read(
             let fields = Settings::of(node, &FIELDS)?;
             match (empty_field(fields), dialect) {
                 (None, _) => intervals.push(interval(fields)?),
-                (Some(mistake), Dialect::Native) => return Err(mistake),
-                (Some(mistake), Dialect::Alertmanager) => notes.warn(mistake),
+                (Some(config_error), Dialect::Native) => return Err(config_error),
+                (Some(config_error), Dialect::Alertmanager) => notes.warn(config_error),
             }
         }
         all.insert(name.clone(), Arc::new(Named { name, intervals }));
@@ -56,22 +56,22 @@ pub(super) fn read(
     Ok(())
 }
 
-fn empty_field(settings: Settings<'_>) -> Option<Mistake> {
+fn empty_field(settings: Settings<'_>) -> Option<ConfigError> {
     FIELDS.into_iter().find_map(|name| {
         let list = settings.get(name).filter(|list| items(list).is_empty())?;
         let reason = format!("{name} is empty and matches no time; fill or remove it");
-        Some(Mistake::at(list, reason))
+        Some(ConfigError::at(list, reason))
     })
 }
 
-fn interval(settings: Settings<'_>) -> Result<Interval, Mistake> {
+fn interval(settings: Settings<'_>) -> Result<Interval, ConfigError> {
     let ranges = |name: &str, examples: &str, value: fn(&str) -> Option<i32>| {
         let ranges = settings.items(name).iter().map(|node| {
             let text = scalar(node).unwrap_or_default();
             range(text, value).ok_or_else(|| {
                 let reason =
                     format!("{name}: {text:?} is not an ascending range such as {examples}");
-                Mistake::at(node, reason)
+                ConfigError::at(node, reason)
             })
         });
         ranges.collect::<Result<Vec<_>, _>>()
@@ -114,17 +114,17 @@ fn range(text: &str, value: fn(&str) -> Option<i32>) -> Option<RangeInclusive<i3
     is_ascending.then_some(first..=last)
 }
 
-fn times(node: &Node) -> Result<Range<i32>, Mistake> {
+fn times(node: &Node) -> Result<Range<i32>, ConfigError> {
     let settings = Settings::of(node, &["start_time", "end_time"])?;
     let time = |name: &str| {
         let time = settings.get(name).and_then(scalar).and_then(minutes);
-        time.ok_or_else(|| Mistake::at(node, format!("{name} must be from '00:00' to '24:00'")))
+        time.ok_or_else(|| ConfigError::at(node, format!("{name} must be from '00:00' to '24:00'")))
     };
     let times = time("start_time")?..time("end_time")?;
     if times.is_empty() {
         let reason = "start_time must be before end_time; split a night into one range up to \
                       '24:00' and one from '00:00'";
-        return Err(Mistake::at(node, reason));
+        return Err(ConfigError::at(node, reason));
     }
     Ok(times)
 }
@@ -136,7 +136,7 @@ fn minutes(text: &str) -> Option<i32> {
     (minute < 60 && minutes <= DAY_MINUTES).then_some(minutes)
 }
 
-fn zone(node: &Node) -> Result<TimeZone, Mistake> {
+fn zone(node: &Node) -> Result<TimeZone, ConfigError> {
     let name = scalar(node).unwrap_or_default();
     TimeZone::get(name).map_err(|_| {
         let why = match name {
@@ -144,6 +144,6 @@ fn zone(node: &Node) -> Result<TimeZone, Mistake> {
             _ => "is not a time zone",
         };
         let reason = format!("location: {name:?} {why}; name one such as Europe/Berlin");
-        Mistake::at(node, reason)
+        ConfigError::at(node, reason)
     })
 }

@@ -152,7 +152,7 @@ impl Receivers {
     }
 
     /// Reads the file. `page_url` is where the page is, unless the file says otherwise. The error
-    /// names all mistakes, a line each.
+    /// names all errors, a line each.
     pub fn load(path: &Path, page_url: &str) -> Result<Receivers, String> {
         let mut directory = files::Directory {
             path: path.parent().unwrap_or(Path::new("")),
@@ -161,7 +161,7 @@ impl Receivers {
         let text = files::read(path)?;
         text.hash(&mut directory.hasher);
         let mut receivers = file::parse(&path.display().to_string(), &text, &mut directory)
-            .map_err(|mistakes| mistakes.join("\n"))?;
+            .map_err(|config_errors| config_errors.join("\n"))?;
         receivers.digest = directory.hasher.finish();
         if receivers.external_url.is_empty() {
             receivers.external_url = page_url.to_owned();
@@ -249,7 +249,7 @@ impl Receivers {
         let parsed = file::parse("r.yaml", text, &mut |_: &str| {
             Ok("https://a.example".to_owned())
         });
-        parsed.map_err(|mistakes| mistakes.join("\n"))
+        parsed.map_err(|config_errors| config_errors.join("\n"))
     }
 
     /// Whether the notifier must run although the cluster has no alert topic.
@@ -264,7 +264,7 @@ impl Receivers {
     }
 }
 
-/// Reads the file again and again, and passes on what has changed. Mistakes leave the receivers as
+/// Reads the file again and again, and passes on what has changed. Errors leave the receivers as
 /// they were; `problem` has them until they are mended.
 pub async fn follow(
     path: PathBuf,
@@ -279,7 +279,7 @@ pub async fn follow(
         let (path, page_url) = (path.clone(), page_url.clone());
         let loading = tokio::task::spawn_blocking(move || Receivers::load(&path, &page_url));
         let loaded = loading.await.unwrap_or_else(|error| Err(error.to_string()));
-        let mistakes = match loaded {
+        let config_errors = match loaded {
             Ok(new) if new.digest == receivers.borrow().digest => None,
             // An editor or a full disk can leave the file empty.
             Ok(new) if new.by_name.is_empty() && !receivers.borrow().by_name.is_empty() => Some(
@@ -293,16 +293,17 @@ pub async fn follow(
                 receivers.send_replace(Arc::new(new));
                 None
             }
-            Err(mistakes) => Some(mistakes),
+            Err(config_errors) => Some(config_errors),
         };
-        if *problem.borrow() == mistakes {
+        if *problem.borrow() == config_errors {
             continue;
         }
-        if let Some(mistakes) = &mistakes {
+        if let Some(config_errors) = &config_errors {
             logging::error!(
-                "the receivers file has errors, so its previous content stays in use:\n{mistakes}"
+                "the receivers file has errors, so its previous content stays in use:\n\
+                 {config_errors}"
             );
         }
-        problem.send_replace(mistakes);
+        problem.send_replace(config_errors);
     }
 }

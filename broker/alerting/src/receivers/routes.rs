@@ -8,7 +8,7 @@ use streamgauge_engine::regexp::RegexBudget;
 
 use super::file::{Flag, Labels, Span};
 use super::intervals::Intervals;
-use super::settings::{Mistake, Notes, Settings, scalar};
+use super::settings::{ConfigError, Notes, Settings, scalar};
 use super::{Receivers, Target};
 use crate::alert::bounds::{self, truncated};
 use crate::alert::digest;
@@ -49,7 +49,7 @@ const INHIBIT_RULE: [&str; 8] = [
 ];
 
 pub(super) struct Reader<'f> {
-    /// Those with mistakes included, so that these are reported only once.
+    /// Those with errors included, so that these are reported only once.
     names: &'f [&'f str],
     receivers: &'f Receivers,
     notes: &'f mut Notes,
@@ -78,8 +78,8 @@ impl<'f> Reader<'f> {
         }
     }
 
-    pub fn tree(&mut self, node: &Node) -> Result<Routing, Mistake> {
-        let expected = || Mistake::at(node, "expected `{ receiver: NAME }`");
+    pub fn tree(&mut self, node: &Node) -> Result<Routing, ConfigError> {
+        let expected = || ConfigError::at(node, "expected `{ receiver: NAME }`");
         if !matches!(node.kind, Kind::Map(_)) {
             return Err(expected());
         }
@@ -89,7 +89,7 @@ impl<'f> Reader<'f> {
         if !root.matchers.is_empty() || !root.schedule.is_empty() || root.continues {
             let reason = "the root takes all alerts at all times; move its matchers, time \
                           intervals and continue to a route below `routes`";
-            return Err(Mistake::at(node, reason));
+            return Err(ConfigError::at(node, reason));
         }
         if root.timing == Timing::default() {
             root.id.clear();
@@ -98,11 +98,11 @@ impl<'f> Reader<'f> {
     }
 
     /// `lineage` is a hash of the matchers of all ancestors.
-    fn route(&mut self, node: &Node, parent: &Route, lineage: &str) -> Result<Route, Mistake> {
+    fn route(&mut self, node: &Node, parent: &Route, lineage: &str) -> Result<Route, ConfigError> {
         self.count += 1;
         if self.count > ROUTES_MAX {
             let reason = format!("there are more than {ROUTES_MAX} routes; merge some with =~");
-            return Err(Mistake::at(node, reason));
+            return Err(ConfigError::at(node, reason));
         }
         let settings = Settings::of(node, &ROUTE)?;
         let dialect = self.receivers.dialect;
@@ -113,7 +113,7 @@ impl<'f> Reader<'f> {
         let receiver = match settings.written("receiver").filter(is_named) {
             Some(name) if matches!((&name.kind, dialect), (Kind::Null, Dialect::Alertmanager)) => {
                 let reason = "the route has its parent's receiver; the name 'null' needs quotes";
-                self.notes.warn(Mistake::at(name, reason));
+                self.notes.warn(ConfigError::at(name, reason));
                 parent.receiver.clone()
             }
             Some(name) => self.receiver(name)?,
@@ -156,7 +156,7 @@ impl<'f> Reader<'f> {
         if matches!(target, Some(Target::Alertmanager(_))) && !route.schedule.is_empty() {
             let reason = "an Alertmanager would take muted alerts for resolved; set the time \
                           intervals in that Alertmanager";
-            return Err(Mistake::at(node, reason));
+            return Err(ConfigError::at(node, reason));
         }
         for child in settings.items("routes") {
             let child = self.route(child, &route, &lineage)?;
@@ -171,21 +171,21 @@ impl<'f> Reader<'f> {
         Ok(route)
     }
 
-    fn receiver(&self, node: &Node) -> Result<String, Mistake> {
+    fn receiver(&self, node: &Node) -> Result<String, ConfigError> {
         let reason = match scalar(node) {
             Some(name) if self.names.contains(&name) => return Ok(name.to_owned()),
             Some(name) => format!("there is no receiver {name:?} among {:?}", self.names),
             None => "expected the name of one receiver; 'null' needs quotes".to_owned(),
         };
-        Err(Mistake::at(node, reason))
+        Err(ConfigError::at(node, reason))
     }
 
-    fn intervals(&self, names: &[Node]) -> Result<Vec<Arc<Named>>, Mistake> {
+    fn intervals(&self, names: &[Node]) -> Result<Vec<Arc<Named>>, ConfigError> {
         let find = |node: &Node| {
             let name = scalar(node).unwrap_or_default();
             self.intervals.get(name).cloned().ok_or_else(|| {
                 let known = Vec::from_iter(self.intervals.keys());
-                Mistake::at(
+                ConfigError::at(
                     node,
                     format!("time_intervals has no {name:?}, only {known:?}"),
                 )
@@ -195,17 +195,21 @@ impl<'f> Reader<'f> {
     }
 
     /// Reads `matchers` and its older forms `match` and `match_re`, each after `prefix`.
-    fn matchers(&mut self, settings: &Settings<'_>, prefix: &str) -> Result<Vec<Matcher>, Mistake> {
+    fn matchers(
+        &mut self,
+        settings: &Settings<'_>,
+        prefix: &str,
+    ) -> Result<Vec<Matcher>, ConfigError> {
         let (mut matchers, dialect) = (Vec::new(), self.receivers.dialect);
         for node in settings.items(&format!("{prefix}matchers")) {
             let expected = "a matcher is a text such as 'team=\"db\"'; put it in single quotes";
-            let text = scalar(node).ok_or_else(|| Mistake::at(node, expected))?;
+            let text = scalar(node).ok_or_else(|| ConfigError::at(node, expected))?;
             let read = match dialect {
                 Dialect::Native => Matcher::parse_list(text, &mut self.regexes),
                 Dialect::Alertmanager => Matcher::parse_verbatim(text, &mut self.regexes)
                     .inspect(|read| self.warn_of_slips(node, read)),
             };
-            matchers.extend(read.map_err(|reason| Mistake::at(node, reason))?);
+            matchers.extend(read.map_err(|reason| ConfigError::at(node, reason))?);
         }
         for (form, is_pattern) in [("match", false), ("match_re", true)] {
             let form = format!("{prefix}{form}");
@@ -221,7 +225,7 @@ impl<'f> Reader<'f> {
                     false => Ok(Matcher::equal(&name, &value)),
                 };
                 let line = settings.get(&form).map_or(1, |node| node.place.line);
-                let matcher = matcher.map_err(|reason| Mistake { line, reason })?;
+                let matcher = matcher.map_err(|reason| ConfigError { line, reason })?;
                 matchers.push(matcher.on(&name, dialect));
             }
         }
@@ -234,14 +238,14 @@ impl<'f> Reader<'f> {
         if !meant.is_ok_and(|meant| meant.iter().zip(read).all(|(a, b)| a.value == b.value)) {
             let read = Vec::from_iter(read.iter().map(Matcher::to_string)).join(", ");
             let reason = format!("as in Alertmanager, this means {read}; use double quotes");
-            self.notes.warn(Mistake::at(node, reason));
+            self.notes.warn(ConfigError::at(node, reason));
         }
     }
 
-    pub fn inhibit_rules(&mut self, list: &Node) -> Result<Vec<InhibitRule>, Mistake> {
+    pub fn inhibit_rules(&mut self, list: &Node) -> Result<Vec<InhibitRule>, ConfigError> {
         if items(list).len() > INHIBIT_RULES_MAX {
             let reason = format!("there are more than {INHIBIT_RULES_MAX}; merge some with =~");
-            return Err(Mistake::at(list, reason));
+            return Err(ConfigError::at(list, reason));
         }
         let rules = items(list).iter().map(|node| {
             let settings = Settings::of(node, &INHIBIT_RULE)?;
@@ -264,20 +268,21 @@ fn key(parent: &Route, matchers: &[Matcher]) -> String {
     bounds::label(format!("{}/{{{own}}}", parent.key).trim_start_matches('/'))
 }
 
-fn timing(node: &Node, settings: &Settings<'_>, parent: &Timing) -> Result<Timing, Mistake> {
+fn timing(node: &Node, settings: &Settings<'_>, parent: &Timing) -> Result<Timing, ConfigError> {
     let group_by = match settings.read("group_by")? {
         Some(Labels(labels)) if labels == ["..."] => Some(Arc::new(GroupBy::Everything)),
         Some(Labels(labels)) if labels.iter().any(|label| label == "...") => {
             let reason = "group_by: '...' stands for all labels; remove it or the others";
-            return Err(Mistake::at(node, reason));
+            return Err(ConfigError::at(node, reason));
         }
         Some(Labels(labels)) => Some(Arc::new(GroupBy::Labels(labels))),
         None => parent.group_by.clone(),
     };
     let span = |name: &str, inherited: Option<i64>| match settings.read(name)? {
-        Some(Span(0)) if name != "group_wait" => {
-            Err(Mistake::at(node, format!("{name} must be greater than 0")))
-        }
+        Some(Span(0)) if name != "group_wait" => Err(ConfigError::at(
+            node,
+            format!("{name} must be greater than 0"),
+        )),
         own => Ok(own.map(|Span(span_ms)| span_ms).or(inherited)),
     };
     Ok(Timing {

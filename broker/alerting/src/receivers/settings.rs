@@ -1,4 +1,4 @@
-//! Reads the mappings of routes, inhibit rules and time intervals, so that a mistake has its line.
+//! Reads the mappings of routes, inhibit rules and time intervals, so that an error has its line.
 
 use std::collections::BTreeSet;
 
@@ -8,44 +8,44 @@ use streamgauge_engine::declaration::yaml::{Kind, Node, items};
 use streamgauge_engine::diagnostic::did_you_mean;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Mistake {
+pub(super) struct ConfigError {
     pub line: usize,
     pub reason: String,
 }
 
-impl Mistake {
-    pub fn at(node: &Node, reason: impl Into<String>) -> Mistake {
-        Mistake {
+impl ConfigError {
+    pub fn at(node: &Node, reason: impl Into<String>) -> ConfigError {
+        ConfigError {
             line: node.place.line,
             reason: reason.into(),
         }
     }
 
-    pub fn within(self, section: &str) -> Mistake {
+    pub fn within(self, section: &str) -> ConfigError {
         let reason = format!("{section}: {}", self.reason);
-        Mistake { reason, ..self }
+        ConfigError { reason, ..self }
     }
 }
 
 /// The diagnostics of a file, by line. A setting that is shared is named once.
 #[derive(Default)]
 pub(super) struct Notes {
-    pub errors: BTreeSet<Mistake>,
-    pub warnings: BTreeSet<Mistake>,
+    pub errors: BTreeSet<ConfigError>,
+    pub warnings: BTreeSet<ConfigError>,
 }
 
 impl Notes {
-    pub fn refuse(&mut self, mistake: Mistake) {
-        self.errors.insert(mistake);
+    pub fn refuse(&mut self, config_error: ConfigError) {
+        self.errors.insert(config_error);
     }
 
-    pub fn warn(&mut self, mistake: Mistake) {
-        self.warnings.insert(mistake.within("warning"));
+    pub fn warn(&mut self, config_error: ConfigError) {
+        self.warnings.insert(config_error.within("warning"));
     }
 
     pub fn ignore(&mut self, key: &Text) {
         let reason = format!("{} is not supported, and has no effect", key.text);
-        self.warn(Mistake {
+        self.warn(ConfigError {
             line: key.line,
             reason,
         });
@@ -57,10 +57,13 @@ impl Notes {
 pub(super) struct Settings<'n>(pub &'n [(Text, Node)]);
 
 impl<'n> Settings<'n> {
-    pub fn of(node: &'n Node, known: &[&str]) -> Result<Settings<'n>, Mistake> {
+    pub fn of(node: &'n Node, known: &[&str]) -> Result<Settings<'n>, ConfigError> {
         let all = known.join(", ");
         let Kind::Map(entries) = &node.kind else {
-            return Err(Mistake::at(node, format!("expected settings among {all}")));
+            return Err(ConfigError::at(
+                node,
+                format!("expected settings among {all}"),
+            ));
         };
         for (at, (key, _)) in entries.iter().enumerate() {
             let name = key.text.as_str();
@@ -74,7 +77,7 @@ impl<'n> Settings<'n> {
                 continue;
             };
             let line = key.line;
-            return Err(Mistake { line, reason });
+            return Err(ConfigError { line, reason });
         }
         Ok(Settings(entries))
     }
@@ -90,7 +93,7 @@ impl<'n> Settings<'n> {
         Some(node)
     }
 
-    pub fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Mistake> {
+    pub fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ConfigError> {
         self.get(name).map(|node| read(name, node)).transpose()
     }
 
@@ -99,9 +102,9 @@ impl<'n> Settings<'n> {
     }
 }
 
-pub(super) fn read<T: DeserializeOwned>(name: &str, node: &Node) -> Result<T, Mistake> {
+pub(super) fn read<T: DeserializeOwned>(name: &str, node: &Node) -> Result<T, ConfigError> {
     let value = serde_json::from_value(node.to_json());
-    value.map_err(|error| Mistake::at(node, format!("{name}: {error}")))
+    value.map_err(|error| ConfigError::at(node, format!("{name}: {error}")))
 }
 
 pub(super) fn scalar(node: &Node) -> Option<&str> {

@@ -128,9 +128,12 @@ fn what_cannot_work_is_refused_with_its_line_and_the_remedy() {
     let intervals = intervals.map(|(fields, expected)| (with_interval(fields), expected));
     let receivers = receivers.map(|(text, expected)| (text.to_owned(), expected));
     for (text, expected) in files.into_iter().chain(intervals).chain(receivers) {
-        let mistakes = Receivers::parse(&text).err().unwrap_or_default();
-        let is_only = mistakes.lines().count() == 1;
-        assert!(is_only && mistakes.contains(expected), "{text}\n{mistakes}");
+        let config_errors = Receivers::parse(&text).err().unwrap_or_default();
+        let is_only = config_errors.lines().count() == 1;
+        assert!(
+            is_only && config_errors.contains(expected),
+            "{text}\n{config_errors}"
+        );
     }
 }
 

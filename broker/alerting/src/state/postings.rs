@@ -67,7 +67,7 @@ impl State {
             let mut bytes: usize = leases.map(|it| it.posting.generator_url.len()).sum();
             for (index, posted) in alerts.iter().enumerate() {
                 match (posted.firing(now_ms), posted.posting(timeout_ms, now_ms)) {
-                    (Err(mistake), _) => receipt.invalid.push((index, mistake)),
+                    (Err(error), _) => receipt.invalid.push((index, error)),
                     (Ok(change), posting) if posting.ends_at <= now_ms => {
                         state.end_posted(change, &posting, now_ms, step);
                     }

@@ -30,7 +30,7 @@ pub struct Resources {
     pub declared: Declared,
     /// Each with its file. None has the name of a job.
     pub topics: Vec<(String, PlainTopic)>,
-    /// The errors that have a place, by their lines in [`Declared::mistakes`].
+    /// The errors that have a place, by their lines in [`Declared::validation_errors`].
     located: BTreeMap<String, Diagnostic>,
     /// By file. Stdin cannot be read again.
     texts: BTreeMap<String, String>,
@@ -58,7 +58,7 @@ impl Resources {
                 Err(error) => error.to_string(),
             };
             all.declared
-                .mistakes
+                .validation_errors
                 .push(format!("{}: {error}", path.display()));
         }
         let errors = all.declared.check_rules();
@@ -79,14 +79,14 @@ impl Resources {
             for (name, value) in configs {
                 let error = config_error(name, value);
                 let error = error.map(|error| format!("{file}: configs.{name}: {error}"));
-                self.declared.mistakes.extend(error);
+                self.declared.validation_errors.extend(error);
             }
         }
     }
 
     /// All validation errors, with their source lines.
     pub fn errors(&self) -> Vec<Message> {
-        let errors = self.declared.mistakes.iter().map(|line| {
+        let errors = self.declared.validation_errors.iter().map(|line| {
             let Some(error) = self.located.get(line) else {
                 return Message::error(line);
             };
@@ -102,7 +102,7 @@ impl Resources {
 
     fn add_errors(&mut self, errors: Vec<Diagnostic>) {
         for error in errors {
-            self.declared.mistakes.push(error.to_string());
+            self.declared.validation_errors.push(error.to_string());
             self.located.insert(error.to_string(), error);
         }
     }
@@ -111,7 +111,7 @@ impl Resources {
         let (name, declared) = (file.display().to_string(), &mut self.declared);
         let text = match read_text(file) {
             Ok(text) => text,
-            Err(error) => return declared.mistakes.push(format!("{name}: {error}")),
+            Err(error) => return declared.validation_errors.push(format!("{name}: {error}")),
         };
         let parsed = match is_script(file) {
             true => {
@@ -151,7 +151,7 @@ impl Resources {
                 return true;
             };
             let error = format!("{file}: topic: '{topic}' is declared in {other} too");
-            self.declared.mistakes.push(error);
+            self.declared.validation_errors.push(error);
             self.declared
                 .declarations
                 .retain(|(_, job)| job.topic != *topic);
@@ -176,12 +176,12 @@ pub struct Declared {
     pub declarations: Vec<(String, Declaration)>,
     /// Each with its file, and no name twice.
     pub dashboards: Vec<(String, Dashboard)>,
-    /// The mistakes, each in one line that begins with the file.
-    pub mistakes: Vec<String>,
+    /// The validation errors, each in one line that begins with the file.
+    pub validation_errors: Vec<String>,
 }
 
 impl Declared {
-    /// Reads files, directories of `*.yaml` and `*.yml`, and `-` for stdin. A file with mistakes
+    /// Reads files, directories of `*.yaml` and `*.yml`, and `-` for stdin. A file with errors
     /// declares nothing.
     pub fn read(paths: &[PathBuf]) -> Declared {
         Resources::read(paths, Depth::Top).declared
@@ -202,8 +202,8 @@ impl Declared {
             |topic| self.find(topic),
         ) {
             Ok(()) => true,
-            Err(mistakes) => {
-                found.extend(mistakes);
+            Err(validation_errors) => {
+                found.extend(validation_errors);
                 false
             }
         };
@@ -218,12 +218,12 @@ impl Declared {
         let known = self.declarations.iter().map(|(_, known)| known);
         let checked = declaration.check_length();
         if let Err(reason) = checked.and_then(|()| check_cycles_among(&declaration, known)) {
-            return self.mistakes.push(format!("{file}: {reason}"));
+            return self.validation_errors.push(format!("{file}: {reason}"));
         }
         let topic = &declaration.topic;
         let mut known = self.declarations.iter();
         match known.find(|(_, known)| known.topic == *topic) {
-            Some((other, _)) => self.mistakes.push(format!(
+            Some((other, _)) => self.validation_errors.push(format!(
                 "{file}: topic: '{topic}' is declared in {other} too"
             )),
             None => self.declarations.push((file.to_owned(), declaration)),
@@ -234,7 +234,7 @@ impl Declared {
         let name = &dashboard.name;
         let mut known = self.dashboards.iter();
         match known.find(|(_, known)| known.name == *name) {
-            Some((other, _)) => self.mistakes.push(format!(
+            Some((other, _)) => self.validation_errors.push(format!(
                 "{file}: dashboard: '{name}' is declared in {other} too"
             )),
             None => self.dashboards.push((file.to_owned(), dashboard)),
@@ -298,7 +298,7 @@ mod tests {
     const TEXT: &str = "topic: a\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\naggregate: { n: count(*) }\nconfigs: { retention.ms: 5 }\n";
 
     #[test]
-    fn good_files_are_read_beside_bad_ones_and_each_mistake_names_its_file() {
+    fn good_files_are_read_beside_bad_ones_and_each_error_names_its_file() {
         let directory = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("1.yaml", TEXT),
@@ -324,18 +324,18 @@ mod tests {
             "4.yaml: topic: 'a' is declared in",
             "missing.yaml: No such file",
         ] {
-            let mut mistakes = declared.mistakes.iter();
+            let mut validation_errors = declared.validation_errors.iter();
             assert!(
-                mistakes.any(|mistake| mistake.contains(file)),
+                validation_errors.any(|validation_error| validation_error.contains(file)),
                 "{file}: {:?}",
-                declared.mistakes
+                declared.validation_errors
             );
         }
         assert!(
             !declared
-                .mistakes
+                .validation_errors
                 .iter()
-                .any(|mistake| mistake.contains("notes"))
+                .any(|validation_error| validation_error.contains("notes"))
         );
     }
 
@@ -356,12 +356,12 @@ mod tests {
         }
         let declared = Declared::read(&[directory.path().to_owned()]);
         assert!(declared.find("good").is_some() && declared.find("bad").is_none());
-        let [mistake] = &declared.mistakes[..] else {
-            panic!("{:?}", declared.mistakes);
+        let [validation_error] = &declared.validation_errors[..] else {
+            panic!("{:?}", declared.validation_errors);
         };
         assert!(
-            mistake.contains("2.yaml:3:") && mistake.contains("'m'"),
-            "{mistake}"
+            validation_error.contains("2.yaml:3:") && validation_error.contains("'m'"),
+            "{validation_error}"
         );
     }
 

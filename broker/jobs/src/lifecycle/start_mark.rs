@@ -302,9 +302,10 @@ fn check_declaration(spec: &JobSpec, plan: &Plan, mark: &StartMark) -> Result<()
         };
     }
     let earlier = mark.plan(&spec.name, spec.source_declaration.as_ref());
-    let earlier = earlier.map_err(|mistakes| {
+    let earlier = earlier.map_err(|errors| {
         JobError::Permanent(format!(
-            "the state was made under a declaration that this version does not understand; {begin_anew}: {mistakes}"
+            "the state was made under a declaration that this version does not understand; \
+             {begin_anew}: {errors}"
         ))
     })?;
     match check_change(&earlier, plan) {

@@ -202,7 +202,7 @@ fn a_job_that_is_created_again_at_once_shows_nothing_of_the_deleted_one() {
 }
 
 #[test]
-fn a_declaration_that_this_version_refuses_is_listed_with_its_mistakes() {
+fn a_declaration_that_this_version_refuses_is_listed_with_its_errors() {
     let world = World::new(1, 1, 1);
     world
         .cluster

@@ -26,7 +26,7 @@ impl Derived {
 
 /// The plans of a job that depend on its sources.
 struct Known {
-    /// `None` if the declaration has mistakes. Its job says which.
+    /// `None` if the declaration has errors. Its job says which.
     derived: Option<Arc<Derived>>,
     /// Set for a job that is no aggregation, if its rows are time series.
     series: Option<Arc<Derived>>,
@@ -53,7 +53,7 @@ impl Known {
 
 impl Broker {
     /// The declaration of a derived topic; `None` if the topic is not one, or if its declaration
-    /// has mistakes.
+    /// has errors.
     pub fn derived(&self, topic: &str) -> Option<Arc<Derived>> {
         self.known(topic)?.derived.clone()
     }

@@ -1,4 +1,4 @@
-//! Looks ahead: the fields of a topic, the likely mistakes of a statement, and the job that it
+//! Looks ahead: the fields of a topic, the likely errors of a statement, and the job that it
 //! would become.
 
 use std::collections::BTreeSet;

@@ -90,7 +90,7 @@ pub struct Index<'a> {
     named: HashMap<String, Node<'a>>,
     /// The schemas of the own document that have a `$ref`.
     referring: Vec<Node<'a>>,
-    mistake: Option<String>,
+    validation_error: Option<String>,
 }
 
 impl Documents {
@@ -107,8 +107,8 @@ impl Documents {
             referenced: referenced.collect::<Result<_, SchemaError>>()?,
         };
         let index = documents.index();
-        if let Some(mistake) = index.mistake {
-            return Err(SchemaError(mistake));
+        if let Some(validation_error) = index.validation_error {
+            return Err(SchemaError(validation_error));
         }
         if let Some(node) = index
             .referring
@@ -137,7 +137,7 @@ impl Documents {
             root,
             named: HashMap::new(),
             referring: Vec::new(),
-            mistake: None,
+            validation_error: None,
         };
         for (name, json) in &self.referenced {
             index.scan(Node::new(json, json));
@@ -182,11 +182,12 @@ impl<'a> Index<'a> {
     /// Notes names and checks keywords. Recursion follows the text, whose depth serde_json bounds.
     fn scan(&mut self, node: Node<'a>) {
         if !node.json.is_object() && !node.json.is_boolean() {
-            self.mistake = Some("a schema must be an object, true or false".to_owned());
+            self.validation_error = Some("a schema must be an object, true or false".to_owned());
         }
         for (keyword, value) in node.json.as_object().into_iter().flatten() {
             if !is_valid(keyword, value) {
-                self.mistake = Some(format!("{keyword} cannot be {:.100}", value.to_string()));
+                self.validation_error =
+                    Some(format!("{keyword} cannot be {:.100}", value.to_string()));
                 continue;
             }
             match (keyword.as_str(), value) {

@@ -59,7 +59,7 @@ pub enum PromqlError {
     Results(#[from] ResultsError),
 }
 
-/// A mistake in an expression.
+/// An error in an expression.
 #[derive(Debug)]
 struct SyntaxError {
     /// The byte at which it was noticed.

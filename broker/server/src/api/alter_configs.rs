@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_get_kafkas_codes_and_messages() {
+    fn errors_get_kafkas_codes_and_messages() {
         let invalid_config = ErrorCode::InvalidConfig.code();
         let invalid_request = ErrorCode::InvalidRequest.code();
         for (operations, code, message) in [

@@ -134,7 +134,7 @@ impl Context {
             (AGGREGATION_RESET, Some(position), Some(before)) if !position.is_empty() => before,
             _ => return Ok(()),
         };
-        // The controller refuses a declaration with mistakes.
+        // The controller refuses a declaration with errors.
         let is_reset = name == AGGREGATION_RESET;
         let job = node
             .controller

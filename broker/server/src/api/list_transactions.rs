@@ -16,7 +16,7 @@ use super::kafka::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
 
-/// Kafka's states that never occur here. A filter by them finds nothing, but is no mistake.
+/// Kafka's states that never occur here. A filter by them finds nothing, but is no error.
 const UNSEEN_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 pub async fn handle(

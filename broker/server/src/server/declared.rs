@@ -70,8 +70,8 @@ pub async fn apply_directory(broker: Arc<Broker>) {
     else {
         return;
     };
-    for mistake in &declared.mistakes {
-        logging::error!(mistake, "a declaration is not applied");
+    for error in &declared.validation_errors {
+        logging::error!(mistake = error, "a declaration is not applied");
     }
     let jobs = Vec::from_iter(declared.declarations.iter().map(|(_, job)| job));
     for (file, dashboard) in &declared.dashboards {
@@ -259,7 +259,7 @@ async fn apply(broker: &Arc<Broker>, file: &str, wanted: &NewTopic) -> Result<()
 
 /// The config that recomputes a changed job, as `apply` would set it.
 async fn reset_of(broker: &Arc<Broker>, text: &str) -> Result<Option<(String, String)>, Refusal> {
-    // The controller refuses a declaration with mistakes.
+    // The controller refuses a declaration with errors.
     let Some(job) = catalogue::declaration(text) else {
         return Ok(None);
     };

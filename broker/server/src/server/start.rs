@@ -68,7 +68,7 @@ pub enum ServeError {
     Controller(#[from] controller::ControllerError),
     #[error("listener {listener}: {source}{}", listen_help(.source))]
     Listen { listener: String, source: io::Error },
-    /// One line for each mistake.
+    /// One line for each error.
     #[error("errors in alert.receivers.file:\n{0}")]
     Receivers(String),
     /// The validation errors, one per line.

@@ -72,7 +72,7 @@ impl FolderArgs {
         // Tests and settings are YAML too.
         let declares = |line: &str| line.starts_with("topic:") || line.starts_with("dashboard:");
         let read = Resources::read(&[file.to_owned()], Depth::Top);
-        let may_declare = read.declared.mistakes.is_empty()
+        let may_declare = read.declared.validation_errors.is_empty()
             || read_text(file).map_or(true, |it| it.lines().any(declares));
         may_declare.then(|| format!("{directory} is not read; help: add -R for subdirectories"))
     }

@@ -113,7 +113,7 @@ impl Wanted {
         let Resources {
             declared, topics, ..
         } = resources;
-        match declared.mistakes.len() {
+        match declared.validation_errors.len() {
             0 => {
                 return Ok(Wanted {
                     advice: Advice::new(&declared.declarations),

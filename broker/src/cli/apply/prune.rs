@@ -84,7 +84,7 @@ fn spare(
         ..
     } = Resources::read(&[file.to_owned()], Depth::Top);
     let mut text = String::new();
-    if !declared.mistakes.is_empty() {
+    if !declared.validation_errors.is_empty() {
         // The text may be too long, or in another encoding.
         let lossy = |_| std::fs::read(file).map(|it| String::from_utf8_lossy(&it).into_owned());
         text = read_text(file)

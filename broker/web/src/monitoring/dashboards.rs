@@ -21,7 +21,7 @@ use super::listing::Wanted;
 use super::workbench::errors_as_json;
 use super::{Answer, ApiRequest, Problem, derived, json, panel};
 
-/// Stands for the file in the mistakes of a dashboard.
+/// Stands for the file in the errors of a dashboard.
 const FILE_NAME: &str = "dashboard";
 
 #[derive(Debug, Serialize)]

@@ -150,9 +150,9 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_not_there_is_a_mistake_with_its_place() {
-        let mistake = |text| NAMES.parse(text).unwrap_err();
-        let found = mistake("é\n  {{ $values.revenu }}");
+    fn a_name_that_is_not_there_is_an_error_with_its_place() {
+        let diagnostic = |text| NAMES.parse(text).unwrap_err();
+        let found = diagnostic("é\n  {{ $values.revenu }}");
         assert_eq!((found.line, found.column), (2, 3));
         let suggestion = found.suggestion.unwrap();
         assert!(
@@ -170,7 +170,7 @@ mod tests {
             ("{{ $value }", "needs a '}}'"),
             ("{{ .labels.shop }}", ".labels is not available"),
         ] {
-            let found = mistake(text).reason;
+            let found = diagnostic(text).reason;
             assert!(found.contains(reason), "{text}: {found}");
         }
     }

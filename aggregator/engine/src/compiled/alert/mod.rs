@@ -56,7 +56,7 @@ use crate::windowing::window::{Window, WindowAssigner};
 use annotation::{Names, Values};
 use baseline::Model;
 use columns::Columns;
-use rule::{Mistakes, Silence};
+use rule::{Diagnostics, Silence};
 
 pub use backtest::{PastResult, backtest, backtest_within};
 pub use baseline::{Band, Forecast};
@@ -111,7 +111,7 @@ impl Rules {
         source: &Plan,
         compilation: &Compilation,
     ) -> Result<Rules, Vec<Diagnostic>> {
-        let mut mistakes = Mistakes {
+        let mut diagnostics = Diagnostics {
             declaration,
             found: Vec::new(),
         };
@@ -145,7 +145,7 @@ impl Rules {
                 (source, &columns),
                 length_ms,
                 silence,
-                &mut mistakes,
+                &mut diagnostics,
             )
         });
         let mut rules: Vec<Rule> = rules.collect();
@@ -156,14 +156,14 @@ impl Rules {
         }
         let forget_after_ms = match source.writes_table() {
             true => {
-                refuse_forget_after(&source.topic, &mut mistakes);
+                refuse_forget_after(&source.topic, &mut diagnostics);
                 NEVER_MS
             }
             false => (declaration.forget_after_ms)
                 .unwrap_or_else(|| default_forget_after_ms(&rules, length_ms)),
         };
-        if !mistakes.found.is_empty() {
-            return Err(mistakes.found);
+        if !diagnostics.found.is_empty() {
+            return Err(diagnostics.found);
         }
         let mut source = source.clone();
         source.results.having = None;
@@ -418,8 +418,8 @@ fn default_forget_after_ms(rules: &[Rule], window_ms: i64) -> i64 {
     (pauses.chain(waits)).fold(FORGET_AFTER_MS.max(windows_ms), i64::max)
 }
 
-fn refuse_forget_after(table: &str, mistakes: &mut Mistakes<'_>) {
-    let declaration = mistakes.declaration;
+fn refuse_forget_after(table: &str, diagnostics: &mut Diagnostics<'_>) {
+    let declaration = diagnostics.declaration;
     if let Some(rule) = declaration.rules.first()
         && declaration.forget_after_ms.is_some()
     {
@@ -427,8 +427,8 @@ fn refuse_forget_after(table: &str, mistakes: &mut Mistakes<'_>) {
             "has no meaning for rules on a table, whose alerts last as long as their rows; help: \
              set it in the declaration of '{table}'"
         );
-        let mistake = declaration.diagnostic(&rule.alert, "forget_after", reason);
-        mistakes.found.push(mistake);
+        let diagnostic = declaration.diagnostic(&rule.alert, "forget_after", reason);
+        diagnostics.found.push(diagnostic);
     }
 }
 
@@ -455,9 +455,9 @@ fn why_not(source: &Plan) -> Option<String> {
     })
 }
 
-/// Finds the mistakes in rules that show without the source's declaration.
+/// Finds the errors in rules that show without the source's declaration.
 pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
-    let mut mistakes = Mistakes {
+    let mut diagnostics = Diagnostics {
         declaration,
         found: Vec::new(),
     };
@@ -472,16 +472,16 @@ pub fn check_alone(declaration: &Declaration) -> Result<(), Vec<Diagnostic>> {
                 && let Err(error) =
                     over_any_results(&text.text, &compilation).and_then(|it| it.must_be_condition())
             {
-                mistakes.add(declared, field, text, error);
+                diagnostics.add(declared, field, text, error);
             }
         };
         check("expr", declared.expr.as_ref());
         check("recover", declared.recover.as_ref());
-        rule::annotations(declared, names, &mut mistakes);
+        rule::annotations(declared, names, &mut diagnostics);
     }
-    match mistakes.found.is_empty() {
+    match diagnostics.found.is_empty() {
         true => Ok(()),
-        false => Err(mistakes.found),
+        false => Err(diagnostics.found),
     }
 }
 

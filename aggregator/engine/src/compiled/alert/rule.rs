@@ -118,13 +118,13 @@ const CONDITIONS: [&str; 2] = ["expr", "recover"];
 /// What a condition may have in it if it was written for Prometheus.
 const PROMQL_SIGNS: [&str; 7] = ["{", "[", "absent(", " unless ", " by (", " by(", " offset "];
 
-/// Collects the mistakes in a declaration's rules.
-pub(super) struct Mistakes<'d> {
+/// Collects the errors in a declaration's rules.
+pub(super) struct Diagnostics<'d> {
     pub declaration: &'d Declaration,
     pub found: Vec<Diagnostic>,
 }
 
-impl Mistakes<'_> {
+impl Diagnostics<'_> {
     pub fn add(&mut self, rule: &DeclaredRule, field: &str, text: &Text, error: CompileError) {
         let path = format!("rules.{}.{field}", rule.alert.text);
         let mut diagnostic = self.declaration.diagnostic(text, &path, error.reason);
@@ -184,13 +184,13 @@ impl Rule {
     }
 
     /// Compiles a rule over these columns. `window_ms` is the time from one window to the next.
-    /// `None` if the rule has mistakes.
+    /// `None` if the rule has errors.
     pub(super) fn compile(
         declared: &DeclaredRule,
         (source, columns): (&Plan, &Columns),
         window_ms: i64,
         silence: Silence,
-        mistakes: &mut Mistakes<'_>,
+        diagnostics: &mut Diagnostics<'_>,
     ) -> Option<Rule> {
         let state_field = field_with_state(declared);
         if let (RowKind::Event { .. }, Some(field)) = (source.row_kind(), state_field) {
@@ -199,7 +199,7 @@ impl Rule {
                  aggregate the rows in a window",
                 source.topic
             );
-            mistakes.add(declared, field, &declared.alert, CompileError::new(reason));
+            diagnostics.add(declared, field, &declared.alert, CompileError::new(reason));
             return None;
         }
         let is_of_events = source.row_kind() != RowKind::Sample && state_field.is_none();
@@ -211,7 +211,7 @@ impl Rule {
             match compiled {
                 Ok(compiled) => Some(compiled),
                 Err(error) => {
-                    mistakes.add(declared, field, text, error);
+                    diagnostics.add(declared, field, text, error);
                     None
                 }
             }
@@ -244,13 +244,13 @@ impl Rule {
             (None, Some(anomaly)) if silence == Silence::Unchanged => {
                 let reason = "anomaly needs the results of windows, and the source is a table; \
                               help: use expr, or give its aggregation a window";
-                mistakes.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
+                diagnostics.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
                 None
             }
             (None, Some(anomaly)) if columns.has_simultaneous_rows => {
                 let reason = "anomaly needs one result for each key and window, and the source can \
                               have several; help: use expr, or aggregate its rows in a window";
-                mistakes.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
+                diagnostics.add(declared, "anomaly", &anomaly.of, CompileError::new(reason));
                 None
             }
             (None, Some(anomaly)) => {
@@ -259,7 +259,7 @@ impl Rule {
                 if model.is_none() {
                     let reason = "the season must be at least four windows long";
                     let error = CompileError::new(reason);
-                    mistakes.add(declared, "anomaly.season", &anomaly.of, error);
+                    diagnostics.add(declared, "anomaly.season", &anomaly.of, error);
                 }
                 let (text, direction) = (anomaly.of.text.trim(), anomaly.direction);
                 of.zip(model).map(|((value, _), model)| About {
@@ -291,11 +291,11 @@ impl Rule {
             && let Some(text) = &declared.recover
             && let Some(reason) = why_not_recovery(holds, recovery)
         {
-            mistakes.add(declared, "recover", text, CompileError::new(reason));
+            diagnostics.add(declared, "recover", text, CompileError::new(reason));
         }
         let mut refuse = |reason: &str| {
             let error = CompileError::new(reason);
-            mistakes.add(declared, "no_data", &declared.alert, error);
+            diagnostics.add(declared, "no_data", &declared.alert, error);
             NoData::Ok
         };
         let no_data = match (declared.no_data, silence) {
@@ -329,7 +329,7 @@ impl Rule {
             let reason = "a session is evaluated once, when it ends, and the silence after it ends \
                           what was pending; help: leave out 'for', or set 'no_data: keep' to wait \
                           for the next session";
-            mistakes.add(declared, "for", &declared.alert, CompileError::new(reason));
+            diagnostics.add(declared, "for", &declared.alert, CompileError::new(reason));
         }
         // Otherwise the alert of a session would be over before anybody is told of it.
         let keep_firing_for_ms = match declared.keep_firing_for_ms {
@@ -345,7 +345,7 @@ impl Rule {
             if columns.group_names().any(|group| group == name) {
                 let reason = format!("the alerts have a label '{name}' already, from their group");
                 let error = CompileError::new(reason);
-                mistakes.add(declared, &format!("labels.{name}"), text, error);
+                diagnostics.add(declared, &format!("labels.{name}"), text, error);
             }
         }
         let own = labels.iter().map(|(name, _)| name.as_str());
@@ -362,11 +362,11 @@ impl Rule {
             labels: are_known.then_some(&label_names),
             columns: are_known.then_some(&column_names),
         };
-        let annotations = annotations(declared, names, mistakes);
+        let annotations = annotations(declared, names, diagnostics);
         for ((name, template), text) in annotations.iter().zip(declared.annotations.values()) {
             if let Err(reason) = template.check_literals() {
                 let field = format!("annotations.{name}");
-                mistakes.add(declared, &field, text, CompileError::new(reason));
+                diagnostics.add(declared, &field, text, CompileError::new(reason));
             }
         }
         let about = about?;
@@ -388,7 +388,7 @@ impl Rule {
             is_of_events,
             fires_early,
             alert: declared.alert.text.clone(),
-            title: rule_title(mistakes.declaration, declared),
+            title: rule_title(diagnostics.declaration, declared),
             position: 0,
             text: about.text,
             value: about.value,
@@ -401,7 +401,7 @@ impl Rule {
             },
             notify: match &declared.notify {
                 Some(notify) => notify.clone(),
-                None => mistakes.declaration.notify.clone(),
+                None => diagnostics.declaration.notify.clone(),
             },
             labels,
             annotations,
@@ -699,13 +699,13 @@ fn truth(condition: &Expression, row: &Row<'_>) -> Option<bool> {
 pub(super) fn annotations(
     declared: &DeclaredRule,
     names: Names<'_>,
-    mistakes: &mut Mistakes<'_>,
+    diagnostics: &mut Diagnostics<'_>,
 ) -> Vec<(String, Template)> {
     let mut annotations = Vec::with_capacity(declared.annotations.len());
     for (name, text) in &declared.annotations {
         match names.parse(&text.text) {
             Ok(template) => annotations.push((name.clone(), template)),
-            Err(error) => mistakes.add(declared, &format!("annotations.{name}"), text, error),
+            Err(error) => diagnostics.add(declared, &format!("annotations.{name}"), text, error),
         }
     }
     annotations

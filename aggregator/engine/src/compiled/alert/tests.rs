@@ -26,8 +26,8 @@ pub(super) fn rules_over(source: &str, rules: &str) -> Result<Rules, Vec<String>
     let text = format!(
         "topic: shop-alerts\nfrom: {{ topic: orders-per-minute }}\nnotify: [ops]\nrules:\n{rules}"
     );
-    let lines = |mistakes: Vec<Diagnostic>| -> Vec<String> {
-        mistakes.iter().map(ToString::to_string).collect()
+    let lines = |diagnostics: Vec<Diagnostic>| -> Vec<String> {
+        diagnostics.iter().map(ToString::to_string).collect()
     };
     let declaration = Declaration::parse_all(&text, "f.yaml")
         .map_err(lines)?
@@ -367,8 +367,8 @@ fn what_has_no_meaning_over_sessions_is_refused() {
         ("for: 5m, no_data: ok", "a session is evaluated once"),
     ] {
         let rule = format!("- {{ alert: Dear, expr: revenue > 100, {setting} }}\n");
-        let mistakes = rules_over(&source, &rule).unwrap_err();
-        assert!(mistakes[0].contains(reason), "{mistakes:?}");
+        let diagnostics = rules_over(&source, &rule).unwrap_err();
+        assert!(diagnostics[0].contains(reason), "{diagnostics:?}");
     }
     for setting in ["for: 5m, no_data: keep", "for: 5m, no_data: firing"] {
         let rule = format!("- {{ alert: Dear, expr: revenue > 100, {setting} }}\n");
@@ -419,7 +419,7 @@ fn a_chart_knows_which_column_a_rule_is_about_and_its_limit() {
 }
 
 #[test]
-fn mistakes_in_rules_are_told_with_their_place() {
+fn errors_in_rules_are_told_with_their_place() {
     for (rule, parts) in [
         (
             "- { alert: A, expr: revenu < 1 }\n",
@@ -490,9 +490,12 @@ fn mistakes_in_rules_are_told_with_their_place() {
             &["f.yaml:6:12: rules.A", "the name of two alerts"],
         ),
     ] {
-        let mistakes = rules_over(SOURCE, rule).unwrap_err().join("\n");
+        let diagnostics = rules_over(SOURCE, rule).unwrap_err().join("\n");
         for part in parts {
-            assert!(mistakes.contains(part), "{part} for {rule} in\n{mistakes}");
+            assert!(
+                diagnostics.contains(part),
+                "{part} for {rule} in\n{diagnostics}"
+            );
         }
     }
 }
@@ -500,16 +503,16 @@ fn mistakes_in_rules_are_told_with_their_place() {
 #[test]
 fn what_belongs_to_aggregations_is_refused_beside_rules() {
     let text = "topic: a\nfrom: { topic: b }\nwindow: { tumbling: 1m }\nrules: [{ alert: A, expr: x < 1 }]\n";
-    let mistakes = Declaration::parse_all(text, "f.yaml").unwrap_err();
+    let diagnostics = Declaration::parse_all(text, "f.yaml").unwrap_err();
     assert!(
-        mistakes[0]
+        diagnostics[0]
             .to_string()
             .contains("window: has no effect with 'rules'")
     );
     let text = format!("{SOURCE}notify: [ops]\n");
-    let mistakes = Declaration::parse_all(&text, "f.yaml").unwrap_err();
+    let diagnostics = Declaration::parse_all(&text, "f.yaml").unwrap_err();
     assert!(
-        mistakes[0]
+        diagnostics[0]
             .to_string()
             .contains("notify: has an effect with 'rules' only")
     );
@@ -518,10 +521,11 @@ fn what_belongs_to_aggregations_is_refused_beside_rules() {
     let second = first
         .replace("topic: b", "topic: a")
         .replacen("topic: a", "topic: c", 1);
-    let mistakes = Declaration::parse_all(&format!("{first}---\n{second}"), "f.yaml").unwrap_err();
+    let diagnostics =
+        Declaration::parse_all(&format!("{first}---\n{second}"), "f.yaml").unwrap_err();
     assert!(
-        mistakes[0].to_string().contains("has alerts itself"),
-        "{mistakes:?}"
+        diagnostics[0].to_string().contains("has alerts itself"),
+        "{diagnostics:?}"
     );
 }
 
@@ -782,13 +786,13 @@ fn the_value_of_an_alert_is_not_the_name_of_its_group() {
 }
 
 #[test]
-fn a_mistake_that_shows_without_the_source_is_told_once() {
+fn an_error_that_shows_without_the_source_is_told_once() {
     let text = format!(
         "{SOURCE}---\ntopic: a\nfrom: {{ topic: orders-per-minute }}\n\
          rules: [{{ alert: A, expr: orders < }}]\n"
     );
-    let mistakes = Declaration::parse_all(&text, "f.yaml").unwrap_err();
-    assert_eq!(mistakes.len(), 1, "{mistakes:?}");
+    let diagnostics = Declaration::parse_all(&text, "f.yaml").unwrap_err();
+    assert_eq!(diagnostics.len(), 1, "{diagnostics:?}");
 }
 
 #[test]

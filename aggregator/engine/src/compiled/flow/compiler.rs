@@ -17,29 +17,29 @@ pub(crate) struct FlowCompiler<'c> {
     pub projection: &'c mut Projection,
     /// Lines for [`crate::compiled::plan::Plan::state_text`].
     pub lines: Vec<String>,
-    mistakes: &'c mut Vec<Diagnostic>,
+    diagnostics: &'c mut Vec<Diagnostic>,
 }
 
 impl<'c> FlowCompiler<'c> {
     pub fn new(
         declaration: &'c Declaration,
         projection: &'c mut Projection,
-        mistakes: &'c mut Vec<Diagnostic>,
+        diagnostics: &'c mut Vec<Diagnostic>,
     ) -> Self {
         FlowCompiler {
             declaration,
             projection,
             lines: Vec::new(),
-            mistakes,
+            diagnostics,
         }
     }
 
     pub fn refuse(&mut self, place: &Text, field: &str, reason: impl Into<String>) {
-        self.mistakes
+        self.diagnostics
             .push(self.declaration.diagnostic(place, field, reason));
     }
 
-    /// Notes the mistake in an expression, if it has one.
+    /// Notes the error in an expression, if it has one.
     pub fn take<T>(
         &mut self,
         place: &Text,
@@ -47,8 +47,8 @@ impl<'c> FlowCompiler<'c> {
         compiled: Result<T, CompileError>,
     ) -> Option<T> {
         let noted = compiled.map_err(|error| {
-            self.mistakes
-                .push(self.declaration.mistake(place, field, error))
+            self.diagnostics
+                .push(self.declaration.error(place, field, error))
         });
         noted.ok()
     }
@@ -94,7 +94,7 @@ impl<'c> FlowCompiler<'c> {
             let path = format!("{field}.{name}");
             if compiled.iter().any(|(known, _)| known == name) {
                 let reason = format!("the column '{name}' is named twice");
-                self.mistakes.push(Diagnostic {
+                self.diagnostics.push(Diagnostic {
                     suggestion: Some(column.to_column().advice_on_clash()),
                     ..self.declaration.diagnostic(text, &path, reason)
                 });

@@ -27,15 +27,15 @@ pub(crate) struct Aggregation {
 }
 
 impl Aggregation {
-    /// The result must not be used if there are mistakes.
+    /// The result must not be used if there are errors.
     pub fn compile(
         declaration: &Declaration,
         declared: &logical::Aggregate,
         projection: &mut Projection,
-        mistakes: &mut Vec<Diagnostic>,
+        diagnostics: &mut Vec<Diagnostic>,
     ) -> Aggregation {
         let mut report = |place: &Text, field: &str, error: CompileError| {
-            mistakes.push(declaration.mistake(place, field, error));
+            diagnostics.push(declaration.error(place, field, error));
         };
         let mut group_by = Vec::with_capacity(declared.group_by.len());
         for column in &declared.group_by {

@@ -33,7 +33,7 @@ impl Plan {
             false if source.is_series_view() => source.result_disorder_ms(source_disorder_ms),
             false => 0,
         };
-        let mistake = |error: crate::query::expression::CompileError| {
+        let diagnostic = |error: crate::query::expression::CompileError| {
             let place = declaration.rules.first().map(|rule| rule.alert.clone());
             let place = place.unwrap_or_default();
             vec![declaration.diagnostic(&place, "from.topic", error.reason)]
@@ -44,13 +44,13 @@ impl Plan {
             let field = Scalar::column(&top, &[&column.name]);
             group_by.push(GroupColumn {
                 name: column.name.clone(),
-                expression: field.compile(&mut projection).map_err(mistake)?,
+                expression: field.compile(&mut projection).map_err(diagnostic)?,
             });
         }
         let own_key = ["_timestamp", "_partition", "_offset"].into_iter();
         for name in own_key.filter(|_| rules.are_over_unkeyed_events()) {
             let expression = Scalar::word(&top, None, name).compile(&mut projection);
-            let (name, expression) = (name.to_owned(), expression.map_err(mistake)?);
+            let (name, expression) = (name.to_owned(), expression.map_err(diagnostic)?);
             group_by.push(GroupColumn { name, expression });
         }
         let offset = Scalar::word(&top, None, "_offset");
@@ -59,7 +59,7 @@ impl Plan {
             name: "result".to_string(),
             function: AggregateFunction::MaxBy,
             argument: Some(Expression::whole_value()),
-            by: Some(offset.compile(&mut projection).map_err(mistake)?),
+            by: Some(offset.compile(&mut projection).map_err(diagnostic)?),
         };
         let aggregates = vec![match source.has_simultaneous_rows() {
             true => Aggregate {
@@ -194,7 +194,7 @@ fn state_text(declaration: &Declaration) -> String {
     format!("from.topic {}\nrules", declaration.from.topic)
 }
 
-/// Compiles alert rules over the results of another declaration, to find their mistakes. What runs
+/// Compiles alert rules over the results of another declaration, to find their errors. What runs
 /// comes from [`crate::validation::check::compile_over`], which knows all jobs that lead to these
 /// results.
 pub fn compile_rules(

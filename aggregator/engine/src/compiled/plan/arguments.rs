@@ -25,7 +25,7 @@ use crate::windowing::accumulator::{Accumulator, AggregateFunction, IN_NUMBER_OR
 /// See the top of this file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Arguments {
-    /// Everything that is checked and computed, in the order in which mistakes are reported.
+    /// Everything that is checked and computed, in the order in which errors are reported.
     steps: Vec<Step>,
     /// The argument of each aggregate.
     values: Vec<Source>,

@@ -19,14 +19,14 @@ pub(super) fn avro_results(
     }
     if columns.is_empty() {
         let reason = "avro needs 'select'; without it, values are passed on as they are";
-        return Err(mistake(declaration, "format", reason));
+        return Err(invalid_field(declaration, "format", reason));
     }
     let target = declaration
         .target
         .as_ref()
         .map_or(&[][..], |it| &it.columns);
     let avro = AvroResults::for_target(columns, target)
-        .map_err(|reason| mistake(declaration, "format", &reason))?;
+        .map_err(|reason| invalid_field(declaration, "format", &reason))?;
     Ok(Some(Arc::new(avro)))
 }
 
@@ -55,7 +55,11 @@ impl Plan {
     }
 }
 
-pub(super) fn mistake(declaration: &Declaration, field: &str, reason: &str) -> Vec<Diagnostic> {
+pub(super) fn invalid_field(
+    declaration: &Declaration,
+    field: &str,
+    reason: &str,
+) -> Vec<Diagnostic> {
     vec![declaration.diagnostic(&Text::at_top(), field, reason)]
 }
 

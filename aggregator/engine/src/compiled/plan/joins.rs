@@ -17,10 +17,10 @@ const OVERLAP_MAX: i64 = 100;
 pub(super) fn check_joins(
     declaration: &Declaration,
     compilation: &Compilation,
-    mistakes: &mut Vec<Diagnostic>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Vec<String> {
     let mut projection = Projection::with_naming(naming(declaration, compilation));
-    let mut compiler = FlowCompiler::new(declaration, &mut projection, mistakes);
+    let mut compiler = FlowCompiler::new(declaration, &mut projection, diagnostics);
     for (input, join) in (1..).zip(&declaration.join) {
         if let Some((field, reason)) =
             why_not(declaration, &compiler.projection.naming, input, join)

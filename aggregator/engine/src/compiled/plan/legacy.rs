@@ -20,11 +20,11 @@ pub(super) fn is_chain(declaration: &Declaration) -> bool {
 
 impl Plan {
     pub(super) fn of_chain(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
-        let (mut mistakes, compilation) = (Vec::new(), declaration.compilation());
+        let (mut diagnostics, compilation) = (Vec::new(), declaration.compilation());
         let mut projection = Projection::with_naming(naming(declaration, &compilation));
         let declared = logical::Aggregate::of_fields(declaration);
         let aggregation =
-            Aggregation::compile(declaration, &declared, &mut projection, &mut mistakes);
+            Aggregation::compile(declaration, &declared, &mut projection, &mut diagnostics);
         let of_input = Naming::of_one(declaration.from.alias.as_deref());
         let event_time = EventTime::compile(
             &declaration.time_source(),
@@ -32,12 +32,12 @@ impl Plan {
         );
         let event_time = event_time.unwrap_or_else(|error| {
             let place = declaration.time.field.clone().unwrap_or_default();
-            mistakes.push(declaration.mistake(&place, "time.field", error));
+            diagnostics.push(declaration.error(&place, "time.field", error));
             EventTime::Record
         });
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
-        let of_joins = check_joins(declaration, &compilation, &mut mistakes);
+        let of_joins = check_joins(declaration, &compilation, &mut diagnostics);
         let grouping = Grouping {
             windows: windows(declaration).unwrap_or_else(WindowAssigner::endless),
             group_by: aggregation.group_by.clone(),
@@ -49,10 +49,10 @@ impl Plan {
             &mut projection,
             grouping,
             &schemas,
-            &mut mistakes,
+            &mut diagnostics,
         );
-        if !mistakes.is_empty() {
-            return Err(mistakes);
+        if !diagnostics.is_empty() {
+            return Err(diagnostics);
         }
         let texts = aggregation.aggregate_texts.clone();
         let aggregation = flow.aggregates().then_some(aggregation);

@@ -185,7 +185,7 @@ pub struct Aggregate {
 }
 
 impl Plan {
-    /// Compiles all expressions and reports every mistake. For a declaration with `rules` there is
+    /// Compiles all expressions and reports every error. For a declaration with `rules` there is
     /// [`Plan::compile_rules`].
     pub fn compile(declaration: &Declaration) -> Result<Plan, Vec<Diagnostic>> {
         if let Some(rule) = declaration.rules.first() {
@@ -209,8 +209,9 @@ impl Plan {
         let is_table = aggregation.is_some() && declaration.window.is_none();
         let aggregation = aggregation.unwrap_or_default();
         let (rows, decoder) = Rows::new(&declaration.from, projection, &schemas);
-        let window = windows(declaration)
-            .ok_or_else(|| formats::mistake(declaration, "window", "these windows are invalid"))?;
+        let window = windows(declaration).ok_or_else(|| {
+            formats::invalid_field(declaration, "window", "these windows are invalid")
+        })?;
         Ok(Plan {
             topic: declaration.topic.clone(),
             partitions: declaration.partitions,

@@ -55,8 +55,8 @@ pub enum ResultSource {
     Expression(Expression),
 }
 
-/// A mistake in a column or in `having`: its text, its field and the error.
-pub(super) type Mistake<'d> = (&'d Text, String, CompileError);
+/// The text, the field and the error of an invalid column or `having`.
+pub(super) type ColumnError<'d> = (&'d Text, String, CompileError);
 
 impl ResultColumns {
     /// `aggregates` are the entries of the declaration that are aggregates, with their canonical
@@ -66,9 +66,9 @@ impl ResultColumns {
         group_by: &[GroupColumn],
         aggregates: &[(&Aggregate, &String)],
         inner: &mut InnerAggregates<'_>,
-    ) -> Result<ResultColumns, Vec<Mistake<'d>>> {
+    ) -> Result<ResultColumns, Vec<ColumnError<'d>>> {
         let declared = &declaration.columns;
-        let mistake = |at: usize, error| {
+        let diagnostic = |at: usize, error| {
             let column = &declared[at];
             (
                 &*column.expression,
@@ -81,8 +81,8 @@ impl ResultColumns {
         let mut names = names(declaration, group_by, aggregates, &types);
         let first = names.len() - declared.len();
         let order = in_order_of_use(declared, aggregates, &names, inner).map_err(|errors| {
-            let mistakes = errors.into_iter().map(|(at, error)| mistake(at, error));
-            mistakes.collect::<Vec<_>>()
+            let diagnostics = errors.into_iter().map(|(at, error)| diagnostic(at, error));
+            diagnostics.collect::<Vec<_>>()
         })?;
 
         let mut sources: Vec<Option<ResultSource>> = declared
@@ -94,7 +94,7 @@ impl ResultColumns {
                     .map(ResultSource::Aggregate)
             })
             .collect();
-        let mut mistakes = Vec::new();
+        let mut diagnostics = Vec::new();
         let mut used: BTreeSet<usize> = order.iter().map(|at| first + at).collect();
         for at in &order {
             match declared[*at].expression.compile_over_results(&names, inner) {
@@ -108,7 +108,7 @@ impl ResultColumns {
                     };
                     sources[*at] = Some(ResultSource::Expression(expression));
                 }
-                Err(error) => mistakes.push(mistake(*at, error)),
+                Err(error) => diagnostics.push(diagnostic(*at, error)),
             }
         }
         let having = declaration.having.as_ref().and_then(|having| {
@@ -121,11 +121,11 @@ impl ResultColumns {
                         Ok(expression)
                     });
             compiled
-                .map_err(|error| mistakes.push((&**having, "having".to_string(), error)))
+                .map_err(|error| diagnostics.push((&**having, "having".to_string(), error)))
                 .ok()
         });
-        if !mistakes.is_empty() {
-            return Err(mistakes);
+        if !diagnostics.is_empty() {
+            return Err(diagnostics);
         }
         if let (Some(column), []) = (declared.first(), aggregates)
             && inner.calls.is_empty()
@@ -348,7 +348,7 @@ fn in_order_of_use(
 ) -> Result<Vec<usize>, Vec<(usize, CompileError)>> {
     let first = names.len() - declared.len();
     let mut uses: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
-    let mut mistakes = Vec::new();
+    let mut diagnostics = Vec::new();
     for (at, column) in declared.iter().enumerate() {
         let mut known = aggregates.iter();
         if known.any(|(known, _)| known.name == column.name) {
@@ -359,11 +359,11 @@ fn in_order_of_use(
                 let used = used.into_iter().filter_map(|slot| slot.checked_sub(first));
                 uses.insert(at, used.collect());
             }
-            Err(error) => mistakes.push((at, error)),
+            Err(error) => diagnostics.push((at, error)),
         }
     }
-    if !mistakes.is_empty() {
-        return Err(mistakes);
+    if !diagnostics.is_empty() {
+        return Err(diagnostics);
     }
     let mut order = Vec::new();
     while !uses.is_empty() {

@@ -133,8 +133,8 @@ fn result(columns: &str, other: &str, records: &[&str]) -> Result<Option<String>
     let text = format!(
         "topic: t\nfrom: {{ topic: s }}\ntime: record\ngroup_by: [shop]\nwindow: {{ tumbling: 1m }}\naggregate:\n  {columns}\n{other}\n"
     );
-    let declarations = Declaration::parse_all(&text, "t.yaml").map_err(|mistakes| {
-        let lines: Vec<_> = mistakes.iter().map(ToString::to_string).collect();
+    let declarations = Declaration::parse_all(&text, "t.yaml").map_err(|diagnostics| {
+        let lines: Vec<_> = diagnostics.iter().map(ToString::to_string).collect();
         lines.join("\n")
     })?;
     let plan = Plan::compile(&declarations[0]).unwrap();
@@ -269,7 +269,7 @@ fn a_part_of_having_that_cannot_be_computed_is_null() {
 }
 
 #[test]
-fn mistakes_over_results_name_the_field_and_the_way_out() {
+fn errors_over_results_name_the_field_and_the_way_out() {
     for (columns, other, wanted) in [
         (
             "a: b + 1; b: c; c: a * 2; n: count(*)",

@@ -20,7 +20,7 @@ use crate::windowing::emission::Emission;
 const RETENTION_MARGIN_MS: i64 = 60_000;
 
 impl Plan {
-    /// Mistakes are those of the query as it is written, and so is the schema of its results.
+    /// Errors are those of the query as it is written, and so is the schema of its results.
     pub(super) fn of_query(
         declaration: &Declaration,
         logical: &LogicalPlan,
@@ -75,18 +75,18 @@ impl Plan {
     ) -> Result<Plan, Vec<Diagnostic>> {
         let topics = declaration.sources().map(|source| source.topic.as_str());
         let schemas = Schemas::default().for_topics(topics);
-        let mut mistakes = Vec::new();
+        let mut diagnostics = Vec::new();
         let compilation = declaration.compilation();
         let is_flat = declaration.tree.is_none();
-        let of_joins = is_flat.then(|| check_joins(declaration, &compilation, &mut mistakes));
+        let of_joins = is_flat.then(|| check_joins(declaration, &compilation, &mut diagnostics));
         let (tree, aggregation) = match Tree::compile(declaration, logical, &schemas, &compilation)
         {
-            Ok(compiled) if mistakes.is_empty() => compiled,
-            Ok(_) => return Err(mistakes),
+            Ok(compiled) if diagnostics.is_empty() => compiled,
+            Ok(_) => return Err(diagnostics),
             Err(mut others) => {
                 // `check_joins` has said the same in the terms of the fields.
                 others.retain(|other| !is_flat || other.field != "join.on");
-                return Err([mistakes, others].concat());
+                return Err([diagnostics, others].concat());
             }
         };
         let texts = aggregation.as_ref().map(|it| it.aggregate_texts.clone());

@@ -28,7 +28,7 @@ pub(super) type Wanted = (usize, Origin);
 pub(super) struct Compiler<'c> {
     pub declaration: &'c Declaration,
     pub schemas: &'c Schemas,
-    pub mistakes: Vec<Diagnostic>,
+    pub diagnostics: Vec<Diagnostic>,
     pub state_format: StateFormat,
     pub compilation: Compilation,
     /// The scans whose record keys a join compares with values, and so must not stay encoded.
@@ -97,13 +97,13 @@ impl Tree {
         };
         let Compiler {
             mut tree,
-            mut mistakes,
+            mut diagnostics,
             ..
         } = compiler;
         let mut inputs = Vec::from_iter(std::iter::zip(tree.inputs, tree.scans));
         inputs.sort_by_key(|(_, scan)| scan.discovered);
         (tree.inputs, tree.scans) = inputs.into_iter().unzip();
-        if !tree.has_legacy_planner && mistakes.is_empty() {
+        if !tree.has_legacy_planner && diagnostics.is_empty() {
             tree.settle_lateness();
             tree.find_broadcasts();
             tree.shuffle = tree.find_shuffle();
@@ -113,12 +113,12 @@ impl Tree {
         }
         let mut scans = plan.root.scans();
         tree.has_one_topic = tree.inputs.len() == 1 && scans.all(|it| !it.has_several_topics());
-        // A view that is used twice has its mistakes twice.
-        mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
-        mistakes.dedup();
-        match mistakes.is_empty() {
+        // A view that is used twice has its errors twice.
+        diagnostics.sort_by_key(|diagnostic| (diagnostic.line, diagnostic.column));
+        diagnostics.dedup();
+        match diagnostics.is_empty() {
             true => Ok((tree, aggregation)),
-            false => Err(mistakes),
+            false => Err(diagnostics),
         }
     }
 }
@@ -129,7 +129,7 @@ impl<'c> Compiler<'c> {
         Compiler {
             declaration,
             schemas,
-            mistakes: Vec::new(),
+            diagnostics: Vec::new(),
             compilation: Compilation::default(),
             decoded_keys: Vec::new(),
             state_format: declaration.state_format,
@@ -368,19 +368,21 @@ impl<'c> Compiler<'c> {
         Conditions(parts.map(|part| part.whole.expression).collect())
     }
 
-    /// Notes the mistake in an expression, if it has one.
+    /// Notes the error in an expression, if it has one.
     pub fn take<T>(
         &mut self,
         place: &Text,
         field: &str,
         compiled: Result<T, CompileError>,
     ) -> Option<T> {
-        let noted = compiled.map_err(|error| self.declaration.mistake(place, field, error));
-        noted.map_err(|mistake| self.mistakes.push(mistake)).ok()
+        let noted = compiled.map_err(|error| self.declaration.error(place, field, error));
+        noted
+            .map_err(|diagnostic| self.diagnostics.push(diagnostic))
+            .ok()
     }
 
     pub fn refuse(&mut self, place: &Text, field: &str, reason: impl Into<String>) {
-        self.mistakes
+        self.diagnostics
             .push(self.declaration.diagnostic(place, field, reason));
     }
 }

@@ -28,7 +28,7 @@ impl Compiler<'_> {
     }
 
     /// True if the condition reads a column that only the rows of a scan have, not its records.
-    /// `None` if it has a mistake.
+    /// `None` if it has an error.
     pub fn needs_rows(&self, scan: &Relation, condition: &Scalar) -> Option<bool> {
         let mut slots = self.slots_over(scan);
         let has_key_fields = scan.scans().any(|it| self.has_key_fields(it));

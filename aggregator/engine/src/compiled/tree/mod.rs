@@ -263,7 +263,7 @@ pub(crate) struct Rank {
 #[derive(Clone, Debug)]
 pub(crate) struct SortKey {
     pub value: Output,
-    /// The same value with its type, for warnings. `None` after a mistake.
+    /// The same value with its type, for warnings. `None` after an error.
     pub expression: Option<Expression>,
     pub is_descending: bool,
     pub nulls_first: bool,

@@ -113,7 +113,7 @@ impl Compiler<'_> {
     pub(super) fn partials(&mut self, request: &Request, projection: &mut Projection) -> Partials {
         let (declaration, declared) = (self.declaration, &request.declared);
         let mut aggregation =
-            Aggregation::compile(declaration, declared, projection, &mut self.mistakes);
+            Aggregation::compile(declaration, declared, projection, &mut self.diagnostics);
         if request.tag.is_none() && request.windows.is_none() {
             let added = aggregation.add_latest_timestamp(projection);
             self.take(&Default::default(), "aggregate", added);

@@ -44,11 +44,11 @@ impl Compiler<'_> {
         };
         let filter = condition.map_or_else(Vec::new, |it| self.conditions(it, &mut slots.0).0);
         let selection = self.selection(plan, project, &mut slots);
-        let known = self.mistakes.clone();
+        let known = self.diagnostics.clone();
         let rows = self.scan(below, scan, None, &slots.wanted(), Need::default());
-        // A computed column that is selected, and is the event time, has its mistake once.
+        // A computed column that is selected, and is the event time, has its error once.
         let is_new = |it: &Diagnostic| known.iter().all(|old| !old.reason.ends_with(&it.reason));
-        self.mistakes
+        self.diagnostics
             .retain(|it| it.field != "time.field" || is_new(it));
         for input in &mut self.tree.inputs {
             input.filter = Conditions(filter.clone());
@@ -72,7 +72,7 @@ impl Compiler<'_> {
     }
 
     fn selection(&mut self, plan: &LogicalPlan, project: &Project, slots: &mut Slots) -> Selection {
-        let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.mistakes);
+        let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.diagnostics);
         let select = &project.columns;
         let selected = |name: &String| select.iter().find(|it| it.name == *name);
         let key: Vec<NamedScalar> = match self.tree.is_flat {

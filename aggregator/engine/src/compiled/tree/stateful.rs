@@ -109,9 +109,12 @@ impl Compiler<'_> {
         let (takes_partials, mut slots) = (need.partials.is_some(), self.slots_over(input));
         let mut aggregation = match takes_partials {
             true => Aggregation::default(),
-            false => {
-                Aggregation::compile(self.declaration, declared, &mut slots.0, &mut self.mistakes)
-            }
+            false => Aggregation::compile(
+                self.declaration,
+                declared,
+                &mut slots.0,
+                &mut self.diagnostics,
+            ),
         };
         let rows = self.relation(input, &slots.wanted(), need);
         let partials = self.tree.scans.last().and_then(|it| it.partials.as_ref());
@@ -379,7 +382,7 @@ impl Compiler<'_> {
         let wait_ms = wait_ms.filter(|_| need.waits || !need.is_ordered);
         let (input, ids) = (&relation.inputs[0], usize::from(relation.is_revised));
         let mut slots = self.slots_over(input);
-        let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.mistakes);
+        let mut compiler = FlowCompiler::new(self.declaration, &mut slots.0, &mut self.diagnostics);
         let pattern = Arc::new(Pattern::compile(found, &mut compiler));
         let lines = compiler.lines;
         let times = self.time_slot(input, &mut slots);

@@ -44,7 +44,7 @@ impl Compiler<'_> {
         need: Need,
     ) -> Stream {
         let mut slots = self.slots_over(input);
-        // Columns that nothing uses have their mistakes reported too.
+        // Columns that nothing uses have their errors reported too.
         let mut unused = Slots(slots.0.clone());
         for (at, column) in project.columns.iter().enumerate() {
             self.column(&mut unused, column);
@@ -52,7 +52,7 @@ impl Compiler<'_> {
                 .iter()
                 .any(|other| other.name == column.name)
             {
-                self.mistakes.push(Diagnostic {
+                self.diagnostics.push(Diagnostic {
                     suggestion: Some(column.to_column().advice_on_clash()),
                     ..self.declaration.diagnostic(
                         &column.expression,

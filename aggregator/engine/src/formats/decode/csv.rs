@@ -222,7 +222,7 @@ impl Reader {
             && (self.named()).all(|column| names.clone().any(|text| is_name(text, column)))
     }
 
-    /// The mistake in the declaration that explains a bad line, if there is one.
+    /// The error in the declaration that explains a bad line, if there is one.
     #[cold]
     fn deeper_cause(&self, line: &[u8]) -> Option<&'static str> {
         if self.cells(line, |_, _| Ok(())).is_ok() && self.is_reordered(self.texts(line)) {

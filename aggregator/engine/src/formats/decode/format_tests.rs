@@ -702,7 +702,7 @@ fn plain_values_are_read_as_kafka_writes_them() {
 }
 
 #[test]
-fn mistakes_in_a_format_are_named() {
+fn errors_in_a_format_are_named() {
     for (format, expected) in [
         ("csv", "csv needs its columns"),
         ("{ csv: [x, x] }", "'x' is named twice"),

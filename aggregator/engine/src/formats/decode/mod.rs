@@ -511,7 +511,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// The kind of mistake without its position, for counting.
+    /// The kind of error without its position, for counting.
     pub fn kind(&self) -> &'static str {
         match self {
             DecodeError::NoValue => Fault::NoValue.text(),

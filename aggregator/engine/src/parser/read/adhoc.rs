@@ -44,9 +44,9 @@ impl AdHocJob {
         let mut query = lowered
             .map(|it| reader.lowered(&no_fields, self.written(), it))
             .unwrap_or_default();
-        let first = reader.mistakes.len();
+        let first = reader.diagnostics.len();
         self.apply_settings(&mut query, &mut reader);
-        for error in &mut reader.mistakes[first..] {
+        for error in &mut reader.diagnostics[first..] {
             (error.line, error.column) = (0, 0);
         }
         let head = rules::Head {
@@ -78,7 +78,7 @@ impl AdHocJob {
         let nowhere = Text::default();
         for (topic, format) in &self.formats {
             let format = documents(format)
-                .map_err(|error| reader.mistake(&nowhere, "from.format", error.reason, None));
+                .map_err(|error| reader.error(&nowhere, "from.format", error.reason, None));
             let format = format
                 .ok()
                 .and_then(|mut it| reader.format_in(&it.pop()?.root, "from.format".to_owned()));
@@ -96,7 +96,7 @@ impl AdHocJob {
                 apply(&mut join.source);
                 if is_list && join.source.topic == *topic && join.within == Within::Table {
                     let reason = "cannot be used with a table, which has one row for each key";
-                    reader.mistake(&nowhere, "join.unnest", reason, None);
+                    reader.error(&nowhere, "join.unnest", reason, None);
                 }
             }
             if let Some(plan) = &mut query.plan {

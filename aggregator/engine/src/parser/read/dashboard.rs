@@ -48,7 +48,7 @@ impl Dashboard {
 }
 
 impl Reader<'_> {
-    /// `None` if a mistake makes the dashboard unusable; the mistakes are in `self.mistakes`.
+    /// `None` if an error makes the dashboard unusable; the errors are in `self.diagnostics`.
     pub(super) fn dashboard(
         &mut self,
         root: &Node,
@@ -72,12 +72,12 @@ impl Reader<'_> {
         let charts = self.required(&mapping, "charts")?;
         let Kind::List(nodes) = &charts.kind else {
             let reason = "must be a list of charts, such as [{ topic: revenue-live }]";
-            self.mistake(&charts.place, "charts", reason, None);
+            self.error(&charts.place, "charts", reason, None);
             return None;
         };
         if nodes.is_empty() || nodes.len() > CHARTS_MAX {
             let reason = format!("needs 1 to {CHARTS_MAX} charts, but has {}", nodes.len());
-            self.mistake(&charts.place, "charts", reason, None);
+            self.error(&charts.place, "charts", reason, None);
         }
         let (charts, views) = nodes.iter().filter_map(|node| self.chart(node)).unzip();
         let dashboard = Dashboard {
@@ -105,13 +105,13 @@ impl Reader<'_> {
             if time_ms.is_none() {
                 let reason = "must be a time after 1970, such as 2026-11-27T08:00:00Z";
                 let advice = "for a range up to now, write a duration: 'range: 6h'".to_owned();
-                self.mistake(&text, &bounds.path(field), reason, Some(advice));
+                self.error(&text, &bounds.path(field), reason, Some(advice));
             }
             time_ms
         });
         let (from, to) = from.zip(to)?;
         if from >= to {
-            self.mistake(&node.place, RANGE, "from must be before to", None);
+            self.error(&node.place, RANGE, "from must be before to", None);
         }
         Some(DashboardRange { from, to })
     }
@@ -122,10 +122,10 @@ impl Reader<'_> {
         let (zero, stack) = (zero.unwrap_or(true), stack.unwrap_or(false));
         if kind != ChartType::Line && (stack || !zero) {
             let reason = "zero and stack apply only to type: line";
-            self.mistake(mapping.place, "charts", reason, None);
+            self.error(mapping.place, "charts", reason, None);
         } else if stack && !zero {
             let reason = "a stack begins at zero; help: remove stack or zero";
-            self.mistake(mapping.place, "charts", reason, None);
+            self.error(mapping.place, "charts", reason, None);
         }
         ChartView { zero, stack }
     }
@@ -140,7 +140,7 @@ impl Reader<'_> {
         let columns = self.column_list(&mapping, "columns");
         if let (Some(column), Some(_)) = (&column, &columns) {
             let advice = Some("list all columns in columns".to_owned());
-            self.mistake(
+            self.error(
                 column,
                 "charts.column",
                 "cannot be combined with columns",
@@ -190,7 +190,7 @@ impl Reader<'_> {
         };
         if items.len() > NAMES_MAX {
             let reason = format!("takes at most {NAMES_MAX} names, but has {}", items.len());
-            self.mistake(&node.place, &path, reason, None);
+            self.error(&node.place, &path, reason, None);
             return None;
         }
         let mut names = Vec::new();
@@ -198,9 +198,9 @@ impl Reader<'_> {
             let name = &item.place.text;
             if !matches!(item.kind, Kind::Scalar) || name.is_empty() {
                 let reason = "must be a list of column names, such as [shop, country]";
-                self.mistake(&item.place, &path, reason, None);
+                self.error(&item.place, &path, reason, None);
             } else if names.contains(name) {
-                self.mistake(&item.place, &path, format!("has '{name}' twice"), None);
+                self.error(&item.place, &path, format!("has '{name}' twice"), None);
             } else {
                 names.push(name.clone());
             }
@@ -218,7 +218,7 @@ impl Reader<'_> {
             let unit = self.unit_name(node).unwrap_or_default();
             if units.insert(column.text.clone(), unit).is_some() {
                 let reason = format!("has '{}' twice", column.text);
-                self.mistake(column, "charts.unit", reason, None);
+                self.error(column, "charts.unit", reason, None);
             }
         }
         Some(ChartUnit::ByColumn(units))
@@ -238,7 +238,7 @@ impl Reader<'_> {
             let known = known.find(|(name, others)| *name == lower || others.contains(&&*lower));
             return Some(known.map_or_else(|| written.clone(), |(name, _)| (*name).to_owned()));
         };
-        self.mistake(&node.place, "charts.unit", reason, None);
+        self.error(&node.place, "charts.unit", reason, None);
         None
     }
 
@@ -252,7 +252,7 @@ impl Reader<'_> {
         let number = number.filter(|number| (1..=most).contains(number));
         if number.is_none() {
             let reason = format!("'{}' is not a number from 1 to {most}", text.text);
-            self.mistake(&text, "charts.largest", reason, None);
+            self.error(&text, "charts.largest", reason, None);
         }
         number
     }

@@ -51,7 +51,7 @@ impl Reader<'_> {
                 )),
             ),
         };
-        self.mistake(text, path, format!("'{}' {reason}", text.text), advice);
+        self.error(text, path, format!("'{}' {reason}", text.text), advice);
         None
     }
 
@@ -59,7 +59,7 @@ impl Reader<'_> {
         let duration = self.duration(mapping, field, true)?;
         if duration == 0 {
             let path = mapping.path(field);
-            self.mistake(mapping.place, &path, "must be greater than 0", None);
+            self.error(mapping.place, &path, "must be greater than 0", None);
             return None;
         }
         Some(duration)

@@ -12,7 +12,7 @@ use crate::types::diagnostic::Diagnostic;
 pub(crate) struct File {
     pub jobs: Vec<Draft>,
     pub dashboards: Vec<Dashboard>,
-    pub mistakes: Vec<Diagnostic>,
+    pub diagnostics: Vec<Diagnostic>,
     advice_on_sql: Vec<(RangeInclusive<usize>, String)>,
 }
 
@@ -35,16 +35,16 @@ impl File {
             && (text.len() > DECLARATION_BYTES_MAX || documents(text).is_err())
         {
             reader.refuse_rule_file(&Text::at_top());
-            return Err(reader.mistakes);
+            return Err(reader.diagnostics);
         }
         if text.len() > DECLARATION_BYTES_MAX {
-            reader.mistake(
+            reader.error(
                 &Text::default(),
                 "",
                 format!("is longer than {DECLARATION_BYTES_MAX} bytes"),
                 None,
             );
-            return Err(reader.mistakes);
+            return Err(reader.diagnostics);
         }
         let lines: Vec<&str> = text.split_inclusive('\n').collect();
         let line = |number: usize| lines.get(number.checked_sub(1)?).copied();
@@ -66,8 +66,8 @@ impl File {
                         })
                         .filter(|_| error.reason.contains("mapping"))
                 });
-                reader.mistake(&error.place, "", error.reason, advice);
-                return Err(reader.mistakes);
+                reader.error(&error.place, "", error.reason, advice);
+                return Err(reader.diagnostics);
             }
         };
         let mut declarations: Vec<Draft> = Vec::new();
@@ -89,7 +89,7 @@ impl File {
                 if let Some((read, _)) = reader.dashboard(&document.root, own_text) {
                     if dashboards.iter().any(|other| other.name == read.name) {
                         let reason = format!("'{}' is declared twice in this file", read.name);
-                        reader.mistake(&document.root.place, "dashboard", reason, None);
+                        reader.error(&document.root.place, "dashboard", reason, None);
                     }
                     dashboards.push(read);
                 }
@@ -101,13 +101,13 @@ impl File {
             }
             if let Some(second) = keys_named(&document.root, "topic").nth(1) {
                 let help = "to begin another declaration, put a line `---` before this one";
-                reader.mistake(second, "topic", "is given twice", Some(help.to_owned()));
+                reader.error(second, "topic", "is given twice", Some(help.to_owned()));
                 continue;
             }
             let has = |name| keys_named(&document.root, name).next().is_some();
             if has("receivers") && !has("topic") {
                 let help = format!("start the broker with `--set alert.receivers.file={file}`");
-                reader.mistake(
+                reader.error(
                     &document.root.place,
                     "",
                     "is a receivers file, not a declaration",
@@ -126,7 +126,7 @@ impl File {
             if reader.meaning.state_format > StateFormat::CURRENT {
                 let reason =
                     "is stored for the planner of a later release; help: upgrade this broker";
-                reader.mistake(&document.root.place, "", reason, None);
+                reader.error(&document.root.place, "", reason, None);
             }
             let Some(draft) = reader.declaration(&document.root, own_text) else {
                 continue;
@@ -137,7 +137,7 @@ impl File {
                     .iter()
                     .any(|other| other.is_complete && other.declaration.topic == declaration.topic)
             {
-                reader.mistake(
+                reader.error(
                     &document.root.place,
                     "topic",
                     format!("'{}' is declared twice in this file", declaration.topic),
@@ -152,23 +152,23 @@ impl File {
         {
             // The other errors of that line only follow from this one.
             if reader
-                .mistakes
+                .diagnostics
                 .extract_if(.., |it| it.line == key.line)
                 .count()
                 > 0
             {
                 // Compiling the cut expressions would repeat the error.
                 declarations.clear();
-                reader.mistake(key, "", reason, Some(help.to_owned()));
+                reader.error(key, "", reason, Some(help.to_owned()));
             }
         }
         let has_topics = topics.is_some_and(|topics| !topics.is_empty());
         if declarations.is_empty()
             && dashboards.is_empty()
             && !has_topics
-            && reader.mistakes.is_empty()
+            && reader.diagnostics.is_empty()
         {
-            reader.mistake(
+            reader.error(
                 &Text {
                     line: 1,
                     column: 1,
@@ -183,26 +183,26 @@ impl File {
     }
 
     /// The errors in their order, with advice on the characters of their lines.
-    pub fn into_mistakes(mut self, text: &str) -> Vec<Diagnostic> {
+    pub fn into_diagnostics(mut self, text: &str) -> Vec<Diagnostic> {
         let lines = Vec::from_iter(text.strip_prefix('\u{feff}').unwrap_or(text).lines());
-        for mistake in &mut self.mistakes {
-            let line = mistake.line.checked_sub(1).and_then(|at| lines.get(at));
+        for diagnostic in &mut self.diagnostics {
+            let line = diagnostic.line.checked_sub(1).and_then(|at| lines.get(at));
             let advice = line.and_then(|it| typing::advice_on_characters(it, "the line"));
             let on_sql = self
                 .advice_on_sql
                 .iter()
-                .find(|it| it.0.contains(&mistake.line));
+                .find(|it| it.0.contains(&diagnostic.line));
             if let Some(advice) = advice.or_else(|| Some(on_sql?.1.clone())) {
-                mistake.suggestion = Some(match mistake.suggestion.take() {
+                diagnostic.suggestion = Some(match diagnostic.suggestion.take() {
                     Some(other) => format!("{other}; {advice}"),
                     None => advice,
                 });
-            } else if mistake.suggestion.is_none() {
-                mistake.suggestion = line.and_then(|it| typing::advice_on_sql(it));
+            } else if diagnostic.suggestion.is_none() {
+                diagnostic.suggestion = line.and_then(|it| typing::advice_on_sql(it));
             }
         }
-        self.mistakes.sort_by_key(|it| (it.line, it.column));
-        self.mistakes
+        self.diagnostics.sort_by_key(|it| (it.line, it.column));
+        self.diagnostics
     }
 }
 
@@ -222,7 +222,7 @@ impl Reader<'_> {
         File {
             jobs,
             dashboards,
-            mistakes: self.mistakes,
+            diagnostics: self.diagnostics,
             advice_on_sql: self.advice_on_sql,
         }
     }

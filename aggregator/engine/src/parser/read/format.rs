@@ -27,17 +27,17 @@ impl Reader<'_> {
                 self.regex(node, &path)
             }
             Kind::Scalar if node.place.text.eq_ignore_ascii_case("regex") => {
-                self.mistake(&node.place, &path, REGEX_FORM, None);
+                self.error(&node.place, &path, REGEX_FORM, None);
                 None
             }
             Kind::Map(_) => self.csv(node, &path).map(Format::Csv),
             Kind::Scalar if node.place.text.eq_ignore_ascii_case("csv") => {
-                self.mistake(&node.place, &path, format!("csv {CSV_FORM}"), None);
+                self.error(&node.place, &path, format!("csv {CSV_FORM}"), None);
                 None
             }
             Kind::Null => None,
             Kind::List(_) => {
-                self.mistake(&node.place, &path, "must be a single value", None);
+                self.error(&node.place, &path, "must be a single value", None);
                 None
             }
             _ => {
@@ -62,14 +62,14 @@ impl Reader<'_> {
             &types.unwrap_or_default(),
             &mut self.regex_budget,
         )
-        .map_err(|reason| self.mistake(&pattern, &mapping.path("regex"), reason, None))
+        .map_err(|reason| self.error(&pattern, &mapping.path("regex"), reason, None))
         .ok()
     }
 
     fn group_types(&mut self, node: &Node, path: &str) -> Option<Vec<(String, CsvType)>> {
         let Kind::Map(entries) = &node.kind else {
             let reason = "must be a mapping, as in { status: number }";
-            self.mistake(&node.place, path, reason, None);
+            self.error(&node.place, path, reason, None);
             return None;
         };
         let names = Vec::from_iter(entries.iter().map(|(name, _)| name.text.as_str()));
@@ -85,7 +85,7 @@ impl Reader<'_> {
         let nodes = match &list.kind {
             Kind::List(nodes) if !nodes.is_empty() => nodes,
             _ => {
-                self.mistake(&list.place, &path, CSV_FORM, None);
+                self.error(&list.place, &path, CSV_FORM, None);
                 return None;
             }
         };
@@ -102,19 +102,19 @@ impl Reader<'_> {
                             "skip takes a number of columns, up to column {SKIPPED_MAX}, or 'rest' \
                              at the end of the list"
                         );
-                        self.mistake(count, &path, reason, None);
+                        self.error(count, &path, reason, None);
                     }
                 }
             } else if let Some(column) = self.csv_column(node, &path) {
                 if !seen.insert(column.0.clone()) {
                     let reason = format!("the column '{}' is named twice", column.0);
-                    self.mistake(&list.place, &path, reason, None);
+                    self.error(&list.place, &path, reason, None);
                 }
                 columns.push(Some(column));
             }
         }
         if nodes.iter().all(|node| skip_count(node).is_some()) {
-            self.mistake(&list.place, &path, "names no column", None);
+            self.error(&list.place, &path, "names no column", None);
         }
         Some(Csv {
             columns,
@@ -134,7 +134,7 @@ impl Reader<'_> {
             let kind = self.choice(&mapping, &name.text, &CSV_TYPES);
             return Some((name.text.clone(), kind.unwrap_or(CsvType::Text)));
         }
-        self.mistake(&node.place, path, CSV_FORM, None);
+        self.error(&node.place, path, CSV_FORM, None);
         None
     }
 
@@ -146,7 +146,7 @@ impl Reader<'_> {
             return Some(*delimiter);
         }
         let reason = "must be one ASCII character other than a quote, such as \";\" or \"\\t\"";
-        self.mistake(&text, &mapping.path("delimiter"), reason, None);
+        self.error(&text, &mapping.path("delimiter"), reason, None);
         None
     }
 }

@@ -11,7 +11,7 @@ const KINDS: [(&str, JoinKind); 4] = [
 ];
 
 impl Reader<'_> {
-    /// `None` if a mistake makes one of the joins unusable.
+    /// `None` if an error makes one of the joins unusable.
     pub(super) fn joins(&mut self, node: &Node) -> Option<Vec<Join>> {
         let nodes = match &node.kind {
             Kind::List(nodes) => nodes.as_slice(),
@@ -19,7 +19,7 @@ impl Reader<'_> {
         };
         if nodes.len() > JOINS_MAX {
             let reason = format!("has more than {JOINS_MAX} topics");
-            self.mistake(&node.place, "join", reason, None);
+            self.error(&node.place, "join", reason, None);
             return None;
         }
         let joins: Vec<_> = (1..)
@@ -63,7 +63,7 @@ impl Reader<'_> {
         let Some(node) = self.find(mapping, "within") else {
             let forms = "write 30m, { before: 0s, after: 30m }, 'same window' or 'unbounded'; a compacted topic \
                          is joined as 'table'";
-            self.mistake(
+            self.error(
                 mapping.place,
                 "join.within",
                 "is missing",

@@ -18,7 +18,7 @@ impl Reader<'_> {
             let limit = parse(&text.text).filter(|limit| *limit > 0);
             if limit.is_none() {
                 let reason = format!("'{}' is not {wanted}", text.text);
-                self.mistake(&text, &inner.path(field), reason, None);
+                self.error(&text, &inner.path(field), reason, None);
             }
             limit
         };
@@ -61,7 +61,7 @@ mod tests {
                 );
                 let read = Declaration::parse_all(&text, "t.yaml");
                 read.map(|jobs| (jobs[0].limits.state_bytes, jobs[0].limits.groups))
-                    .map_err(|mistakes| mistakes[0].field.clone())
+                    .map_err(|diagnostics| diagnostics[0].field.clone())
             };
             assert_eq!(read(super::STATE, "2GiB"), Ok((Some(2 << 30), None)));
             assert_eq!(read(super::STATE, "5 MB"), Ok((Some(5_000_000), None)));

@@ -1,4 +1,4 @@
-//! Turns YAML nodes into a [`Declaration`] and collects every mistake on the way.
+//! Turns YAML nodes into a [`Declaration`] and collects every error on the way.
 
 mod adhoc;
 mod dashboard;
@@ -83,7 +83,7 @@ const RESULT_COLUMNS: [&str; 3] = ["window_start", "window_end", "revision"];
 #[derive(Default)]
 struct Reader<'f> {
     file: &'f str,
-    mistakes: Vec<Diagnostic>,
+    diagnostics: Vec<Diagnostic>,
     /// This field and those below are about the declaration that is being read.
     warnings: Vec<Diagnostic>,
     /// The lines of a statement, and advice for any error in them.
@@ -119,14 +119,14 @@ impl Reader<'_> {
         }
     }
 
-    fn mistake(
+    fn error(
         &mut self,
         place: &Text,
         field: &str,
         reason: impl Into<String>,
         suggestion: Option<String>,
     ) {
-        self.mistakes.push(Diagnostic {
+        self.diagnostics.push(Diagnostic {
             file: self.file.to_string(),
             line: place.line,
             column: place.column,
@@ -139,7 +139,7 @@ impl Reader<'_> {
     /// Refuses a text with two readings. A job of an earlier release keeps its own, with a warning.
     fn doubt(&mut self, place: &Text, field: &str, reason: String, suggestion: Option<String>) {
         match self.meaning.state_format.has_level_35_defaults() {
-            true => self.mistake(place, field, reason, suggestion),
+            true => self.error(place, field, reason, suggestion),
             false => self.warn(place, field, reason, suggestion),
         }
     }
@@ -165,7 +165,7 @@ impl Reader<'_> {
         }
     }
 
-    /// `None` if a mistake makes the declaration unusable; the mistakes are in `self.mistakes`.
+    /// `None` if an error makes the declaration unusable; the errors are in `self.diagnostics`.
     fn declaration(&mut self, root: &Node, text: String) -> Option<Draft> {
         let mapping = self.mapping(root, "", FIELDS)?;
         (self.additions, self.regex_budget) = Default::default();
@@ -187,7 +187,7 @@ impl Reader<'_> {
             if !self.additions.is_empty() {
                 let reason =
                     "must be one derived topic, without 'changelog', since 'rules' is given";
-                self.mistake(mapping.place, "from", reason, None);
+                self.error(mapping.place, "from", reason, None);
             }
             return alerts;
         }
@@ -248,7 +248,7 @@ impl Reader<'_> {
             self.inherit_zone(&mapping, window);
         }
         let window = query.window.as_ref();
-        let first_mistake = self.mistakes.len();
+        let first_error = self.diagnostics.len();
         let (lateness, allowed_lateness_ms) = self.allowed_lateness(&mapping);
         let emit = self.emit(&mapping).unwrap_or_default();
         let empty = self.choice(&mapping, "empty", &[("zero", true)]);
@@ -261,16 +261,16 @@ impl Reader<'_> {
         if refines && window.is_some_and(|window| window.overlap() > REFINED_MAX) {
             let reason = "a record would be in more than 1,000 windows; with 'emit' or \
                           'allowed_lateness' each of them would get a new result";
-            self.mistake(mapping.place, "window.every", reason, None);
+            self.error(mapping.place, "window.every", reason, None);
         }
         let is_session =
             window.is_some_and(|window| matches!(window.kind, WindowKind::Session { .. }));
         if reports_empty && is_session {
             let reason = "sessions are never empty; help: use other windows";
-            self.mistake(mapping.place, "empty", reason, None);
+            self.error(mapping.place, "empty", reason, None);
         } else if forget_after.is_some() && !may_forget {
             let reason = "has an effect with 'empty: zero' only";
-            self.mistake(mapping.place, "forget_after", reason, None);
+            self.error(mapping.place, "forget_after", reason, None);
         }
         let of_script = self.setting_ms(query.settings.time_to_live.as_ref());
         let (key, key_columns) = self.key(&mapping, &query);
@@ -343,7 +343,7 @@ impl Reader<'_> {
             self.refuse_beside_table(&mapping, &declaration);
         }
         if declaration.sql.is_some() {
-            name_statement(&mut self.mistakes[first_mistake..]);
+            name_statement(&mut self.diagnostics[first_error..]);
         }
         note_names(&mut declaration);
         self.warn_of_quantiles(&declaration);
@@ -370,7 +370,7 @@ impl Reader<'_> {
                 "'{}' is not a whole number from 1 to {PARALLELISM_MAX}",
                 text.text
             );
-            self.mistake(&text, "parallelism", reason, None);
+            self.error(&text, "parallelism", reason, None);
         }
         count
     }
@@ -397,7 +397,7 @@ impl Reader<'_> {
                 && !seen.insert(topic)
                 && !shared
             {
-                self.mistake(
+                self.error(
                     place,
                     field,
                     format!("'{topic}' is already the source or the derived topic"),
@@ -419,14 +419,14 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
             // The first release allowed this name.
             let is_free = self.meaning.state_format.is_legacy() && column.name == "revision";
             if RESULT_COLUMNS.contains(&column.name.as_str()) && !is_free {
-                self.mistake(
+                self.error(
                     &column.expression,
                     &path,
                     "is reserved for a column of the results; help: choose another name",
                     None,
                 );
             } else if !seen.insert(column.name.as_str()) {
-                self.mistake(
+                self.error(
                     &column.expression,
                     &path,
                     format!("the column '{}' is named twice", column.name),
@@ -463,7 +463,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
             return configs;
         };
         let Kind::Map(entries) = &node.kind else {
-            self.mistake(
+            self.error(
                 &node.place,
                 "configs",
                 "must be a mapping of topic configs",
@@ -474,14 +474,14 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
         for (key, value) in entries {
             let path = format!("configs.{}", key.text);
             if key.text == "aggregation" {
-                self.mistake(
+                self.error(
                     key,
                     &path,
                     "is the declaration itself and cannot be set here",
                     None,
                 );
             } else if key.text == "aggregation.reset" {
-                self.mistake(
+                self.error(
                     key,
                     &path,
                     "would reset the job at every apply; help: use apply --from",
@@ -489,14 +489,14 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 );
             } else if key.text == "aggregation.detach" {
                 let reason = "would delete the job at every apply; help: use job detach";
-                self.mistake(key, &path, reason, None);
+                self.error(key, &path, reason, None);
             } else if !matches!(value.kind, Kind::Scalar) {
-                self.mistake(&value.place, &path, "must be a single value", None);
+                self.error(&value.place, &path, "must be a single value", None);
             } else if configs
                 .insert(key.text.clone(), value.place.text.clone())
                 .is_some()
             {
-                self.mistake(key, &path, "is given twice", None);
+                self.error(key, &path, "is given twice", None);
             }
         }
         configs
@@ -518,13 +518,13 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                         Kind::Scalar => columns.push(self.unnamed_column(&item.place)),
                         Kind::Map(entries) => columns
                             .extend(entries.iter().filter_map(|entry| self.column(entry, path))),
-                        _ => self.mistake(&item.place, path, hint, None),
+                        _ => self.error(&item.place, path, hint, None),
                     }
                 }
                 Vec::new()
             }
             _ => {
-                self.mistake(&node.place, path, hint, None);
+                self.error(&node.place, path, hint, None);
                 return None;
             }
         };
@@ -534,7 +534,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 .filter_map(|entry| self.column(entry, path)),
         );
         if columns.len() > COLUMNS_MAX {
-            self.mistake(
+            self.error(
                 &node.place,
                 path,
                 format!("has more than {COLUMNS_MAX} columns"),
@@ -545,7 +545,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
         for column in &columns {
             if !is_column_name(&column.name) {
                 let suggestion = bare.then(|| advice_on_naming(&column.expression.text));
-                self.mistake(
+                self.error(
                     &column.expression,
                     path,
                     format!(
@@ -593,7 +593,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 expression: node.place.clone(),
             });
         }
-        self.mistake(
+        self.error(
             &node.place,
             &format!("{path}.{}", name.text),
             "must be an SQL expression",
@@ -609,7 +609,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 && !path.is_empty()
                 && matches!(node.kind, Kind::Scalar);
             let help = is_topic.then(|| format!("write {{ topic: {} }}", node.place.text));
-            self.mistake(&node.place, path, reason, help);
+            self.error(&node.place, path, reason, help);
             return None;
         };
         let mapping = Mapping {
@@ -627,9 +627,9 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 let suggestion = typing::advice_on_field(&key.text, known)
                     .or_else(similar)
                     .or_else(|| Some(format!("use one of {}", known.join(", "))));
-                self.mistake(key, &field, "unknown field", suggestion);
+                self.error(key, &field, "unknown field", suggestion);
             } else if !seen.insert(key.text.as_str()) {
-                self.mistake(key, &field, "is given twice", None);
+                self.error(key, &field, "is given twice", None);
             }
         }
         Some(mapping)
@@ -655,7 +655,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 _ => "",
             };
             let advice = (!advice.is_empty()).then(|| advice.to_owned());
-            self.mistake(mapping.place, &path, "is missing", advice);
+            self.error(mapping.place, &path, "is missing", advice);
         }
         found
     }
@@ -669,7 +669,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
         if let Kind::Scalar = node.kind {
             return Some(node.place.clone());
         }
-        self.mistake(
+        self.error(
             &node.place,
             &mapping.path(field),
             "must be a single text",
@@ -699,7 +699,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
                 "'{}' is not a valid topic name (1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-')",
                 text.text
             );
-            self.mistake(&text, path, reason, None);
+            self.error(&text, path, reason, None);
             return None;
         }
         Some(text.text)
@@ -723,7 +723,7 @@ Some("each topic that the job writes needs a name of its own; only `from` and `j
         if chosen.is_none() {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
             let reason = format!("'{}' is not one of {}", text.text, names.join(", "));
-            self.mistake(&text, path, reason, did_you_mean(&text.text, names));
+            self.error(&text, path, reason, did_you_mean(&text.text, names));
         }
         chosen
     }

@@ -27,7 +27,7 @@ impl Reader<'_> {
         let sequence = self.required(&mapping, "sequence")?;
         let Kind::List(steps) = &sequence.kind else {
             let reason = "must be a list of steps, each 'name: condition'";
-            self.mistake(&sequence.place, "pattern.sequence", reason, None);
+            self.error(&sequence.place, "pattern.sequence", reason, None);
             return None;
         };
         let steps: Vec<_> = steps.iter().map(|step| self.step(step)).collect();
@@ -47,7 +47,7 @@ impl Reader<'_> {
         let entry = match &node.kind {
             Kind::Map(entries) if entries.len() == 1 => entries.first()?,
             _ => {
-                self.mistake(
+                self.error(
                     &node.place,
                     path,
                     "each step is one 'name: condition'",
@@ -67,7 +67,7 @@ impl Reader<'_> {
         if name.is_empty() || quantifier.is_none() {
             let forms = "write a, a?, a*, a+, a{3}, a{3,}, a{3,5}, a+? or 'not a'";
             let reason = format!("'{}' is not a valid step", head.text);
-            self.mistake(head, path, reason, Some(forms.into()));
+            self.error(head, path, reason, Some(forms.into()));
             return None;
         }
         Some(Step {
@@ -86,7 +86,7 @@ impl Reader<'_> {
             ["to", "last", step] => AfterMatch::ToLast(step.to_owned()),
             _ => {
                 let reason = "must be 'past last', 'to next', 'to first STEP' or 'to last STEP'";
-                self.mistake(&text, "pattern.after_match", reason, None);
+                self.error(&text, "pattern.after_match", reason, None);
                 return None;
             }
         })
@@ -101,7 +101,7 @@ impl Reader<'_> {
             .filter(|count| (1..=100_000).contains(count));
         if count.is_none() {
             let reason = "must be a whole number from 1 to 100000";
-            self.mistake(&text, "pattern.max_partial_matches", reason, None);
+            self.error(&text, "pattern.max_partial_matches", reason, None);
         }
         count
     }

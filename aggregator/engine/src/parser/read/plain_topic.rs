@@ -46,7 +46,7 @@ impl Reader<'_> {
         let number = text.text.parse().ok().filter(|it| *it > T::default());
         if number.is_none() {
             let reason = format!("'{}' is not a whole number of at least 1", text.text);
-            self.mistake(&text, field, reason, None);
+            self.error(&text, field, reason, None);
         }
         number
     }

@@ -27,7 +27,7 @@ impl Reader<'_> {
         let advice = "keep it in Prometheus, and add the broker's HTTP address to \
                       alerting.alertmanagers in prometheus.yml: its alerts are then routed, \
                       silenced and shown here; see docs/jobs/alertmanager.md";
-        self.mistake(place, "", reason, Some(advice.to_owned()));
+        self.error(place, "", reason, Some(advice.to_owned()));
     }
 
     /// This is no error, because earlier releases have accepted such calls.

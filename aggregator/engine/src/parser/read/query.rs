@@ -12,7 +12,7 @@ use crate::windowing::emission::Emission;
 /// The parts of a declaration that an SQL statement can give too.
 #[derive(Default)]
 pub(super) struct Query {
-    /// False if a mistake has made a part unusable.
+    /// False if an error has made a part unusable.
     pub is_complete: bool,
     pub from: Option<Source>,
     /// The name of the first table of a flat statement.
@@ -43,7 +43,7 @@ impl Reader<'_> {
         let from = from.and_then(|node| self.source(node, None));
         let join = self.find(mapping, "join");
         let Some(join) = join.map_or(Some(Vec::new()), |node| self.joins(node)) else {
-            // Without all names of topics, every expression would seem to have mistakes.
+            // Without all names of topics, every expression would seem to have errors.
             return Query::default();
         };
         let joins_windows = join.iter().any(|join| join.within == Within::SameWindow);
@@ -93,7 +93,7 @@ impl Reader<'_> {
         query.aggregate = self.columns(aggregate, "aggregate", false)?;
         if query.aggregate.is_empty() {
             let reason = "needs at least one aggregate, e.g. orders: count(*)";
-            self.mistake(mapping.place, "aggregate", reason, None);
+            self.error(mapping.place, "aggregate", reason, None);
         }
         is_grouped
     }
@@ -157,7 +157,7 @@ impl Reader<'_> {
     /// Reads `key`: a word for aggregations, columns for all other jobs.
     pub(super) fn key(&mut self, mapping: &Mapping<'_>, query: &Query) -> (ResultKey, Vec<Column>) {
         let node = self.find(mapping, "key");
-        // A statement with mistakes does not say which kind of job it is.
+        // A statement with errors does not say which kind of job it is.
         let has_columns = |node: &&super::Node| {
             query.select.is_some() || !query.is_complete && !matches!(node.kind, Kind::Scalar)
         };
@@ -173,7 +173,7 @@ impl Reader<'_> {
     pub(super) fn refuse_fields(&mut self, mapping: &Mapping<'_>, fields: &[&str], reason: &str) {
         for field in fields {
             if let Some(node) = self.find(mapping, field) {
-                self.mistake(&node.place, &mapping.path(field), reason, None);
+                self.error(&node.place, &mapping.path(field), reason, None);
             }
         }
     }

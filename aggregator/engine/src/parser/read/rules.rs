@@ -63,7 +63,7 @@ impl Reader<'_> {
                  {job}-alerts` \
                  and `from: {{ topic: {job} }}`"
             );
-            self.mistake(&rules.place, "rules", "cannot be part of a job", Some(help));
+            self.error(&rules.place, "rules", "cannot be part of a job", Some(help));
             return None;
         }
         let not_here = FIELDS.iter().filter(|field| !ALERT_FIELDS.contains(field));
@@ -71,7 +71,7 @@ impl Reader<'_> {
             if let Some(node) = self.find(mapping, field) {
                 let reason = "has no effect with 'rules', which are evaluated on the results in \
                  the topic of 'from'";
-                self.mistake(&node.place, field, reason, None);
+                self.error(&node.place, field, reason, None);
             }
         }
         let from = self.required(mapping, "from");
@@ -82,7 +82,7 @@ impl Reader<'_> {
         {
             let reason = "has no effect with 'rules', which take the format from the declaration \
                           of their source";
-            self.mistake(mapping.place, "from.format", reason, None);
+            self.error(mapping.place, "from.format", reason, None);
         }
         if let Some(from) = &from {
             let settings = [
@@ -93,14 +93,14 @@ impl Reader<'_> {
             for (field, _) in settings.iter().filter(|(_, is_set)| *is_set) {
                 let reason = "has no effect with 'rules'; help: move it to the job that reads the \
                               records";
-                self.mistake(mapping.place, field, reason, None);
+                self.error(mapping.place, field, reason, None);
             }
         }
         let blind_alert = self.choice(mapping, "blind_alert", &[("true", true), ("false", false)]);
         let forget_after_ms = self.duration(mapping, "forget_after", false);
         if forget_after_ms == Some(0) {
             let reason = "must be greater than 0";
-            self.mistake(mapping.place, "forget_after", reason, None);
+            self.error(mapping.place, "forget_after", reason, None);
         }
         let configs = self.configs(mapping);
         let limits = self.limits(mapping);
@@ -108,12 +108,12 @@ impl Reader<'_> {
         let rules = self.find(mapping, "rules")?;
         let Kind::List(nodes) = &rules.kind else {
             let reason = "must be a list of rules, each with 'alert' and 'expr'";
-            self.mistake(&rules.place, "rules", reason, None);
+            self.error(&rules.place, "rules", reason, None);
             return None;
         };
         if nodes.is_empty() || nodes.len() > RULES_MAX {
             let reason = format!("needs 1 to {RULES_MAX} rules, but has {}", nodes.len());
-            self.mistake(&rules.place, "rules", reason, None);
+            self.error(&rules.place, "rules", reason, None);
             return None;
         }
         let read: Vec<Rule> = nodes.iter().filter_map(|node| self.rule(node)).collect();
@@ -191,13 +191,13 @@ impl Reader<'_> {
                 let path = format!("rules.{}", rule.alert.text);
                 let reason = "is the name of two alerts that receivers could not tell apart; help: \
                               give each its own name, or its own value of a label such as severity";
-                self.mistake(&rule.alert, &path, reason, None);
+                self.error(&rule.alert, &path, reason, None);
             }
         }
     }
 
     fn rule(&mut self, node: &Node) -> Option<Rule> {
-        // Its name says in the other mistakes which rule is meant.
+        // Its name says in the other errors which rule is meant.
         let name = match &node.kind {
             Kind::Map(entries) => entries.iter().find(|(key, _)| key.text == "alert"),
             _ => None,
@@ -216,7 +216,7 @@ impl Reader<'_> {
         });
         if expr.is_some() == anomaly.is_some() {
             let reason = "needs either 'expr' or 'anomaly'";
-            self.mistake(mapping.place, &path, reason, None);
+            self.error(mapping.place, &path, reason, None);
         }
         let choices = [
             ("zero", NoData::Zero),
@@ -230,7 +230,7 @@ impl Reader<'_> {
         if let (Some(recover), Some(_)) = (&recover, &anomaly) {
             let reason = "has an effect with 'expr' only; help: use 'keep_firing_for' to delay the \
                 resolution";
-            self.mistake(recover, &mapping.path("recover"), reason, None);
+            self.error(recover, &mapping.path("recover"), reason, None);
         }
         let no_data = self.choice(&mapping, "no_data", &choices);
         let has_receivers = self.find(&mapping, "notify").is_some();
@@ -239,14 +239,14 @@ impl Reader<'_> {
             let path = format!("{path}.labels.{label}");
             if ALERT_NAMES.contains(&label.as_str()) {
                 let reason = "is reserved for the alert's name; help: choose another label";
-                self.mistake(text, &path, reason, None);
+                self.error(text, &path, reason, None);
             } else if !is_column_name(label) || label.len() > NAME_BYTES_MAX {
                 let reason = format!("'{label}' is not a valid label name (letters, digits and _)");
-                self.mistake(text, &path, reason, None);
+                self.error(text, &path, reason, None);
             } else if text.text.contains("{{") {
                 let reason =
                     "cannot be a template; help: use an annotation for a text that changes";
-                self.mistake(text, &path, reason, None);
+                self.error(text, &path, reason, None);
             }
         }
         let annotations = self.texts(&mapping, "annotations");
@@ -282,7 +282,7 @@ impl Reader<'_> {
             let number = number.filter(|number| SENSITIVITIES.contains(number));
             if number.is_none() {
                 let reason = format!("'{}' is not a number from 1 to 20", text.text);
-                self.mistake(&text, &mapping.path("sensitivity"), reason, None);
+                self.error(&text, &mapping.path("sensitivity"), reason, None);
             }
             number
         });
@@ -302,18 +302,18 @@ impl Reader<'_> {
         let path = mapping.path(field);
         let Kind::Map(entries) = &node.kind else {
             let reason = "must be a mapping of names to texts";
-            self.mistake(&node.place, &path, reason, None);
+            self.error(&node.place, &path, reason, None);
             return texts;
         };
         for (name, value) in entries {
             let path = format!("{path}.{}", name.text);
             if !matches!(value.kind, Kind::Scalar) {
-                self.mistake(&value.place, &path, "must be a single text", None);
+                self.error(&value.place, &path, "must be a single text", None);
             } else if texts
                 .insert(name.text.clone(), value.place.clone())
                 .is_some()
             {
-                self.mistake(name, &path, "is given twice", None);
+                self.error(name, &path, "is given twice", None);
             }
         }
         texts
@@ -331,7 +331,7 @@ impl Reader<'_> {
         let names = names.into_iter().filter_map(|name| {
             if !matches!(name.kind, Kind::Scalar) {
                 let reason = "must be a list of receivers, by their names in the broker's settings";
-                self.mistake(&name.place, &path, reason, None);
+                self.error(&name.place, &path, reason, None);
                 return None;
             }
             Some(self.name(name.place.clone(), &path)?.text)
@@ -347,7 +347,7 @@ impl Reader<'_> {
             && !text.chars().any(char::is_control);
         if !is_good {
             let reason = format!("must be a name of 1 to {NAME_BYTES_MAX} bytes in one line");
-            self.mistake(&name, path, reason, None);
+            self.error(&name, path, reason, None);
         }
         is_good.then_some(name)
     }

@@ -18,7 +18,7 @@ pub(crate) fn declarations_of_script(written: &str, name: &str) -> Vec<String> {
         .lines()
         .map(|line| format!("{:INDENT$}{line}\n", ""))
         .collect();
-    // Any mistake in the script is found again in its declaration, with its place.
+    // Any error in the script is found again in its declaration, with its place.
     let mut topics = sql::targets(&Text::at_top().with_text(script)).unwrap_or_default();
     if topics.is_empty() {
         topics.push(name.to_owned());

@@ -52,7 +52,7 @@ impl Reader<'_> {
             && *topic != read.text
         {
             let reason = format!("is '{topic}', but the statement reads '{}'", read.text);
-            self.mistake(&node.place, "from.topic", reason, None);
+            self.error(&node.place, "from.topic", reason, None);
         }
         self.source_of(
             &mapping,
@@ -70,7 +70,7 @@ impl Reader<'_> {
         } {
             let topic = self.topic_name(node.place.clone(), "from.topic")?;
             if topics.contains(&topic) {
-                self.mistake(
+                self.error(
                     &node.place,
                     "from.topic",
                     format!("'{topic}' is given twice"),
@@ -80,7 +80,7 @@ impl Reader<'_> {
             topics.push(topic);
         }
         if topics.is_empty() {
-            self.mistake(&list.place, "from.topic", "names no topic", None);
+            self.error(&list.place, "from.topic", "names no topic", None);
             return None;
         }
         self.additions.topics = topics.split_off(1);
@@ -116,7 +116,7 @@ impl Reader<'_> {
                 "'{}' is not a valid name (letters, digits and _)",
                 alias.text
             );
-            self.mistake(alias, &mapping.path("as"), reason, None);
+            self.error(alias, &mapping.path("as"), reason, None);
         }
         Some(Source {
             topic: topic?,
@@ -144,7 +144,7 @@ impl Reader<'_> {
             );
             let advice = "write names with dots between them, such as Records or batch.events, or \
                           value for a record that is a list; backticks quote a name";
-            self.mistake(&text, &mapping.path("unnest"), reason, Some(advice.into()));
+            self.error(&text, &mapping.path("unnest"), reason, Some(advice.into()));
         }
         names
     }

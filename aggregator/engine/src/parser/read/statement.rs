@@ -32,7 +32,7 @@ impl Reader<'_> {
         for field in REPLACED {
             if let Some(node) = self.find(mapping, field) {
                 let reason = "belongs in the statement, since 'sql' is given";
-                self.mistake(&node.place, field, reason, None);
+                self.error(&node.place, field, reason, None);
             }
         }
         self.meaning.window_zone = self.zone_of_job(mapping);
@@ -56,7 +56,7 @@ impl Reader<'_> {
             }
             Ok(Read::Nested(planned)) => self.planned(mapping, planned.0, planned.1),
             Err(refusal) => {
-                self.mistake(&refusal.place(), "sql", refusal.reason, refusal.suggestion);
+                self.error(&refusal.place(), "sql", refusal.reason, refusal.suggestion);
                 Query::default()
             }
         }
@@ -132,7 +132,7 @@ impl Reader<'_> {
             && written != alias
         {
             let reason = format!("is '{written}', but the statement calls the topic '{alias}'");
-            self.mistake(&node.place, "from.as", reason, None);
+            self.error(&node.place, "from.as", reason, None);
         }
         source.alias = alias.or(source.alias);
         name.and(Some(source))
@@ -184,7 +184,7 @@ impl Reader<'_> {
             if meant.is_empty() {
                 let reason =
                     "must name a join of the statement by 'topic' or 'as', and each only once";
-                self.mistake(&node.place, "join", reason, None);
+                self.error(&node.place, "join", reason, None);
             }
             let changelog = self.changelog(&mapping);
             for (input, join) in meant {
@@ -216,7 +216,7 @@ impl Reader<'_> {
         let of_statement = time_name(join.time.as_ref().map_or(of_job, |own| own.field.as_ref()));
         if !is_table && written != of_statement {
             let reason = format!("is '{written}', but the statement's join uses '{of_statement}'");
-            self.mistake(mapping.place, "join.time", reason, None);
+            self.error(mapping.place, "join.time", reason, None);
         }
         join.time = Some(time);
     }
@@ -225,7 +225,7 @@ impl Reader<'_> {
     pub(super) fn settings_of_pattern(&mut self, node: &Node, pattern: Option<&mut Pattern>) {
         let Some(pattern) = pattern else {
             let reason = "belongs in the statement as MATCH_RECOGNIZE, since 'sql' is given";
-            return self.mistake(&node.place, "pattern", reason, None);
+            return self.error(&node.place, "pattern", reason, None);
         };
         if let Some(mapping) = self.mapping(node, "pattern", &["max_partial_matches"])
             && let Some(bound) = self.partial_matches_max(&mapping)
@@ -260,7 +260,7 @@ impl Reader<'_> {
         if let Some(written) = written.filter(|written| !agrees(written)) {
             let reason =
                 format!("is '{written}', but the statement's windows use '{of_statement}'");
-            self.mistake(&node.place, "time", reason, None);
+            self.error(&node.place, "time", reason, None);
         }
         Some(time)
     }
@@ -271,15 +271,15 @@ fn time_name(field: Option<&Text>) -> &str {
 }
 
 /// Gives the errors in the parts of a statement the name of its field.
-pub(crate) fn name_statement(mistakes: &mut [Diagnostic]) {
-    let is_part = |mistake: &Diagnostic| {
-        let field = mistake.field.split('.').next().unwrap_or_default();
+pub(crate) fn name_statement(diagnostics: &mut [Diagnostic]) {
+    let is_part = |error: &Diagnostic| {
+        let field = error.field.split('.').next().unwrap_or_default();
         REPLACED.contains(&field)
             || ["join", "pattern"].contains(&field)
-            || mistake.field == "time.field"
+            || error.field == "time.field"
     };
-    let mistakes = mistakes.iter_mut();
-    for mistake in mistakes.filter(|mistake| is_part(mistake)) {
-        mistake.field = "sql".to_string();
+    let diagnostics = diagnostics.iter_mut();
+    for error in diagnostics.filter(|error| is_part(error)) {
+        error.field = "sql".to_string();
     }
 }

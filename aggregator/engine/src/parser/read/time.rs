@@ -34,7 +34,7 @@ impl Reader<'_> {
         if field.is_none() {
             let reason = "needs time.field: the record timestamp is always milliseconds";
             if unit.is_some() {
-                self.mistake(&node.place, "time.unit", reason, None);
+                self.error(&node.place, "time.unit", reason, None);
             }
             self.refuse_fields(&mapping, &["format"], reason);
             let reason =
@@ -54,7 +54,7 @@ impl Reader<'_> {
         };
         if time.idle_timeout_ms == 0 {
             let reason = "must be greater than 0";
-            self.mistake(&node.place, "time.idle_timeout", reason, None);
+            self.error(&node.place, "time.idle_timeout", reason, None);
         }
         Some(time)
     }
@@ -72,7 +72,7 @@ impl Reader<'_> {
                  {{ field: order_time }}",
                 name.text
             );
-            self.mistake(name, "time", reason, did_you_mean(&name.text, TIMES));
+            self.error(name, "time", reason, did_you_mean(&name.text, TIMES));
         }
         None
     }
@@ -107,7 +107,7 @@ impl Reader<'_> {
         if let Err(reason) = EventTime::check_format(&text.text) {
             let advice = "write a pattern such as 'dd/MM/yyyy HH:mm:ss' or '%d/%m/%Y %H:%M:%S'; \
                           ISO-8601, RFC 2822, access logs and epochs need none";
-            self.mistake(&text, &mapping.path("format"), reason, Some(advice.into()));
+            self.error(&text, &mapping.path("format"), reason, Some(advice.into()));
             return None;
         }
         Some(text.text)

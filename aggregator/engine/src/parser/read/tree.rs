@@ -63,7 +63,7 @@ impl Reader<'_> {
             _ => std::slice::from_ref(by),
         };
         if keys.is_empty() || keys.iter().any(|key| !matches!(key.kind, Kind::Scalar)) {
-            self.mistake(
+            self.error(
                 &by.place,
                 "top.by",
                 "must be an expression, or a list of them",
@@ -82,7 +82,7 @@ impl Reader<'_> {
                 "'{}' is not a whole number from 1 to {RANK_MAX}",
                 count.text
             );
-            self.mistake(&count, "top.n", reason, None);
+            self.error(&count, "top.n", reason, None);
         }
         Some(Top {
             place: node.place.clone(),
@@ -208,7 +208,7 @@ impl Reader<'_> {
             }
         });
         if !is_used {
-            self.mistake(
+            self.error(
                 &node.place,
                 path,
                 "must name a table of the statement by 'topic' or 'as'",
@@ -267,7 +267,7 @@ impl Reader<'_> {
         duration_ms.filter(|duration_ms| *duration_ms > 0)
     }
 
-    /// Gives a declaration its plan, if it needs one. Returns false after a mistake.
+    /// Gives a declaration its plan, if it needs one. Returns false after an error.
     pub(super) fn adopt_plan(
         &mut self,
         mapping: &Mapping<'_>,
@@ -344,7 +344,7 @@ impl Reader<'_> {
                 reason,
                 suggestion,
             }) => {
-                self.mistake(
+                self.error(
                     &place,
                     if job.sql.is_some() { "sql" } else { "" },
                     reason,

@@ -23,7 +23,7 @@ impl Reader<'_> {
     pub(super) fn window(&mut self, node: &Node) -> Option<Window> {
         let Kind::Map(entries) = &node.kind else {
             let reason = "must be a mapping such as { tumbling: 1m }";
-            self.mistake(&node.place, "window", reason, None);
+            self.error(&node.place, "window", reason, None);
             return None;
         };
         let is_named = |(kind, _): &(&str, _)| entries.iter().any(|(key, _)| key.text == *kind);
@@ -40,7 +40,7 @@ impl Reader<'_> {
             let is_sliding = entries.iter().any(|(key, _)| key.text == "sliding");
             let help =
                 is_sliding.then(|| "a sliding window is { hopping: 5m, every: 1m }".to_owned());
-            self.mistake(&node.place, "window", reason, help);
+            self.error(&node.place, "window", reason, help);
             return None;
         };
         let mapping = self.mapping(node, "window", known)?;
@@ -59,7 +59,7 @@ impl Reader<'_> {
                 let every = self.length(&mapping, "every")?;
                 if size.about_ms() / every.about_ms() > OVERLAP_MAX {
                     let reason = "a record would be in more than 100,000 windows";
-                    self.mistake(&node.place, "window.every", reason, None);
+                    self.error(&node.place, "window.every", reason, None);
                     return None;
                 }
                 match kind {
@@ -75,7 +75,7 @@ impl Reader<'_> {
         };
         if window.assigner().is_none() {
             let (field, reason) = why_impossible(&window);
-            self.mistake(&node.place, field, reason, None);
+            self.error(&node.place, field, reason, None);
             return None;
         }
         Some(window)
@@ -109,7 +109,7 @@ impl Reader<'_> {
         }
     }
 
-    /// `Err` if there is no such time zone, which is then among the mistakes.
+    /// `Err` if there is no such time zone, which is then among the errors.
     pub(super) fn time_zone(&mut self, mapping: &Mapping<'_>) -> Result<Option<String>, ()> {
         let Some(text) = self.text(mapping, "time_zone", false) else {
             return Ok(None);
@@ -119,7 +119,7 @@ impl Reader<'_> {
         }
         let suggestion = similar_time_zone(&text.text);
         let reason = format!("'{}' is not a time zone", text.text);
-        self.mistake(&text, &mapping.path("time_zone"), reason, Some(suggestion));
+        self.error(&text, &mapping.path("time_zone"), reason, Some(suggestion));
         Err(())
     }
 
@@ -137,7 +137,7 @@ impl Reader<'_> {
             let mut units = usual.split(|letter: char| !letter.is_alphabetic());
             if units.any(|unit| matches!(calendar_length(1, unit), Some(Length::Months(_)))) {
                 let reason = format!("'{}' is not a whole number of months or years", text.text);
-                self.mistake(&text, &mapping.path(field), reason, None);
+                self.error(&text, &mapping.path(field), reason, None);
                 return None;
             }
             return self.positive_duration(mapping, field).map(Length::Time);
@@ -147,7 +147,7 @@ impl Reader<'_> {
             1..=DURATION_MS_MAX => return Some(length),
             _ => "is longer than a thousand years",
         };
-        self.mistake(&text, &mapping.path(field), reason, None);
+        self.error(&text, &mapping.path(field), reason, None);
         None
     }
 }

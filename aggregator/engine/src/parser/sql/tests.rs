@@ -14,8 +14,8 @@ fn declaration(statement: &str, other: &str) -> String {
 }
 
 fn plan(text: &str) -> Plan {
-    let declarations = Declaration::parse_all(text, "t.yaml").unwrap_or_else(|mistakes| {
-        let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+    let declarations = Declaration::parse_all(text, "t.yaml").unwrap_or_else(|diagnostics| {
+        let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
         panic!("{text}\n{}", lines.join("\n"))
     });
     Plan::compile(&declarations[0]).unwrap()

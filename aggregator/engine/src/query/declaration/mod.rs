@@ -1,4 +1,4 @@
-//! The YAML that declares a derived topic. All mistakes in it are reported at once.
+//! The YAML that declares a derived topic. All errors in it are reported at once.
 //!
 //! ```yaml
 //! topic: orders-per-minute
@@ -459,7 +459,7 @@ impl Declaration {
     }
 
     /// An error of the [`Scalar`](super::expression::Scalar) at `place`.
-    pub(crate) fn mistake(&self, place: &Text, field: &str, error: CompileError) -> Diagnostic {
+    pub(crate) fn error(&self, place: &Text, field: &str, error: CompileError) -> Diagnostic {
         let (line, column) = match (error.line, error.column) {
             // No expression begins a file, so this error is about the whole expression.
             (1, 1) => place.place_at(0),

@@ -1,6 +1,6 @@
 //! A text of a declaration that knows where in the file its parts stand.
 //!
-//! Mistakes in an expression are found at a line and column of the expression. The file may have it
+//! Errors in an expression are found at a line and column of the expression. The file may have it
 //! elsewhere: in an indented block, with quotes that are escaped, or as a part of an SQL statement.
 
 /// A text and its position in the file; line and column count from 1.

@@ -318,7 +318,7 @@ impl PlanError {
         }
     }
 
-    /// The mistake in an expression.
+    /// The error in an expression.
     pub fn of(place: &Text, error: CompileError) -> Self {
         PlanError {
             place: Box::new(place.clone()),

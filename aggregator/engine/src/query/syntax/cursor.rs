@@ -111,7 +111,7 @@ impl<'t> Cursor<'t> {
         }
     }
 
-    /// A mistake at the end of the statement.
+    /// An error at the end of the statement.
     pub(super) fn refuse_end(&self, reason: &str) -> Refusal {
         let reason = format!("the statement ends too early: {reason}");
         let last = self.tokens.last();

@@ -11,7 +11,7 @@ use crate::types::timestamp::interval::{has_fixed_length, milliseconds, months, 
 /// The longest interval of a join or a pattern: 100 years.
 pub(crate) const REACH_MS_MAX: i64 = 36_525 * 86_400_000;
 
-/// The interval in milliseconds. `function` is the place of a mistake if there is no other.
+/// The interval in milliseconds. `function` is the place of an error if there is no other.
 pub(super) fn interval(tokens: &[Token], function: &Token) -> Result<i64, Refusal> {
     let first = tokens.first().unwrap_or(function);
     let refuse = |reason: String| {

@@ -3,7 +3,7 @@
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token as TokenKind, Tokenizer};
 
-use super::lower::{Mistake, lower};
+use super::lower::{LowerError, lower};
 use super::token::STATEMENT_BYTES_MAX;
 use super::token::Token;
 use super::{Parser, Refusal};
@@ -111,7 +111,7 @@ pub(super) fn parse_tokens(text: &str, tokens: &[Token]) -> Result<Expr, Compile
     let refused = |it: Refusal| no_expression(&it.reason, (it.line, it.column));
     let tree = parser.expression(tokens, first).map_err(refused)?;
     lower(&tree).map_err(
-        |Mistake {
+        |LowerError {
              token,
              is_last,
              expected,

@@ -64,7 +64,7 @@ pub(crate) struct WindowCall {
     pub durations: Vec<i64>,
     /// The column with the event time.
     pub time: Expr,
-    /// The function's name, as the place of mistakes.
+    /// The function's name, as the place of errors.
     pub name: Word,
 }
 

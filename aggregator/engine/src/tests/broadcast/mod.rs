@@ -155,7 +155,7 @@ impl Rig {
 
     fn with_layout(query: &str, broadcasts: bool, of: impl Fn(&Plan) -> Option<Layout>) -> Rig {
         let plan = compile("out", format!("{HEAD}{query}"));
-        let plan = plan.unwrap_or_else(|mistakes| panic!("{query}: {mistakes}"));
+        let plan = plan.unwrap_or_else(|diagnostics| panic!("{query}: {diagnostics}"));
         assert!(plan.has_broadcast_joins(), "{query}");
         let layout = of(&plan).unwrap();
         let plan = Arc::new(plan.with_layout(&layout).unwrap());

@@ -1,8 +1,8 @@
 //! Flows from records to results, through combine and merge.
 
+mod changes;
 mod joins;
 mod lookups;
-mod mistakes;
 mod patterns;
 mod random;
 mod ranges;
@@ -54,7 +54,7 @@ pub(super) struct Rig {
 impl Rig {
     fn new(declaration: &str) -> Rig {
         let plan = compile("t", stored::job(&format!("topic: t\n{declaration}")));
-        Rig::of(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")))
+        Rig::of(plan.unwrap_or_else(|diagnostics| panic!("{diagnostics}")))
     }
 
     /// With the defaults that a broker gives a new job.
@@ -64,7 +64,7 @@ impl Rig {
             "t",
             with_defaults(text.as_str().into(), &|_| SourceTopic::Plain),
         );
-        Rig::of(plan.unwrap_or_else(|mistakes| panic!("{mistakes}")))
+        Rig::of(plan.unwrap_or_else(|diagnostics| panic!("{diagnostics}")))
     }
 
     pub fn of(plan: Plan) -> Rig {

@@ -40,7 +40,8 @@ fn with_typed_keys(fields: &str) -> String {
 fn plan(fields: &str) -> Arc<Plan> {
     let text = format!("topic: t\ntime: {{ max_out_of_orderness: 8ms }}\n{fields}");
     Arc::new(
-        compile("t", stored::job(&text)).unwrap_or_else(|mistakes| panic!("{mistakes}\n{text}")),
+        compile("t", stored::job(&text))
+            .unwrap_or_else(|diagnostics| panic!("{diagnostics}\n{text}")),
     )
 }
 

@@ -42,7 +42,8 @@ fn plan(job: &str, level: i16) -> Plan {
         StateFormat::CURRENT
     };
     let text = format!("topic: t\n{job}\n");
-    let job = parse(format.apply_to(&text)).unwrap_or_else(|mistakes| panic!("{text}: {mistakes}"));
+    let job =
+        parse(format.apply_to(&text)).unwrap_or_else(|diagnostics| panic!("{text}: {diagnostics}"));
     // `unpruned` changes the tree, so it must not be the catalogue's.
     Plan::compile(&job).unwrap()
 }

@@ -307,9 +307,9 @@ fn rebind_by(
     let (chosen, plan) = match bindings.tables.first() {
         None => (appending.clone(), before.clone()),
         Some(table) => {
-            let plan = compile(&with_tables).map_err(|mistakes| {
+            let plan = compile(&with_tables).map_err(|diagnostics| {
                 format!(
-                    "topic '{table}' is a table, whose records replace each other: {mistakes}; \
+                    "topic '{table}' is a table, whose records replace each other: {diagnostics}; \
                      help: to take each of its records as a new row, write changelog: append"
                 )
             })?;

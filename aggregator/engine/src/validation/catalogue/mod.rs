@@ -184,7 +184,7 @@ impl Definition {
                     declaration: Arc::new(declaration),
                     plan: plan.map(Arc::new),
                 }),
-                (_, others) => Err(CompileFailure::Mistakes(format!(
+                (_, others) => Err(CompileFailure::Invalid(format!(
                     "{FILE_NAME}: one declaration is needed, not {}",
                     others + 1
                 ))),

@@ -1,4 +1,4 @@
-//! Reads URLs, secrets, `http_config` and `tls_config`. No mistake quotes a secret.
+//! Reads URLs, secrets, `http_config` and `tls_config`. No error quotes a secret.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -12,7 +12,7 @@ use streamgauge_transport::tls::http::Proxy;
 use super::{Reader, Scope, keys};
 use crate::receivers::Endpoint;
 use crate::receivers::file::address;
-use crate::receivers::settings::Mistake;
+use crate::receivers::settings::ConfigError;
 
 /// Go accepts these in a URL, and encodes them itself.
 const UNSAFE: &AsciiSet = &CONTROLS
@@ -29,16 +29,17 @@ impl<'f> Reader<'f> {
         &mut self,
         scope: Scope<'f>,
         name: &str,
-    ) -> Result<Option<String>, Mistake> {
+    ) -> Result<Option<String>, ConfigError> {
         let in_file = format!("{name}_file");
         let given = match (scope.own(name), scope.own(&in_file)) {
             (None, None) => (scope.get(name), scope.get(&in_file)),
             own => own,
         };
         match given {
-            (Some(_), Some(node)) => {
-                Err(Mistake::at(node, format!("has both {name} and {in_file}")))
-            }
+            (Some(_), Some(node)) => Err(ConfigError::at(
+                node,
+                format!("has both {name} and {in_file}"),
+            )),
             (None, Some(node)) => {
                 let text = self.files.read(&node.place.text);
                 let text = text.inspect_err(|it| self.fault(node, &format!("{in_file}: {it}")));
@@ -54,7 +55,7 @@ impl<'f> Reader<'f> {
         scope: Scope<'f>,
         name: &str,
         default: Option<&str>,
-    ) -> Result<Endpoint, Mistake> {
+    ) -> Result<Endpoint, ConfigError> {
         let text = self.secret(scope, name)?.or(default.map(str::to_owned));
         let text = text.ok_or_else(|| scope.missing(&format!("{name} or {name}_file")))?;
         let (url, login) = without_login(text.trim());
@@ -67,7 +68,7 @@ impl<'f> Reader<'f> {
             match scope.get(name).filter(|node| node.place.text == text) {
                 // Alertmanager prints its secrets so, and loads what it has printed.
                 Some(node) if !text.starts_with("http") && text != "<secret>" => {
-                    return Err(Mistake::at(node, reason));
+                    return Err(ConfigError::at(node, reason));
                 }
                 _ if self.integration.fault.is_some() => {}
                 node => self.fault(node.unwrap_or(scope.node), &reason),
@@ -90,24 +91,30 @@ impl<'f> Reader<'f> {
         endpoint.proxy = match http.text("proxy_url")?.map(Secret::new) {
             None if http.flag("proxy_from_environment", false)? => Proxy::Environment,
             url => Proxy::at(url.as_ref())
-                .map_err(|reason| Mistake::at(http.get("proxy_url").unwrap_or(node), reason))?,
+                .map_err(|reason| ConfigError::at(http.get("proxy_url").unwrap_or(node), reason))?,
         };
         self.fixed(http, "follow_redirects", true, "307 and 308 are followed")?;
         Ok(endpoint)
     }
 
     /// Warns if a flag does not have the only value that is supported.
-    fn fixed(&mut self, scope: Scope<'f>, name: &str, only: bool, so: &str) -> Result<(), Mistake> {
+    fn fixed(
+        &mut self,
+        scope: Scope<'f>,
+        name: &str,
+        only: bool,
+        so: &str,
+    ) -> Result<(), ConfigError> {
         if let Some(node) = scope.get(name)
             && scope.flag(name, only)? != only
         {
             let reason = format!("{name}: {} is not supported; {so}", !only);
-            self.notes.warn(Mistake::at(node, reason));
+            self.notes.warn(ConfigError::at(node, reason));
         }
         Ok(())
     }
 
-    fn authorization(&mut self, http: Scope<'f>) -> Result<Option<String>, Mistake> {
+    fn authorization(&mut self, http: Scope<'f>) -> Result<Option<String>, ConfigError> {
         let token = self.secret(http, "bearer_token")?;
         match (http.get("basic_auth"), http.get("authorization"), token) {
             (None, None, token) => Ok(token.map(|token| format!("Bearer {token}"))),
@@ -140,7 +147,7 @@ impl<'f> Reader<'f> {
     }
 
     /// Reads the `tls_config` in a scope.
-    pub(super) fn trust(&mut self, scope: Scope<'f>) -> Result<Trust, Mistake> {
+    pub(super) fn trust(&mut self, scope: Scope<'f>) -> Result<Trust, ConfigError> {
         let Some(node) = scope.get("tls_config") else {
             return Ok(Trust::System);
         };
@@ -160,7 +167,7 @@ impl<'f> Reader<'f> {
         if stores.trusted.is_none() && stores.keys.is_none() || self.integration.fault.is_some() {
             return Ok(Trust::System);
         }
-        Trust::of(&stores).map_err(|reason| Mistake::at(node, reason).within("tls_config"))
+        Trust::of(&stores).map_err(|reason| ConfigError::at(node, reason).within("tls_config"))
     }
 }
 

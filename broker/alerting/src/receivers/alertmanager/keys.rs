@@ -2,7 +2,7 @@
 
 use streamgauge_engine::declaration::yaml::{Kind, Node, items};
 
-use crate::receivers::settings::{Mistake, Notes, Settings, scalar};
+use crate::receivers::settings::{ConfigError, Notes, Settings, scalar};
 
 /// The keys of one mapping. Spaces separate the names in each list.
 pub(super) struct Keys {
@@ -125,8 +125,8 @@ impl Keys {
     pub fn check<'n>(&self, node: &'n Node, notes: &mut Notes) -> Settings<'n> {
         let lists = [self.read, self.content, self.ignored, self.refused];
         let known = Vec::from_iter(lists.into_iter().flat_map(str::split_whitespace));
-        if let Err(mistake) = Settings::of(node, &known) {
-            notes.refuse(mistake);
+        if let Err(config_error) = Settings::of(node, &known) {
+            notes.refuse(config_error);
         }
         let Kind::Map(entries) = &node.kind else {
             return Settings(&[]);
@@ -139,7 +139,7 @@ impl Keys {
                 notes.ignore(key);
             } else if is_in(self.refused) {
                 let reason = format!("{name} is not supported; {}", self.remedy);
-                notes.refuse(Mistake { line, reason });
+                notes.refuse(ConfigError { line, reason });
             }
         }
         Settings(entries)

@@ -20,7 +20,7 @@ use streamgauge_engine::template::Library;
 
 use super::file::{Flag, IMPLICIT_TLS_PORT, PAGERDUTY_URL, RECEIVERS_MAX, Span, heartbeat_of};
 use super::files::Files;
-use super::settings::{Mistake, Notes, Settings, scalar};
+use super::settings::{ConfigError, Notes, Settings, scalar};
 use super::{Email, PagerDuty, Receiver, Receivers, Slack, Target};
 use crate::integration::Integration;
 use crate::policy::{Manner, Policy};
@@ -60,26 +60,26 @@ impl<'f> Scope<'f> {
             .or(global.filter(|it| scalar(it) != Some("")))
     }
 
-    fn text(&self, name: &str) -> Result<Option<String>, Mistake> {
+    fn text(&self, name: &str) -> Result<Option<String>, ConfigError> {
         self.read(name)
     }
 
-    fn read<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Mistake> {
+    fn read<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ConfigError> {
         self.get(name)
             .map(|it| super::settings::read(name, it))
             .transpose()
     }
 
-    fn flag(&self, name: &str, default: bool) -> Result<bool, Mistake> {
+    fn flag(&self, name: &str, default: bool) -> Result<bool, ConfigError> {
         Ok(self.read(name)?.map_or(default, |Flag(flag)| flag))
     }
 
-    fn missing(&self, what: &str) -> Mistake {
-        Mistake::at(self.node, format!("needs {what}"))
+    fn missing(&self, what: &str) -> ConfigError {
+        ConfigError::at(self.node, format!("needs {what}"))
     }
 }
 
-/// Adds the integrations to `receivers`. The result also has the receivers with mistakes.
+/// Adds the integrations to `receivers`. The result also has the receivers with errors.
 pub(super) fn read<'f>(
     file: Settings<'f>,
     receivers: &mut Receivers,
@@ -92,14 +92,14 @@ pub(super) fn read<'f>(
             key.line,
             format!("{} is defined twice; merge them", key.text),
         );
-        notes.refuse(Mistake { line, reason });
+        notes.refuse(ConfigError { line, reason });
     }
     if file.written("route").is_none() {
         let reason = "a list of receivers makes this an alertmanager.yml, which needs \
                       `route: { receiver: NAME }`; otherwise write a mapping, as in \
                       `receivers: { ops: { webhook: URL } }`";
         let reason = reason.to_owned();
-        notes.refuse(Mistake { line: 1, reason });
+        notes.refuse(ConfigError { line: 1, reason });
     }
     let mut reader = Reader {
         library: Arc::new(templates::library(file.items("templates"), files, notes)),
@@ -113,20 +113,20 @@ pub(super) fn read<'f>(
     }
     match reader.global.read("resolve_timeout") {
         Ok(span) => receivers.resolve_timeout_ms = span.map(|Span(span_ms)| span_ms),
-        Err(mistake) => reader.notes.refuse(mistake),
+        Err(config_error) => reader.notes.refuse(config_error),
     }
     let mut all = Integrations::new();
     for node in file.items("receivers") {
         if receivers.by_name.len() >= RECEIVERS_MAX {
             let reason = format!("there are more than {RECEIVERS_MAX} receivers and integrations");
-            reader.notes.refuse(Mistake::at(node, reason));
+            reader.notes.refuse(ConfigError::at(node, reason));
             break;
         }
         let scope = reader.scope(node, &keys::RECEIVER);
         match scope.own("name").and_then(scalar) {
             Some(name) if all.contains_key(name) => {
                 let reason = format!("receiver {name} is defined twice; rename one");
-                reader.notes.refuse(Mistake::at(node, reason));
+                reader.notes.refuse(ConfigError::at(node, reason));
             }
             Some(name) => _ = all.insert(name.to_owned(), reader.receiver(name, scope, receivers)),
             None => reader
@@ -155,7 +155,7 @@ impl<'f> Reader<'f> {
     fn fault(&mut self, node: &Node, reason: &str) {
         let receiver = &self.integration.receiver;
         let warning = format!("receiver {receiver} cannot send: {reason}");
-        self.notes.warn(Mistake::at(node, warning));
+        self.notes.warn(ConfigError::at(node, warning));
         let fault = format!("line {} of the receivers file: {reason}", node.place.line);
         self.integration.fault.get_or_insert(fault);
     }
@@ -195,7 +195,7 @@ impl<'f> Reader<'f> {
         let ids = found.into_iter().map(|(id, receiver)| {
             if all.by_name.insert(id.clone(), receiver).is_some() {
                 let reason = format!("receiver {id} is defined twice; rename one");
-                self.notes.refuse(Mistake::at(scope.node, reason));
+                self.notes.refuse(ConfigError::at(scope.node, reason));
             }
             id
         });
@@ -208,7 +208,7 @@ impl<'f> Reader<'f> {
         kind: &str,
         scope: Scope<'f>,
         all: &mut Receivers,
-    ) -> Result<Receiver, Mistake> {
+    ) -> Result<Receiver, ConfigError> {
         let target = match kind {
             "webhook" => Target::Webhook(self.endpoint(scope, "url", None)?),
             "slack" => Target::Slack(self.slack(scope)?),
@@ -218,14 +218,15 @@ impl<'f> Reader<'f> {
         };
         let mut integration = std::mem::take(&mut self.integration);
         if let Some(node) = scope.get("max_alerts") {
-            let wrong = |_| Mistake::at(node, "max_alerts must be a number, or 0 for all");
+            let wrong = |_| ConfigError::at(node, "max_alerts must be a number, or 0 for all");
             integration.max_alerts = node.place.text.parse().map_err(wrong)?;
         }
         if let Some(span) = scope
             .read("heartbeat")?
             .filter(|_| integration.fault.is_none())
         {
-            let every = heartbeat_of(&span, &target).map_err(|it| Mistake::at(scope.node, it))?;
+            let every =
+                heartbeat_of(&span, &target).map_err(|it| ConfigError::at(scope.node, it))?;
             all.heartbeats.insert(id.to_owned(), every);
         }
         all.integrations.insert(id.to_owned(), integration.into());
@@ -236,7 +237,7 @@ impl<'f> Reader<'f> {
         Ok(Receiver { policy, target })
     }
 
-    fn slack(&mut self, scope: Scope<'f>) -> Result<Slack, Mistake> {
+    fn slack(&mut self, scope: Scope<'f>) -> Result<Slack, ConfigError> {
         let token = match scope.own("api_url").or(scope.own("api_url_file")) {
             Some(_) => None,
             None => self.secret(scope, "app_token")?,
@@ -255,7 +256,7 @@ impl<'f> Reader<'f> {
         })
     }
 
-    fn pagerduty(&mut self, scope: Scope<'f>) -> Result<PagerDuty, Mistake> {
+    fn pagerduty(&mut self, scope: Scope<'f>) -> Result<PagerDuty, ConfigError> {
         let mut endpoint = self.endpoint(scope, "url", Some(PAGERDUTY_URL))?;
         let (name, key) = match self.secret(scope, "service_key")? {
             Some(key) => {
@@ -276,7 +277,7 @@ impl<'f> Reader<'f> {
         })
     }
 
-    fn email(&mut self, scope: Scope<'f>) -> Result<Email, Mistake> {
+    fn email(&mut self, scope: Scope<'f>) -> Result<Email, ConfigError> {
         let server = scope.text("smarthost")?.unwrap_or_default();
         let no_server = || scope.missing("smarthost or global.smtp_smarthost, as host:port");
         let (host, port) = server.rsplit_once(':').ok_or_else(no_server)?;
@@ -299,7 +300,7 @@ impl<'f> Reader<'f> {
         );
         if user.is_some() && password.is_none() {
             let reason = "auth_username has no auth_password, so there is no login";
-            self.notes.warn(Mistake::at(scope.node, reason));
+            self.notes.warn(ConfigError::at(scope.node, reason));
         }
         let hello = scope.text("hello")?.unwrap_or("localhost".to_owned());
         if hello.contains(char::is_control) {

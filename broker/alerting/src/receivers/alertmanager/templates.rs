@@ -13,7 +13,7 @@ use crate::integration::Content;
 use crate::notification::Notification;
 use crate::receivers::file::Flag;
 use crate::receivers::files::Files;
-use crate::receivers::settings::{Mistake, Notes, read};
+use crate::receivers::settings::{ConfigError, Notes, read};
 use crate::template::{Markup, as_text};
 
 const LIBRARY_BYTES_MAX: usize = 1 << 20;
@@ -23,7 +23,7 @@ const MAPS: [&str; 3] = ["confirm", "details", "headers"];
 pub(super) fn library(patterns: &[Node], files: &mut dyn Files, notes: &mut Notes) -> Library {
     let (mut library, mut bytes) = (Library::new(), 0);
     for pattern in patterns {
-        let mut warn = |reason| notes.warn(Mistake::at(pattern, reason).within("templates"));
+        let mut warn = |reason| notes.warn(ConfigError::at(pattern, reason).within("templates"));
         let names = files.matching(&pattern.place.text);
         if names.is_empty() {
             warn(format!("no file matches {}", pattern.place.text));
@@ -110,7 +110,7 @@ impl<'f> Reader<'f> {
             }
             Kind::List(_) | Kind::Map(_) => {
                 let reason = format!("{name} must be a text, and is left out; put it in quotes");
-                self.notes.warn(Mistake::at(node, reason));
+                self.notes.warn(ConfigError::at(node, reason));
                 None
             }
         }
@@ -120,7 +120,7 @@ impl<'f> Reader<'f> {
         let content = self.template(name, text, node).map_err(|reason| {
             let reason =
                 format!("{name}: the template cannot run, so the default is used: {reason}");
-            self.notes.warn(Mistake::at(node, reason));
+            self.notes.warn(ConfigError::at(node, reason));
         });
         content.ok()
     }
@@ -134,7 +134,7 @@ impl<'f> Reader<'f> {
                 "{name}: the template fails for a sample alert, and then the default is used: \
                  {reason}"
             );
-            self.notes.warn(Mistake::at(node, reason));
+            self.notes.warn(ConfigError::at(node, reason));
         }
         Ok(Content::Text(template))
     }

@@ -317,7 +317,9 @@ impl Supervisor {
                     Err(reason) => Err(reason),
                 }
             }
-            Err(CompileFailure::Mistakes(mistakes)) => Err(NotYet::Failed(mistakes)),
+            Err(CompileFailure::Invalid(validation_errors)) => {
+                Err(NotYet::Failed(validation_errors))
+            }
             Err(CompileFailure::NoSource(reason)) => Err(NotYet::Waiting(reason)),
         };
         let is_outdated = || {

@@ -23,9 +23,10 @@ impl MergeTask {
             return Err(JobError::Retry(reason.to_owned()));
         }
         let plan = earlier_plan(&self.plan.topic, text, &self.version.declaration);
-        let plan = plan.map_err(|mistakes| {
+        let plan = plan.map_err(|errors| {
             JobError::Permanent(format!(
-                "an earlier declaration, which the job's state still has, cannot be read: {mistakes}"
+                "an earlier declaration, which the job's state still has, cannot be read: \
+                 {errors}"
             ))
         })?;
         Ok(match plan.state_text() == self.plan.state_text() {

@@ -103,10 +103,10 @@ fn acknowledge(receipt: &Receipt) -> Result<Answer, Problem> {
             ),
         });
     }
-    if let Some((index, mistake)) = receipt.invalid.first() {
+    if let Some((index, error)) = receipt.invalid.first() {
         let count = receipt.invalid.len();
         return Err(Problem::bad_request(format!(
-            "the alert at index {index}: {mistake} ({count} invalid in all; any others were taken)"
+            "the alert at index {index}: {error} ({count} invalid in all; any others were taken)"
         )));
     }
     let mut answer = json!({ "status": "success" });

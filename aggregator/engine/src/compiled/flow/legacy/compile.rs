@@ -18,19 +18,19 @@ use crate::windowing::window::WindowAssigner;
 
 impl Flow {
     /// `projection` has the declaration's `naming`, and `grouping` was compiled with it. The flow
-    /// must not be used if there are mistakes.
+    /// must not be used if there are errors.
     pub(crate) fn compile(
         declaration: &Declaration,
         projection: &mut Projection,
         mut grouping: Grouping,
         schemas: &Schemas,
-        mistakes: &mut Vec<Diagnostic>,
+        diagnostics: &mut Vec<Diagnostic>,
     ) -> Flow {
         let join_windows = projection
             .naming
             .has_window
             .then(|| grouping.windows.clone());
-        let mut compiler = FlowCompiler::new(declaration, projection, mistakes);
+        let mut compiler = FlowCompiler::new(declaration, projection, diagnostics);
         let mut delay_ms = 0;
         let mut joins = Vec::new();
         for (input, join) in (1..).zip(&declaration.join) {
@@ -118,7 +118,7 @@ impl FlowCompiler<'_> {
             residual: Conditions::default(),
             delay_ms,
         };
-        // `check_joins` reports the mistakes.
+        // `check_joins` reports the errors.
         let Ok(conjuncts) = self
             .declaration
             .scalar(&join.on)
@@ -208,7 +208,7 @@ impl FlowCompiler<'_> {
             None if is_table && !may_have_time(&declaration.time_source(), source, &projection) => {
                 None
             }
-            // The plan reports the mistakes in the job's own time.
+            // The plan reports the errors in the job's own time.
             None => EventTime::compile(&declaration.time_source(), &mut projection).ok(),
             Some(time) => time.field.as_ref().and_then(|field| {
                 self.take(

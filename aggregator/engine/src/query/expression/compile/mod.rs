@@ -1,5 +1,5 @@
 //! Compiles a parsed expression. Names are bound to the projection. An expression that cannot work
-//! is refused, with the position of the mistake.
+//! is refused, with the position of the error.
 
 mod aggregate;
 mod arrays;

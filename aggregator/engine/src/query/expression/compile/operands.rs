@@ -294,7 +294,7 @@ pub(crate) fn time_literal(expr: &Expr) -> Option<(&str, i64)> {
     Some((text, read_timestamp(text)?))
 }
 
-/// False for the expressions of type string whose use as a number is most likely a mistake.
+/// False for the expressions of type string whose use as a number is most likely an error.
 fn may_spell_number(node: &Node) -> bool {
     match node {
         Node::Literal(Value::String(text)) => read_number(text).is_some(),

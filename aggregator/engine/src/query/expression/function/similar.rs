@@ -13,7 +13,7 @@ const CLASSES: [(&str, &str); 7] = [
 
 /// The regular expression matches whole texts only. The error is a reason for the user.
 pub(super) fn to_regex(pattern: &str, escape: Option<char>) -> Result<String, String> {
-    let refuse = |mistake: &str| format!("the SIMILAR TO pattern {mistake}");
+    let refuse = |error: &str| format!("the SIMILAR TO pattern {error}");
     let literally = |letter: char| regex::escape(letter.encode_utf8(&mut [0; 4]));
     let (mut regex, mut letters) = (String::new(), pattern.chars());
     let (mut depth, mut is_in_class) = (0_usize, false);

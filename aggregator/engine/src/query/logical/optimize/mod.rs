@@ -5,7 +5,7 @@
 //! condition excludes counts as filtered, as in the flat statement. It is no longer late or
 //! unreadable for the operators that the condition has passed.
 //!
-//! The plan must be free of mistakes. The rewrites follow from it alone, and are a part of the
+//! The plan must be free of errors. The rewrites follow from it alone, and are a part of the
 //! planner's version: other ones would give a running job other state.
 
 mod filters;

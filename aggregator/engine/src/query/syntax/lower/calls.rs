@@ -2,7 +2,7 @@
 
 use super::super::expr::{self as syntax, Kind};
 use super::super::token::{Token, text_of};
-use super::parts::{Mistake, Parts};
+use super::parts::{LowerError, Parts};
 use super::{Lowered, name, name_at, position, scalar, unit, unsupported};
 use crate::types::expr::{
     Argument, CastKind, Clause, Expr, Form, FormKind, FunctionCall, OnNull, OrderKey,
@@ -53,7 +53,7 @@ pub(super) fn call(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
 }
 
 /// Takes all up to the closing parenthesis.
-fn arguments(call: &mut FunctionCall, parts: &mut Parts<'_>) -> Result<(), Mistake> {
+fn arguments(call: &mut FunctionCall, parts: &mut Parts<'_>) -> Result<(), LowerError> {
     call.distinct = parts
         .one_of(&["DISTINCT", "ALL"])
         .map(|it| it == "DISTINCT");
@@ -79,7 +79,7 @@ fn arguments(call: &mut FunctionCall, parts: &mut Parts<'_>) -> Result<(), Mista
         {
             Clause::Unsupported(text_of(&parts.rest_of_list()).text)
         } else {
-            return Err(parts.mistake());
+            return Err(parts.error());
         };
         call.clauses.push(clause);
     }
@@ -90,7 +90,7 @@ fn is_value_keyword(part: &syntax::Piece) -> bool {
     part.token().is_some_and(|it| it.is("VALUE"))
 }
 
-fn argument(parts: &mut Parts<'_>) -> Result<Argument, Mistake> {
+fn argument(parts: &mut Parts<'_>) -> Result<Argument, LowerError> {
     if parts.take("*") {
         return Ok(Argument::Star(Vec::new()));
     }
@@ -119,7 +119,7 @@ fn argument(parts: &mut Parts<'_>) -> Result<Argument, Mistake> {
     }
 }
 
-fn order_key(parts: &mut Parts<'_>) -> Result<OrderKey, Mistake> {
+fn order_key(parts: &mut Parts<'_>) -> Result<OrderKey, LowerError> {
     let expr = parts.value()?;
     let direction = parts.one_of(&["ASC", "DESC"]);
     let nulls = parts.one_of(&["NULLS FIRST", "NULLS LAST"]);
@@ -133,7 +133,7 @@ fn order_key(parts: &mut Parts<'_>) -> Result<OrderKey, Mistake> {
 }
 
 /// Takes the operands of a function with keywords among them. `None` for any other function.
-fn form(word: &Token, parts: &mut Parts<'_>) -> Result<Option<Form>, Mistake> {
+fn form(word: &Token, parts: &mut Parts<'_>) -> Result<Option<Form>, LowerError> {
     use FormKind::{CeilTo, Extract, FloorTo, Function, Reversed};
     let function = word.text().to_ascii_uppercase();
     let (mut start, mut suffix) = (format!("{function}("), String::new());
@@ -154,9 +154,7 @@ fn form(word: &Token, parts: &mut Parts<'_>) -> Result<Option<Form>, Mistake> {
                 Some(text) if text.string().is_some() => parts.value()?.to_string(),
                 _ => unit(parts.word()?),
             };
-            let separator = parts
-                .one_of(&["FROM", ","])
-                .ok_or_else(|| parts.mistake())?;
+            let separator = parts.one_of(&["FROM", ","]).ok_or_else(|| parts.error())?;
             start += &format!("{unit}{}", spaced(separator));
             (Extract(unit), &[])
         }

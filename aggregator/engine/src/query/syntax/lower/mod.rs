@@ -22,14 +22,14 @@ use crate::types::expr::{
     Access, BinaryOperator, CastKind, ColumnName, Expr, IntervalLiteral, Literal, Matching, Name,
     Position, Quantifier, Test, TypeKind, UnaryOperator,
 };
-pub(super) use parts::Mistake;
+pub(super) use parts::LowerError;
 use parts::Parts;
 use types::sql_type;
 
 /// Beside the clocks, SQL calls these without parentheses. A field may have such a name.
 const USERS: [&str; 4] = ["CURRENT_CATALOG", "CURRENT_USER", "SESSION_USER", "USER"];
 
-type Lowered = Result<Expr, Mistake>;
+type Lowered = Result<Expr, LowerError>;
 
 pub(super) fn lower(node: &syntax::Expr) -> Lowered {
     let mut parts = Parts::of(node);
@@ -83,18 +83,18 @@ fn column(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
 
 const NO_INDEX: &str = "an index must be a whole number, or a member name in single quotes";
 
-fn name_at(word: &Token) -> Result<ColumnName, Mistake> {
+fn name_at(word: &Token) -> Result<ColumnName, LowerError> {
     Ok(ColumnName {
         is_keyword: word.is_any(&CLOCKS) || word.is_any(&USERS),
         ..ColumnName::of(&[name(word)?], position(word))
     })
 }
 
-fn name(word: &Token) -> Result<Name, Mistake> {
+fn name(word: &Token) -> Result<Name, LowerError> {
     let (value, quote) = match &word.kind {
         TokenKind::Word(word) => (word.value.clone(), word.quote_style),
         TokenKind::SingleQuotedString(text) => (text.clone(), Some('\'')),
-        _ => return Err(Mistake::unexpected(word)),
+        _ => return Err(LowerError::unexpected(word)),
     };
     Ok(Name { value, quote })
 }
@@ -102,14 +102,14 @@ fn name(word: &Token) -> Result<Name, Mistake> {
 /// A constant, after its type if it has one.
 fn literal(tokens: Vec<Token>) -> Lowered {
     let Some((value, written)) = tokens.split_last() else {
-        return Err(Mistake::default());
+        return Err(LowerError::default());
     };
     if written.is_empty() {
         return scalar(value);
     }
     let sql_type = sql_type(written);
     if matches!(sql_type.kind, TypeKind::Unsupported) {
-        return Err(Mistake::unexpected(value));
+        return Err(LowerError::unexpected(value));
     }
     Ok(Expr::TypedLiteral {
         sql_type,
@@ -148,7 +148,7 @@ fn access(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
         let (from, is_slice) = (parts.after("[")?.optional_value()?, parts.take(":"));
         let access = match from {
             Some(index) if !is_slice => Access::Index(index),
-            _ if !is_slice => return Err(parts.mistake()),
+            _ if !is_slice => return Err(parts.error()),
             from => Access::Slice(from, parts.optional_value()?),
         };
         parts.after("]")?;
@@ -174,7 +174,7 @@ fn infix(node: &syntax::Expr, written: &str, parts: &mut Parts<'_>) -> Lowered {
     if written == "IS" {
         let negated = parts.take("NOT") || parts.after("IS")?.take("NOT");
         let test = parts.one_of(&[Test::Null, Test::True, Test::False, Test::Unknown]);
-        let test = test.ok_or_else(|| parts.mistake())?;
+        let test = test.ok_or_else(|| parts.error())?;
         return Ok(Expr::Is {
             value,
             test,
@@ -220,11 +220,11 @@ fn infix(node: &syntax::Expr, written: &str, parts: &mut Parts<'_>) -> Lowered {
                 }
             }
             other @ Expr::Unsupported { .. } => other,
-            _ => return Err(parts.mistake()),
+            _ => return Err(parts.error()),
         });
     }
     let sign = match written {
-        _ if negated => return Err(parts.mistake()),
+        _ if negated => return Err(parts.error()),
         "==" => "=",
         "!=" => "<>",
         other => other,
@@ -289,11 +289,11 @@ fn other(node: &syntax::Expr, parts: &mut Parts<'_>) -> Lowered {
         },
         () if parts.take("{") => odbc(parts)?,
         () => {
-            // The name before `=>` is no operand, and not the mistake either.
+            // The name before `=>` is no operand, and not the error either.
             if first.name().is_some() {
                 parts.skip();
             }
-            return Err(parts.mistake());
+            return Err(parts.error());
         }
     })
 }
@@ -320,7 +320,7 @@ fn interval(parts: &mut Parts<'_>) -> Lowered {
         [] => None,
         [only] => Some((only.clone(), only.clone())),
         [first, to, last] if to == "TO" => Some((first.clone(), last.clone())),
-        _ => return Err(words.last().map(Mistake::unexpected).unwrap_or_default()),
+        _ => return Err(words.last().map(LowerError::unexpected).unwrap_or_default()),
     };
     let spaced = words.iter().map(|it| match &it.kind {
         TokenKind::Word(_) | TokenKind::LParen => format!(" {}", unit(it)),
@@ -341,7 +341,7 @@ fn odbc(parts: &mut Parts<'_>) -> Lowered {
         (false, Some([letters, value])) if value.string().is_some() => {
             let types = [("d", "DATE"), ("t", "TIME"), ("ts", "TIMESTAMP")];
             let found = types.into_iter().find(|it| letters.text() == it.0);
-            let (letters_of_type, name) = found.ok_or_else(|| parts.mistake())?;
+            let (letters_of_type, name) = found.ok_or_else(|| parts.error())?;
             parts.skip();
             Expr::TypedLiteral {
                 sql_type: sql_type(&[letters.replaced(name)]),
@@ -356,7 +356,7 @@ fn odbc(parts: &mut Parts<'_>) -> Lowered {
             }
             other => other,
         },
-        _ => return Err(parts.mistake()),
+        _ => return Err(parts.error()),
     };
     parts.after("}")?;
     Ok(lowered)

@@ -9,18 +9,18 @@ use crate::types::expr::{Expr, SqlType};
 
 /// A token that cannot stand in its place, or after which something is missing.
 #[derive(Default)]
-pub(in super::super) struct Mistake {
+pub(in super::super) struct LowerError {
     pub token: Option<Box<Token>>,
     pub is_last: bool,
     /// The keyword that belongs there.
     pub expected: Option<&'static str>,
 }
 
-impl Mistake {
-    pub(super) fn unexpected(token: &Token) -> Mistake {
-        Mistake {
+impl LowerError {
+    pub(super) fn unexpected(token: &Token) -> LowerError {
+        LowerError {
             token: Some(token.clone().into()),
-            ..Mistake::default()
+            ..LowerError::default()
         }
     }
 }
@@ -64,29 +64,29 @@ impl<'n> Parts<'n> {
     }
 
     /// Takes a phrase that must come next.
-    pub fn after(&mut self, phrase: &'static str) -> Result<&mut Self, Mistake> {
+    pub fn after(&mut self, phrase: &'static str) -> Result<&mut Self, LowerError> {
         match self.take(phrase) {
             true => Ok(self),
-            false => Err(Mistake {
+            false => Err(LowerError {
                 expected: Some(phrase).filter(|it| it.starts_with(char::is_alphabetic)),
-                ..self.mistake()
+                ..self.error()
             }),
         }
     }
 
-    pub fn end(&self) -> Result<(), Mistake> {
-        self.is_empty().then_some(()).ok_or_else(|| self.mistake())
+    pub fn end(&self) -> Result<(), LowerError> {
+        self.is_empty().then_some(()).ok_or_else(|| self.error())
     }
 
-    pub fn mistake(&self) -> Mistake {
+    pub fn error(&self) -> LowerError {
         let last = self.all.last().and_then(|it| match it {
             Piece::Token(token) => Some(token.clone()),
             Piece::Operand(operand) => operand.to_tokens().pop(),
         });
         match self.rest.first() {
-            Some(Piece::Token(token)) => Mistake::unexpected(token),
-            Some(Piece::Operand(operand)) => Mistake::unexpected(operand.first()),
-            None => Mistake {
+            Some(Piece::Token(token)) => LowerError::unexpected(token),
+            Some(Piece::Operand(operand)) => LowerError::unexpected(operand.first()),
+            None => LowerError {
                 token: last.map(Box::new),
                 is_last: true,
                 expected: None,
@@ -94,9 +94,9 @@ impl<'n> Parts<'n> {
         }
     }
 
-    pub fn word(&mut self) -> Result<&'n Token, Mistake> {
+    pub fn word(&mut self) -> Result<&'n Token, LowerError> {
         let word = self.rest.first().and_then(Piece::token);
-        let word = word.ok_or_else(|| self.mistake())?;
+        let word = word.ok_or_else(|| self.error())?;
         self.skip();
         Ok(word)
     }
@@ -111,13 +111,13 @@ impl<'n> Parts<'n> {
         self.rest.first()?.operand()
     }
 
-    pub fn optional_value(&mut self) -> Result<Option<Expr>, Mistake> {
+    pub fn optional_value(&mut self) -> Result<Option<Expr>, LowerError> {
         let value = self.operand().map(lower).transpose()?;
         Ok(value.inspect(|_| self.skip()))
     }
 
     pub fn value(&mut self) -> Lowered {
-        self.optional_value()?.ok_or_else(|| self.mistake())
+        self.optional_value()?.ok_or_else(|| self.error())
     }
 
     /// A value, and the parenthesis after it.
@@ -130,8 +130,8 @@ impl<'n> Parts<'n> {
     /// At least one item. Commas separate them.
     pub fn list<T>(
         &mut self,
-        mut item: impl FnMut(&mut Self) -> Result<T, Mistake>,
-    ) -> Result<Vec<T>, Mistake> {
+        mut item: impl FnMut(&mut Self) -> Result<T, LowerError>,
+    ) -> Result<Vec<T>, LowerError> {
         let mut items = vec![item(self)?];
         while self.take(",") {
             items.push(item(self)?);
@@ -140,7 +140,7 @@ impl<'n> Parts<'n> {
     }
 
     /// A list of values, and the bracket that closes it.
-    pub fn values(&mut self, close: &'static str) -> Result<Vec<Expr>, Mistake> {
+    pub fn values(&mut self, close: &'static str) -> Result<Vec<Expr>, LowerError> {
         let values = self.list(Parts::value)?;
         self.after(close)?;
         Ok(values)
@@ -163,12 +163,12 @@ impl<'n> Parts<'n> {
         tokens
     }
 
-    pub fn sql_type(&mut self) -> Result<SqlType, Mistake> {
+    pub fn sql_type(&mut self) -> Result<SqlType, LowerError> {
         let tokens = self.rest_of_list();
         match tokens.first() {
             Some(first) if first.name().is_some() => Ok(types::sql_type(&tokens)),
-            Some(first) => Err(Mistake::unexpected(first)),
-            None => Err(self.mistake()),
+            Some(first) => Err(LowerError::unexpected(first)),
+            None => Err(self.error()),
         }
     }
 }

@@ -10,7 +10,7 @@ const TABLES: &str = "CREATE TABLE s (k STRING, n INT, m MAP<STRING, STRING>, at
 
 fn export(fields: &str) -> Result<String, String> {
     let job = Declaration::parse_all(&format!("topic: t\n{fields}"), "f");
-    let job = job.unwrap_or_else(|mistakes| panic!("{fields}: {mistakes:?}"));
+    let job = job.unwrap_or_else(|diagnostics| panic!("{fields}: {diagnostics:?}"));
     to_flink(&job[0], &ExportOptions::default()).map(|export| export.to_string())
 }
 
