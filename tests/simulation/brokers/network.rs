@@ -39,7 +39,7 @@ pub fn broker_index(id: i32) -> usize {
 pub enum Content {
     Raft(Vec<GroupMessage>),
     /// A sign that a shard is alive.
-    Pulse(Mark),
+    ShardHeartbeat(Mark),
     /// From a broker (`ClusterRequest`) or a client (a Kafka frame).
     Request {
         call: u64,
@@ -487,7 +487,7 @@ impl Transport for Wire {
             .send_raft(self.broker, broker_index(to), messages);
     }
 
-    fn pulse(&self, to: i32, mark: Mark) {
+    fn shard_heartbeat(&self, to: i32, mark: Mark) {
         let mut net = self.network.net();
         let peer = broker_index(to);
         let lost = !net.connected.contains(&(self.broker, peer))
@@ -496,7 +496,7 @@ impl Transport for Wire {
             net.post(
                 Place::Broker(self.broker),
                 Place::Broker(peer),
-                Content::Pulse(mark),
+                Content::ShardHeartbeat(mark),
             );
         }
     }

@@ -419,8 +419,8 @@ impl Node {
             for (to, messages) in by_broker {
                 wire.network.send_raft(index, broker_index(to), messages);
             }
-            for (to, mark) in shard.take_pulses() {
-                wire.pulse(to, mark);
+            for (to, mark) in shard.take_shard_heartbeats() {
+                wire.shard_heartbeat(to, mark);
             }
         }
     }
@@ -444,9 +444,9 @@ impl Node {
                     inbox.raft(broker_id(from), messages);
                 }
             }
-            (Content::Pulse(mark), Place::Broker(from)) => {
+            (Content::ShardHeartbeat(mark), Place::Broker(from)) => {
                 if let Some(inbox) = inbox {
-                    inbox.pulse(broker_id(from), mark);
+                    inbox.shard_heartbeat(broker_id(from), mark);
                 }
             }
             (Content::Request { call, payload }, Place::Broker(from)) => {

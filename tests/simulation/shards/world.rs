@@ -101,7 +101,7 @@ struct Letter {
 #[derive(Clone)]
 enum Content {
     Raft(GroupMessage),
-    Pulse(Mark),
+    ShardHeartbeat(Mark),
 }
 
 /// Two election timeouts, one more if a leader begins to hand over meanwhile, which sets its clock
@@ -525,9 +525,10 @@ impl World {
             }
             let messages = shard.take_outbox().into_iter();
             let messages = messages.map(|(to, message)| (to, Content::Raft(message)));
-            let pulses = shard.take_pulses().into_iter();
-            let pulses = pulses.map(|(to, mark)| (to, Content::Pulse(mark)));
-            for (to, content) in messages.chain(pulses).collect::<Vec<_>>() {
+            let shard_heartbeats = shard.take_shard_heartbeats().into_iter();
+            let shard_heartbeats =
+                shard_heartbeats.map(|(to, mark)| (to, Content::ShardHeartbeat(mark)));
+            for (to, content) in messages.chain(shard_heartbeats).collect::<Vec<_>>() {
                 self.post(node, usize::try_from(to).expect("a node"), content);
             }
         }
@@ -580,7 +581,7 @@ impl World {
                 Content::Raft(message) => Event::Raft {
                     messages: vec![message],
                 },
-                Content::Pulse(mark) => Event::Pulse {
+                Content::ShardHeartbeat(mark) => Event::ShardHeartbeat {
                     broker: i32::try_from(letter.from).expect("few nodes"),
                     mark,
                 },

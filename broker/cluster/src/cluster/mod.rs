@@ -72,8 +72,8 @@ pub trait Transport: Send + Sync {
     /// See [`Peers::send`].
     fn send(&self, to: i32, messages: Vec<GroupMessage>);
 
-    /// See [`Peers::pulse`].
-    fn pulse(&self, to: i32, mark: Mark);
+    /// See [`Peers::shard_heartbeat`].
+    fn shard_heartbeat(&self, to: i32, mark: Mark);
 
     /// See [`Peers::request`].
     fn request(
@@ -98,8 +98,8 @@ impl Transport for Peers {
         Peers::send(self, to, messages);
     }
 
-    fn pulse(&self, to: i32, mark: Mark) {
-        Peers::pulse(self, to, mark);
+    fn shard_heartbeat(&self, to: i32, mark: Mark) {
+        Peers::shard_heartbeat(self, to, mark);
     }
 
     fn request(

@@ -12,7 +12,7 @@ struct Reached {
 impl Transport for Reached {
     fn send(&self, _to: i32, _messages: Vec<GroupMessage>) {}
 
-    fn pulse(&self, _to: i32, _mark: Mark) {}
+    fn shard_heartbeat(&self, _to: i32, _mark: Mark) {}
 
     fn request(
         &self,

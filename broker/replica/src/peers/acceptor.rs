@@ -191,7 +191,7 @@ async fn read_frames(
     loop {
         match reader.next().await? {
             Frame::Raft(messages) => shared.inbox.raft(from, messages),
-            Frame::Pulse(mark) => shared.inbox.pulse(from, mark),
+            Frame::ShardHeartbeat(mark) => shared.inbox.shard_heartbeat(from, mark),
             Frame::Request {
                 correlation_id,
                 payload,

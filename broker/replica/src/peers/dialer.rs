@@ -203,7 +203,7 @@ async fn read_answers(
             } => link.answered(correlation_id, answer),
             Frame::Ping => {}
             Frame::Raft(_) => return Err(ConnectionError::Direction("raft messages")),
-            Frame::Pulse(_) => return Err(ConnectionError::Direction("pulses")),
+            Frame::ShardHeartbeat(_) => return Err(ConnectionError::Direction("pulses")),
             Frame::Request { .. } => return Err(ConnectionError::Direction("requests")),
         }
     }

@@ -7,7 +7,8 @@
 //! 3 request head: correlation id u64 │ payload
 //! 4 answer  head: correlation id u64 │ outcome u8 (0 done, 1 busy, 2 failed) │ payload, if done
 //! 5 ping    nothing
-//! 6 pulse   head: shard u32 │ epoch u64; see [`crate::replication::hibernation`]
+//! 6 shard heartbeat
+//!           head: shard u32 │ epoch u64; see [`crate::replication::hibernation`]
 //! ```
 //!
 //! Numbers are big-endian; the length counts what follows it. The CRC-32 covers the length and
@@ -46,7 +47,7 @@ const TYPE_RAFT: u8 = 1;
 const TYPE_REQUEST: u8 = 3;
 const TYPE_ANSWER: u8 = 4;
 const TYPE_PING: u8 = 5;
-const TYPE_PULSE: u8 = 6;
+const TYPE_SHARD_HEARTBEAT: u8 = 6;
 
 const OUTCOME_DONE: u8 = 0;
 const OUTCOME_BUSY: u8 = 1;
@@ -85,7 +86,7 @@ pub enum Frame {
     },
     Ping,
     /// A shard is alive.
-    Pulse(Mark),
+    ShardHeartbeat(Mark),
 }
 
 /// The outcome of a request.
@@ -138,7 +139,9 @@ impl Frame {
                 seal(TYPE_ANSWER, head, &payload, Vec::new())
             }
             Frame::Ping => seal(TYPE_PING, start(), &Bytes::new(), Vec::new()),
-            Frame::Pulse(mark) => seal(TYPE_PULSE, start(), &mark.encode(), Vec::new()),
+            Frame::ShardHeartbeat(mark) => {
+                seal(TYPE_SHARD_HEARTBEAT, start(), &mark.encode(), Vec::new())
+            }
         }
     }
 
@@ -177,9 +180,9 @@ impl Frame {
                 answer: decode_answer(&mut head)?,
             },
             TYPE_PING => Frame::Ping,
-            TYPE_PULSE => {
+            TYPE_SHARD_HEARTBEAT => {
                 let mark = Mark::decode(&whole(&mut head));
-                Frame::Pulse(mark.ok_or(FrameError::Short("pulse"))?)
+                Frame::ShardHeartbeat(mark.ok_or(FrameError::Short("pulse"))?)
             }
             other => return Err(FrameError::UnknownType(other)),
         };
@@ -319,7 +322,7 @@ mod tests {
             answer(Answer::Busy),
             answer(Answer::Failed),
             Frame::Ping,
-            Frame::Pulse(Mark {
+            Frame::ShardHeartbeat(Mark {
                 shard: 3,
                 epoch: u64::MAX,
             }),

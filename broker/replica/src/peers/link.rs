@@ -99,9 +99,9 @@ impl Link {
         true
     }
 
-    /// Queues a pulse. It is dropped if it does not fit: there will be another.
-    pub fn pulse(&self, mark: Mark) {
-        if self.state().outbox.push_pulse(mark).is_ok() {
+    /// Queues a shard heartbeat. It is dropped if it does not fit: there will be another.
+    pub fn shard_heartbeat(&self, mark: Mark) {
+        if self.state().outbox.push_shard_heartbeat(mark).is_ok() {
             self.queued.notify_one();
         }
     }

@@ -1,8 +1,8 @@
 //! How brokers talk to each other.
 //!
 //! Every broker dials every other and keeps the connection open for all that it sends there: Raft
-//! messages of all groups, pulses, requests. Only answers and pings come back on it. What the
-//! other broker sends comes on the connection that the other one dials.
+//! messages of all groups, shard heartbeats, requests. Only answers and pings come back on it. What
+//! the other broker sends comes on the connection that the other one dials.
 //!
 //! ```text
 //! shards ── send ──▶ outbox ── dialer ═══ connection ═══▶ acceptor ──▶ Inbox of the other broker
@@ -118,8 +118,8 @@ pub struct PeersConfig {
 /// Takes in what comes from other brokers.
 ///
 /// Everything is called from tokio's workers and must not block; a connection reads on when the
-/// call returns. For one peer, `raft` and `pulse` are called one after the other, in the order in
-/// which the peer sent. So are `connected` and `disconnected`, and each `disconnected`
+/// call returns. For one peer, `raft` and `shard_heartbeat` are called one after the other, in the
+/// order in which the peer sent. So are `connected` and `disconnected`, and each `disconnected`
 /// follows a `connected`.
 pub trait Inbox: Send + Sync + 'static {
     /// Messages for groups of this broker, in the order in which they were sent. The broker may not
@@ -134,7 +134,7 @@ pub trait Inbox: Send + Sync + 'static {
     fn unreachable(&self, to: i32, groups: Vec<PartitionKey>);
 
     /// A shard of that broker is alive.
-    fn pulse(&self, from: i32, mark: Mark);
+    fn shard_heartbeat(&self, from: i32, mark: Mark);
 
     /// Answers a request. The future runs as a task of its own. If the connection is lost, it is
     /// dropped at whichever await it has reached.
@@ -293,10 +293,10 @@ impl Peers {
         }
     }
 
-    /// Sends a shard's pulse, if there is a connection.
-    pub fn pulse(&self, to: i32, mark: Mark) {
+    /// Sends a shard heartbeat, if there is a connection.
+    pub fn shard_heartbeat(&self, to: i32, mark: Mark) {
         if let Ok(link) = self.link(to) {
-            link.pulse(mark);
+            link.shard_heartbeat(mark);
         }
     }
 

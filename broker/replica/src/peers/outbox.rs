@@ -20,7 +20,7 @@ const ITEM_BYTES: usize = size_of::<Item>() + 64;
 #[derive(Debug, PartialEq)]
 enum Item {
     Raft(GroupMessage),
-    Pulse(Mark),
+    ShardHeartbeat(Mark),
     Request { correlation_id: u64, payload: Bytes },
 }
 
@@ -29,7 +29,7 @@ impl Item {
         ITEM_BYTES
             + match self {
                 Item::Raft(message) => message_bytes(message),
-                Item::Pulse(_) => frame::OVERHEAD_BYTES_MAX,
+                Item::ShardHeartbeat(_) => frame::OVERHEAD_BYTES_MAX,
                 Item::Request { payload, .. } => payload.len() + frame::OVERHEAD_BYTES_MAX,
             }
     }
@@ -112,8 +112,8 @@ impl Outbox {
         self.dropped.insert(group);
     }
 
-    pub fn push_pulse(&mut self, mark: Mark) -> Result<(), Refused> {
-        self.push(Item::Pulse(mark))
+    pub fn push_shard_heartbeat(&mut self, mark: Mark) -> Result<(), Refused> {
+        self.push(Item::ShardHeartbeat(mark))
     }
 
     pub fn push_request(&mut self, correlation_id: u64, payload: Bytes) -> Result<(), Refused> {
@@ -158,9 +158,9 @@ impl Outbox {
                         flush(&mut messages, &mut frames);
                     }
                 }
-                Some(Item::Pulse(mark)) => {
+                Some(Item::ShardHeartbeat(mark)) => {
                     flush(&mut messages, &mut frames);
-                    frames.push(Frame::Pulse(mark));
+                    frames.push(Frame::ShardHeartbeat(mark));
                 }
                 Some(Item::Request {
                     correlation_id,

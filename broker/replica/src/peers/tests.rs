@@ -57,7 +57,7 @@ enum Event {
     Unreachable(i32, Vec<PartitionKey>),
     Connected(i32),
     Disconnected(i32),
-    Pulse(i32, Mark),
+    ShardHeartbeat(i32, Mark),
 }
 
 /// The id of a broker whose earlier release is refused.
@@ -85,8 +85,8 @@ impl Inbox for TestInbox {
         self.tell(Event::Unreachable(to, groups));
     }
 
-    fn pulse(&self, from: i32, mark: Mark) {
-        self.tell(Event::Pulse(from, mark));
+    fn shard_heartbeat(&self, from: i32, mark: Mark) {
+        self.tell(Event::ShardHeartbeat(from, mark));
     }
 
     fn request(&self, _from: i32, payload: Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> {
@@ -301,8 +301,8 @@ async fn messages_arrive_in_order_both_ways_and_from_several() {
     assert_eq!(two.receive(1).await, [(3, heartbeat(9, 1))]);
 
     let mark = Mark { shard: 2, epoch: 9 };
-    one.peers.pulse(2, mark);
-    two.until(Event::Pulse(1, mark)).await;
+    one.peers.shard_heartbeat(2, mark);
+    two.until(Event::ShardHeartbeat(1, mark)).await;
 }
 
 #[tokio::test]

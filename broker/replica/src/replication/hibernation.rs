@@ -3,9 +3,10 @@
 //! A leader offers rest with its next heartbeats once its followers hold everything that it holds,
 //! and know that it is committed. A follower that agrees says so in its answer and stops its clock.
 //! Once all have agreed, the leader stops its own. From then on each side relies on the shard of
-//! the other. Shards that have met send each other a *pulse* a few times a second, however many
-//! groups they have; it vouches for all groups that rest on the shard's epoch. A replica wakes in
-//! each of the following cases, and is then where it would be if its clock had never stopped:
+//! the other. Shards that have met send each other a *shard heartbeat* a few times a second,
+//! however many groups they have; it vouches for all groups that rest on the shard's epoch. A
+//! replica wakes in each of the following cases, and is then where it would be if its clock had
+//! never stopped:
 //!
 //! - It has something to do, or any message of its group comes.
 //! - The connection to a broker that it relies on is lost.
@@ -28,10 +29,11 @@ use std::collections::{BTreeSet, HashMap};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{Message, MessageType};
 
-/// Ticks between two pulses.
-pub const PULSE_TICKS: u64 = 3;
+/// Ticks between two shard heartbeats.
+pub const SHARD_HEARTBEAT_TICKS: u64 = 3;
 
-/// Ticks without a pulse after which nobody relies on a shard any more: Raft's election timeout.
+/// Ticks without a shard heartbeat after which nobody relies on a shard any more: Raft's election
+/// timeout.
 pub const SILENCE_TICKS_MAX: u64 = super::group::ELECTION_TICKS as u64;
 
 /// At most this many shards of other brokers are watched. By default a broker has one for each core
@@ -130,17 +132,17 @@ impl Watch {
             .collect()
     }
 
-    /// The brokers to send a pulse to in this tick, by Raft id.
-    pub fn pulses(&self) -> Vec<u64> {
-        match self.tick.is_multiple_of(PULSE_TICKS) {
+    /// The brokers to send a shard heartbeat to in this tick, by Raft id.
+    pub fn shard_heartbeats(&self) -> Vec<u64> {
+        match self.tick.is_multiple_of(SHARD_HEARTBEAT_TICKS) {
             true => self.partners.iter().copied().collect(),
             false => Vec::new(),
         }
     }
 
-    /// Takes a pulse. Returns whether its epoch differs from the last one, so that replicas that
-    /// rely on the old epoch have to be woken.
-    pub fn pulse(&mut self, raft_id: u64, mark: Mark) -> bool {
+    /// Takes a shard heartbeat. Returns whether its epoch differs from the last one, so that
+    /// replicas that rely on the old epoch have to be woken.
+    pub fn shard_heartbeat(&mut self, raft_id: u64, mark: Mark) -> bool {
         let (tick, is_full) = (self.tick, self.heard.len() >= SHARDS_MAX);
         let heard = Heard {
             epoch: mark.epoch,
@@ -174,7 +176,7 @@ impl Watch {
                     epoch: reliance.mark.epoch,
                     at: self.tick,
                 };
-                // The agreement to rest is as good a sign of life as a pulse.
+                // The agreement to rest is as good a sign of life as a shard heartbeat.
                 self.heard
                     .entry((reliance.raft_id, reliance.mark.shard))
                     .or_insert(heard);
@@ -227,7 +229,7 @@ mod tests {
         assert!(watch.rely(&[relies_on(2, 7), relies_on(3, 8)]));
         for _ in 0..SILENCE_TICKS_MAX {
             assert!(watch.tick().is_empty());
-            watch.pulse(3, relies_on(3, 8).mark);
+            watch.shard_heartbeat(3, relies_on(3, 8).mark);
         }
         assert_eq!(watch.tick(), [(2, 1)]);
         assert_eq!(watch.silent_ticks(&relies_on(3, 8)), 1);
@@ -238,8 +240,11 @@ mod tests {
     #[test]
     fn an_epoch_that_has_changed_is_not_relied_on() {
         let mut watch = Watch::new(0, 1);
-        assert!(!watch.pulse(2, relies_on(2, 7).mark), "nobody relies on it");
-        assert!(watch.pulse(2, relies_on(2, 8).mark));
+        assert!(
+            !watch.shard_heartbeat(2, relies_on(2, 7).mark),
+            "nobody relies on it"
+        );
+        assert!(watch.shard_heartbeat(2, relies_on(2, 8).mark));
         assert!(!watch.rely(&[relies_on(2, 7)]));
         assert!(watch.rely(&[relies_on(2, 8)]));
         watch.lost(2);
@@ -247,13 +252,13 @@ mod tests {
     }
 
     #[test]
-    fn pulses_go_to_whoever_may_rely_on_the_shard() {
+    fn shard_heartbeats_go_to_whoever_may_rely_on_the_shard() {
         let mut watch = Watch::new(0, 1);
         watch.rely(&[relies_on(2, 7)]);
-        let sent: usize = (0..3 * PULSE_TICKS)
+        let sent: usize = (0..3 * SHARD_HEARTBEAT_TICKS)
             .map(|_| {
                 watch.tick();
-                watch.pulses().len()
+                watch.shard_heartbeats().len()
             })
             .sum();
         assert_eq!(sent, 3);

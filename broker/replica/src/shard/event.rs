@@ -352,7 +352,7 @@ pub enum Event {
         messages: Vec<GroupMessage>,
     },
     /// A shard of that broker is alive, and vouches for the groups that rest on it.
-    Pulse {
+    ShardHeartbeat {
         broker: i32,
         mark: Mark,
     },
@@ -417,7 +417,7 @@ impl Event {
             | Self::RemoveStrays { .. }
             | Self::Witnesses(_)
             | Self::Raft { .. }
-            | Self::Pulse { .. }
+            | Self::ShardHeartbeat { .. }
             | Self::Unreachable { .. }
             | Self::Disconnected { .. }
             | Self::Synced { .. }

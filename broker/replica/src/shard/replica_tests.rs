@@ -105,17 +105,17 @@ impl Trio {
         loop {
             let mut is_quiet = true;
             let mut sent = Vec::new();
-            let mut pulses = Vec::new();
+            let mut shard_heartbeats = Vec::new();
             for (node, broker) in self.nodes.iter_mut().zip(0..) {
                 is_quiet &= !work_off(&mut node.shard, self.now_ms);
                 let outbox = node.shard.take_outbox();
-                let marks = node.shard.take_pulses();
+                let marks = node.shard.take_shard_heartbeats();
                 if !node.is_cut_off {
                     let copies = outbox.iter().cloned();
                     self.sent
                         .extend(copies.map(|(to, message)| (broker, to, message)));
                     sent.extend(outbox);
-                    pulses.extend(marks.into_iter().map(|(to, mark)| (to, broker, mark)));
+                    shard_heartbeats.extend(marks.into_iter().map(|(to, mark)| (to, broker, mark)));
                 }
             }
             for (to, message) in sent {
@@ -128,11 +128,11 @@ impl Trio {
                     is_quiet = false;
                 }
             }
-            for (to, broker, mark) in pulses {
+            for (to, broker, mark) in shard_heartbeats {
                 let node = &mut self.nodes[usize::try_from(to).unwrap()];
                 if !node.is_cut_off {
                     node.shard
-                        .handle(Event::Pulse { broker, mark }, self.now_ms);
+                        .handle(Event::ShardHeartbeat { broker, mark }, self.now_ms);
                 }
             }
             if is_quiet {
@@ -599,7 +599,7 @@ fn followers_that_rest_wake_when_their_leaders_replica_ends() {
             lives_on: Some(1),
             reply,
         };
-        // The replica's shard lives on, and its pulses still come.
+        // The replica's shard lives on, and its shard heartbeats still come.
         node.shard.handle(event, trio.now_ms);
         trio.run(4_500);
         if leader_ends {

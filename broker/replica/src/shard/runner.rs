@@ -38,7 +38,7 @@ pub trait Outbound: Send + Sync {
     fn send(&self, to: i32, messages: Vec<GroupMessage>);
 
     /// Tells a broker that this shard is alive.
-    fn pulse(&self, to: i32, mark: Mark);
+    fn shard_heartbeat(&self, to: i32, mark: Mark);
 }
 
 /// Starts the threads of all shards of a broker, in the order of their numbers. With `space`, they
@@ -166,8 +166,8 @@ fn send_all(shard: &mut Shard, outbound: &dyn Outbound) {
     for (to, messages) in by_broker {
         outbound.send(to, messages);
     }
-    for (to, mark) in shard.take_pulses() {
-        outbound.pulse(to, mark);
+    for (to, mark) in shard.take_shard_heartbeats() {
+        outbound.shard_heartbeat(to, mark);
     }
 }
 

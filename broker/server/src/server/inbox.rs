@@ -30,9 +30,9 @@ impl Outbound for ShardOutbound {
         }
     }
 
-    fn pulse(&self, to: i32, mark: Mark) {
+    fn shard_heartbeat(&self, to: i32, mark: Mark) {
         if let Some(peers) = self.0.peers() {
-            peers.pulse(to, mark);
+            peers.shard_heartbeat(to, mark);
         }
     }
 }
@@ -86,10 +86,10 @@ impl Inbox for ClusterInbox {
     }
 
     /// Groups need not lie on the same shard everywhere.
-    fn pulse(&self, from: i32, mark: Mark) {
+    fn shard_heartbeat(&self, from: i32, mark: Mark) {
         vanished::note_heard(&self.cluster, from);
         for shard in &self.placed.shards {
-            shard.send(Event::Pulse { broker: from, mark });
+            shard.send(Event::ShardHeartbeat { broker: from, mark });
         }
     }
 

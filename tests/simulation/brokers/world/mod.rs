@@ -374,7 +374,7 @@ impl World {
                     fold(message.message.entries.len() as u64);
                 }
             }
-            Content::Pulse(mark) => fold(mark.epoch),
+            Content::ShardHeartbeat(mark) => fold(mark.epoch),
             Content::HangUp => {}
             Content::Request { payload, .. } | Content::Answer { payload, .. } => {
                 payload.iter().for_each(|byte| fold(u64::from(*byte)))

@@ -58,9 +58,9 @@ impl Shard {
             self.watch.forget(silent);
         }
         let own = self.watch.own();
-        let pulses = self.watch.pulses().into_iter();
-        self.pulses
-            .extend(pulses.map(|partner| (broker_id(partner), own)));
+        let shard_heartbeats = self.watch.shard_heartbeats().into_iter();
+        self.shard_heartbeats
+            .extend(shard_heartbeats.map(|partner| (broker_id(partner), own)));
         self.witnesses.tick();
         self.catch_up
             .tick(&self.settings.backlogs, self.settings.number);
@@ -208,10 +208,10 @@ impl Shard {
         }
     }
 
-    /// Takes a pulse: a shard of another broker vouches for the groups that rest on it.
-    pub(super) fn pulse(&mut self, broker: i32, mark: Mark) {
+    /// Takes a shard heartbeat: a shard of another broker vouches for the groups that rest on it.
+    pub(super) fn shard_heartbeat(&mut self, broker: i32, mark: Mark) {
         let from = raft_id(broker);
-        if self.watch.pulse(from, mark) {
+        if self.watch.shard_heartbeat(from, mark) {
             self.wake_those(|on| {
                 on.raft_id == from && on.mark.shard == mark.shard && on.mark.epoch != mark.epoch
             });
@@ -237,9 +237,9 @@ impl Shard {
         });
     }
 
-    /// Pulses that are to be sent, with the brokers that they are for.
-    pub fn take_pulses(&mut self) -> Vec<(i32, Mark)> {
-        std::mem::take(&mut self.pulses)
+    /// Shard heartbeats that are to be sent, with the brokers that they are for.
+    pub fn take_shard_heartbeats(&mut self) -> Vec<(i32, Mark)> {
+        std::mem::take(&mut self.shard_heartbeats)
     }
 
     /// How many partitions have a clock that runs.

@@ -99,8 +99,8 @@ pub struct Shard {
     to_note: VecDeque<PartitionId>,
     watch: Watch,
     witnesses: witnesses::Witnesses,
-    /// Pulses for other brokers.
-    pulses: Vec<(i32, Mark)>,
+    /// Shard heartbeats for other brokers.
+    shard_heartbeats: Vec<(i32, Mark)>,
     hard_states: HardStates,
     /// `None` if the disk had trouble at the start. Each log is synced on its own then.
     journal: Option<Journal>,
@@ -208,7 +208,7 @@ impl Shard {
             touched: IdSet::default(),
             to_note: VecDeque::new(),
             witnesses: witnesses::Witnesses::default(),
-            pulses: Vec::new(),
+            shard_heartbeats: Vec::new(),
             hard_states,
             syncs: syncs::Syncs::default(),
             blocking_tasks: blocking_tasks::BlockingTasks::default(),
@@ -422,7 +422,7 @@ impl Shard {
                     });
                 }
             }
-            Event::Pulse { broker, mark } => self.pulse(broker, mark),
+            Event::ShardHeartbeat { broker, mark } => self.shard_heartbeat(broker, mark),
             Event::Disconnected { broker } => self.disconnected(broker, now_ms),
             Event::Transfer { partition, to } => {
                 let id = partition;
@@ -545,9 +545,9 @@ impl Shard {
                 continue;
             }
             if let Some(mark) = Mark::of(&message) {
-                // The mark is as good as a pulse. The other shard sends no pulses to a broker with
-                // which none of its groups has rested yet.
-                self.pulse(broker_id(message.from), mark);
+                // The mark is as good as a shard heartbeat. The other shard sends no shard
+                // heartbeats to a broker with which none of its groups has rested yet.
+                self.shard_heartbeat(broker_id(message.from), mark);
             }
             self.when_here(id, now_ms, move |shard, _| {
                 shard.step_partition(id, message)
