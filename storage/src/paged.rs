@@ -22,7 +22,7 @@ pub trait Item: Copy {
 
 /// The file of a list.
 #[derive(Clone)]
-pub struct Home {
+pub struct BackingFile {
     pub disk: Arc<dyn Disk>,
     pub path: PathBuf,
 }
@@ -33,7 +33,7 @@ pub struct Paged<T> {
     blocks: Vec<(T, u32)>,
     /// The items after these blocks; empty only if the list is.
     tail: Vec<T>,
-    home: Option<Home>,
+    backing_file: Option<BackingFile>,
 }
 
 impl<T> Default for Paged<T> {
@@ -47,7 +47,7 @@ impl<T> From<Vec<T>> for Paged<T> {
         Self {
             blocks: Vec::new(),
             tail,
-            home: None,
+            backing_file: None,
         }
     }
 }
@@ -127,16 +127,20 @@ impl<T: Item> Paged<T> {
     }
 
     fn read(&self, number: usize) -> io::Result<Vec<T>> {
-        let (Some(home), Some((_, crc))) = (&self.home, self.blocks.get(number)) else {
+        let (Some(backing_file), Some((_, crc))) = (&self.backing_file, self.blocks.get(number))
+        else {
             return Err(io::ErrorKind::NotFound.into());
         };
         let mut bytes = vec![0; T::BLOCK_ITEMS * T::BYTES];
         let position = (number * bytes.len()) as u64;
-        let read = home.disk.open(&home.path)?.read_at(position, &mut bytes);
-        read.map_err(|error| Corruption::mark(error, &home.path, position))?;
+        let read = backing_file
+            .disk
+            .open(&backing_file.path)?
+            .read_at(position, &mut bytes);
+        read.map_err(|error| Corruption::mark(error, &backing_file.path, position))?;
         if crc32fast::hash(&bytes) != *crc {
             return Err(io::Error::other(Corruption {
-                file: home.path.clone(),
+                file: backing_file.path.clone(),
                 position,
                 reason: "a block of the index is not what was written".into(),
             }));
@@ -145,25 +149,25 @@ impl<T: Item> Paged<T> {
     }
 
     /// Moves older items to the file, if there are enough. After an error they are still in memory.
-    pub fn page_out(&mut self, home: impl FnOnce() -> Home) -> io::Result<()> {
+    pub fn page_out(&mut self, backing_file: impl FnOnce() -> BackingFile) -> io::Result<()> {
         if self.spare().is_empty() {
             return Ok(());
         }
-        let home = home();
+        let backing_file = backing_file();
         let file = match self.blocks.is_empty() {
-            true => home.disk.create(&home.path)?,
-            false => home.disk.open(&home.path)?,
+            true => backing_file.disk.create(&backing_file.path)?,
+            false => backing_file.disk.open(&backing_file.path)?,
         };
         for (number, block) in (self.blocks.len()..).zip(self.spare().chunks(T::BLOCK_ITEMS)) {
             let bytes = encode(block);
             file.write_at((number * bytes.len()) as u64, &[IoSlice::new(&bytes)])?;
         }
-        self.rely_on(home);
+        self.rely_on(backing_file);
         Ok(())
     }
 
     /// Drops older items from memory, because the file has them already.
-    pub fn rely_on(&mut self, home: Home) {
+    pub fn rely_on(&mut self, backing_file: BackingFile) {
         let spare = self.spare().len();
         for block in self.tail[..spare].chunks(T::BLOCK_ITEMS) {
             self.blocks
@@ -171,7 +175,7 @@ impl<T: Item> Paged<T> {
         }
         self.tail.drain(..spare);
         self.tail.shrink_to(2 * T::BLOCK_ITEMS);
-        self.home = Some(home);
+        self.backing_file = Some(backing_file);
     }
 
     /// The whole blocks that memory can do without. Half a block stays, since most lookups are for
@@ -183,8 +187,8 @@ impl<T: Item> Paged<T> {
 
     /// Empties the list, and removes its file if it can.
     pub fn clear(&mut self) {
-        if let Some(home) = std::mem::take(self).home {
-            drop(home.disk.remove_file(&home.path));
+        if let Some(backing_file) = std::mem::take(self).backing_file {
+            drop(backing_file.disk.remove_file(&backing_file.path));
         }
     }
 }
@@ -221,8 +225,8 @@ mod tests {
         }
     }
 
-    fn home(disk: &SimDisk) -> Home {
-        Home {
+    fn backing_file(disk: &SimDisk) -> BackingFile {
+        BackingFile {
             disk: Arc::new(disk.clone()),
             path: "/list".into(),
         }
@@ -241,7 +245,7 @@ mod tests {
                 list.push(item);
                 model.push(item);
                 disk.set_faults(Faults { fail_writes: action > 8, ..Faults::default() });
-                prop_assert!(list.page_out(|| home(&disk)).is_err() || list.tail.len() < 6);
+                prop_assert!(list.page_out(|| backing_file(&disk)).is_err() || list.tail.len() < 6);
                 if action == 0 {
                     list.truncate(is_before).unwrap();
                     model.retain(is_before);
@@ -258,8 +262,8 @@ mod tests {
     #[test]
     fn a_damaged_block_is_an_error_or_an_earlier_hint() {
         let (disk, mut list) = (SimDisk::new(), Paged::from(Vec::from_iter(0..10u8)));
-        list.page_out(|| home(&disk)).unwrap();
-        disk.flip_bit(&home(&disk).path, 6 * 8);
+        list.page_out(|| backing_file(&disk)).unwrap();
+        disk.flip_bit(&backing_file(&disk).path, 6 * 8);
         assert!(Corruption::within(&list.all().unwrap_err()).is_some());
         assert_eq!(list.hint(|item| *item < 7), Some(4));
         assert_eq!(list.gather_hints(), &[0, 1, 2, 3, 4, 8, 9]);

@@ -20,7 +20,7 @@ use crate::epochs::EpochEntry;
 use crate::error::Corruption;
 use crate::frames::Frames;
 use crate::ids::RaftIndex;
-use crate::paged::Home;
+use crate::paged::BackingFile;
 use crate::raft_index::{self, BLOCK_FRAMES, FramePlace, IndexFiles, SegmentSummary};
 use crate::segment_index::{OffsetEntry, SparseIndex, TimeEntry};
 
@@ -487,7 +487,7 @@ impl Segment {
     ) -> io::Result<()> {
         self.write_index_files_as("", epochs, places)?;
         if let Some(index) = &mut *self.index.write().unwrap_or_else(PoisonError::into_inner) {
-            index.rely_on(|suffix| self.home(suffix));
+            index.rely_on(|suffix| self.backing_file(suffix));
         }
         Ok(())
     }
@@ -495,13 +495,13 @@ impl Segment {
     /// Moves older entries of the active segment's sparse index to its files.
     pub fn page_out_index(&self) -> io::Result<()> {
         match &mut *self.index.write().unwrap_or_else(PoisonError::into_inner) {
-            Some(index) => index.page_out(|suffix| self.home(suffix)),
+            Some(index) => index.page_out(|suffix| self.backing_file(suffix)),
             None => Ok(()),
         }
     }
 
-    fn home(&self, suffix: &str) -> Home {
-        Home {
+    fn backing_file(&self, suffix: &str) -> BackingFile {
+        BackingFile {
             disk: Arc::clone(&self.disk),
             path: self.path(suffix),
         }
@@ -662,7 +662,7 @@ impl Segment {
             return None;
         }
         let mut index = SparseIndex::decode(&offsets, &times, self.end())?;
-        index.rely_on(|suffix| self.home(suffix));
+        index.rely_on(|suffix| self.backing_file(suffix));
         Some(index)
     }
 

@@ -16,7 +16,7 @@
 
 use std::io;
 
-use crate::paged::{self, Home, Item, Paged};
+use crate::paged::{self, BackingFile, Item, Paged};
 
 const BLOCK_ENTRIES: usize = if cfg!(test) { 2 } else { 256 };
 
@@ -153,16 +153,16 @@ impl SparseIndex {
         paged::encode(self.times.gather_hints())
     }
 
-    /// Moves older entries to the files, which `home` names by their suffixes.
-    pub fn page_out(&mut self, home: impl Fn(&str) -> Home) -> io::Result<()> {
-        self.offsets.page_out(|| home("index"))?;
-        self.times.page_out(|| home("timeindex"))
+    /// Moves older entries to the files, which `backing_file` names by their suffixes.
+    pub fn page_out(&mut self, backing_file: impl Fn(&str) -> BackingFile) -> io::Result<()> {
+        self.offsets.page_out(|| backing_file("index"))?;
+        self.times.page_out(|| backing_file("timeindex"))
     }
 
     /// Drops older entries from memory, because the files have them.
-    pub fn rely_on(&mut self, home: impl Fn(&str) -> Home) {
-        self.offsets.rely_on(home("index"));
-        self.times.rely_on(home("timeindex"));
+    pub fn rely_on(&mut self, backing_file: impl Fn(&str) -> BackingFile) {
+        self.offsets.rely_on(backing_file("index"));
+        self.times.rely_on(backing_file("timeindex"));
     }
 
     /// Reads both files' bytes. `None` if the entries are not in order or lie outside a log of

@@ -12,7 +12,7 @@
 //!     -> derived, late and dead-letter partitions
 //! ```
 //!
-//! A job's *home* is the leader of its first internal partition. The combine task runs there, but
+//! The *job leader* leads the first internal partition of a job. The combine task runs there, but
 //! lets the leaders of the source partitions fold their records (`delegation`). Each merge task
 //! runs where its partition is led (`merge_place`). `worker` is the other side of both. While a
 //! changed declaration takes over, each *version* runs like a job of its own (`handover`).

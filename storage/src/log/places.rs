@@ -12,7 +12,7 @@ use super::append::{entry_count, frame_of, push_place};
 use crate::error::{Corruption, StorageError};
 use crate::frames::Frames;
 use crate::ids::RaftIndex;
-use crate::paged::Home;
+use crate::paged::BackingFile;
 use crate::raft_index::FramePlace;
 use crate::segment::Segment;
 
@@ -177,13 +177,13 @@ impl Log {
     /// Moves the older parts of the active segment's indexes from memory to files. If that fails,
     /// the next append tries again.
     pub(super) fn page_out(&mut self) {
-        let home = || Home {
+        let backing_file = || BackingFile {
             disk: Arc::clone(&self.disk),
             path: self.directory.join(PLACES_FILE),
         };
         if let Err(error) = self
             .places
-            .page_out(home)
+            .page_out(backing_file)
             .and_then(|()| self.active.page_out_index())
         {
             tracing::warn!(directory = %self.directory.display(), %error, "indexes stay in memory");

@@ -1,5 +1,5 @@
-//! Runs one version of a job at its home: the combine task, the merge tasks or their places on
-//! other brokers, and the handover task.
+//! Runs one version of a job on the job leader: the combine task, the merge tasks or their places
+//! on other brokers, and the handover task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Lets the leaders of busy source partitions fold their records, so that the job's home gets rows
+//! Lets the leaders of busy source partitions fold their records, so that the job leader gets rows
 //! instead. The aggregator's `combine/pre_aggregate.rs` says why the results are the same.
 //!
-//! Each broker has one request at a time, for all partitions that it leads. The home reads whatever
-//! is in no request: its own partitions, those with little traffic, and all after a failure.
+//! Each broker has one request at a time, for all partitions that it leads. The job leader reads
+//! whatever is in no request: its own partitions, those with little traffic, and all after a
+//! failure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Keeps a merge task running on the broker that leads its internal partition, or at the job's home
+//! Keeps a merge task running on the broker that leads its internal partition, or at the job leader
 //! while that broker does not answer.
 //!
 //! For a moment the task may run in both places. That does no harm: both make the same outputs from
@@ -198,7 +198,7 @@ impl MergePlace {
                     self.take(*news);
                 }
                 Some(MergeAnswer::Ended(ended)) => {
-                    // An earlier home may still ask for a task of its own.
+                    // An earlier job leader may still ask for a task of its own.
                     tokio::time::sleep(RETRY_DELAY).await;
                     return ended.map(|()| true);
                 }

@@ -491,7 +491,7 @@ impl SharedReader {
     }
 
     /// Ends the reader a little later, unless its job joins again. So the others go on decoding for
-    /// a job that has its home on another broker, between two of its requests.
+    /// a job whose leader is another broker, between two of its requests.
     pub fn linger(self) {
         let member = &*self.member;
         member.decoders().clear();

@@ -88,7 +88,7 @@ impl Lives {
         }
     }
 
-    /// The status of the job at its home, if it runs.
+    /// The status of the job at its leader, if it runs.
     pub(super) fn running(&self) -> Option<JobStatus> {
         self.running_job("sums")
     }

@@ -391,7 +391,7 @@ fn state_on_disk_waits_for_a_broker_that_has_its_replica() {
     let cluster = &world.cluster;
     cluster.limit_caches(Some(0));
     runtime().block_on(async {
-        // Broker 1 is the home, and broker 2 has the only replica of the second partition.
+        // Broker 1 is the job leader, and broker 2 has the only replica of the second partition.
         let brokers = MemoryBrokers::new(Arc::clone(cluster), 1, 1);
         brokers.heal();
         let mut lives = Lives::start_all(&brokers, &world);

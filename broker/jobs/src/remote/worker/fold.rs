@@ -37,7 +37,7 @@ pub struct FoldRequest {
     #[serde(default)]
     pub internal: Option<TopicInfo>,
     pub start: PreAggregateStart,
-    /// The clock of the job's home.
+    /// The clock of the job leader.
     pub now_ms: i64,
     pub hold: Hold,
 }

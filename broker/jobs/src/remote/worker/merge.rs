@@ -1,5 +1,5 @@
-//! Runs merge tasks for the homes of their jobs. A task runs for as long as a home asks for its
-//! news. A new home takes it over with its state.
+//! Runs merge tasks for the leaders of their jobs. A task runs for as long as a job leader asks for
+//! its news. A new job leader takes it over with its state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

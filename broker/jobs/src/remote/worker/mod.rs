@@ -1,7 +1,7 @@
-//! Work that this broker does for jobs whose home is another one: it folds the records of source
+//! Work that this broker does for jobs whose leader is another one: it folds the records of source
 //! partitions that it leads ([`fold`]), and merges internal partitions that it leads ([`merge`]).
 //!
-//! The home decides everything, and does the work itself if this broker does not answer.
+//! The job leader decides everything, and does the work itself if this broker does not answer.
 //!
 //! ```text
 //! request   a Request, JSON
