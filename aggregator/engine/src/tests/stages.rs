@@ -221,7 +221,7 @@ fn run_disordered(mut job: Job, records: u64, flush: impl FnMut(&mut Job)) -> Ve
 }
 
 #[test]
-fn rows_of_other_keys_have_one_order_among_stragglers_in_large_flushes() {
+fn rows_of_other_keys_have_one_order_among_out_of_order_events_in_large_flushes() {
     for sql in ordered_queries() {
         let mut plan = plan(
             &sql,
@@ -258,9 +258,10 @@ fn rows_of_other_keys_keep_their_order_when_combine_fails_in_the_middle_of_flush
     }
 }
 
-/// The watermark waits while a flush is incomplete, so a straggler may still find its session open.
+/// The watermark waits while a flush is incomplete, so an out-of-order event may still find its
+/// session open.
 #[test]
-fn a_straggler_is_in_one_session_or_late_when_combine_fails_in_the_middle_of_flushes() {
+fn an_out_of_order_event_is_in_one_session_or_late_when_combine_fails_in_the_middle_of_flushes() {
     let sql = ordered_queries()[3].replace(" AS n", " AS n, ARRAY_AGG(id) AS ids");
     let mut plan = plan(&sql, "time: { max_out_of_orderness: 2ms }");
     plan.late_topic = Some("late".into());

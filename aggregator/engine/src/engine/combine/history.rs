@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::pending::PendingRows;
-use super::time_scan::{Straggler, TimeScan};
+use super::time_scan::{TimeScan, WatermarkHold};
 use super::{Combiner, Source};
 use crate::compiled::flow::split_source;
 use crate::query::declaration::Limits;
@@ -46,7 +46,7 @@ pub(super) struct Hold {
     /// The watermark that the partition would have otherwise.
     watermark: i64,
     /// `None` until the time scan.
-    stragglers: Option<VecDeque<Straggler>>,
+    watermark_holds: Option<VecDeque<WatermarkHold>>,
 }
 
 impl Source {
@@ -58,10 +58,12 @@ impl Source {
 
     /// The greatest watermark at which no unread history is late.
     pub(super) fn ceiling(&self) -> i64 {
-        match self.hold.as_ref().map(|hold| &hold.stragglers) {
+        match self.hold.as_ref().map(|hold| &hold.watermark_holds) {
             None => i64::MAX,
             Some(None) => WATERMARK_MIN,
-            Some(Some(stragglers)) => stragglers.front().map_or(i64::MAX, |it| it.watermark_max),
+            Some(Some(watermark_holds)) => watermark_holds
+                .front()
+                .map_or(i64::MAX, |it| it.watermark_max),
         }
     }
 
@@ -83,8 +85,8 @@ impl Combiner {
         let Some(hold) = &mut source.hold else {
             return;
         };
-        if let Some(stragglers) = &mut hold.stragglers {
-            while stragglers
+        if let Some(watermark_holds) = &mut hold.watermark_holds {
+            while watermark_holds
                 .pop_front_if(|it| it.to_offset <= offset)
                 .is_some()
             {}
@@ -136,7 +138,7 @@ impl Combiner {
             source.hold = Some(Hold {
                 to_offset,
                 watermark: source.state.watermark,
-                stragglers: None,
+                watermark_holds: None,
             });
             self.history.defers_reports = !plan.writes_rows();
         }
@@ -144,8 +146,11 @@ impl Combiner {
 
     /// The partitions whose unread history has had no time scan.
     pub fn unscanned(&self) -> Vec<i32> {
-        let lacks_time_scan =
-            |it: &Source| it.hold.as_ref().is_some_and(|it| it.stragglers.is_none());
+        let lacks_time_scan = |it: &Source| {
+            it.hold
+                .as_ref()
+                .is_some_and(|it| it.watermark_holds.is_none())
+        };
         let sources = self.sources.iter().filter(|(_, it)| lacks_time_scan(it));
         sources.map(|(partition, _)| *partition).collect()
     }
@@ -208,7 +213,7 @@ impl Combiner {
         if let Some(source) = self.sources.get_mut(&source_partition)
             && let Some(hold) = &mut source.hold
         {
-            hold.stragglers = Some(time_scan.stragglers);
+            hold.watermark_holds = Some(time_scan.watermark_holds);
             let offset = source.next_offset;
             self.pass_history(source_partition, offset);
         }

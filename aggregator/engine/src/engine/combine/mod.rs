@@ -226,8 +226,8 @@ pub struct Combiner {
     lanes: Lanes,
     deduplication: Deduplication,
     announced: Announced,
-    /// True if a rollup with sessions has sent a straggler since the last flush.
-    has_straggling_upserts: bool,
+    /// True if a rollup with sessions has sent an out-of-order event since the last flush.
+    has_out_of_order_upserts: bool,
     encoded_bytes: usize,
     /// The number of flushes so far, with those that have sent nothing.
     flushes: u64,
@@ -383,7 +383,7 @@ impl Combiner {
             lanes: Lanes::default(),
             deduplication: Deduplication::default(),
             announced: Announced::new(),
-            has_straggling_upserts: false,
+            has_out_of_order_upserts: false,
             flushes: 0,
             backlog: Backlog::default(),
             history: History::default(),
@@ -696,7 +696,7 @@ impl Combiner {
             self.advance_watermark_of_job();
         }
         let is_backlog = self.is_in_backlog(now_ms);
-        self.has_straggling_upserts = false;
+        self.has_out_of_order_upserts = false;
         let batches = self.flush_internals(is_backlog, now_ms);
         self.note_flushed_rows(&batches, now_ms);
         self.advance_floor();

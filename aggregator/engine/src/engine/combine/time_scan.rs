@@ -17,7 +17,7 @@ use crate::formats::decode::reading::{Reading, Split};
 #[derive(Debug)]
 pub struct TimeScan {
     /// Their offsets rise, and so do their watermarks.
-    pub(super) stragglers: VecDeque<Straggler>,
+    pub(super) watermark_holds: VecDeque<WatermarkHold>,
     latest_ms: i64,
     /// The same without the times that are too far ahead to move the watermark.
     pub(super) latest_usable_ms: i64,
@@ -29,7 +29,7 @@ pub struct TimeScan {
 
 /// The watermark must stay at or below `watermark_max` until `to_offset` is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Straggler {
+pub(super) struct WatermarkHold {
     pub to_offset: i64,
     pub watermark_max: i64,
 }
@@ -56,7 +56,7 @@ impl TimeScan {
     /// No record before the time scan is later than `latest_ms`.
     pub fn new(plan: &Plan, latest_ms: i64) -> TimeScan {
         TimeScan {
-            stragglers: VecDeque::new(),
+            watermark_holds: VecDeque::new(),
             latest_ms,
             latest_usable_ms: latest_ms,
             disorder_ms: 0,
@@ -95,9 +95,9 @@ impl TimeScan {
             return;
         }
         let watermark_max = behind_ms.saturating_sub(1 + self.margin_ms);
-        let is_implied = |it: &mut Straggler| it.watermark_max >= watermark_max;
-        while self.stragglers.pop_back_if(is_implied).is_some() {}
-        self.stragglers.push_back(Straggler {
+        let is_implied = |it: &mut WatermarkHold| it.watermark_max >= watermark_max;
+        while self.watermark_holds.pop_back_if(is_implied).is_some() {}
+        self.watermark_holds.push_back(WatermarkHold {
             to_offset: split.offsets.end,
             watermark_max,
         });

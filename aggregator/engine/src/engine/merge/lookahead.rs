@@ -116,7 +116,7 @@ impl Lookahead {
                     }
                 }
                 Partial::LateCandidate(candidate) => self.add_row(&candidate.row),
-                Partial::Straggler(it) => self.add_event(tree, &it.event()),
+                Partial::OutOfOrderEvent(it) => self.add_event(tree, &it.event()),
                 Partial::DeadLetter(_) => {}
             }
         }

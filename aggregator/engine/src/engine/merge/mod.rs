@@ -503,10 +503,10 @@ impl Merger {
                 Partial::Events(events) => {
                     self.add_events(&events, &mut outputs).map_err(corrupt)?
                 }
-                Partial::Straggler(straggler) => {
+                Partial::OutOfOrderEvent(out_of_order) => {
                     timed.push((
-                        (straggler.classified_at.min(others), 0, 0),
-                        Step::Straggler(straggler),
+                        (out_of_order.classified_at.min(others), 0, 0),
+                        Step::OutOfOrderEvent(out_of_order),
                     ));
                 }
                 Partial::DeadLetter(letter) => {

@@ -323,7 +323,7 @@ pub trait Reporter {
 
     fn inaccurate(&mut self, _kind: Inaccuracy) {}
 
-    /// The source record of a straggler that an operator may still find late.
+    /// The source record of an out-of-order event that an operator may still find late.
     fn undecided(&self, _position: Position) -> Option<SourceRecord> {
         None
     }

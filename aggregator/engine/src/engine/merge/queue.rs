@@ -89,7 +89,7 @@ impl<M: Moment> Queue<M> {
             && (self.spans.get(&number)).is_none_or(|span| span.occupied & bit == 0)
             && self.stored.get(&time.to_le_bytes()).is_some();
         let span = (!is_stored).then(|| span_of(&mut self.spans, number));
-        // Each straggler would have its span sorted again.
+        // Each out-of-order event would have its span sorted again.
         let Some(span) = span.filter(|span| span.released_at < Some(time)) else {
             return self.update(time, |moment| moment.add_plain(position, row));
         };

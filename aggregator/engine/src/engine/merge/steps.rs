@@ -14,7 +14,7 @@ use crate::engine::version::Scope;
 use crate::types::codec::CodecError;
 use crate::windowing::accumulator::Position;
 use crate::windowing::partial::{
-    Event, Events, LateCandidate, RowBytes, RowTime, SourceRecord, Straggler,
+    Event, Events, LateCandidate, OutOfOrderEvent, RowBytes, RowTime, SourceRecord,
 };
 use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::{Window, WindowAssigner};
@@ -42,7 +42,7 @@ pub(crate) enum Step {
     Row(Row),
     /// An event that is stored once for each of its windows.
     Event(Position, Box<[u8]>),
-    Straggler(Straggler),
+    OutOfOrderEvent(OutOfOrderEvent),
     Candidate {
         row: Row,
         event_time: i64,
@@ -85,7 +85,7 @@ impl Step {
             Step::Row(row) | Step::Candidate { row, .. } => {
                 row.group.len() + row.accumulators.len()
             }
-            Step::Straggler(straggler) => straggler.payload.len(),
+            Step::OutOfOrderEvent(out_of_order) => out_of_order.payload.len(),
             _ => 0,
         };
         512 + 2 * encoded
@@ -215,9 +215,9 @@ impl Merger {
                     };
                     added.map(|added| self.note_if_late(added, event_time, record, outputs))
                 }
-                Step::Straggler(straggler) => {
-                    let position = straggler.event().position;
-                    let added = self.add_event(&straggler.event(), outputs);
+                Step::OutOfOrderEvent(out_of_order) => {
+                    let position = out_of_order.event().position;
+                    let added = self.add_event(&out_of_order.event(), outputs);
                     let defers = self
                         .job
                         .tree
@@ -225,11 +225,14 @@ impl Merger {
                         .is_some_and(|tree| tree.defers_lateness());
                     added.map(|added| match added {
                         Added::Counted if defers => {
-                            self.undecided.insert(position, straggler.record);
+                            self.undecided.insert(position, out_of_order.record);
                         }
-                        _ => {
-                            self.note_if_late(added, position.event_time, straggler.record, outputs)
-                        }
+                        _ => self.note_if_late(
+                            added,
+                            position.event_time,
+                            out_of_order.record,
+                            outputs,
+                        ),
                     })
                 }
             };
@@ -354,5 +357,5 @@ impl Merger {
 
 pub(super) type Steps = VecDeque<Step>;
 
-/// The records of the stragglers that an operator may find late in its next report.
+/// The records of the out-of-order events that an operator may find late in its next report.
 pub(super) type Undecided = BTreeMap<Position, SourceRecord>;

@@ -82,13 +82,14 @@ proptest! {
     #[test]
     fn joins_give_what_nested_loops_give(
         joins in prop::array::uniform2((0..4usize, 0..12i64, 0..12i64)),
-        has_stragglers: bool,
+        is_unordered: bool,
         aggregates: bool,
         arrivals in prop::collection::vec((0..3usize, 0..3u8, 0..16i64, 0..6u8), 0..60),
     ) {
-        // An outer join may have passed a record on alone before a straggler comes for it.
-        let joins = joins.map(|(kind, before, after)| (if has_stragglers { 0 } else { kind }, before, after));
-        let mut rig = Rig::new(&declaration(joins, if has_stragglers { 0 } else { 15 }, aggregates));
+        // An outer join may have passed a record on alone before an out-of-order event joins it.
+        let joins =
+            joins.map(|(kind, before, after)| (if is_unordered { 0 } else { kind }, before, after));
+        let mut rig = Rig::new(&declaration(joins, if is_unordered { 0 } else { 15 }, aggregates));
         let mut records: [Vec<Record>; 3] = Default::default();
         for (now, (input, key, back, flush)) in (20..).zip(arrivals) {
             let record = Record { id: rig.offsets[&source_id(input, 0)], time: now - back, key };
@@ -101,7 +102,7 @@ proptest! {
         }
         let mut found = rig.advance(1_000);
         prop_assert_eq!(rig.merger.state_size().groups, 0);
-        prop_assert!(has_stragglers || rig.outputs.late.is_empty());
+        prop_assert!(is_unordered || rig.outputs.late.is_empty());
         for (input, records) in records.iter_mut().enumerate() {
             let late = rig.outputs.late.iter().map(|late| &late.record);
             let late = late.filter(|late| late.source_partition == source_id(input, 0));

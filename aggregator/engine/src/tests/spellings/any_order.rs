@@ -219,7 +219,7 @@ fn the_default_changes_no_value_of_any_job_on_input_in_order() {
             rows.sort();
             rows
         };
-        if !expected.has_stragglers {
+        if !expected.has_out_of_order_events {
             assert_eq!(cells(&found), cells(&expected), "{text}");
         }
     }

@@ -27,12 +27,15 @@ const MEANT: &[Rule] = &[
         "the order of reading decides which live records are late, and which stored ones if the \
          job declares a bound; ad hoc, none is",
         |it| {
-            let has_stragglers = it.outcomes.iter().any(|outcome| outcome.has_stragglers);
+            let has_out_of_order_events = it
+                .outcomes
+                .iter()
+                .any(|outcome| outcome.has_out_of_order_events);
             // A record that misses its only window is counted as late.
             let is_counted =
                 it.outcomes[0].late != it.outcomes[1].late || !it.has_only_tumbling_windows();
-            let may_differ = has_stragglers
-                && (it.case.has_stragglers || !it.case.is_random)
+            let may_differ = has_out_of_order_events
+                && (it.case.has_out_of_order_events || !it.case.is_random)
                 && (it.aspect != Rows || is_counted);
             let has_late =
                 it.spelling == Backlog || it.spelling == AdHoc && !it.plan.holds_history();
@@ -42,7 +45,7 @@ const MEANT: &[Rule] = &[
     (
         "with the legacy planner, stored records can be late although the job declares no bound",
         |it| {
-            let [current, legacy] = it.outcomes.map(|outcome| outcome.has_stragglers);
+            let [current, legacy] = it.outcomes.map(|outcome| outcome.has_out_of_order_events);
             it.spelling == LegacyPlanner && it.plan.holds_history() && legacy && !current
         },
     ),

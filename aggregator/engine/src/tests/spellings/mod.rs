@@ -50,7 +50,7 @@ fn the_jobs_of_the_cases_agree_in_all_spellings() {
             sql: None,
             records: query.records,
             partitions: 1,
-            has_stragglers: false,
+            has_out_of_order_events: false,
             is_random: false,
         });
     }
@@ -165,7 +165,7 @@ struct Case {
     /// Alternative declarations of the topics.
     tables: Vec<String>,
     /// True if records may be further out of order than the job expects.
-    has_stragglers: bool,
+    has_out_of_order_events: bool,
     is_random: bool,
 }
 
@@ -265,12 +265,12 @@ impl Report {
         let (text, outcomes) = (&written.text, [&written.backlog, &scanned]);
         assert!(written.plan.holds_history(), "{text}");
         assert!(
-            !outcomes.iter().any(|it| it.has_stragglers),
+            !outcomes.iter().any(|it| it.has_out_of_order_events),
             "{}",
             case.name
         );
         let case = &Case {
-            has_stragglers: false,
+            has_out_of_order_events: false,
             ..case.clone()
         };
         self.compare(case, Spelling::Backlog, &written.plan, text, outcomes);

@@ -342,7 +342,7 @@ pub fn case_of(form: &str, fields: &str, seed: u64) -> Case {
         records,
         partitions: 1 + random.below(2) as i32,
         tables: Vec::from_iter(kinds.filter(|_| is_declarable).map(|it| tables(it, bound))),
-        has_stragglers: disorder > bound,
+        has_out_of_order_events: disorder > bound,
         is_random: true,
     }
 }

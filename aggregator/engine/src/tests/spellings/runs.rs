@@ -50,7 +50,7 @@ pub struct Outcome {
     /// The warnings of `apply` about state without a bound. Only random jobs have them.
     pub growth: Vec<String>,
     /// True if a record was behind the watermark, so that it may have missed a window or a partner.
-    pub has_stragglers: bool,
+    pub has_out_of_order_events: bool,
 }
 
 #[derive(Debug, Default)]
@@ -358,7 +358,7 @@ impl Runtime {
             left_out_by_where: outcome.counters.left_out_by_where(),
             warnings: outcome.warnings(plan),
             growth: Vec::new(),
-            has_stragglers: outcome.counters.late_candidates > 0
+            has_out_of_order_events: outcome.counters.late_candidates > 0
                 || !outcome.outputs.late.is_empty(),
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{
-    KIND_DELTA_EVENTS, KIND_EVENTS, KIND_STRAGGLER, PartialBatchBuilder, ROWS_RECORD_BYTES,
+    KIND_DELTA_EVENTS, KIND_EVENTS, KIND_OUT_OF_ORDER, PartialBatchBuilder, ROWS_RECORD_BYTES,
     SourceRecord, put_source_record, read_source_record,
 };
 use crate::types::bounds::TRUNCATED_BYTES;
@@ -29,7 +29,7 @@ pub struct Events<'a> {
 
 /// An event that was behind the watermark when it came. Merge decides whether it is late.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Straggler {
+pub struct OutOfOrderEvent {
     /// See [`super::LateCandidate::classified_at`].
     pub classified_at: i64,
     pub event_time: i64,
@@ -132,7 +132,7 @@ fn read_delta_event<'a>(
     })
 }
 
-impl Straggler {
+impl OutOfOrderEvent {
     pub fn event(&self) -> Event<'_> {
         let position = Position {
             event_time: self.event_time,
@@ -147,7 +147,7 @@ impl Straggler {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = vec![KIND_STRAGGLER];
+        let mut out = vec![KIND_OUT_OF_ORDER];
         put_signed(&mut out, self.classified_at);
         put_signed(&mut out, self.event_time);
         put_bytes(&mut out, &self.payload);
@@ -155,14 +155,14 @@ impl Straggler {
         Bytes::from(out)
     }
 
-    pub(super) fn decode(mut reader: Reader<'_>) -> Result<Straggler, CodecError> {
-        let straggler = Straggler {
+    pub(super) fn decode(mut reader: Reader<'_>) -> Result<OutOfOrderEvent, CodecError> {
+        let out_of_order = OutOfOrderEvent {
             classified_at: reader.signed()?,
             event_time: reader.signed()?,
             payload: reader.bytes()?.into(),
             record: read_source_record(&mut reader)?,
         };
-        reader.finish().map(|()| straggler)
+        reader.finish().map(|()| out_of_order)
     }
 }
 

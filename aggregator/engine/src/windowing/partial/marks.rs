@@ -156,8 +156,8 @@ impl FloorMark {
 pub(crate) struct Flush {
     /// Two batches have the same id only if their offset ranges also end at the same offsets.
     pub id: u64,
-    /// The watermarks at which the stragglers of any of the batches have arrived. Each partition
-    /// reports at all of them.
+    /// The watermarks at which the out-of-order events of any of the batches have arrived. Each
+    /// partition reports at all of them.
     pub classified_at: Vec<i64>,
 }
 

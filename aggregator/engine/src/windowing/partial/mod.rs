@@ -29,7 +29,8 @@
 //!                       watermark signed | order unsigned | a row as above
 //!            u8 = 5   events of a flow until the record's end, each
 //!                       position | follows a gap u8 | payload bytes
-//!            u8 = 6   a straggler: classified at signed | event time signed | payload bytes
+//!            u8 = 6   an out-of-order event: classified at signed | event time signed
+//!                     | payload bytes
 //!                     | the source record
 //!            u8 = 7   events with deltas until the record's end, each
 //!                       payload length * 4 + flags (1 follows a gap, 2 has a source) unsigned
@@ -62,7 +63,7 @@ use crate::types::codec::{
 };
 use crate::types::levels::{self, Format, Levels};
 
-pub use event::{Event, Events, Straggler};
+pub use event::{Event, Events, OutOfOrderEvent};
 pub use marks::LossMark;
 pub(crate) use marks::{FloorMark, Flush, Marks, RuleMark, put_flush_id, read_flush_id};
 pub(crate) use upsert::Upsert;
@@ -72,7 +73,7 @@ const KIND_LATE_CANDIDATE: u8 = 2;
 const KIND_DEAD_LETTER: u8 = 3;
 const KIND_TIMED_ROWS: u8 = 4;
 const KIND_EVENTS: u8 = 5;
-const KIND_STRAGGLER: u8 = 6;
+const KIND_OUT_OF_ORDER: u8 = 6;
 const KIND_DELTA_EVENTS: u8 = 7;
 
 /// Rows are packed into records of about this size.
@@ -182,7 +183,7 @@ pub enum Partial<'a> {
     LateCandidate(LateCandidate<'a>),
     DeadLetter(DeadLetter),
     Events(Events<'a>),
-    Straggler(Straggler),
+    OutOfOrderEvent(OutOfOrderEvent),
 }
 
 /// The rows of one record, decoded one after the other.
@@ -606,7 +607,7 @@ pub fn decode_partial(bytes: &[u8]) -> Result<Partial<'_>, CodecError> {
             bytes: reader.exact(reader.remaining())?,
             has_deltas: kind == KIND_DELTA_EVENTS,
         })),
-        KIND_STRAGGLER => Straggler::decode(reader).map(Partial::Straggler),
+        KIND_OUT_OF_ORDER => OutOfOrderEvent::decode(reader).map(Partial::OutOfOrderEvent),
         other => Err(reader.unknown(u64::from(other))),
     }
 }

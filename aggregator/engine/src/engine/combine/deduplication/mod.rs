@@ -2,7 +2,8 @@
 //!
 //! This is one pass over the events of a large flush, whichever thread or broker has encoded them.
 //! An event is dropped only if merge gets a strictly better one with the same key, in this batch or
-//! an earlier one. Merge decides all else: ties, stragglers, and rows whose expressions fail.
+//! an earlier one. Merge decides all else: ties, out-of-order events, and rows whose expressions
+//! fail.
 //!
 //! The table of best rows is a cache, and may be cleared between any two flushes. While it has rows
 //! of earlier flushes, batches carry a [mark](crate::windowing::partial::Marks::duplicates_to).

@@ -9,7 +9,7 @@ use super::{EVENT_TIMES, FROM_THE_FUTURE, Fold, source_record};
 use crate::engine::combine::{Combiner, DELTA_SAVED_BYTES};
 use crate::types::fault::Fault;
 use crate::windowing::accumulator::Position;
-use crate::windowing::partial::{Event, PartialBatchBuilder, SourceRecord, Straggler};
+use crate::windowing::partial::{Event, OutOfOrderEvent, PartialBatchBuilder, SourceRecord};
 use crate::windowing::watermark::SourceWatermark;
 
 impl Fold {
@@ -152,8 +152,8 @@ impl Combiner {
         }
     }
 
-    /// Sends an event, unless merge has it already. It goes as a straggler, with its record, if it
-    /// `is_behind` the watermark at which it has arrived.
+    /// Sends an event, unless merge has it already. It goes as an out-of-order event, with its
+    /// record, if it `is_behind` the watermark at which it has arrived.
     #[allow(clippy::too_many_arguments)]
     pub(super) fn send_event(
         &mut self,
@@ -173,7 +173,7 @@ impl Combiner {
         };
         if is_behind(watermark.max(internal.watermark)) {
             let whole = source_record(fold.source_partition, record, fold.job.keeps_late_records());
-            self.append_straggler(partition, watermark, event_time, payload, whole);
+            self.append_out_of_order_event(partition, watermark, event_time, payload, whole);
             self.count_late_candidate(fold.source_partition, record.offset, partition);
             return;
         }
@@ -185,8 +185,8 @@ impl Combiner {
         self.send_on_time(fold, partition, position, payload);
     }
 
-    /// Sends an event that cannot be late as a straggler, unless merge has it already. Merge then
-    /// applies it after the stragglers before it.
+    /// Sends an event that cannot be late as an out-of-order event, unless merge has it already.
+    /// Merge then applies it after the out-of-order events before it.
     pub(super) fn send_in_turn(
         &mut self,
         fold: &Fold,
@@ -198,11 +198,11 @@ impl Combiner {
     ) {
         if record.offset >= fold.covered_max || !self.is_covered(fold, record.offset, partition) {
             let place = source_record(fold.source_partition, record, false);
-            self.append_straggler(partition, watermark, event_time, payload, place);
+            self.append_out_of_order_event(partition, watermark, event_time, payload, place);
         }
     }
 
-    fn append_straggler(
+    fn append_out_of_order_event(
         &mut self,
         partition: i32,
         watermark: i64,
@@ -214,7 +214,7 @@ impl Combiner {
             return;
         };
         let classified_at = watermark.max(internal.watermark);
-        let encoded = Straggler {
+        let encoded = OutOfOrderEvent {
             classified_at,
             event_time,
             payload: payload.into(),

@@ -85,7 +85,7 @@ struct Fold {
     earliest_ms: i64,
 }
 
-/// A time this close to the newest event time is neither a straggler's nor a replay's.
+/// A time this close to the newest event time counts neither as out of order nor as a replay.
 const NEAR_MS_MAX: u64 = 60_000;
 
 impl Fold {

@@ -84,8 +84,9 @@ impl Combiner {
 
     /// Sends an upsert to its `owner`, and without its row to the other partitions.
     ///
-    /// Merge applies the stragglers of a batch last, and one may still join an open session. So all
-    /// upserts after it go as stragglers too, or its row would outlive a later removal.
+    /// Merge applies the out-of-order events of a batch last, and one may still join an open
+    /// session. So all upserts after it go as out-of-order events too, or its row would outlive a
+    /// later removal.
     fn send_to_sessions(
         &mut self,
         fold: &Fold,
@@ -97,7 +98,7 @@ impl Combiner {
     ) {
         let internal = self.internals.get(owner as usize);
         let may_be_late = internal.is_some_and(|it| is_behind(watermark.max(it.watermark)));
-        self.has_straggling_upserts |= may_be_late;
+        self.has_out_of_order_upserts |= may_be_late;
         let count = self.config.internal_partition_count;
         let removal = (count > 1 && upsert.key.is_some()).then_some(Upsert {
             row: None,
@@ -110,7 +111,7 @@ impl Combiner {
                 Some(removal) => (removal, false),
                 None => continue,
             };
-            match self.has_straggling_upserts && !may_be_late {
+            match self.has_out_of_order_upserts && !may_be_late {
                 true => self.send_in_turn(fold, record, at, watermark, time, payload),
                 false => {
                     self.send_event(fold, record, at, watermark, time, payload, |_| may_be_late)

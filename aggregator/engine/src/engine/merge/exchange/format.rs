@@ -8,13 +8,14 @@
 //!          u8 = 2   a partial: node unsigned | pane | group bytes | accumulators until the end
 //!          u8 = 3   a partial from combine, with its tag: as 2, without the node
 //!          u8 = 4   an event from combine: position | follows a gap u8 | payload until the end
-//!          u8 = 5   a straggler or a late candidate, as in `windowing/partial`; or a floor
+//!          u8 = 5   an out-of-order event or a late candidate, as in `windowing/partial`;
+//!                   or a floor
 //!          u8 = 6   a barrier: position unsigned | watermark signed | over at signed
 //!                   | first time signed
 //!                   | flags u8 (1 reports open, 2 backlog, 4 idle, 8 ends a batch,
 //!                   16 has a flush) | if so: its id, 8 bytes
 //!          u8 = 7   a partial of the running total: as 3, with the accumulators of `labels.rs`
-//!          u8 = 8   the source of the next row, which is a straggler: position
+//!          u8 = 8   the source of the next row, which is an out-of-order event: position
 //!                   | a source record, as in `windowing/partial`
 //!          u8 = 15  a substitute time: node unsigned | time signed
 //! ```
@@ -67,7 +68,7 @@ pub enum Item<'a> {
         node: usize,
         time: i64,
     },
-    /// The encoded source record of the straggler at this position.
+    /// The encoded source record of the out-of-order event at this position.
     Source(Position, &'a [u8]),
     Barrier(Barrier),
 }

@@ -34,8 +34,8 @@ use crate::types::codec::{CodecError, Reader, put_unsigned};
 use crate::windowing::accumulator::Position;
 use crate::windowing::emission::Emission;
 use crate::windowing::partial::{
-    Event, Marks, OffsetRange, Partial, RowBytes, Straggler, decode_partial, encode_late_candidate,
-    put_source_record, read_source_record,
+    Event, Marks, OffsetRange, OutOfOrderEvent, Partial, RowBytes, decode_partial,
+    encode_late_candidate, put_source_record, read_source_record,
 };
 pub use format::is_exchange_record;
 pub(super) use format::{Barrier, Item, Record, Row, items};
@@ -127,7 +127,8 @@ impl Exchange {
     /// Forwards a record that may be late, which its own stage decides. Returns false for any other
     /// step.
     pub fn forward_step(&mut self, step: &Step) -> bool {
-        let (Step::Straggler(Straggler { record, .. }) | Step::Candidate { record, .. }) = step
+        let (Step::OutOfOrderEvent(OutOfOrderEvent { record, .. })
+        | Step::Candidate { record, .. }) = step
         else {
             return false;
         };
@@ -142,7 +143,7 @@ impl Exchange {
                 let accumulators = |out: &mut Vec<u8>| out.extend_from_slice(row.accumulators);
                 encode_late_candidate(0, 0, *event_time, row.pane, row.group, accumulators, record)
             }
-            Step::Straggler(straggler) => straggler.encode(),
+            Step::OutOfOrderEvent(out_of_order) => out_of_order.encode(),
             _ => return false,
         };
         self.outbox.send(receiver, &Item::Whole(&encoded));
@@ -408,7 +409,7 @@ impl Merger {
             }
             Item::Whole([FLOOR_RECORD, rest @ ..]) => self.receive_floor(rest)?,
             Item::Whole(record) => steps.push(match decode_partial(record)? {
-                Partial::Straggler(straggler) => Step::Straggler(straggler),
+                Partial::OutOfOrderEvent(out_of_order) => Step::OutOfOrderEvent(out_of_order),
                 Partial::LateCandidate(candidate) => Step::candidate(candidate),
                 _ => return Err(Reader::new("exchanged item", &[]).invalid("not a record")),
             }),

@@ -84,7 +84,7 @@ impl Merger {
                 self.counters.dead_letters += 1;
                 Ok(())
             }
-            Partial::Events(_) | Partial::Straggler(_) => Err(CodecError::Invalid {
+            Partial::Events(_) | Partial::OutOfOrderEvent(_) => Err(CodecError::Invalid {
                 what: "partial batch",
                 detail: "events in a batch of a level that has none".to_owned(),
             }),

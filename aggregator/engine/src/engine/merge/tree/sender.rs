@@ -35,7 +35,8 @@ struct Routes {
     first: i32,
     /// By side. `None` if this stage has no rows for it.
     sides: [Option<Route>; 2],
-    /// True if a later operator may find a straggler late, and then needs its source record.
+    /// True if a later operator may find an out-of-order event late, and then needs its source
+    /// record.
     defers_lateness: bool,
 }
 
