@@ -151,15 +151,15 @@ fn a_broker_that_has_joined_a_single_one_reports_its_loss_without_any_set_up() {
         let settings = [voters.as_str(), &delay, &node, &peer];
         Broker::start_with(&format!("outage-grown-{id}"), &settings)
     };
-    let mut founder = start(1);
+    let mut initial_voter = start(1);
     let joined = start(2);
     let http = joined.http_address();
-    let has_founder_down = |alerts: &[serde_json::Value]| {
+    let has_initial_voter_down = |alerts: &[serde_json::Value]| {
         let mut alerts = alerts.iter();
         alerts.any(|it| it["alert"] == "BrokerDown" && it["labels"]["broker"] == "1")
     };
-    founder.kill();
-    wait_for_alerts(http, has_founder_down);
-    founder.restart();
-    wait_for_alerts(http, |alerts| !has_founder_down(alerts));
+    initial_voter.kill();
+    wait_for_alerts(http, has_initial_voter_down);
+    initial_voter.restart();
+    wait_for_alerts(http, |alerts| !has_initial_voter_down(alerts));
 }

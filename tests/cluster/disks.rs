@@ -167,7 +167,7 @@ fn two_empty_brokers_found_no_cluster_and_rejoin_after_a_recovery() {
 }
 
 #[test]
-fn the_only_founder_does_not_found_a_second_cluster() {
+fn the_only_initial_voter_does_not_found_a_second_cluster() {
     let directory = empty_directory("e2e", "cluster-only-founder");
     let peers = format!("1@127.0.0.1:{}", free_port());
     let start = |id: &str, options: &[&str]| {
@@ -177,13 +177,13 @@ fn the_only_founder_does_not_found_a_second_cluster() {
         serve.arg(directory.join(id)).args(options);
         spawn_logged(serve, &directory.join(format!("{id}.log")))
     };
-    let mut founder = start("1", &[]);
+    let mut initial_voter = start("1", &[]);
     let address = format!("127.0.0.1:{}", free_port());
     let mut joined = start("2", &["--peer-listen", &address]);
     let said = |id: &str| latest_output(&directory.join(format!("{id}.log")));
     let has_joined = poll(TIME_MAX, || said("2").contains("listening").then_some(()));
-    founder.kill().expect("killed");
-    founder.wait().expect("reaped");
+    initial_voter.kill().expect("killed");
+    initial_voter.wait().expect("reaped");
     fs::remove_dir_all(directory.join("1")).expect("removed");
     let mut empty = start("1", &[]);
     let status = wait(&mut empty, TIME_MAX);

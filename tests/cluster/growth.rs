@@ -33,8 +33,8 @@ fn internal_topics_get_more_replicas_when_brokers_join() {
         ];
         Broker::start_with(&format!("growth-{id}"), &settings)
     };
-    let founder = start(1);
-    let mut wire = Wire::connect_for(founder.address(), TIME_MAX);
+    let initial_voter = start(1);
+    let mut wire = Wire::connect_for(initial_voter.address(), TIME_MAX);
     for kind in [0, 1] {
         wire.ask(2, &FindCoordinatorRequest::default().with_key_type(kind));
     }
@@ -52,7 +52,7 @@ fn internal_topics_get_more_replicas_when_brokers_join() {
     poll(TIME_MAX, || all_have(1)).expect("one replica each");
     let _joined = [start(2), start(3)];
     poll(TIME_MAX, || all_have(3)).expect("three replicas each");
-    let saved = || fs::read_to_string(founder.data_dir().join("peer-addresses")).ok();
+    let saved = || fs::read_to_string(initial_voter.data_dir().join("peer-addresses")).ok();
     poll(TIME_MAX, || saved().filter(|saved| saved.contains("\"3\"")))
         .expect("the addresses are saved");
 }
@@ -84,7 +84,7 @@ fn wait_for_line(broker: &Broker, text: &str) {
 }
 
 #[test]
-fn a_broker_joins_through_a_current_one_after_the_last_founder_is_removed() {
+fn a_broker_joins_through_a_current_one_after_the_last_initial_voter_is_removed() {
     const SERVES: &str = "the page is at";
     if only_streamgauge("clusters of its own") {
         return;
@@ -102,10 +102,10 @@ fn a_broker_joins_through_a_current_one_after_the_last_founder_is_removed() {
         settings.extend_from_slice(more);
         Broker::start_with(&format!("succession-{id}"), &settings)
     };
-    let mut founder = start(1, &[]);
-    wait_for_line(&founder, SERVES);
-    attempt(&founder, "topic create kept --partitions 1", b"").expect_success("create");
-    attempt(&founder, "produce kept", b"from the founder\n").expect_success("produce");
+    let mut initial_voter = start(1, &[]);
+    wait_for_line(&initial_voter, SERVES);
+    attempt(&initial_voter, "topic create kept --partitions 1", b"").expect_success("create");
+    attempt(&initial_voter, "produce kept", b"from the founder\n").expect_success("produce");
     let mut others = [2, 3, 4].map(|id| start(id, &[]));
     for other in &others {
         wait_for_line(other, SERVES);
@@ -114,7 +114,7 @@ fn a_broker_joins_through_a_current_one_after_the_last_founder_is_removed() {
     let remove = "broker remove 1 --min-free-percent=0";
     repeat_until(&others[0], &format!("{remove} --dry-run"), "serve --join");
     repeat_until(&others[0], remove, "It can be switched off");
-    founder.stop();
+    initial_voter.stop();
     repeat_until(&others[0], remove, "Broker 1 is removed");
 
     // While nobody responds, the new broker takes no identity.

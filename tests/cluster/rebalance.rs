@@ -438,7 +438,7 @@ fn a_lost_broker_and_a_witness_are_removed_while_a_job_counts() {
     assert_eq!(voters(&cluster), [2, 3, 4]);
     order_and_count(&cluster);
 
-    // A new broker asks only the founders, and joins although none of them is the controller.
+    // A new broker asks only the initial voters, and joins although none of them is the controller.
     let is_controller = poll(TIME_MAX, || {
         let controller = cluster.controller();
         if NODES.contains(&controller) {

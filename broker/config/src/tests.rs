@@ -262,7 +262,7 @@ fn every_error_is_reported_at_once_with_its_place() {
 }
 
 #[test]
-fn a_broker_that_asks_to_join_cannot_be_a_founder() {
+fn a_broker_that_asks_to_join_cannot_be_an_initial_voter() {
     let joining = "node.id: 5\ncontroller.quorum.voters: 1@a:2\nstreamgauge.peer.listener: e:2\n\
                    streamgauge.peer.join: 4@d:2";
     let config = load(joining).unwrap();

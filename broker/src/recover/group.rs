@@ -204,7 +204,7 @@ impl Group {
     pub fn force(
         &mut self,
         survivors: &mut [Survivor],
-        founders: &[u64],
+        initial_voters: &[u64],
         members: &[i32],
         epoch: u64,
         batches: Vec<Bytes>,
@@ -220,7 +220,7 @@ impl Group {
             term = term.max(testimony.term);
         }
         let (term, chosen) = (Term(term + SKIPPED_TERMS), best.broker);
-        let entries = best.last_entries(founders, term, epoch, batches)?;
+        let entries = best.last_entries(initial_voters, term, epoch, batches)?;
         let log = &mut self.copies[0].log;
         log.append(&entries, self.now_ms)?;
         log.sync_ticket().map_or(Ok(()), |ticket| ticket.run())?;
@@ -322,7 +322,7 @@ impl Replica {
     /// The entries that a recovery appends to this copy.
     fn last_entries(
         &self,
-        founders: &[u64],
+        initial_voters: &[u64],
         term: Term,
         epoch: u64,
         batches: Vec<Bytes>,
@@ -332,7 +332,7 @@ impl Replica {
             StampedBatch::internal(kind as u8, payload, offset, leader_epoch)
         };
         let mut frames = Vec::new();
-        for change in self.changes_to_be_alone(founders) {
+        for change in self.changes_to_be_alone(initial_voters) {
             let payload = membership::encode(&change).map_err(refused)?;
             frames.push(internal(InternalKind::ConfChange, &payload));
         }
@@ -351,9 +351,9 @@ impl Replica {
 
     /// The changes that lead from the membership at the log's end to this replica alone. Raft
     /// passes over the removal of a replica that is no member.
-    fn changes_to_be_alone(&self, founders: &[u64]) -> Vec<ConfChangeV2> {
+    fn changes_to_be_alone(&self, initial_voters: &[u64]) -> Vec<ConfChangeV2> {
         let (own, state) = (raft_id(self.broker), &self.state);
-        let mut others: BTreeSet<u64> = founders.iter().copied().collect();
+        let mut others: BTreeSet<u64> = initial_voters.iter().copied().collect();
         others.extend(
             [&state.voters, &state.voters_outgoing, &state.learners]
                 .into_iter()

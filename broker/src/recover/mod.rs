@@ -162,7 +162,10 @@ fn restore(
         .map_or(wanted, Vec::as_slice);
     let reached = group.force(
         survivors,
-        &voter_ids(topic.founders(partition), topic.founding_witness(partition)),
+        &voter_ids(
+            topic.initial_voters(partition),
+            topic.founding_witness(partition),
+        ),
         members,
         epoch,
         Vec::new(),

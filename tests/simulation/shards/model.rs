@@ -299,7 +299,7 @@ impl Topic {
         );
         let count = promise.batch.values.len() as i64;
         assert_eq!(appended.last_offset - appended.base_offset + 1, count);
-        let is_replicated = self.moves.is_untouched() && self.moves.founders().len() > 1;
+        let is_replicated = self.moves.is_untouched() && self.moves.initial_voters().len() > 1;
         if promise.acks == Acks::None || (promise.acks == Acks::Leader && !is_replicated) {
             return;
         }
@@ -332,11 +332,11 @@ impl Topic {
             .iter()
             .flatten()
             .filter(|replica| replica.view.reader().log_end_offset() <= appended.last_offset);
-        let founders = self.moves.founders().len();
-        let holders = founders - lacking.count();
+        let initial_voters = self.moves.initial_voters().len();
+        let holders = initial_voters - lacking.count();
         let wanted = usize::try_from(self.config.min_insync_replicas).expect("positive");
         assert!(
-            holders >= wanted.min(founders),
+            holders >= wanted.min(initial_voters),
             "topic {topic}: acknowledged with {holders} replicas that hold it"
         );
     }

@@ -22,7 +22,7 @@ enum Record {
 
 /// The assignments of one topic's partition.
 pub struct Moves {
-    founders: Vec<i32>,
+    initial_voters: Vec<i32>,
     pub founding_witness: Option<i32>,
     records: Vec<Record>,
     /// For each node: how many of the records it has applied.
@@ -30,9 +30,9 @@ pub struct Moves {
 }
 
 impl Moves {
-    pub fn new(founders: Vec<i32>, founding_witness: Option<i32>, nodes: usize) -> Self {
+    pub fn new(initial_voters: Vec<i32>, founding_witness: Option<i32>, nodes: usize) -> Self {
         Self {
-            founders,
+            initial_voters,
             founding_witness,
             records: Vec::new(),
             applied: vec![0; nodes],
@@ -44,8 +44,8 @@ impl Moves {
         self.records.is_empty()
     }
 
-    pub fn founders(&self) -> &[i32] {
-        &self.founders
+    pub fn initial_voters(&self) -> &[i32] {
+        &self.initial_voters
     }
 
     /// Asks for replicas on these brokers.
@@ -64,7 +64,7 @@ impl Moves {
         let mut topic = Declared {
             name: "moving".into(),
             topic_id: Uuid::nil(),
-            partitions: vec![self.founders.clone()],
+            partitions: vec![self.initial_voters.clone()],
             founding_witnesses: vec![self.founding_witness],
             configs: Default::default(),
             aggregation_producer_id: None,

@@ -14,7 +14,7 @@ pub fn run(seed: u64) {
     let mut world = World::new(seed, NODES);
     let returning = world.random.below(NODES as u64) as usize;
     for number in 0..world.topics.len() {
-        // A replica that comes back finds itself among the founders, perhaps as the only one.
+        // A replica that comes back finds itself among the initial voters, perhaps as the only one.
         world.topics[number].moves = Moves::new(world.nodes_with(returning), None, NODES);
     }
     world.start().expect("an empty disk takes a broker");

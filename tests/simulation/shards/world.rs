@@ -260,12 +260,12 @@ impl World {
             .collect();
         let nodes = self.nodes.len();
         // Some topics begin on only a part of the nodes.
-        let (founders, witness) = match number > 0 && self.random.one_in(3) {
+        let (initial_voters, witness) = match number > 0 && self.random.one_in(3) {
             _ if self.has_pairs => pair_and_witness(&mut self.random, nodes),
             true => (some_nodes(&mut self.random, nodes), None),
             false => ((0..nodes as i32).collect(), None),
         };
-        let moves = Moves::new(founders, witness, nodes);
+        let moves = Moves::new(initial_voters, witness, nodes);
         Topic::new(number, key, Arc::new(config), producers, nodes, moves)
     }
 
@@ -349,7 +349,7 @@ impl World {
             topic: format!("topic-{number}").into(),
             directory: PathBuf::from(format!("/data/topic-{number}-0")),
             config: Arc::clone(&topic.config),
-            founders: topic.moves.founders().to_vec(),
+            initial_voters: topic.moves.initial_voters().to_vec(),
             founding_witness: topic.moves.founding_witness,
             target: topic.moves.target_known_to(node),
             may_be_removed: true,

@@ -69,7 +69,7 @@ pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
     let mut answers = FuturesUnordered::new();
     loop {
         metadata.borrow_and_update();
-        // A new cluster has founders before it has registered brokers.
+        // A new cluster has initial voters before it has registered brokers.
         let mut others = BTreeSet::from_iter(config.voters());
         others.extend(controller.read(|image| image.broker_ids()));
         others.remove(&config.node_id);

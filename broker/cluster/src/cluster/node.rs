@@ -100,7 +100,7 @@ impl Node {
             .copied()
             .collect();
         let voters = (image.voters().cloned()).unwrap_or_else(|| self.config.voters());
-        // A founder that has yet to start gets its replicas like any broker that is down.
+        // An initial voter that has yet to start gets its replicas like any broker that is down.
         fenced.extend(voters.iter().filter(|id| image.broker(**id).is_none()));
         let configured = self.config.default_replication_factor;
         let is_stated = (self.config.settings.get("default.replication.factor")).is_some();

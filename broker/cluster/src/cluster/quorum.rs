@@ -2,7 +2,7 @@
 //!
 //! The metadata log is a Raft group like any other. Its target membership comes from the image that
 //! the log itself makes. No broker knows a joining one before it has registered, so the joining
-//! broker asks the brokers in its configuration: the founders, and those of `--join`.
+//! broker asks the brokers in its configuration: the initial voters, and those of `--join`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const WARNING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The target membership of the metadata log.
-pub fn target(image: &Image, founders: &[i32]) -> Target {
-    let voters = image.voters().map_or(founders, Vec::as_slice);
+pub fn target(image: &Image, initial_voters: &[i32]) -> Target {
+    let voters = image.voters().map_or(initial_voters, Vec::as_slice);
     let learners = image
         .brokers()
         .map(|known| known.node_id)
@@ -49,18 +49,18 @@ pub fn target(image: &Image, founders: &[i32]) -> Target {
 /// Ends with the controller.
 pub async fn follow(cluster: Arc<Cluster>, controller: Controller, config: Arc<BrokerConfig>) {
     let mut changes = controller.changes();
-    let founders = config.voters();
+    let initial_voters = config.voters();
     loop {
         changes.borrow_and_update();
         let (target, addresses) = controller.read(|image| {
             let addresses: Vec<(i32, String)> = image
                 .brokers()
-                // The configuration counts for the founders: this broker may reach them by another
-                // address.
+                // The configuration counts for the initial voters: this broker may reach them by
+                // another address.
                 .filter(|known| !config.controller_quorum_voters.contains_key(&known.node_id))
                 .filter_map(|known| Some((known.node_id, known.peer.clone()?)))
                 .collect();
-            (target(image, &founders), addresses)
+            (target(image, &initial_voters), addresses)
         });
         controller.log().assign(target);
         if let Some(peers) = cluster.peers() {
@@ -74,8 +74,8 @@ pub async fn follow(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
     }
 }
 
-/// Asks for the id of the cluster that this broker, which is not a founder, is to join. Retries
-/// until the controller answers.
+/// Asks for the id of the cluster that this broker, which is not an initial voter, is to join.
+/// Retries until the controller answers.
 pub async fn cluster_to_join(cluster: &Cluster, config: &BrokerConfig) -> String {
     let asking = async {
         loop {
@@ -88,8 +88,8 @@ pub async fn cluster_to_join(cluster: &Cluster, config: &BrokerConfig) -> String
     with_warnings(asking).await
 }
 
-/// Registers a broker that is not a founder. Retries until the cluster accepts it, or refuses it
-/// for good.
+/// Registers a broker that is not an initial voter. Retries until the cluster accepts it, or
+/// refuses it for good.
 pub async fn join(
     cluster: &Cluster,
     config: &BrokerConfig,
@@ -170,8 +170,8 @@ pub fn told_peers(answer: &[u8]) -> BTreeMap<i32, String> {
     told.unwrap_or_default()
 }
 
-/// Returns the cluster's id, and connects to the brokers that are not founders. The controller may
-/// be one of them, and this broker must answer it to get the metadata.
+/// Returns the cluster's id, and connects to the brokers that are not initial voters. The
+/// controller may be one of them, and this broker must answer it to get the metadata.
 async fn discover(cluster: &Cluster, config: &BrokerConfig, known: &[i32]) -> Option<String> {
     let Discovery::Cluster { cluster_id, peers } =
         ask_peers(cluster, config, known, Command::TellCluster).await?;
@@ -239,21 +239,21 @@ mod tests {
     #[test]
     fn every_registered_broker_follows_and_each_change_has_an_epoch_of_its_own() {
         let mut image = Image::default();
-        let founders = [1, 2];
-        assert_eq!(target(&image, &founders).epoch, 0);
+        let initial_voters = [1, 2];
+        assert_eq!(target(&image, &initial_voters).epoch, 0);
         register(&mut image, 1);
         register(&mut image, 4);
-        let with_four = target(&image, &founders);
+        let with_four = target(&image, &initial_voters);
         assert_eq!(
             (with_four.voters, with_four.learners),
             (vec![2, 3], vec![5])
         );
         register(&mut image, 4);
-        assert_eq!(target(&image, &founders).epoch, 2, "known already");
+        assert_eq!(target(&image, &initial_voters).epoch, 2, "known already");
         image.apply(MetadataRecord::Voters { voters: vec![1, 4] });
-        let changed = target(&image, &founders);
+        let changed = target(&image, &initial_voters);
         assert_eq!((changed.voters, changed.learners), (vec![2, 5], vec![]));
         image.apply(MetadataRecord::BrokerRemoved { node_id: 4 });
-        assert_eq!(target(&image, &founders).epoch, 4);
+        assert_eq!(target(&image, &initial_voters).epoch, 4);
     }
 }

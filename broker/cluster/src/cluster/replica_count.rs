@@ -30,7 +30,7 @@ mod tests {
     use super::replicas_at_most;
 
     #[test]
-    fn brokers_that_have_joined_a_founder_get_replicas_too() {
+    fn brokers_that_have_joined_an_initial_voter_get_replicas_too() {
         assert_eq!(replicas_at_most(3, 1, 1), 1, "a broker alone");
         assert_eq!(replicas_at_most(3, 1, 3), 3, "one founder, two have joined");
         assert_eq!(replicas_at_most(3, 1, 2), 1, "two replicas stop together");

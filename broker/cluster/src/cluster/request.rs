@@ -24,7 +24,7 @@
 //!          19 │ about a share-partition    to its coordinator or its leader: `share`
 //!          20 │ a step, JSON               from the controller: `save_points`
 //!          30 │ a generation, JSON         to any broker, even one that starts: `generations`
-//!          31 │ a node id, JSON            from a broker without data, to a founder: `rejoin`
+//!          31 │ a node id, JSON            from an empty broker, to an initial voter: `rejoin`
 //! answer    status u8 │ metadata offset i64 │ the command's answer, JSON, or the Kafka response
 //! ```
 //!

@@ -12,7 +12,8 @@ use super::image::Topic;
 pub struct Moved {
     /// The brokers that the partition was created with. A new replica starts with these as the
     /// group's members.
-    pub founders: Vec<i32>,
+    #[serde(rename = "founders")]
+    pub initial_voters: Vec<i32>,
     /// Number of reassignments so far.
     pub epoch: u64,
     /// The last reassignment that was completed. Its replicas are those that the partition has, or
@@ -53,9 +54,9 @@ impl Topic {
     }
 
     /// The brokers that the partition was created with.
-    pub fn founders(&self, partition: i32) -> &[i32] {
+    pub fn initial_voters(&self, partition: i32) -> &[i32] {
         match self.moved.get(&partition) {
-            Some(moved) => &moved.founders,
+            Some(moved) => &moved.initial_voters,
             None => self.replicas(partition).map_or(&[], Vec::as_slice),
         }
     }
@@ -142,7 +143,7 @@ impl Topic {
             return;
         };
         let moved = self.moved.entry(partition).or_insert_with(|| Moved {
-            founders: replicas.clone(),
+            initial_voters: replicas.clone(),
             epoch: 0,
             settled: 0,
             reassignment: None,
@@ -216,8 +217,8 @@ mod tests {
         topic.reassigned(1, 1);
         assert_eq!(topic.partitions[1], [4, 3, 1]);
         assert!(topic.reassignment(1).is_none());
-        assert_eq!(topic.founders(1), [1, 2, 3]);
-        assert_eq!(topic.founders(0), [9]);
+        assert_eq!(topic.initial_voters(1), [1, 2, 3]);
+        assert_eq!(topic.initial_voters(0), [9]);
     }
 
     #[test]

@@ -151,7 +151,7 @@ pub struct Image {
     /// another broker may take their node ids only by way of [`super::rejoin`].
     former: BTreeMap<i32, Uuid>,
     pub(crate) rejoins: Rejoins,
-    /// The brokers that vote on the metadata; `None` while these are the cluster's founders.
+    /// The brokers that vote on the metadata; `None` while these are the cluster's initial voters.
     voters: Option<Vec<i32>>,
     /// Counts the changes of the set of brokers that follow the metadata log.
     quorum_epoch: u64,
@@ -742,7 +742,7 @@ impl Image {
         &self.store_claim
     }
 
-    /// The brokers that vote on the metadata; `None` while these are the cluster's founders.
+    /// The brokers that vote on the metadata; `None` while these are the cluster's initial voters.
     pub fn voters(&self) -> Option<&Vec<i32>> {
         self.voters.as_ref()
     }

@@ -76,7 +76,7 @@ impl Placed {
             topic: Arc::clone(topic),
             directory: self.directory(topic, key.index),
             config,
-            founders: members.founders,
+            initial_voters: members.initial_voters,
             founding_witness: members.founding_witness,
             target: members.target,
             may_be_removed: members.may_be_removed,
@@ -105,7 +105,7 @@ impl Placed {
 /// The members of a partition's group.
 pub(super) struct Members {
     /// The brokers that the group was founded with.
-    pub founders: Vec<i32>,
+    pub initial_voters: Vec<i32>,
     founding_witness: Option<i32>,
     pub target: Target,
     may_be_removed: bool,
@@ -113,9 +113,12 @@ pub(super) struct Members {
 
 impl Members {
     /// The members of a partition that has never moved.
-    pub(super) fn of_founders(founders: Vec<i32>, founding_witness: Option<i32>) -> Self {
+    pub(super) fn of_initial_voters(
+        initial_voters: Vec<i32>,
+        founding_witness: Option<i32>,
+    ) -> Self {
         Self {
-            founders,
+            initial_voters,
             founding_witness,
             target: Target::default(),
             may_be_removed: true,
@@ -124,18 +127,18 @@ impl Members {
 
     /// The members of the metadata log. Its replica is never removed, since every broker that has
     /// once registered follows this log.
-    pub fn of_the_metadata(founders: Vec<i32>) -> Self {
+    pub fn of_the_metadata(initial_voters: Vec<i32>) -> Self {
         Self {
             may_be_removed: false,
-            ..Self::of_founders(founders, None)
+            ..Self::of_initial_voters(initial_voters, None)
         }
     }
 
     pub(super) fn of(topic: &Topic, index: i32) -> Self {
         Self {
             target: target_of(topic, index),
-            ..Self::of_founders(
-                topic.founders(index).to_vec(),
+            ..Self::of_initial_voters(
+                topic.initial_voters(index).to_vec(),
                 topic.founding_witness(index),
             )
         }
@@ -143,7 +146,7 @@ impl Members {
 
     /// Whether the replica here is the only one, and always has been.
     fn are_alone(&self) -> bool {
-        self.founders.len() == 1 && self.target.epoch == 0
+        self.initial_voters.len() == 1 && self.target.epoch == 0
     }
 }
 

@@ -145,11 +145,11 @@ pub fn lacking(topic: &Topic, factor: usize) -> impl Iterator<Item = (i32, &Vec<
         let has_grown = |moved: &Moved| {
             let has_new_witness = moved.witness != topic.founding_witness(*index);
             moved.reassignment.is_none()
-                && (replicas.len() > moved.founders.len() || has_new_witness)
+                && (replicas.len() > moved.initial_voters.len() || has_new_witness)
                 && moved
-                    .founders
+                    .initial_voters
                     .iter()
-                    .all(|founder| replicas.contains(founder))
+                    .all(|initial_voter| replicas.contains(initial_voter))
         };
         replicas.len() < factor && topic.moved.get(index).is_none_or(has_grown)
     })

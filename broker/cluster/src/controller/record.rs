@@ -49,7 +49,7 @@ pub enum MetadataRecord {
     /// The metadata group has removed the broker's former directory, and may add the new one.
     BrokerReadmitted { node_id: i32 },
     /// The brokers that vote on the metadata from here on (KIP-853). Before the first such record,
-    /// the founders vote.
+    /// the initial voters vote.
     Voters { voters: Vec<i32> },
     /// A topic with its partitions and the configs that it was created with.
     Topic {

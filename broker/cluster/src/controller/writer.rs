@@ -137,8 +137,8 @@ async fn open_log(placed: &Placed, joins_after: u64) -> Result<PartitionHandle, 
         .await
         .map_err(|error| ControllerError::Open(error.to_string()))?;
     let handle = opened.handle;
-    // The settings name the founders. Others may vote by now, and this broker reaches them only
-    // after the log is open.
+    // The settings name the initial voters. Others may vote by now, and this broker reaches them
+    // only after the log is open.
     if !opened.has_peers {
         wait_until_serving(&handle).await;
         let view = handle.view();

@@ -31,7 +31,7 @@ pub struct Membership {
 
 impl Membership {
     /// The membership with which a group is founded.
-    pub fn of_founders(voters: Vec<u64>) -> Self {
+    pub fn of_initial_voters(voters: Vec<u64>) -> Self {
         let conf = ConfState {
             voters,
             ..ConfState::default()

@@ -45,7 +45,7 @@ impl Rig {
         Self::start(SimDisk::new(), 0, &[0], partitions)
     }
 
-    fn start(disk: SimDisk, broker: i32, founders: &[i32], partitions: u32) -> Self {
+    fn start(disk: SimDisk, broker: i32, initial_voters: &[i32], partitions: u32) -> Self {
         let mut config = ConfigLoader::new().finish("test").unwrap().topic_defaults;
         config.segment_bytes = SEGMENT_BYTES as i32;
         (config.segment_ms, config.retention_ms) = (SEGMENT_MS, RETENTION_MS);
@@ -69,7 +69,7 @@ impl Rig {
                 topic: Arc::from("t"),
                 directory: directory(index),
                 config: Arc::new(config.clone()),
-                founders: founders.to_vec(),
+                initial_voters: initial_voters.to_vec(),
                 target: Target::default(),
                 founding_witness: None,
                 may_be_removed: index != METADATA,

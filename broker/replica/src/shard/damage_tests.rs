@@ -158,7 +158,7 @@ fn a_log_whose_topic_id_cannot_be_read_is_not_taken_for_a_leftover() {
         topic: "t".into(),
         directory: directory.clone(),
         config: Arc::clone(&trio.config),
-        founders: vec![0, 1, 2],
+        initial_voters: vec![0, 1, 2],
         target: Default::default(),
         founding_witness: None,
         may_be_removed: true,

@@ -138,7 +138,7 @@ pub struct OpenPartition {
     pub config: Arc<TopicConfig>,
     /// Broker ids of the replicas that the partition was created with. They alone are enough to
     /// elect its first leader.
-    pub founders: Vec<i32>,
+    pub initial_voters: Vec<i32>,
     /// The witness that the partition was created with.
     pub founding_witness: Option<i32>,
     /// The members that the group is to have now.

@@ -292,12 +292,12 @@ fn open(
     target: Target,
     now_ms: i64,
 ) -> OpenedPartition {
-    let founders = (0..NODES).collect();
-    open_founded_by(founders, shard, directory, config, target, now_ms)
+    let initial_voters = (0..NODES).collect();
+    open_founded_by(initial_voters, shard, directory, config, target, now_ms)
 }
 
 fn open_founded_by(
-    founders: Vec<i32>,
+    initial_voters: Vec<i32>,
     shard: &mut Shard,
     directory: &std::path::Path,
     config: &Arc<TopicConfig>,
@@ -313,7 +313,7 @@ fn open_founded_by(
         topic: Arc::from("t"),
         directory: PathBuf::from(directory).join("t-0"),
         config: Arc::clone(config),
-        founders,
+        initial_voters,
         target,
         founding_witness: None,
         may_be_removed: true,
@@ -853,14 +853,21 @@ fn the_vote_of_a_replica_that_has_moved_away_ends_with_its_topic() {
     assert!(is_kept(false, vec![forget(), WitnessEvent::ForgetStrays]));
 }
 
-/// A founder of a cluster must not wait at its start to lead alone, if others vote by now.
+/// An initial voter of a cluster must not wait at its start to lead alone, if others vote by now.
 #[test]
 fn a_replica_knows_its_peers_after_a_restart_whoever_founded_the_group() {
     let mut trio = Trio::start(1);
     trio.nodes.remove(0);
     let directory = trio.directory.path().join("0");
     let mut shard = open_shard(Arc::new(RealDisk), &directory, 0);
-    let (founder, target) = (vec![0], Target::default());
-    let opened = open_founded_by(founder, &mut shard, &directory, &trio.config, target, 0);
+    let (initial_voter, target) = (vec![0], Target::default());
+    let opened = open_founded_by(
+        initial_voter,
+        &mut shard,
+        &directory,
+        &trio.config,
+        target,
+        0,
+    );
     assert!(opened.has_peers);
 }

@@ -150,9 +150,9 @@ async fn log_voters(
     decide: impl FnOnce(&Image, &[i32]) -> Result<Vec<i32>, Refusal> + Send + 'static,
 ) -> Result<Vec<i32>, Refusal> {
     context.demand(Operation::Alter, Resource::Cluster)?;
-    let founders = context.broker.node.config.voters();
+    let initial_voters = context.broker.node.config.voters();
     let decided = context.write(move |image| {
-        let before = image.voters().cloned().unwrap_or(founders);
+        let before = image.voters().cloned().unwrap_or(initial_voters);
         match decide(image, &before) {
             Ok(voters) => (vec![MetadataRecord::Voters { voters }], Ok(before)),
             Err(refusal) => (Vec::new(), Err(refusal)),

@@ -1,7 +1,7 @@
 //! Keeps the addresses of the other brokers in a file, `peer-addresses`, as JSON.
 //!
 //! The metadata has them, too. But after a crash around a snapshot, a broker may have no metadata
-//! until it has heard from the controller, and the controller may be none of the founders.
+//! until it has heard from the controller, and the controller may be none of the initial voters.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -216,7 +216,7 @@ pub async fn start(
         peer: config.peer_address.clone(),
         levels: Some(levels::KNOWN),
     };
-    // A founder that comes back with a new directory may have been unregistered.
+    // An initial voter that comes back with a new directory may have been unregistered.
     let joins = !config.voters().contains(&config.node_id) || replacement_epoch(directory_id) > 0;
     let mut properties = properties;
     if joins && controller.read(|image| image.cluster_id().is_empty()) {
@@ -234,7 +234,8 @@ pub async fn start(
             joined = cluster::quorum::join(&cluster, &config, &info) => {
                 joined.map_err(ServeError::Refused)?;
             }
-            // A member that only lacked its metadata gets that, also if the founders are gone.
+            // A member that only lacked its metadata gets that, also if the initial voters are
+            // gone.
             known = joined_cluster(&config, &controller, properties.as_ref()) => drop(known?),
             reason = cluster.disowned() => return Err(refused(reason)),
         }
@@ -418,7 +419,7 @@ pub async fn start(
 }
 
 /// The first controller decides whether the cluster is restored. If it lacks the setting, the other
-/// founders must not serve its cluster, which has neither the lost records nor their ACLs.
+/// initial voters must not serve its cluster, which has neither the lost records nor their ACLs.
 fn check_restore_has_begun(
     config: &BrokerConfig,
     controller: &Controller,

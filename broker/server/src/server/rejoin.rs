@@ -1,9 +1,9 @@
 //! The start of a broker whose data directory is empty: it is either new, or has lost its disk.
 //!
-//! The broker asks the founders, and the brokers of `--join`, before it opens anything. If one of
-//! them knows its node id, the broker waits until the controller admits it, and saves the directory
-//! id that it is given. A crash before that leaves the directory empty, and the next start asks
-//! again.
+//! The broker asks the initial voters, and the brokers of `--join`, before it opens anything. If
+//! one of them knows its node id, the broker waits until the controller admits it, and saves the
+//! directory id that it is given. A crash before that leaves the directory empty, and the next
+//! start asks again.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -70,14 +70,15 @@ pub(super) async fn if_empty(
     Ok(())
 }
 
-/// The settings with which to start. A founder of a restored cluster takes the id of the lost one.
+/// The settings with which to start. An initial voter of a restored cluster takes the id of the
+/// lost one.
 pub(super) async fn config_for_restore(
     config: &Arc<BrokerConfig>,
     disk: &dyn Disk,
     directory: &Path,
 ) -> Result<Arc<BrokerConfig>, ServeError> {
-    let is_founder = config.voters().contains(&config.node_id);
-    if !(config.remote().restores && is_founder && is_empty(disk, directory)?) {
+    let is_initial_voter = config.voters().contains(&config.node_id);
+    if !(config.remote().restores && is_initial_voter && is_empty(disk, directory)?) {
         return Ok(Arc::clone(config));
     }
     let found = find_cluster(config).await;

@@ -17,7 +17,7 @@ use super::{Options, STEP_INTERVAL, is_transient};
 
 /// How long to wait for elections, as after a broker has just stopped.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
-const FOUNDERS: &str = "controller.quorum.voters";
+const INITIAL_VOTERS: &str = "controller.quorum.voters";
 
 pub(super) struct Prepared {
     pub cluster: ClusterState,
@@ -162,8 +162,8 @@ async fn check_brokers(
             rate.filter(|_| !state.owns_rate(cluster, side)),
         );
     }
-    let names = [RATES[0], RATES[1], CORDONED_BROKERS, FOUNDERS];
-    let mut founders = BTreeSet::<i32>::new();
+    let names = [RATES[0], RATES[1], CORDONED_BROKERS, INITIAL_VOTERS];
+    let mut initial_voters = BTreeSet::<i32>::new();
     for &id in cluster.brokers.keys().filter(|id| cluster.is_up(**id)) {
         let configs = admin::configs(client, Resource::Broker(id), &names).await?;
         if !configs.contains_key(CORDONED_BROKERS) {
@@ -175,12 +175,12 @@ async fn check_brokers(
         for name in RATES {
             note_rate(&format!("Broker {id}"), name, configs.get(name));
         }
-        let listed = elements(configs.get(FOUNDERS));
-        founders.extend(listed.filter_map(|it| it.split_once('@')?.0.parse::<i32>().ok()));
+        let listed = elements(configs.get(INITIAL_VOTERS));
+        initial_voters.extend(listed.filter_map(|it| it.split_once('@')?.0.parse::<i32>().ok()));
     }
-    founders.retain(|id| cluster.brokers.contains_key(id));
+    initial_voters.retain(|id| cluster.brokers.contains_key(id));
     if let Task::Remove(id) = options.task
-        && founders == BTreeSet::from([id])
+        && initial_voters == BTreeSet::from([id])
     {
         notes.push(format!(
             "Broker {id} is the last one in --peers. Without it, a new broker must also name a \

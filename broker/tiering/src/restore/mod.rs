@@ -2,7 +2,8 @@
 //!
 //! 1. The controller claims a new epoch, which fences the lost cluster.
 //! 2. It [`choose`]s what to restore, rewinds that to a save point, and commits the name of a plan.
-//! 3. Every founder writes the logs of its replicas from that plan, and reports that it is ready.
+//! 3. Every initial voter writes the logs of its replicas from that plan, and reports that it is
+//!    ready.
 //! 4. The controller creates the topics, whose replicas find their logs in place.
 //!
 //! Each step can be taken again, and the metadata log says which one is next.

@@ -190,7 +190,7 @@ impl Restorer<'_> {
         Ok((choice, rewound))
     }
 
-    /// Replicas go to all founders, however many brokers have started so far.
+    /// Replicas go to all initial voters, however many brokers have started so far.
     fn placement(&self) -> Result<Placement, String> {
         let (node, mut absent) = (self.node, self.node.config.voters());
         let mut placement = node.controller.read(|image| node.placement(image));

@@ -88,7 +88,7 @@ pub(super) struct Generations {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     directory_id: Uuid,
-    founders: Vec<i32>,
+    initial_voters: Vec<i32>,
     grace_ends_ms: i64,
     state: Mutex<State>,
     /// The last generation that this process has made durable.
@@ -113,7 +113,7 @@ impl Cluster {
         disk: Arc<dyn Disk>,
         directory: &Path,
         controller: Controller,
-        founders: Vec<i32>,
+        initial_voters: Vec<i32>,
     ) -> Result<impl Future<Output = ()> + Send + use<>, CheckpointError> {
         let path = directory.join(FILE_NAME);
         let history = read(&*disk, &path)?;
@@ -121,7 +121,7 @@ impl Cluster {
             disk,
             path,
             directory_id: controller.directory_id(),
-            founders,
+            initial_voters,
             grace_ends_ms: clock::steady_ms() + GRACE_MS,
             state: Mutex::new(State {
                 history,
@@ -188,7 +188,7 @@ impl Generations {
                 return BTreeSet::new();
             }
             let brokers = image.brokers().map(|known| known.node_id);
-            let brokers = brokers.chain(self.founders.iter().copied());
+            let brokers = brokers.chain(self.initial_voters.iter().copied());
             brokers.filter(|id| *id != cluster.node_id).collect()
         })
     }

@@ -472,7 +472,10 @@ impl Applier {
                     &topic.name,
                     key,
                     topic.config(),
-                    Members::of_founders(replicas.clone(), witnesses.get(at).copied().flatten()),
+                    Members::of_initial_voters(
+                        replicas.clone(),
+                        witnesses.get(at).copied().flatten(),
+                    ),
                 ))
             })
             .collect();

@@ -43,7 +43,7 @@ mod tests {
     /// The partition has got a third replica, and the two others have gone on since.
     #[test]
     fn a_former_witness_does_not_elect_a_replica_that_forgot_the_move_in_a_crash() {
-        let mut members = Membership::of_founders(voter_ids(&[0, 1], Some(2)));
+        let mut members = Membership::of_initial_voters(voter_ids(&[0, 1], Some(2)));
         members.conf.learners = voter_ids(&[2], None);
         let target = Target {
             epoch: 1,

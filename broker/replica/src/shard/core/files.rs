@@ -51,7 +51,7 @@ impl Shard {
             // A replica that joins later learns who has come and gone since, itself included, from
             // the log or from where it is told to begin. Until then it stands for no election; at
             // most it votes for others that ask.
-            saved.voters = voter_ids(&open.founders, open.founding_witness);
+            saved.voters = voter_ids(&open.initial_voters, open.founding_witness);
         }
         let id = PartitionId(self.next_id);
         self.next_id += 1;
@@ -417,7 +417,7 @@ impl Opening {
             self.settings.seed
                 ^ (key.topic_id.as_u128() as u64)
                 ^ u64::from(key.index.unsigned_abs()),
-            open.founders.first() == Some(&self.settings.broker_id),
+            open.initial_voters.first() == Some(&self.settings.broker_id),
             Parts {
                 log,
                 hard_state,

@@ -101,8 +101,8 @@ pub struct Partition {
     pub members_number: u64,
     raft_id: u64,
     seed: u64,
-    /// The replica is the first of the founders. It stands for election at once if nobody has led
-    /// yet, since there is nobody to wait for.
+    /// The replica is the first of the initial voters. It stands for election at once if nobody has
+    /// led yet, since there is nobody to wait for.
     is_preferred: bool,
     /// This replica serves as leader, and the pending answers belong to its present term.
     leads: bool,
