@@ -125,7 +125,7 @@ impl NotifiedAlerts {
     }
 
     fn message_due_at(&self, policy: &Policy, members: impl Iterator<Item = Member>) -> i64 {
-        let (mut news_at, mut repeat_at, mut look_at) = (NEVER, NEVER, NEVER);
+        let (mut changes_at, mut repeat_at, mut look_at) = (NEVER, NEVER, NEVER);
         for member in members {
             let ended_at = match member.hush {
                 Hush::Lasts { until, .. } => {
@@ -135,23 +135,23 @@ impl NotifiedAlerts {
                 Hush::Over(ended_at) => ended_at,
             };
             let is_notified = self.firing.contains(&member.id);
-            let is_news = match member.is_firing {
+            let needs_notification = match member.is_firing {
                 true => !is_notified,
                 false => self.awaits_end(member.id),
             };
-            if is_news {
-                news_at = news_at.min(member.changed_at + policy.group_wait_ms);
+            if needs_notification {
+                changes_at = changes_at.min(member.changed_at + policy.group_wait_ms);
             } else if is_notified {
                 // Whoever silenced the alert wanted to hear of it again at the end.
                 let again_at = ended_at.filter(|ended_at| *ended_at > self.at);
-                news_at = news_at.min(again_at.unwrap_or(NEVER));
+                changes_at = changes_at.min(again_at.unwrap_or(NEVER));
                 repeat_at = repeat_at.min(self.at + policy.repeat_interval_ms);
             }
         }
-        if news_at != NEVER && !self.firing.is_empty() {
-            news_at = news_at.max(self.at + policy.group_interval_ms);
+        if changes_at != NEVER && !self.firing.is_empty() {
+            changes_at = changes_at.max(self.at + policy.group_interval_ms);
         }
-        let message_at = news_at.min(repeat_at).max(self.retry_at(PAUSE_MS_MAX));
+        let message_at = changes_at.min(repeat_at).max(self.retry_at(PAUSE_MS_MAX));
         message_at.min(look_at)
     }
 

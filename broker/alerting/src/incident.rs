@@ -43,7 +43,7 @@ pub fn duration_ms(end: &Change) -> i64 {
 /// True if the change is an event or ends an incident, and nobody has silenced it. Any other
 /// `reason` than these says that somebody has ended the alert. Posted alerts arrive live, so they
 /// have no such incidents.
-pub fn is_news<'s>(
+pub fn needs_notification<'s>(
     end: &Change,
     mut silences: impl Iterator<Item = &'s Silence>,
     (past, now_ms): (Option<Past>, i64),

@@ -70,18 +70,18 @@ impl Sources {
         change: &Change,
         is_firing: bool,
     ) -> bool {
-        let mut is_news = false;
+        let mut needs_notification = false;
         for (at, rule) in rules.iter().enumerate() {
             if all_match(&rule.source, change) {
                 let bucket = rule.bucket(at, change, all_match(&rule.target, change));
                 self.0.remove(&(bucket, Some(source)));
-                is_news |= self.of(bucket).next().is_none();
+                needs_notification |= self.of(bucket).next().is_none();
                 if is_firing {
                     self.0.insert((bucket, Some(source)));
                 }
             }
         }
-        is_news
+        needs_notification
     }
 
     /// The oldest source that inhibits the target. `change_of` finds a source's labels.

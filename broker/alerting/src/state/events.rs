@@ -28,7 +28,7 @@ impl State {
         let mut all_notified = BTreeMap::<GroupKey, NotifiedAlerts>::new();
         for mut event in events {
             let id = AlertId::new(topic, &event);
-            if !incident::is_news(&event, self.silences.values(), times)
+            if !incident::needs_notification(&event, self.silences.values(), times)
                 || self.inhibitor(&event).is_some()
                 || self.alerts.contains_key(&id)
             {

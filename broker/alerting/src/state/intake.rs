@@ -110,7 +110,7 @@ impl State {
                 None => (self.alerts.get(&id).map(|it| it.change.state), None),
             };
             if before.is_some_and(AlertState::is_firing)
-                && incident::is_news(&change, self.silences.values(), times)
+                && incident::needs_notification(&change, self.silences.values(), times)
                 && ended.as_ref().map(incident::duration_ms) <= Some(incident::duration_ms(&change))
             {
                 ended = Some(change.clone());
@@ -120,7 +120,7 @@ impl State {
         latest
     }
 
-    /// Makes an incident news for the receivers that would have heard of it live, and have not.
+    /// Queues an incident for the receivers that would have heard of it live, and have not.
     fn note_incident(
         &mut self,
         id: AlertId,

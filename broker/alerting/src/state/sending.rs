@@ -176,8 +176,8 @@ impl State {
         let over: Vec<&Member> = over.into_iter().filter(is_wanted).collect();
         let mut notified = notified.clone();
         if !policy.send_resolved {
-            let news = firing.iter().chain(&over).map(|member| **member);
-            if notified.due_at(policy, news, now_ms) > now_ms {
+            let changes = firing.iter().chain(&over).map(|member| **member);
+            if notified.due_at(policy, changes, now_ms) > now_ms {
                 // The receiver does not want to know that alerts are over, and there is no other
                 // news.
                 notified.retain(|id| !has(&content.over, id) || is_unnotified(id));
@@ -219,7 +219,8 @@ impl State {
             .maybe
             .extend(content.new.into_iter().chain(content.known));
         // A receiver may take an alert that a message omits for resolved, as PagerDuty does. So
-        // such an alert is news again when its inhibition ends, or when it returns to the group.
+        // such an alert is notified again when its inhibition ends, or when it returns to the
+        // group.
         if policy.manner == Manner::Messages {
             let is_omitted = |id: &AlertId| {
                 let inhibited = self.inhibitions.targets.get(id);

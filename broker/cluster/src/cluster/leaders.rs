@@ -160,7 +160,7 @@ impl Table {
         self.forgotten = version;
     }
 
-    /// Whether there is news for a copy at this position.
+    /// Whether there are updates for a copy at this position.
     pub fn is_newer_than(&self, known: Position) -> bool {
         (known.incarnation, known.version) != (self.incarnation, self.version)
     }
@@ -369,7 +369,7 @@ mod tests {
     enum Step {
         Set(usize, i32, Option<State>),
         Reach(usize, i32, bool),
-        /// A broker asks the other for news.
+        /// A broker asks the other for updates.
         Ask(usize),
         /// A request under way arrives and is answered. It may arrive once more.
         Answer(usize, bool),

@@ -11,7 +11,7 @@
 //!             │ a transaction?
 //!           7 │ nothing                    to the controller, to learn where the metadata log ends
 //!           8 │ a request to a third       to a broker that reaches the third, see `relay`
-//!           9 │ a position, JSON           to any broker, which answers with news, see `leaders`
+//!           9 │ a position, JSON           to any broker, for its updates of `leaders`
 //!          10 │ a topic, or nothing        to any broker, about the jobs there: `jobs::overview`
 //!          11 │ a request, JSON            to any broker, about itself: `monitoring`
 //!          12 │ committed offsets          to the partitions' leader: `services::lag`
@@ -49,7 +49,7 @@ const PARTITION: u8 = 4;
 const MARKER: u8 = 5;
 const VERIFY: u8 = 6;
 const CATCH_UP: u8 = 7;
-const NEWS: u8 = 9;
+const LEADER_UPDATES: u8 = 9;
 const JOBS: u8 = 10;
 const MONITORING: u8 = 11;
 const LAG: u8 = 12;
@@ -118,8 +118,8 @@ pub enum ClusterRequest {
     CatchUp,
     /// See [`super::relay`].
     Relay(Bytes),
-    /// See [`super::news`].
-    News(Bytes),
+    /// See [`super::leader_updates`].
+    LeaderUpdates(Bytes),
     Jobs(Bytes),
     JobWork(Bytes),
     Monitoring(Bytes),
@@ -179,8 +179,8 @@ impl ClusterRequest {
                 bytes.put_u8(RELAY);
                 bytes.extend_from_slice(request);
             }
-            Self::News(known) => {
-                bytes.put_u8(NEWS);
+            Self::LeaderUpdates(known) => {
+                bytes.put_u8(LEADER_UPDATES);
                 bytes.extend_from_slice(known);
             }
             Self::JobWork(request) => {
@@ -241,7 +241,7 @@ impl ClusterRequest {
             VERIFY => Self::Verify(bytes),
             CATCH_UP => Self::CatchUp,
             RELAY => Self::Relay(bytes),
-            NEWS => Self::News(bytes),
+            LEADER_UPDATES => Self::LeaderUpdates(bytes),
             JOB_WORK => Self::JobWork(bytes),
             JOBS => Self::Jobs(bytes),
             MONITORING => Self::Monitoring(bytes),

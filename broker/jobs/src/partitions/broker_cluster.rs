@@ -299,8 +299,9 @@ impl Liveness for BrokerPartition {
     }
 }
 
-/// The most requests that other brokers hold back until there is news. The bound leaves room for
-/// the other requests that a peer takes at the same time. Beyond it, the peer is polled instead.
+/// The most requests that other brokers hold back until there is an update. The bound leaves room
+/// for the other requests that a peer takes at the same time. Beyond it, the peer is polled
+/// instead.
 const LONG_POLLS_MAX: usize = 128;
 const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 

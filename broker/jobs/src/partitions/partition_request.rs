@@ -294,7 +294,7 @@ async fn answer_to(
             let known = (high_watermark, leader_epoch);
             let wait = Duration::from_millis(u64::from(wait_ms.min(WAIT_MS_MAX)));
             // If nothing has changed when the time is up, the answer says so.
-            drop(tokio::time::timeout(wait, wait_for_news(log, known)).await);
+            drop(tokio::time::timeout(wait, wait_for_update(log, known)).await);
             if !log.is_serving() {
                 return Err(LogError::NotLeader);
             }
@@ -343,7 +343,7 @@ async fn answer_to(
     Ok(())
 }
 
-async fn wait_for_news(log: &dyn JobLog, known: (i64, i32)) {
+async fn wait_for_update(log: &dyn JobLog, known: (i64, i32)) {
     let changed = Arc::new(Notify::new());
     loop {
         log.wake(&changed);

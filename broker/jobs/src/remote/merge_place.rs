@@ -11,7 +11,7 @@ use streamgauge_process::logging;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::worker::merge::{HELD, MergeAnswer, MergeNews, MergeRequest};
+use super::worker::merge::{HELD, MergeAnswer, MergeRequest, MergeUpdate};
 use super::worker::{self, Request};
 use crate::error::JobError;
 use crate::merge::merge_links::{MergeLinks, MergeLogs, MergeSetup, MergeState};
@@ -182,7 +182,7 @@ impl MergePlace {
             match self
                 .ask(
                     broker,
-                    MergeRequest::News {
+                    MergeRequest::Update {
                         id,
                         is_held: held.is_some(),
                         held_below,
@@ -191,11 +191,11 @@ impl MergePlace {
                 )
                 .await
             {
-                Some(MergeAnswer::News(news)) => {
-                    if std::mem::replace(&mut refusals, news.refusals) != refusals {
+                Some(MergeAnswer::Update(update)) => {
+                    if std::mem::replace(&mut refusals, update.refusals) != refusals {
                         self.links.note_refusal();
                     }
-                    self.take(*news);
+                    self.take(*update);
                 }
                 Some(MergeAnswer::Ended(ended)) => {
                     // An earlier job leader may still ask for a task of its own.
@@ -234,19 +234,19 @@ impl MergePlace {
         std::future::pending().await
     }
 
-    fn take(&self, news: MergeNews) {
+    fn take(&self, update: MergeUpdate) {
         let (links, partition) = (&self.links, self.setup.partition);
-        links.applied.store(news.applied, Ordering::Release);
-        links.set_awaited(partition, news.awaited, news.next_final);
-        links.pauses.set(partition, news.pause);
-        links.times.report(partition, news.times);
-        if let Some(losses) = news.losses {
+        links.applied.store(update.applied, Ordering::Release);
+        links.set_awaited(partition, update.awaited, update.next_final);
+        links.pauses.set(partition, update.pause);
+        links.times.report(partition, update.times);
+        if let Some(losses) = update.losses {
             links.status.set_losses(partition, losses);
         }
-        if let Some(ledger) = news.ledger {
+        if let Some(ledger) = update.ledger {
             links.status.set_ledger(partition, ledger);
         }
-        for (reason, records) in news.unreadable {
+        for (reason, records) in update.unreadable {
             links.status.blind_spots(|it| it.note_lost_in_merge());
             links
                 .status
@@ -255,8 +255,8 @@ impl MergePlace {
         links.status.update(|status| {
             status
                 .merges
-                .extend(news.status.map(|merge| (partition, merge)));
-            status.latest_late = news.latest_late.or(status.latest_late);
+                .extend(update.status.map(|merge| (partition, merge)));
+            status.latest_late = update.latest_late.or(status.latest_late);
         });
     }
 }

@@ -118,7 +118,7 @@ pub struct Plan {
     /// [`NO_SESSION`] if there is none.
     pub session_id: i32,
     pub partitions: Vec<(FetchedPartition, Wanted)>,
-    /// Answer only with partitions that have news.
+    /// Answer only with partitions that have changes.
     pub incremental: bool,
 }
 
@@ -151,9 +151,9 @@ impl FetchSessions {
         let _closed = lock(&self.cache).sessions.remove(&session_id);
     }
 
-    /// Notes what an answer tells the client. Returns for each partition whether it is news to the
+    /// Notes what an answer tells the client. Returns for each partition whether it is new to the
     /// client; records and errors always are.
-    pub fn last_sent(
+    pub fn note_response(
         &self,
         session_id: i32,
         answers: &[(FetchedPartition, SentState, bool)],
@@ -164,7 +164,7 @@ impl FetchSessions {
         let mut session = lock(&session);
         answers
             .iter()
-            .map(|(key, last_sent, is_news)| session.tell(key, *last_sent, *is_news))
+            .map(|(key, last_sent, has_changed)| session.note_sent(key, *last_sent, *has_changed))
             .collect()
     }
 
@@ -308,15 +308,20 @@ impl Session {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
     }
 
-    fn tell(&mut self, key: &FetchedPartition, last_sent: SentState, is_news: bool) -> bool {
+    fn note_sent(
+        &mut self,
+        key: &FetchedPartition,
+        last_sent: SentState,
+        has_changed: bool,
+    ) -> bool {
         let Some(member) = self.members.get_mut(key) else {
             return true;
         };
-        if is_news {
+        if has_changed {
             self.last_turn += 1;
             member.turn = self.last_turn;
         }
-        member.last_sent.replace(last_sent) != Some(last_sent) || is_news
+        member.last_sent.replace(last_sent) != Some(last_sent) || has_changed
     }
 }
 
@@ -448,7 +453,7 @@ mod tests {
             let answers: Vec<_> = partitions
                 .map(|(key, _)| (key.clone(), last_sent, *key == first))
                 .collect();
-            sessions.last_sent(session_id, &answers);
+            sessions.note_response(session_id, &answers);
             let back = answered.last().filter(|_| drops).map(|index| (*index, 0));
             answered.push(first.1);
             let next = SessionRequest {
@@ -467,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_without_news_keep_their_order_before_the_others() {
+    fn partitions_without_changes_keep_their_order_before_the_others() {
         let sessions = FetchSessions::new(1);
         let all = [(0, 0), (1, 0), (2, 0), (3, 0), (4, 0)];
         let id = sessions.planned(request(0, 0, &all), 0).unwrap().session_id;
@@ -476,7 +481,7 @@ mod tests {
             log_start_offset: 0,
         };
         let answers = [0, 1, 2, 3, 4].map(|index| (key(index), last_sent, index % 2 == 0));
-        sessions.last_sent(id, &answers);
+        sessions.note_response(id, &answers);
         let next = sessions.planned(request(id, 1, &[]), 0).unwrap();
         let order: Vec<i32> = next
             .partitions
@@ -523,7 +528,7 @@ mod tests {
             log_start_offset: 0,
         };
         for index in [0, 1] {
-            session.tell(&key(index), last_sent, true);
+            session.note_sent(&key(index), last_sent, true);
             assert_eq!(order(&session), [0, 1, 2]);
         }
         let turns = session.wanted().into_iter().map(|((_, index), _)| index);
@@ -581,16 +586,16 @@ mod tests {
     fn only_changes_are_sent_again() {
         let sessions = FetchSessions::new(1);
         let full = sessions.planned(request(0, 0, &[(0, 5)]), 0).unwrap();
-        let tell = |high_watermark, is_news| {
+        let note_sent = |high_watermark, has_changed| {
             let last_sent = SentState {
                 high_watermark,
                 log_start_offset: 0,
             };
-            sessions.last_sent(full.session_id, &[(key(0), last_sent, is_news)])
+            sessions.note_response(full.session_id, &[(key(0), last_sent, has_changed)])
         };
-        assert_eq!(tell(5, false), [true]);
-        assert_eq!(tell(5, false), [false]);
-        assert_eq!(tell(6, false), [true]);
-        assert_eq!(tell(6, true), [true]);
+        assert_eq!(note_sent(5, false), [true]);
+        assert_eq!(note_sent(5, false), [false]);
+        assert_eq!(note_sent(6, false), [true]);
+        assert_eq!(note_sent(6, true), [true]);
     }
 }

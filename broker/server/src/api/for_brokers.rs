@@ -32,7 +32,7 @@ pub async fn serve(broker: Arc<Broker>, from: i32, payload: Bytes) -> Bytes {
         Ok(ClusterRequest::Marker(request)) => markers::serve(&broker, request).await,
         Ok(ClusterRequest::Verify(request)) => verify::serve(&broker, request).await,
         Ok(ClusterRequest::Relay(request)) => node.cluster.relay(request).await,
-        Ok(ClusterRequest::News(known)) => node.cluster.news(&known).await,
+        Ok(ClusterRequest::LeaderUpdates(known)) => node.cluster.leader_updates(&known).await,
         Ok(ClusterRequest::Jobs(topic)) => overview::serve(node, &broker.jobs, &topic),
         Ok(ClusterRequest::JobWork(request)) => broker.jobs.inbox.serve(request).await,
         Ok(ClusterRequest::Monitoring(question)) => monitoring::serve(&broker, &question).await,

@@ -162,7 +162,7 @@ pub async fn start(
         failures.spawn(APPLIER, applying),
         failures.spawn(
             "the announcer of leaders",
-            cluster::news::announce(Arc::clone(&cluster), Arc::clone(&topics)),
+            cluster::leader_updates::announce(Arc::clone(&cluster), Arc::clone(&topics)),
         ),
     ];
     // Other brokers may connect from here on: the metadata says which directories they must have.
@@ -184,7 +184,7 @@ pub async fn start(
         tasks.push(failures.spawn("the exchange of generations", checking));
         tasks.push(failures.spawn(
             "the listener to news of leaders",
-            cluster::news::listen(
+            cluster::leader_updates::listen(
                 Arc::clone(&cluster),
                 controller.clone(),
                 Arc::clone(&config),

@@ -1,5 +1,5 @@
 //! Runs merge tasks for the leaders of their jobs. A task runs for as long as a job leader asks for
-//! its news. A new job leader takes it over with its state.
+//! its updates. A new job leader takes it over with its state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -29,7 +29,8 @@ pub const HELD: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, Deserialize)]
 pub enum MergeRequest {
     Start(Box<MergeSetup>),
-    News {
+    #[serde(rename = "News")]
+    Update {
         id: u64,
         is_held: bool,
         /// See [`MergeLinks::held_below`].
@@ -51,7 +52,8 @@ pub enum MergeAnswer {
     Started {
         id: u64,
     },
-    News(Box<MergeNews>),
+    #[serde(rename = "News")]
+    Update(Box<MergeUpdate>),
     /// `None` if the task has not reached the end of its log yet.
     State(Option<MergeState>),
     Ended(Result<(), JobError>),
@@ -59,7 +61,7 @@ pub enum MergeAnswer {
 
 /// Everything that a task tells through its [`MergeLinks`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct MergeNews {
+pub struct MergeUpdate {
     pub status: Option<MergeStatus>,
     pub applied: i64,
     pub awaited: Option<i64>,
@@ -98,9 +100,9 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
         MergeRequest::Start(setup) => {
             return start(host, *setup).map(|id| MergeAnswer::Started { id });
         }
-        MergeRequest::News { id, .. } | MergeRequest::State { id } | MergeRequest::Stop { id } => {
-            id
-        }
+        MergeRequest::Update { id, .. }
+        | MergeRequest::State { id }
+        | MergeRequest::Stop { id } => id,
     };
     let Some(hosted_merge) = host.merges.lock().hosted.get(&id).cloned() else {
         return Ok(MergeAnswer::Ended(Ok(())));
@@ -108,14 +110,14 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
     hosted_merge.asked.notify_one();
     let reads_outages = matches!(
         request,
-        MergeRequest::News {
+        MergeRequest::Update {
             reads_outages: true,
             ..
         }
     );
     let answering = async {
         match request {
-            MergeRequest::News {
+            MergeRequest::Update {
                 is_held,
                 held_below,
                 ..
@@ -124,7 +126,7 @@ pub(super) async fn answer(host: &Host, request: MergeRequest) -> Result<MergeAn
                 if is_held {
                     drop(tokio::time::timeout(HELD, hosted_merge.links.published.notified()).await);
                 }
-                MergeAnswer::News(Box::new(hosted_merge.news()))
+                MergeAnswer::Update(Box::new(hosted_merge.update()))
             }
             MergeRequest::State { .. } => {
                 let (reply, state) = oneshot::channel();
@@ -261,7 +263,7 @@ impl HostedMerge {
         ended.unwrap_or_else(|| Err(JobError::Retry("a merge task has failed".to_owned())))
     }
 
-    fn news(&self) -> MergeNews {
+    fn update(&self) -> MergeUpdate {
         let (links, partition) = (&self.links, self.setup.partition);
         let ledger = links
             .status

@@ -513,7 +513,7 @@ async fn read_part(
     }
 }
 
-fn last_sent(aborted: &AbortedTransaction) -> fetch_response::AbortedTransaction {
+fn to_response(aborted: &AbortedTransaction) -> fetch_response::AbortedTransaction {
     fetch_response::AbortedTransaction {
         producer_id: aborted.producer_id,
         first_offset: aborted.first_offset,
@@ -580,22 +580,22 @@ fn respond(context: &Context, plan: &Plan, topics: &Topics, parts: Vec<Part>) ->
             high_watermark: part.answer.high_watermark,
             log_start_offset: part.answer.log_start_offset,
         };
-        let is_news = part.failed() || part.is_sent_elsewhere() || part.bytes > 0;
-        (part.key.clone(), last_sent, is_news)
+        let has_changed = part.failed() || part.is_sent_elsewhere() || part.bytes > 0;
+        (part.key.clone(), last_sent, has_changed)
     });
-    let news = match plan.session_id {
+    let changes = match plan.session_id {
         NO_SESSION => vec![true; parts.len()],
-        id => (context.broker.fetch_sessions).last_sent(id, &Vec::from_iter(answers)),
+        id => (context.broker.fetch_sessions).note_response(id, &Vec::from_iter(answers)),
     };
     let mut answered: Vec<FetchTopic> = Vec::new();
     let (mut hinted, mut last_topic) = (BTreeSet::new(), None);
-    for (mut part, is_news) in parts.into_iter().zip(news) {
-        if plan.incremental && !is_news {
+    for (mut part, has_changed) in parts.into_iter().zip(changes) {
+        if plan.incremental && !has_changed {
             continue;
         }
         hinted.extend(part.answer.current_leader.as_ref().map(|led| led.leader_id));
         if let Some(listed) = &mut part.answer.aborted_transactions {
-            listed.extend(part.aborted.iter().map(last_sent));
+            listed.extend(part.aborted.iter().map(to_response));
         }
         let topic = part.key.0;
         if let Some(last) = answered.last_mut()

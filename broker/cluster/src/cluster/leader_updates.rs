@@ -1,8 +1,8 @@
-//! Carries news of leaders between brokers. [`super::leaders`] explains the tables behind it.
+//! Carries updates of leaders between brokers. [`super::leaders`] explains the tables behind it.
 //!
-//! Each broker keeps a request open at every other broker, which answers as soon as it has news.
-//! So news travels at once, and idle brokers exchange one request and answer each [`WAIT_MAX`].
-//! An answer also has the broker's clock, and a jump of that clock is news.
+//! Each broker keeps a request open at every other broker, which answers as soon as it has updates.
+//! So updates travel at once, and idle brokers exchange one request and answer each [`WAIT_MAX`].
+//! An answer also has the broker's clock, and a jump of that clock is an update.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use super::leaders::{Page, Position, State};
 use super::{Cluster, ClusterRequest};
 use crate::controller::Controller;
 
-/// A broker without news answers a request after this time.
+/// A broker without updates answers a request after this time.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A request without an answer is sent again after this time. Lost connections show at once.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// Time until a broker that could not answer is sent again.
+/// Time until a broker that could not answer is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Keeps this broker's table up to date with its partitions. Never ends.
@@ -106,13 +106,13 @@ pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
     }
 }
 
-/// Asks a broker for news. Returns without a page when the broker should be asked once more.
+/// Asks a broker for updates. Returns without a page when the broker should be asked once more.
 async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
     let mut own = cluster.table.subscribe();
     let known = cluster.read_copies(|copies| copies.position(broker));
     // Numbers and strings cannot fail to serialise.
     let known = serde_json::to_vec(&known).unwrap_or_default();
-    let request = ClusterRequest::News(known.into());
+    let request = ClusterRequest::LeaderUpdates(known.into());
     let asked_at = Instant::now();
     let answer = cluster.ask(broker, &request, ANSWER_TIME_MAX).await;
     let page = answer
@@ -128,8 +128,8 @@ async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
 }
 
 impl Cluster {
-    /// Answers another broker's request for news. `known` is a [`Position`] in JSON.
-    pub async fn news(&self, known: &[u8]) -> Bytes {
+    /// Answers another broker's request for updates. `known` is a [`Position`] in JSON.
+    pub async fn leader_updates(&self, known: &[u8]) -> Bytes {
         // Without a readable position the other broker gets the whole table.
         let known: Position = serde_json::from_slice(known).unwrap_or_default();
         let mut table = self.table.subscribe();
