@@ -12,10 +12,10 @@ use crate::options::{DateOrder, Decimal, Options};
 use crate::rows::{Cell, Item, Rows, record_bytes, trimmed};
 use crate::time::{Form, ShortDate, TimeParser, is_time_of_day};
 
-/// The most fields of JSON that are scanned. Further ones are copied as they are.
+/// The most JSON fields that get statistics. Further fields are copied unchanged.
 const COLUMNS_MAX: usize = 10_000;
 const EXAMPLE_BYTES_MAX: usize = 256;
-/// A column is not searched for times once so many of its cells have failed, and none has been one.
+/// A column is no longer parsed as a time after this many failures without a success.
 const TIME_FAILURES_MAX: u32 = 1000;
 
 pub(crate) const ORDERS: [DateOrder; 3] = [DateOrder::Dmy, DateOrder::Mdy, DateOrder::Ymd];
@@ -78,21 +78,21 @@ pub(crate) struct Profile {
     spellings: [(u64, Vec<Example>); Spelling::Text as usize + 1],
     /// True if the file does not give the cells their types.
     pub is_untyped: bool,
-    /// The first two units of its numbers.
+    /// The first two units that the column's numbers have.
     pub units: Vec<(String, Example)>,
-    /// True for a whole number above 999 without a separator.
+    /// True if the column has a whole number above 999 without a thousands separator.
     pub has_ungrouped: bool,
-    /// True for an ambiguous number that ends with 0.
+    /// True if the column has an ambiguous number that ends with 0.
     pub has_round_thousand: bool,
-    /// The short numbers that may be versions, by their value, with and without a last zero.
+    /// The short numbers that may be versions, by their value, with and without a trailing zero.
     versions: BTreeMap<u16, [Option<Example>; 2]>,
     /// For each of the [`ORDERS`], a date that does not fit it.
     pub misfits: [Option<Example>; 3],
     pub is_unusual: [bool; 3],
-    /// The first date that depends on the order.
+    /// The first date whose meaning depends on the order of day, month and year.
     pub short_date: Option<Example>,
     pub times_of_day: u64,
-    /// The whole numbers that may be dates, such as 20260131.
+    /// The count of whole numbers that may be dates, such as 20260131.
     pub compact_dates: u64,
     time_failures: u32,
 }
@@ -165,7 +165,7 @@ impl Profile {
         self.spellings.iter().skip(1).map(|(count, _)| count).sum()
     }
 
-    /// Examples of the values with any other spelling.
+    /// Examples of the values whose spelling is none of `spellings`.
     pub fn examples_except<'p>(
         &'p self,
         spellings: &'p [Spelling],
@@ -175,7 +175,7 @@ impl Profile {
             .flat_map(|(_, it)| &it.1)
     }
 
-    /// Two cells such as `2.1` and `2.10`.
+    /// Two cells that differ as text but are equal as numbers, such as `2.1` and `2.10`.
     pub fn colliding_versions(&self) -> Option<(&Example, &Example)> {
         self.versions
             .values()

@@ -1,4 +1,4 @@
-//! Scans the files of a command, and then decides their columns and their event time.
+//! Scans the files of a command, and then infers their columns and their event time.
 
 use indexmap::IndexMap;
 use streamgauge_engine::diagnostic::did_you_mean;
@@ -15,15 +15,15 @@ use crate::schema::{Column, Conversion, Inference, is_ambiguous, proven_spelling
 use crate::time::TimeParser;
 
 const NAMES_SHOWN_MAX: usize = 10;
-/// The column that joins a date and a time of day.
+/// The name of the column that is made of a date column and a time-of-day column.
 const JOINED: &str = "event_time";
 const NO_TIME: &str = "none";
 
-/// A file that has been scanned.
+/// A file with its column statistics, whose schema is not decided yet.
 pub struct ScannedFile {
     rows: Rows,
     stats: ColumnStats,
-    /// As the user gave them.
+    /// The options as the user gave them, without those inherited from the topic.
     flags: Options,
 }
 
@@ -53,8 +53,8 @@ impl ScannedFile {
         })
     }
 
-    /// Settles what the files decide together, so that their order does not matter. Returns
-    /// warnings.
+    /// Decides the conventions that all files must share, so that their order does not matter.
+    /// Returns warnings.
     pub fn agree(files: &[&ScannedFile], topic: &mut Conventions) -> Vec<String> {
         if files.len() < 2 {
             return Vec::new();
@@ -83,7 +83,8 @@ impl ScannedFile {
         warnings.collect()
     }
 
-    /// Makes all decisions, adds them to those of the `topic`, and validates the rows.
+    /// Decides the schema, adds the decisions to the conventions of `topic`, and validates the
+    /// rows.
     pub fn decide(mut self, topic: &mut Conventions) -> Result<Reader, Error> {
         let mut options = inherit(&self.flags, topic);
         // An earlier file of the command may have chosen the event time since the scan.
@@ -153,8 +154,8 @@ impl ScannedFile {
     }
 }
 
-/// Reads only the columns that a query names. `None` if it needs others too: for the event time, to
-/// settle a spelling, or to suggest a name.
+/// Scans only the columns that a query names. `None` if others are needed too: for the event time,
+/// to settle a spelling, or to suggest a name.
 fn stats_of_needed(rows: &mut Rows, options: &Options) -> Result<Option<ColumnStats>, Error> {
     let fields = options.needs.fields.as_ref();
     let has_flags = !options.time.is_empty() || !options.types.is_empty();
@@ -184,7 +185,7 @@ fn parser(rows: &Rows, options: &Options, pattern: Option<&str>) -> Result<TimeP
     TimeParser::new(pattern, options.time_zone.as_deref(), rows.reference_ms)
 }
 
-/// Completes the flags with those that the topic remembers, and has it remember the result.
+/// Completes the options with those stored for the topic, and stores the result there.
 fn inherit(options: &Options, topic: &mut Conventions) -> Options {
     if !options.time.is_empty() {
         (topic.time, topic.time_format) = (options.time.clone(), options.time_format.clone());
@@ -268,7 +269,7 @@ fn on_missing_year(options: &Options) -> Option<String> {
     (!pattern.contains(['y', 'Y', 'u'])).then(|| warning.to_owned())
 }
 
-/// A renamed column would be NULL for the topic's jobs.
+/// Warns if the columns differ from the topic's: a renamed one would be NULL for its jobs.
 fn on_changed_columns(stats: &ColumnStats, topic: &Conventions) -> Option<String> {
     let missing = listed(
         topic
@@ -292,7 +293,7 @@ fn on_changed_columns(stats: &ColumnStats, topic: &Conventions) -> Option<String
         .then(|| format!("unlike earlier records, the file lacks {missing}{new}"))
 }
 
-/// APIs wrap their rows in one object.
+/// Warns if the file is one object that wraps a list of rows, as the responses of APIs do.
 fn on_wrapped_rows(stats: &ColumnStats) -> Option<String> {
     let mut columns = stats.columns.iter().filter(|_| stats.rows == 1);
     let (name, _) = columns.find(|(_, it)| {

@@ -19,7 +19,7 @@ use super::late;
 use super::sample::{self, Bounds};
 use super::terminal::{print, printable_lines};
 
-/// The most that is read of one topic.
+/// The most bytes that are sampled from one topic.
 const SAMPLE_BYTES_MAX: usize = 512 << 20;
 
 #[derive(Debug, Args)]
@@ -88,7 +88,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
     let mut dry_runs = DryRuns::default();
     let sources = match args.connect.connect_briefly().await {
         Ok(mut client) => Sources::look_up(&mut client, &declarations).await,
-        // Rules alone need no broker to be told where they are tried.
+        // Alert rules alone can be explained without a broker.
         Err(_) if declarations.iter().all(|job| !job.rules.is_empty()) => Sources::default(),
         Err(error) => return Err(error.into()),
     };
@@ -125,7 +125,7 @@ pub(super) async fn test(args: &TestArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The values of all results. Of a table, only the rows that remain at the end, by their keys.
+/// The values of all results. For a table, only the final row of each key.
 fn printed_results<'o>(plan: &Plan, outcome: &'o Outcome) -> Vec<&'o [u8]> {
     let results = outcome.outputs.results.iter();
     let results = results.map(|result| (result.key.as_deref(), result.value.as_deref()));
@@ -143,7 +143,7 @@ fn printed_results<'o>(plan: &Plan, outcome: &'o Outcome) -> Vec<&'o [u8]> {
     rows.into_values().flatten().collect()
 }
 
-/// Says on stderr what became of the records.
+/// Prints the record counts by outcome to stderr.
 fn sum_up(plan: &Plan, outcome: &Outcome) {
     let reasons = outcome.unreadable();
     let skipped = match outcome.counters.observed.skipped {

@@ -1,4 +1,5 @@
-//! Compares a state with the listing of its folder.
+//! Compares a partition's remote log with the objects in its folder, to find missing and orphaned
+//! ones.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +10,10 @@ use crate::store::Store;
 use crate::tree::{self, Page};
 
 pub struct StoreCheck {
-    /// The state's objects in order, each with whether it exists. A page that does not exist stands
-    /// for its objects.
+    /// The remote log's objects in order, each with whether it exists. A missing page is listed in
+    /// place of its objects.
     pub objects: Vec<(Extent, bool)>,
-    /// The objects and pages that neither this state nor a later one names.
+    /// The objects and pages that neither this state of the remote log nor a later one references.
     pub orphans: Vec<String>,
 }
 
@@ -49,7 +50,8 @@ impl StoreCheck {
     }
 }
 
-/// Bypasses the readers' cache, which a walk over all pages would flush.
+/// Loads a page without the readers' cache, from which a walk over all pages would evict
+/// everything.
 pub async fn load_page(store: &dyn Store, folder: Folder, page: &Extent) -> Result<Page, String> {
     let name = folder.name(page);
     let content = store.get(&name, 0..u64::from(page.index_bytes)).await?;

@@ -191,7 +191,7 @@ enum Way {
     Columns,
 }
 
-/// Each record is so far back in time, and has this key. With the key 4 it is unreadable.
+/// A record is given by how far it lags in event time, and its key. Key 4 makes it unreadable.
 fn batches_of(batches: Vec<(usize, Vec<(i64, u8)>)>) -> Vec<(i32, Bytes)> {
     let (mut offsets, mut time) = ([0; 3], NOW_MS);
     Vec::from_iter(batches.into_iter().map(|(source, records)| {

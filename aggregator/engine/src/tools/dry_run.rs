@@ -1,4 +1,4 @@
-//! Runs a job over some records in memory, to show what it makes of them.
+//! Runs a job over sample records in memory, to show its results and warnings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::windowing::watermark::UNORDERED;
 /// The most results of a dry run with empty windows.
 const RESULTS_MAX: usize = 1 << 20;
 
-/// A combiner and a merger without a log between them.
+/// A combiner that feeds a merger directly, without an internal topic.
 #[derive(Debug)]
 pub struct DryRun {
     combiner: Combiner,
@@ -31,7 +31,7 @@ pub struct DryRun {
     disorder: Disorder,
     /// By source: true if its first batch is not the start of its partition.
     lacks_start: BTreeMap<i32, bool>,
-    /// Set if the dry run ends with the last window of a record: the sources that have ended.
+    /// The sources that have ended. Set only if the dry run stops at the last window with a record.
     ended: Option<Vec<i32>>,
     plan: Arc<Plan>,
     newest_ms: Option<i64>,
@@ -64,7 +64,7 @@ impl DryRun {
 
     /// Like [`DryRun::new`], for records that arrive after the job has begun.
     pub fn live(mut plan: Plan, sources: &[i32], now_ms: i64) -> DryRun {
-        // The end of the records would otherwise give a day of empty windows.
+        // Otherwise the end of the records would emit a day of empty windows.
         plan.forget_after_ms = None;
         DryRun::simulated(plan, sources, now_ms)
     }
@@ -81,7 +81,8 @@ impl DryRun {
         for source in sources {
             combiner.assign_source(*source, 0, 0, now_ms);
             let input = plan.inputs().get(split_source(*source).0).copied();
-            // Processing time is the time after the watermark, which a runtime keeps at its clock.
+            // Processing time is the instant after the watermark, which the runtime sets to its
+            // clock.
             if let Some((_, Some(EventTime::Processing))) = input {
                 // It cannot fail, since the source is assigned.
                 _ = combiner.advance_watermark(*source, now_ms.saturating_sub(1));
@@ -108,7 +109,7 @@ impl DryRun {
         self.combiner.pick(available)
     }
 
-    /// Takes a batch. The plan must have the schemas of its records.
+    /// Adds a batch. The plan must have the schemas of its records.
     pub fn add(&mut self, source: i32, batch: &Bytes) -> Result<(), String> {
         let is_later = || BatchHeader::parse(batch).is_ok_and(|header| header.base_offset > 0);
         self.lacks_start.entry(source).or_insert_with(is_later);
@@ -150,7 +151,7 @@ impl DryRun {
         Ok(())
     }
 
-    /// What combine has counted so far.
+    /// Combine's counters so far.
     pub fn counters(&self) -> &CombinerCounters {
         self.combiner.counters()
     }
@@ -161,7 +162,7 @@ impl DryRun {
         Ok((outcome.outputs, outcome.counters))
     }
 
-    /// Ends the dry run.
+    /// Ends all sources, and returns the job's outputs and counters.
     pub fn conclude(mut self) -> Result<Outcome, String> {
         for source in self.combiner.unscanned() {
             self.combiner.end_history(source);
@@ -178,7 +179,7 @@ impl DryRun {
         }
         let mut counters = counters_of(&self.combiner, &self.merger);
         counters.observed.disorder = self.disorder;
-        // The newest change events refer to rows that older ones have inserted.
+        // A sample from the middle of a changelog updates rows whose inserts it lacks.
         if self.lacks_start.values().any(|lacks| *lacks) {
             counters.observed.change_faults = Default::default();
         }
@@ -210,7 +211,7 @@ impl DryRun {
     }
 }
 
-/// Passes what combine has to merge, and the outputs to `take` while that returns true.
+/// Flushes combine into merge, and passes the outputs to `take` while that returns true.
 fn flush_into(
     combiner: &mut Combiner,
     merger: &mut Merger,
@@ -235,7 +236,7 @@ fn flush_into(
     Ok(())
 }
 
-/// The counters of combine, with the conditions and failures of merge.
+/// The counters of combine, plus merge's counts of conditions and evaluation failures.
 pub(super) fn counters_of(combiner: &Combiner, merger: &Merger) -> CombinerCounters {
     let mut counters = combiner.counters().clone();
     merger.operator.add_observed(&mut counters.observed);
@@ -264,7 +265,7 @@ pub(super) fn unreadable_in(
     })
 }
 
-/// What a job made of the records of a dry run.
+/// The outputs and counters of a dry run.
 #[derive(Debug)]
 pub struct Outcome {
     pub outputs: Outputs,
@@ -272,7 +273,7 @@ pub struct Outcome {
     pub merge: MergeObserved,
 }
 
-/// The records that could not be read for one reason, and the place of one of them.
+/// The number of records that are unreadable for one reason, and the offset of an example.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unreadable {
     pub count: u64,
@@ -297,7 +298,7 @@ impl Outcome {
         reasons
     }
 
-    /// What became of the records. Tombstones are left out, since nothing is wrong with them.
+    /// The record counts by outcome. Tombstones are left out, since they are not errors.
     pub fn fates(&self) -> Fates {
         let mut reasons = self.unreadable();
         let tombstones = reasons.remove(DecodeError::NoValue.kind());
@@ -315,12 +316,13 @@ impl Outcome {
         health::on_late_records(plan, self.outputs.late.len() as u64, disorder)
     }
 
-    /// Fails if the records show that an aggregate takes a field for a bound of its window.
+    /// Fails if the records show that an aggregate uses a source field where a window bound is
+    /// meant.
     pub fn check_window_bounds(&self, plan: &Plan) -> Result<(), String> {
         health::misused_bound(plan, &self.counters.observed).map_or(Ok(()), Err)
     }
 
-    /// The most serious first. `plan` is that of the dry run.
+    /// The job's warnings, the most serious first. `plan` must be that of the dry run.
     pub fn warnings(&self, plan: &Plan) -> Vec<Warning> {
         let results = self.outputs.results.len() as u64;
         let mut warnings = health::of_run(plan, &self.counters, &self.merge, results);
@@ -335,7 +337,7 @@ impl Outcome {
     }
 }
 
-/// A warning for each of these reasons, the most frequent first.
+/// A warning for each reason for unreadable records, the most frequent first.
 pub fn on_unreadable<'r>(
     plan: &Plan,
     counters: &CombinerCounters,

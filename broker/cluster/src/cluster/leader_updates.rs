@@ -1,8 +1,8 @@
-//! Carries updates of leaders between brokers. [`super::leaders`] explains the tables behind it.
+//! Propagates leadership updates between brokers. [`super::leaders`] explains the tables.
 //!
-//! Each broker keeps a request open at every other broker, which answers as soon as it has updates.
-//! So updates travel at once, and idle brokers exchange one request and answer each [`WAIT_MAX`].
-//! An answer also has the broker's clock, and a jump of that clock is an update.
+//! Each broker long-polls every other broker, which responds as soon as its table changes. So
+//! updates arrive at once, and idle brokers exchange one request and response per [`WAIT_MAX`]. A
+//! response also has the broker's clock, and is sent at once when that clock jumps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use super::leaders::{Page, Position, State};
 use super::{Cluster, ClusterRequest};
 use crate::controller::Controller;
 
-/// A broker without updates answers a request after this time.
+/// A broker without updates responds after this time.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// A request without an answer is sent again after this time. Lost connections show at once.
+/// The request timeout. A lost connection is noticed at once, without it.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// Time until a broker that could not answer is asked again.
+/// The retry interval after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Keeps this broker's table up to date with its partitions. Never ends.
@@ -43,12 +43,12 @@ pub async fn announce(cluster: Arc<Cluster>, topics: Arc<TopicRegistry>) {
             }
             has_changed
         });
-        // The sender lives as long as the cluster does.
+        // This cannot fail: the sender lives as long as the cluster does.
         drop(changes.changed().await);
     }
 }
 
-/// The state of a partition that the other brokers are told.
+/// The state of a local partition, as it is published to the other brokers.
 fn state(topics: &TopicRegistry, key: PartitionKey) -> Option<State> {
     let topic = topics.by_id(key.topic_id)?;
     if topic.is_closed(key.index) {
@@ -62,7 +62,7 @@ fn state(topics: &TopicRegistry, key: PartitionKey) -> Option<State> {
     })
 }
 
-/// Keeps copies of the tables of all other brokers. Ends with the controller.
+/// Keeps copies of the tables of all other brokers. Returns when the controller stops.
 pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<BrokerConfig>) {
     let mut metadata = controller.changes();
     let mut asked = BTreeSet::new();
@@ -106,7 +106,7 @@ pub async fn listen(cluster: Arc<Cluster>, controller: Controller, config: Arc<B
     }
 }
 
-/// Asks a broker for updates. Returns without a page when the broker should be asked once more.
+/// Polls a broker for updates. Returns no page if the request failed and should be retried.
 async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
     let mut own = cluster.table.subscribe();
     let known = cluster.read_copies(|copies| copies.position(broker));
@@ -121,7 +121,7 @@ async fn ask(cluster: &Cluster, broker: i32) -> (i32, Option<Page>) {
         .filter(|_| asked_at.elapsed() <= ANSWER_TIME_MAX)
         .and_then(|page| serde_json::from_slice(&page).ok());
     if page.is_none() {
-        // A new connection changes this broker's own table.
+        // A new connection changes this broker's own table, and so ends the delay early.
         drop(tokio::time::timeout(RETRY_DELAY, own.changed()).await);
     }
     (broker, page)

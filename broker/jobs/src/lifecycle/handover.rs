@@ -1,5 +1,5 @@
-//! Watches a version of a job until it has completed its handover phase, and tells the controller.
-//! The aggregator's `version/mod.rs` explains phases and steps.
+//! Waits until a job version has completed its handover phase, and reports that to the controller.
+//! The engine's `version/mod.rs` explains phases and steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,14 +31,14 @@ use crate::status::{JobState, JobStatus};
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const STEP_RETRY: Duration = Duration::from_millis(500);
 const LAST_STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A reset replaces earlier versions at once if they do not say for this long how far they are.
+/// A reset stops waiting for earlier versions that report no progress for this long.
 const EARLIER_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A reset waits at most this long, and for its idle timeout, to replace the newest results.
+/// A reset waits at most this long, plus the idle timeout, to replace the newest results.
 const REPLACING_PATIENCE: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// See the top of this file.
+/// The task that completes the handover phase of one version.
 pub struct HandoverTask {
     pub job: JobContext,
     pub spec: Arc<JobSpec>,
@@ -51,7 +51,7 @@ pub struct HandoverTask {
 }
 
 impl HandoverTask {
-    /// Runs until it is told to stop, which follows when the controller has taken the step.
+    /// Runs until it is stopped, which happens once the controller has committed the step.
     pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<(), JobError> {
         tokio::select! {
             biased;
@@ -60,13 +60,14 @@ impl HandoverTask {
             failed = self.keep_copies_current() => failed?,
             () = self.gaps().keep_stored() => {}
         }
-        // A paused job must show its marks. If this fails, its next start stores them.
+        // A paused job must show its loss marks. If storing them fails, its next start does it.
         drop(tokio::time::timeout(LAST_STORE_TIMEOUT, self.gaps().store()).await);
         Ok(())
     }
 
-    /// Returns only after an error. A reset that is under way writes the copies itself, and a
-    /// version that ends updates them as a part of its step.
+    /// Repeats revisions in the partitions that have a copy of a window; see `copies.rs`. Returns
+    /// only after an error. A reset in progress writes the copies itself, and an ending version
+    /// updates them as part of its step.
     async fn keep_copies_current(&self) -> Result<(), JobError> {
         if !self.spec.version.is_replacing_results()
             && self.spec.phase != HandoverPhase::End
@@ -91,7 +92,7 @@ impl HandoverTask {
         loop {
             let cluster = &*self.job.cluster;
             let taking = async {
-                // The version's ledgers go with its internal topic.
+                // Store the gaps first: the version's ledgers are deleted with its internal topic.
                 self.gaps().store().await?;
                 let step = step.clone();
                 cluster
@@ -138,8 +139,8 @@ impl HandoverTask {
                     return Ok(Step::Offsets(Offsets::default()));
                 }
             }
-            // A copy that has begun is completed. Otherwise a deposed broker could go on with it
-            // after the next version's.
+            // A copy of staged results that has begun must be completed. Otherwise a deposed leader
+            // could continue it after the next version's copy.
             HandoverPhase::End if self.is_copying() => self.replace().await?,
             HandoverPhase::Wait if self.spec.version.is_sweeping() => self.replace().await?,
             HandoverPhase::Run | HandoverPhase::Wait => std::future::pending().await,
@@ -150,7 +151,8 @@ impl HandoverTask {
                 return Ok(Step::Offsets(self.offsets(&self.states(|_| true).await?)));
             }
             HandoverPhase::Pass => {
-                // If all results of a group have one key, none may follow the next version's.
+                // If all results of a group share one key, none may be written after the next
+                // version's.
                 let next = end.filter(|_| !self.job.plan.keeps_latest_only());
                 let time_ms = next.map_or(last_result_ms, |cut| {
                     cut.first_result_ms.min(last_result_ms)
@@ -160,7 +162,8 @@ impl HandoverTask {
             HandoverPhase::Close => {
                 let plan = &self.job.plan;
                 let closed_at = last_result_ms.saturating_add(plan.allowed_lateness_ms);
-                // A join takes records that are behind the watermark by a part of its interval.
+                // A join still accepts records that are behind the watermark by a part of its
+                // interval.
                 let delay_ms = plan.result_delay_ms().saturating_add(flow_reach_ms(plan));
                 let is_closed = |watermark: i64| {
                     let has_dried_up = end.is_some_and(|cut| cut.is_new_stream)
@@ -206,7 +209,7 @@ impl HandoverTask {
 
     /// Waits until the version has processed the records that its sources have now.
     async fn read_to_ends(&self) -> Result<Vec<MergeState>, JobError> {
-        // Those of the last epoch would not show that this one has flushed.
+        // The source statuses of the previous epoch would not show that this epoch has flushed.
         self.links.status.update(|status| status.sources.clear());
         let mut ends = Vec::new();
         for source in self.sources() {
@@ -215,7 +218,7 @@ impl HandoverTask {
                 .job
                 .cluster
                 .reader(self.spec.inputs[input].topic.topic_id, partition);
-            // A partition without a leader must not hold up the job.
+            // A partition without a leader must not block the job.
             ends.push((source, log.offset_at(i64::MAX).await.unwrap_or(0)));
         }
         let has_read = |status: JobStatus| {
@@ -230,7 +233,7 @@ impl HandoverTask {
                 } else {
                     *end
                 };
-                // A task that waits at a limit has not applied all that was read.
+                // A task that is paused at a limit has not applied all that was read.
                 account.end_offset.saturating_sub(account.waiting) >= end.unsigned_abs()
             })
         };
@@ -240,8 +243,8 @@ impl HandoverTask {
         self.states(|_| true).await
     }
 
-    /// Waits a while for the version to get past the results of the earlier ones. Returns false if
-    /// it has replaced them all already.
+    /// Waits a limited time for this version to pass the results of the earlier ones. Returns false
+    /// if it has replaced them all already.
     async fn reach_stale_results(&self) -> Result<bool, JobError> {
         let Some(newest_ms) = self.newest_stale_ms().await? else {
             return Ok(false);
@@ -249,7 +252,7 @@ impl HandoverTask {
         self.reach_soon(newest_ms).await.map(|()| true)
     }
 
-    /// Waits a while for results that the earlier version may have emitted by the clock.
+    /// Waits a limited time for results that the earlier version may have emitted by the clock.
     async fn reach_soon(&self, time_ms: i64) -> Result<(), JobError> {
         let idle = Duration::from_millis(self.job.plan.idle_timeout_ms.unsigned_abs());
         let patience = REPLACING_PATIENCE
@@ -262,15 +265,15 @@ impl HandoverTask {
         reaching.await.unwrap_or(Ok(()))
     }
 
-    /// Waits until every merge task is in this epoch, has written its outputs, and is as wanted.
-    /// Returns the states of the first stage, which alone has offset ranges.
+    /// Waits until every merge task is in this epoch, has written its outputs, and satisfies
+    /// `is_wanted`. Returns the states of the first stage, which alone has offset ranges.
     async fn states(
         &self,
         is_wanted: impl Fn(&MergeState) -> bool,
     ) -> Result<Vec<MergeState>, JobError> {
         let first_stage = self.first_stage();
         let is_ready = |before: &[MergeState], state: &MergeState| {
-            // A task that waits at a limit answers although it has input left.
+            // A task that is paused at a limit responds although it has input left.
             let has_all = || {
                 let positions = before.iter().map(|it| it.source_position);
                 positions.take(first_stage).min() <= Some(state.source_position)
@@ -293,9 +296,9 @@ impl HandoverTask {
         later.start.unsigned_abs() as usize
     }
 
-    /// Waits until all results up to this time are written, at watermarks that suffice.
+    /// Waits until all results up to this time are written, and the watermarks satisfy `suffices`.
     async fn reach(&self, time_ms: i64, suffices: impl Fn(i64) -> bool) -> Result<(), JobError> {
-        // This may take hours, and the status is cheaper to ask than the tasks.
+        // This may take hours, and polling the status is cheaper than polling the tasks.
         loop {
             if time_ms < (self.job.config.clock)() {
                 self.links.derived_times.ask(0, time_ms);
@@ -337,7 +340,7 @@ impl HandoverTask {
             .all(|source| Some(self.covered(state, source)) >= self.scope.reads_to.of(source))
     }
 
-    /// No internal partition has a record at or after these offsets.
+    /// The source offsets at and after which no internal partition has applied a record.
     fn offsets(&self, states: &[MergeState]) -> Offsets {
         let (topic_ids, mut offsets) = (self.spec.input_ids(), Offsets::default());
         for (source, state) in self
@@ -356,7 +359,7 @@ impl HandoverTask {
 
     fn cut(&self, next: &StoredJob, states: &[MergeState]) -> Cut {
         let old = &*self.job.plan;
-        // Alert rules do not compile alone. Their cut does not depend on them.
+        // Alert rules do not compile without their source, but the cut does not depend on them.
         let new = catalogue::plan(next).unwrap_or_else(|| Arc::clone(&self.job.plan));
         let mut offsets = self.offsets(states);
         if let (Begin::Cut(own), 1..) = (&self.spec.version.begin, old.look_back_ms()) {
@@ -383,7 +386,7 @@ impl HandoverTask {
         };
         let mut cut = cut(old, &new, standing, (self.job.config.clock)());
         for (name, id) in old.source_topics().into_iter().zip(self.spec.input_ids()) {
-            // The old version goes on to answer for a topic that the new one does not read.
+            // The old version stays responsible for a topic that the new one does not read.
             if cut.time_ms.is_some() && !new.source_topics().contains(&name) {
                 cut.offsets.0.remove(&id);
             }
@@ -403,7 +406,8 @@ impl HandoverTask {
                     .filter(|watermark| *watermark > WATERMARK_MIN);
                 let after =
                     |bound_ms: i64| Some(watermark?.saturating_add(bound_ms).saturating_add(1));
-                // Another job's promises raise the watermark too, so its disorder is only a bound.
+                // An upstream job's progress raises the watermark too, so its disorder is only a
+                // bound.
                 let of_results = match self.spec.inputs.get(split_source(*source).0)?.time {
                     TimeSpec::Results {
                         disorder_ms: UNORDERED,
@@ -433,7 +437,8 @@ impl HandoverTask {
         of_watermarks.chain(of_panes).chain(state.newest_ms).max()
     }
 
-    /// Lets combine follow the earlier versions, until it has reached them or the sources' ends.
+    /// Keeps combine's watermark behind the earlier versions, until it has reached them or the ends
+    /// of the sources.
     async fn catch_up(&self) {
         // The windows that end before the time of a reset are left to the earlier versions.
         let theirs_to_ms = match self.spec.version.begin {
@@ -468,7 +473,8 @@ impl HandoverTask {
                 if earlier.reported_ms > reported_ms || (self.job.config.clock)() < wanted_ms {
                     (reported_ms, advanced_at) = (earlier.reported_ms, Instant::now());
                 }
-                // A version that is stuck will never write the windows before the first whole one.
+                // A stuck earlier version will never write the windows before the first complete
+                // one.
                 let is_stuck = advanced_at.elapsed() > IDLE_TIMEOUT_MAX + EARLIER_PATIENCE;
                 let needed_ms = if is_stuck { theirs_to_ms } else { wanted_ms };
                 if has_read && has_merged && earlier.reported_ms >= needed_ms {
@@ -512,10 +518,10 @@ impl HandoverTask {
     }
 }
 
-/// Says how far the versions before a reset are.
+/// The progress of the versions before a reset.
 struct Earlier {
-    /// No more results come up to this time.
+    /// They write no more results up to this time.
     complete_ms: i64,
-    /// All windows up to this time have been reported.
+    /// They have emitted all windows up to this time.
     reported_ms: i64,
 }

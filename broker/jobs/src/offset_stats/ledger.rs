@@ -1,6 +1,6 @@
 //! The ledger of a merge task: the sum of the offset counts of the batches that it has accepted.
 //!
-//! It follows from the internal log alone and is part of each checkpoint, like the task's state.
+//! Like the task's state, it is derived from the internal log alone and is part of each checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::{Losses, RecentCounts, count_reason};
 /// Without a bound, one missed record would mark all future windows of a job without `max_ahead`.
 const MARKED_AHEAD_MS_MAX: i64 = 3_600_000;
 
-/// By source partition.
+/// The offset counts of one merge task, by source partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger(pub(super) BTreeMap<i32, Entry>);
 
@@ -26,7 +26,7 @@ pub struct Ledger(pub(super) BTreeMap<i32, Entry>);
 #[serde(default)]
 pub(super) struct Entry {
     pub to_offset: i64,
-    /// All internal partitions count every record of their offsets here.
+    /// Every internal partition counts all records of its offsets here, not only its own share.
     #[serde(rename = "tally")]
     pub source_counts: SourceCounts,
     /// The sent records that this internal partition has found to be late, or could not evaluate.
@@ -52,8 +52,8 @@ impl Ledger {
             .max()
     }
 
-    /// The [`SourceCounts::newest_ms`] of each source partition, less the most by which a record
-    /// was ahead of the clock. So no cap at the clock has kept a watermark from this time.
+    /// The [`SourceCounts::newest_ms`] of each source partition, minus the furthest that a record
+    /// was ahead of the clock. So the watermark's cap at the clock is never below this time.
     pub fn newest_by_source(&self) -> Vec<(i32, i64)> {
         let newest = |(source, it): (&i32, &Entry)| {
             let ahead_ms = it.source_counts.disorder.ahead.map_or(0, |it| it.by_ms);
@@ -93,12 +93,12 @@ impl Ledger {
     }
 }
 
-/// Enters a batch into the ledger once the batch has given all its outputs.
+/// Adds each batch to the ledger once the batch has produced all its outputs.
 pub struct LedgerWriter {
     ledger: Ledger,
     pub losses: Losses,
     batch: Option<Batch>,
-    /// The merger's count of filtered results, as far as `losses` has it.
+    /// The merger's count of filtered results when it was last added to `losses`.
     filtered_results: u64,
     has_changed: bool,
 }
@@ -106,11 +106,12 @@ pub struct LedgerWriter {
 struct Batch {
     /// `None` for a batch of an earlier release.
     offset_counts: Option<OffsetCounts>,
-    /// A record may have several rows, and counts once.
+    /// The late and failed records, by source partition and offset. A record with several rows
+    /// counts once.
     troubles: BTreeMap<(i32, i64), Trouble>,
     /// The event times of the losses whose size is unknown.
     lost: Incomplete,
-    /// Before the batch, the windows after this time took records.
+    /// The windows after this time were open before the batch.
     late_at_ms: i64,
 }
 
@@ -123,8 +124,8 @@ enum Trouble {
 }
 
 impl LedgerWriter {
-    /// The first call of [`LedgerWriter::finish`] enters the offsets that the restored state has
-    /// and the ledger lacks, because an earlier release has written the checkpoint.
+    /// The first call of [`LedgerWriter::finish`] adds the offsets that the restored state has and
+    /// the ledger lacks, as in a checkpoint of an earlier release.
     pub fn new(ledger: Ledger) -> LedgerWriter {
         let mut ledger_writer = LedgerWriter {
             ledger,
@@ -164,7 +165,7 @@ impl LedgerWriter {
         let Some(batch) = self.batch.as_mut().filter(|it| it.offset_counts.is_some()) else {
             return;
         };
-        // Returns false if an earlier row has decided for the record.
+        // Returns false if an earlier row of the record has been counted.
         let mut note = |record: &SourceRecord, trouble| {
             let place = (record.source_partition, record.offset);
             let is_first = !batch.troubles.contains_key(&place);
@@ -192,13 +193,13 @@ impl LedgerWriter {
         }
     }
 
-    /// Takes the number of results that the merger has filtered since it was restored.
+    /// Records the number of results that the merger has filtered since it was restored.
     pub fn note_filtered_results(&mut self, count: u64) {
         let before = std::mem::replace(&mut self.filtered_results, count);
         self.losses.filtered.results += count.saturating_sub(before);
     }
 
-    /// Enters the losses of the batch that was written at `at_ms`. [`LedgerWriter::finish`] is
+    /// Adds the losses of the batch that was written at `at_ms`. Call [`LedgerWriter::finish`]
     /// next.
     pub fn enter_losses(&mut self, plan: &Plan, dropped: &Dropped, watermark_ms: i64, at_ms: i64) {
         let Some(Batch {
@@ -221,7 +222,7 @@ impl LedgerWriter {
             .iter()
             .filter(|(_, it)| it.missed.total() > 0)
         {
-            // The missed records lie between their neighbours, give or take the known disorder.
+            // The times of missed records lie between their neighbours', within the known disorder.
             let before = self
                 .ledger
                 .0
@@ -243,7 +244,8 @@ impl LedgerWriter {
                 from_ms,
                 next_ms.unwrap_or(at_ms).saturating_add(disorder_ms + 1),
             );
-            // Nobody has seen their event times, so any window that was open to them may lack one.
+            // The event times of missed records are unknown, so any window that was open may lack
+            // one.
             if !plan.writes_table() && !plan.event_time.follows_clock() {
                 let to_ms = at_ms.saturating_add(plan.max_ahead_ms.min(MARKED_AHEAD_MS_MAX));
                 lost.add(Loss::Indirect, late_at_ms.saturating_add(1).max(0), to_ms);
@@ -280,7 +282,7 @@ impl LedgerWriter {
         }
     }
 
-    /// Ends the batch, if there is one. `offset_ranges` are those of the merger now.
+    /// Ends the current batch, if any. `offset_ranges` are the merger's after that batch.
     pub fn finish(
         &mut self,
         offset_ranges: impl Iterator<Item = (i32, SourceRange)>,

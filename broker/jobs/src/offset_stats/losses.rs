@@ -1,6 +1,6 @@
-//! The account of a merge task's losses: the windows that lack records, why, and recent counts.
+//! Tracks a merge task's losses: the windows that lack records, the causes, and recent counts.
 //!
-//! Like the ledger, it follows from the internal log alone and is part of each checkpoint.
+//! Like the ledger, this is derived from the internal log alone and is part of each checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use streamgauge_engine::loss_meter::LossMeter;
 
 use super::reasons::Reasons;
 
-/// Records are recent for this long, and for the rest of their interval.
+/// Counts are recent for this long after the end of their interval.
 const RECENT_MS: i64 = 3_600_000;
 const INTERVAL_MS: i64 = 300_000;
 
-/// See the top of this file.
+/// The losses of one merge task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Losses {
@@ -26,10 +26,10 @@ pub struct Losses {
     /// The event time before which the job has no records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first_ms: Option<i64>,
-    /// The first task has the records that combine could not read. Each adds its own failures.
+    /// Unreadable records by reason. The first task has combine's, and each task its own failures.
     pub(super) reasons: Reasons,
     pub(super) filtered: Filtered,
-    /// By the end of an interval of the broker's clock.
+    /// The recent counts, by the end of their interval on the broker's clock.
     recent: Vec<(i64, RecentCounts)>,
     /// Computes `windows`. `None` in reports, and in the checkpoints of earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,7 +46,7 @@ pub struct Filtered {
     pub results: u64,
 }
 
-/// How many of some records were late.
+/// The number of late records among a total.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LateShare {
@@ -54,7 +54,7 @@ pub struct LateShare {
     pub records: u64,
 }
 
-/// The records of a recent period, and the lost ones among them.
+/// The record counts of a recent period, including the lost records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RecentCounts {
@@ -71,7 +71,7 @@ pub(crate) struct RecentCounts {
 }
 
 impl RecentCounts {
-    /// Adds merge's counts, and joins those of combine with this function.
+    /// Sums the counts of merge, and joins the counts of combine with `of_combine`.
     fn join(self, other: RecentCounts, of_combine: fn(u64, u64) -> u64) -> RecentCounts {
         RecentCounts {
             records: of_combine(self.records, other.records),
@@ -96,7 +96,7 @@ impl RecentCounts {
 }
 
 impl Losses {
-    /// The part that the job's leader needs.
+    /// The fields that the job leader needs.
     pub fn report(&self) -> Losses {
         Losses {
             windows: self.windows.clone(),
@@ -117,7 +117,7 @@ impl Losses {
 
     pub(super) fn count(&mut self, share: RecentCounts, at_ms: i64) {
         let end_ms = (at_ms - at_ms.rem_euclid(INTERVAL_MS)).saturating_add(INTERVAL_MS);
-        // Intervals in the future are those of a clock that has been set back.
+        // This also drops future intervals, which remain after the clock was set back.
         self.recent
             .retain(|(end, _)| end.abs_diff(end_ms) <= RECENT_MS.unsigned_abs());
         match self.recent.iter_mut().find(|(end, _)| *end == end_ms) {
@@ -132,7 +132,7 @@ impl Losses {
         Losses::recent_of(all, ends.max().unwrap_or(0))
     }
 
-    /// The counts of the last hour. Each task counts all records, and its own late ones.
+    /// The counts of the last hour. Each task counts all records, but only its own late ones.
     pub(super) fn recent_of(all: &BTreeMap<i32, Losses>, now_ms: i64) -> RecentCounts {
         let mut total = RecentCounts::default();
         for losses in all.values() {

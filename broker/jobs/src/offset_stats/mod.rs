@@ -24,7 +24,7 @@ pub(crate) use tracker::{OffsetTracker, Sent, missed_warning};
 pub struct Account {
     /// Offsets before the start of this version of the job.
     pub before_start: u64,
-    /// Records that the job's operators have taken, whether or not their windows have closed.
+    /// Records that the job's operators have applied, whether or not their windows have closed.
     pub processed: u64,
     pub filtered: u64,
     pub late: u64,
@@ -41,7 +41,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// The fields that add up to `end_offset`, with their names for people.
+    /// The fields that add up to `end_offset`, with their labels for `job describe`.
     pub fn lines(&self) -> Vec<(&'static str, u64)> {
         vec![
             ("before the job's start", self.before_start),

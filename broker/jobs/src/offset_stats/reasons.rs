@@ -17,7 +17,7 @@ pub struct UnreadableRecords {
     pub latest: RecordExample,
 }
 
-/// A source record that is in no result.
+/// An example of a late or unreadable source record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecordExample {
@@ -34,7 +34,7 @@ impl From<&BadRecord> for RecordExample {
         let value = record.value_bytes.map(|bytes| {
             let mut text = String::from_utf8_lossy(&record.value).into_owned();
             if bytes > record.value.len() {
-                // The cut may have gone through a character.
+                // The truncation may have split a UTF-8 character.
                 text.truncate(text.trim_end_matches(char::REPLACEMENT_CHARACTER).len());
                 text.push('…');
             }
@@ -49,7 +49,7 @@ impl From<&BadRecord> for RecordExample {
     }
 }
 
-/// Returns the reason under which the records are counted.
+/// Adds to the count of a reason. Returns the reason under which the records were counted.
 pub(crate) fn count_reason<'r>(
     known: &mut Reasons,
     reason: &'r str,

@@ -17,45 +17,46 @@ use super::{Account, Filtered, LateShare, Losses, Reasons, RecentCounts, count_r
 /// The most partitions that a warning names.
 const NAMED_MAX: usize = 3;
 
-/// What the job leader knows of the offsets of one version of a job.
+/// The job leader's view of the source offsets of one job version.
 #[derive(Debug, Default)]
 pub struct OffsetTracker {
     /// The id and the name of each input's topic.
     inputs: Vec<(Uuid, String)>,
-    /// By source partition.
+    /// The version's first offset in each source partition.
     start_offsets: BTreeMap<i32, i64>,
-    /// By internal partition.
+    /// The latest ledger of each internal partition.
     ledgers: BTreeMap<i32, Ledger>,
     losses: BTreeMap<i32, Losses>,
     /// The internal partitions after the first stage.
     later: Range<i32>,
-    /// For a job with later stages, by internal partition of the first.
+    /// The ledgers in transit through later stages, by internal partition of the first stage.
     passing: BTreeMap<i32, Passing>,
-    /// By source partition.
+    /// Combine's progress in each source partition.
     pub sent: BTreeMap<i32, Sent>,
-    /// As the metadata has them.
+    /// The job's gaps, as stored in the metadata.
     pub gaps: Arc<JobGaps>,
 }
 
-/// Earlier ledgers of a task of the first stage. Its records wait until they pass all stages.
+/// Earlier ledgers of a first-stage task. Its records count as waiting until they pass all stages.
 #[derive(Debug, Default)]
 struct Passing {
     passed: Ledger,
-    /// The next to pass. The latest ledger of a busy job is always ahead of the last stage.
+    /// The next ledger to pass. The latest one cannot serve: in a busy job it is always ahead of
+    /// the last stage.
     next: Option<Ledger>,
 }
 
-/// How far combine's last flush has brought a source partition.
+/// The offsets of a source partition that combine's last flush has sent.
 #[derive(Debug)]
 pub struct Sent {
     pub flushed_to: i64,
-    /// The end of the last offset range for each internal partition. A partition without rows gets
-    /// no batch at each flush.
+    /// The end of the last offset range for each internal partition. These differ, since a flush
+    /// may skip a partition without rows.
     pub covered_to: Vec<i64>,
 }
 
 impl OffsetTracker {
-    /// Forgets an earlier run, because the merge tasks are about to restore their ledgers.
+    /// Resets the tracker, because the merge tasks are about to restore their ledgers.
     pub fn open(
         &mut self,
         inputs: Vec<(Uuid, String)>,
@@ -75,7 +76,7 @@ impl OffsetTracker {
         self.ledgers.get(&internal_partition)
     }
 
-    /// Returns true if the ledger has missed more than the one before it.
+    /// Returns true if the ledger has more missed offsets than the previous one.
     pub fn set_ledger(&mut self, internal_partition: i32, ledger: Ledger) -> bool {
         let missed = ledger.missed();
         let before = self.ledgers.insert(internal_partition, ledger);
@@ -101,7 +102,7 @@ impl OffsetTracker {
         self.losses
             .values()
             .for_each(|it| all.overlay(&it.windows, Overlap::Sum));
-        // After a failover, a part of the sum must not replace a stored major loss.
+        // After a failover, the sum of only some tasks must not replace a stored major loss.
         if (0..self.later.end).any(|it| !self.losses.contains_key(&it)) {
             all.drop_minor();
         }
@@ -131,7 +132,7 @@ impl OffsetTracker {
     }
 
     /// The unreadable records of this version. A merge task can be ahead of the account, so the
-    /// counts are cut to its `total`. Dropped results are in no account.
+    /// counts are capped to the account's `total`. Dropped results are in no account.
     pub(crate) fn reasons(&self, mut total: u64) -> Reasons {
         let mut all = Vec::from_iter(self.losses.values().flat_map(|it| &it.reasons));
         all.sort_by_key(|(_, it)| it.latest.timestamp_ms);
@@ -159,8 +160,8 @@ impl OffsetTracker {
         Losses::recent_of(&self.losses, now_ms).late_share()
     }
 
-    /// Notes which ledgers the later stages have passed. `position_of` gives the source position of
-    /// an internal partition, once that has reported.
+    /// Advances to the ledgers that the later stages have passed. `position_of` gives the source
+    /// position of an internal partition, once that has reported one.
     pub fn settle(&mut self, position_of: impl Fn(i32) -> Option<u64>) {
         let Some(Some(reached)) = self.later.clone().map(position_of).min() else {
             return;
@@ -211,10 +212,10 @@ impl OffsetTracker {
             ..
         } = self.applied(source, &entries)?;
         let entries = || entries.iter().map(|(_, entry)| entry);
-        // After a crash, the records that one internal partition has may be gone for another.
+        // After a crash, records that one internal partition has applied may be missed by another.
         let behind = entries().filter(|entry| entry.source_counts.missed_to <= to_offset);
         let missed = behind.map(|entry| entry.source_counts.missed.total()).max();
-        // Each line takes its offsets from those that are left, so that no line counts one twice.
+        // Each count is taken from the remaining offsets, so that no offset is counted twice.
         let mut left = distance(start_offset, to_offset);
         let mut take = |count: u64| {
             let taken = count.min(left);
@@ -252,7 +253,8 @@ impl OffsetTracker {
         })
     }
 
-    /// The furthest entry below whose offset no internal partition has records left to apply.
+    /// The entry with the highest offset below which every internal partition has applied all
+    /// records.
     fn applied(&self, source: i32, entries: &[(i32, Entry)]) -> Option<Entry> {
         let sent = self.sent.get(&source);
         let complete_to = entries.iter().map(|(partition, entry)| {
@@ -268,7 +270,7 @@ impl OffsetTracker {
         complete.map(|(_, it)| *it).max_by_key(|it| it.to_offset)
     }
 
-    /// All that this version has missed; `None` if that is nothing.
+    /// The missed offsets of this version, as a change of the job's gaps; `None` if there are none.
     pub fn report(&self, version: u32) -> Option<JobGapChange> {
         let mut most: BTreeMap<i32, (Missed, i64)> = BTreeMap::new();
         let entries = self.ledgers.values().flat_map(|ledger| &ledger.0);
@@ -309,7 +311,7 @@ pub fn missed_warning(job: &str, gaps: &JobGaps, may_reset: bool) -> Option<Warn
     }));
     let more = gaps.open().count().saturating_sub(NAMED_MAX);
     places.extend((more > 0).then(|| format!("and others in {more} more partitions")));
-    // A reset reads what the source still has, which repairs nothing but a changelog's rows.
+    // A reset reads only what the source still has, so it can repair only a changelog's rows.
     let is_of_tombstones = |gap: &MissedInput| gap.missed.of(Cause::Tombstones) > 0;
     let repair = match may_reset && gaps.open().any(is_of_tombstones) {
         true => format!("To repair the rows: streamgauge job reset {job} --from earliest"),

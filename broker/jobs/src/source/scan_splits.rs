@@ -1,4 +1,4 @@
-//! Reads the event times of a split of a source partition.
+//! Reads the event times of one split of a source partition, for a time scan.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub async fn read_split(
             .await
             .map_err(|error| unreadable(&error))?
         {
-            // The task holds no memory now, so it may wait.
+            // The task holds no working memory now, so waiting for some cannot deadlock.
             let reserved = BUDGET.reserve(bytes).await;
             drop(reserved.map_err(|error| unreadable(&error))?);
             split = before.clone();
@@ -39,7 +39,7 @@ pub async fn read_split(
     Ok(split)
 }
 
-/// Adds a batch to a split. Returns the working memory that it needs, if that is not free now.
+/// Adds a batch to a split. If too little working memory is free, returns the bytes that it needs.
 async fn add(
     plan: &Plan,
     source: i32,
@@ -54,7 +54,7 @@ async fn add(
         match plan.reserve_for_copies(source, &piece, held_bytes) {
             Ok(_copies) => split.add(plan, &piece),
             Err(Shortage::Busy { bytes, .. }) => return Ok(Some(held_bytes + bytes)),
-            // The records of such a piece are unreadable.
+            // The records of a piece that exceeds the whole budget count as unreadable.
             Err(Shortage::TooLarge { .. }) => {}
             Err(error) => return Err(error.to_string()),
         }

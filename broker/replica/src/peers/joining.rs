@@ -1,7 +1,7 @@
-//! The connections of a broker that does not take part in a cluster yet, such as one whose data
+//! The connections of a broker that is not a member of a cluster yet, such as one whose data
 //! directory is empty.
 //!
-//! Such a joining peer says hello with [`DIRECTORY_ID`]. It may send one request on a connection,
+//! A joining peer sends [`DIRECTORY_ID`] in its handshake. It may send one request per connection,
 //! and no Raft messages. It accepts no connections, so the other brokers count it as down.
 
 use std::time::Duration;
@@ -19,13 +19,13 @@ use super::frame::{Answer, Frame};
 use super::handshake::{Hello, Identity, Protocol, Received, Verdict};
 use super::{Inbox, Limits};
 
-/// The directory id of all joining peers, which no directory has.
+/// The reserved directory id of all joining peers.
 pub const DIRECTORY_ID: Uuid = Uuid::max();
 
-/// Pause after a connection could not be accepted.
+/// The retry interval after a failed `accept`.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// A broker that has not opened its data.
+/// A broker that has not opened its data directory yet.
 pub struct JoiningPeer<'a> {
     identity: Identity,
     tls: Option<&'a PeerTls>,
@@ -38,7 +38,7 @@ pub enum Response {
     Answered(Bytes),
     /// The other broker is a joining peer too, or its settings contradict this one's.
     Refused(String),
-    /// A release from before there were joining peers knows the joining peer's node id.
+    /// The other broker knows the node id, and runs a release without support for joining peers.
     Disowned(String),
 }
 
@@ -93,7 +93,7 @@ impl<'a> JoiningPeer<'a> {
         }
     }
 
-    /// Refuses the next connection. Returns the broker that has dialled, if it has said hello.
+    /// Refuses the next connection. Returns the dialling broker, if it has sent a handshake.
     pub async fn refuse_next(&self, listener: &TcpListener) -> Option<Identity> {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_RETRY).await;

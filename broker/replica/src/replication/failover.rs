@@ -1,30 +1,31 @@
-//! When a leader lets the witness stand in for a replica (Lamport and Massa, "Cheap Paxos").
+//! Decides when a leader uses the witness in place of an unavailable replica (Lamport and Massa,
+//! "Cheap Paxos").
 //!
 //! A witness refuses its vote to a replica that lacks an entry which the witness has acknowledged,
-//! and cannot supply that entry. If the leader died then, nobody could be elected. So the witness
-//! hears only of entries that all replicas have on disk, the leader included, except replicas that
-//! are *away*. A replica counts as in sync only if the witness would elect it.
+//! and it cannot supply that entry. If the leader died then, no replica could be elected. So the
+//! witness is asked to acknowledge only entries that all replicas have on disk, the leader
+//! included, except unavailable (*away*) ones. A replica is in sync only if the witness would elect
+//! it.
 //!
-//! While nobody is away, the witness hears of one entry in each term. So it does not elect a
-//! replica whose directory somebody has removed.
+//! While all replicas are available, the witness acknowledges one entry in each term. So it does
+//! not elect a replica whose directory was removed.
 //!
-//! These rules keep a partition available. Raft is safe whatever the witness is told, and when.
+//! These rules are for availability. Raft is safe whatever the witness acknowledges, and whenever.
 
-/// A replica is overdue after so many ticks without a message.
+/// A replica is overdue after this many ticks without a message.
 const SILENCE_TICKS_MAX: u64 = 20;
 
-/// A replica is overdue after so many ticks in which it takes no entry, as on a full disk.
+/// A replica is overdue after this many ticks without appending an entry, as on a full disk.
 const STALL_TICKS_MAX: u64 = 30;
 
-/// A replica is overdue if it is so many ticks behind: Kafka's `replica.lag.time.max.ms`.
+/// A replica is overdue if it lags by this many ticks: Kafka's `replica.lag.time.max.ms`.
 const LAG_TICKS_MAX: u64 = 300;
 
-/// A new leader waits for so many ticks until a replica has caught up. So does a leader for a
-/// replica that returns.
+/// How long a leader waits for a replica to catch up, after an election or the replica's return.
 const CATCH_UP_TICKS_MAX: u64 = 20;
 
-/// A replica returns once it is at most so many ticks behind. Commits wait for it from then on.
-/// Under steady writes, it might otherwise never draw level with the witness.
+/// A replica is available again once it lags by at most this many ticks, and commits then wait for
+/// it. Under steady writes, it might otherwise never catch up with the witness.
 const NEAR_TICKS_MAX: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +33,8 @@ enum Standing {
     /// Commits wait for the replica, which has yet to catch up.
     CatchingUp,
     Steady,
-    /// The leader may be the one that is cut off. It has to hear from the witness first.
+    /// The leader itself may be cut off, so it needs a message from the witness before it fails
+    /// over.
     Overdue {
         is_confirmed: bool,
     },
@@ -45,7 +47,7 @@ struct Replica {
     raft_id: u64,
     standing: Standing,
     silent_ticks: u64,
-    /// The last entry that the replica holds, and for how long it has not taken the next one.
+    /// The replica's last entry. The next field counts the ticks in which this has not advanced.
     matched: u64,
     stalled_ticks: u64,
     /// The entry that was the leader's last one `goal_ticks` ago; `None` when a term begins.
@@ -53,7 +55,7 @@ struct Replica {
     goal_ticks: u64,
 }
 
-/// A replica's knowledge of the other replicas, in a group with a witness.
+/// The availability of the other replicas, in a group with a witness.
 #[derive(Debug, Default)]
 pub struct WitnessFailover {
     replicas: Vec<Replica>,
@@ -62,7 +64,7 @@ pub struct WitnessFailover {
 }
 
 impl WitnessFailover {
-    /// Called when term or role change. A new leader remembers only who has fallen silent.
+    /// Called when the term or role changes. A new leader remembers only which replicas are silent.
     pub fn begin_term(&mut self) {
         self.asked = 0;
         for replica in &mut self.replicas {
@@ -85,7 +87,8 @@ impl WitnessFailover {
         }
     }
 
-    /// Called once a tick on a leader whose log ends at `last`.
+    /// Updates the standing of each replica. Called once a tick on a leader whose log ends at
+    /// `last`.
     pub fn assess(&mut self, last: u64, matched: impl Fn(u64) -> u64) {
         for replica in &mut self.replicas {
             replica.assess(matched(replica.raft_id), last);
@@ -106,20 +109,20 @@ impl WitnessFailover {
         }
     }
 
-    /// The connection to that replica is lost.
+    /// Marks a replica as silent, because its connection is lost.
     pub fn lost(&mut self, raft_id: u64) {
         if let Some(replica) = self.find(raft_id) {
             replica.silent_ticks = u64::MAX;
         }
     }
 
-    /// Whether a sign of life from the witness is awaited.
+    /// True if a failover waits for a message from the witness.
     pub fn is_in_doubt(&self) -> bool {
         let is_overdue = |replica: &Replica| matches!(replica.standing, Standing::Overdue { .. });
         self.replicas.iter().any(is_overdue)
     }
 
-    /// Moves [`Self::asked`] as far as the rules allow, and returns whether it has moved. `held`
+    /// Advances [`Self::asked`] as far as the rules allow, and returns whether it has moved. `held`
     /// has the last durable entry of each voter with records, and `term_start` is the leader's
     /// first entry.
     pub fn advance(&mut self, held: impl Iterator<Item = (u64, u64)>, term_start: u64) -> bool {
@@ -140,8 +143,7 @@ impl WitnessFailover {
         self.asked
     }
 
-    /// Whether a witness does not stand in the way if that replica has to take over. Only
-    /// [`Self::assess`] ends this.
+    /// True if the witness would vote for that replica. Only [`Self::assess`] can make this false.
     pub fn is_electable(&self, raft_id: u64, matched: u64) -> bool {
         let mut known = self.replicas.iter().filter(|it| it.raft_id == raft_id);
         known.all(|replica| !replica.is_away() && matched >= self.asked)
@@ -206,7 +208,7 @@ mod tests {
     use super::*;
 
     const OTHER: u64 = 2;
-    /// The witness hears of this entry when the term begins.
+    /// The entry that the witness acknowledges when the term begins.
     const FIRST_ASKED: u64 = 10;
 
     /// A leader that writes ten entries in each tick, and has synced all but the last.
@@ -218,7 +220,7 @@ mod tests {
     }
 
     impl Leader {
-        /// Lets ticks pass in which the witness and the other replica are heard.
+        /// Runs ticks in which both the witness and the other replica respond.
         fn run(&mut self, ticks: u64, holds: impl Fn(&Self) -> u64) {
             for _ in 0..ticks {
                 self.matched = holds(self);

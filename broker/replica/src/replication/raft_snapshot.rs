@@ -1,6 +1,6 @@
-//! The message that tells a replica where to begin its log, because the leader no longer has the
-//! entries that would follow the replica's own. It also carries what is known of the producers. It
-//! is the data of Raft's snapshot message.
+//! The payload of Raft's snapshot message. A leader sends it when it no longer has the entries that
+//! follow a replica's log. It has no records: only the position at which the replica restarts its
+//! log, and the producer state.
 //!
 //! ```text
 //! version u8 = 2 | offset after the snapshot's entry i64 | log start offset i64 |
@@ -26,7 +26,7 @@ const VERSION: u8 = 2;
 const TIERED_VERSION: u8 = 3;
 const FIXED_BYTES: usize = 1 + 5 * 8;
 
-/// Where a replica is to begin.
+/// The position and state with which a replica restarts its log.
 #[derive(Debug, Clone)]
 pub struct RaftSnapshot {
     pub start: LogStart,
@@ -40,7 +40,7 @@ pub struct RaftSnapshot {
     pub remote: Option<RemoteLog>,
 }
 
-/// Why such a message is not usable.
+/// Why a snapshot's payload cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftSnapshotError {
     #[error("the leader's place to begin is not readable")]
@@ -49,7 +49,7 @@ pub enum RaftSnapshotError {
     Producers(#[from] SnapshotError),
 }
 
-/// Encodes the message's data for the log as it is now.
+/// Encodes the payload for the current state of the log.
 pub fn encode(log: &Log, membership: &Membership) -> Result<Vec<u8>, StorageError> {
     let start = log.start();
     let (producers_offset, producers) = match log.newest_producer_snapshot()? {
@@ -73,7 +73,7 @@ pub fn encode(log: &Log, membership: &Membership) -> Result<Vec<u8>, StorageErro
 }
 
 impl RaftSnapshot {
-    /// Reads the message's data. `index` and `term` come from the snapshot's metadata.
+    /// Decodes the payload. `index` and `term` come from the snapshot's metadata.
     pub fn decode(
         index: RaftIndex,
         term: Term,

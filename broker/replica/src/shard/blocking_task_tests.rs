@@ -1,6 +1,6 @@
-//! The shard leaves slow work to its effects, and other partitions go on meanwhile.
+//! The shard hands slow work to other threads as effects, and serves other partitions meanwhile.
 //!
-//! The disk of these tests fails every sync that the shard tries itself.
+//! The disk of these tests fails every sync on the shard's own thread.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl Rig {
         self.disk.set_faults(Faults::default());
     }
 
-    /// Runs the chosen effects, also those that follow from them. Returns how many there were.
+    /// Runs the chosen effects, including those that they cause. Returns their number.
     fn run(&mut self, is_chosen: impl Fn(&Effect) -> bool) -> usize {
         let mut count = 0;
         while let Some(at) = self.effects.iter().position(&is_chosen) {
@@ -331,8 +331,8 @@ fn a_shard_closes_when_its_effects_have_ended() {
     assert_eq!(answers.each_mut().map(offset), [0, 1].map(Some));
 }
 
-/// Lets a tick pass for these brokers, with one exchange of messages. Returns the number of reads
-/// for followers, and the bytes of entries that broker 2 has got.
+/// Runs one tick on these brokers, with one exchange of messages. Returns the number of reads for
+/// followers, and the bytes of entries that broker 2 has received.
 fn exchange(rigs: &mut [Rig]) -> (usize, usize) {
     (0..rigs.len()).fold((0, 0), |(reads, bytes), from| {
         rigs[from].give(Event::Tick);
@@ -380,8 +380,7 @@ fn a_broker_that_returns_gets_its_backlog_from_blocking_tasks_and_a_little_at_a_
     );
 }
 
-/// Three brokers, of which the third has missed many small batches of each partition. Nobody has
-/// written for a while.
+/// Three idle brokers, of which the third has missed many small batches of each partition.
 fn with_backlog(partitions: u32) -> [Rig; 3] {
     let mut rigs =
         [0, 1, 2].map(|broker| Rig::start(SimDisk::new(), broker, &[0, 1, 2], partitions));
@@ -463,7 +462,7 @@ fn a_shard_says_when_its_backlog_goes_on_after_a_pause() {
 #[test]
 fn a_vote_waits_for_the_sync_of_the_saved_states() {
     let mut rigs = [0, 1].map(|broker| Rig::start(SimDisk::new(), broker, &[0, 1], 1));
-    // This is the pre-vote.
+    // This exchange carries the pre-vote.
     exchange(&mut rigs);
     let [candidate, voter] = &mut rigs;
     candidate.run(|_| true);

@@ -15,10 +15,10 @@ use super::plan;
 use super::throttle::{RATES, elements};
 
 pub(super) struct ClusterState {
-    /// All that are registered.
+    /// All registered brokers, including those that are down.
     pub brokers: BTreeMap<i32, BrokerState>,
     pub partitions: BTreeMap<TopicPartition, PartitionState>,
-    /// The dynamic defaults that these commands use.
+    /// The cluster-wide dynamic configs that the reassignment commands use.
     pub defaults: ConfigMap,
 }
 
@@ -26,13 +26,13 @@ pub(super) struct ClusterState {
 pub(super) struct BrokerState {
     pub rack: Option<String>,
     pub is_up: bool,
-    /// The size and the free space of its disk, if known.
+    /// The size and the free space of the broker's disk, if known.
     disk: Option<(u64, u64)>,
     sizes: HashMap<TopicPartition, u64>,
 }
 
 pub(super) struct PartitionState {
-    /// For a partition that is being reassigned, the target.
+    /// The replicas. During a reassignment, the target replicas.
     pub replicas: Vec<i32>,
     pub leader: Option<i32>,
     pub reassignment: Option<Reassignment>,
@@ -47,10 +47,10 @@ pub(super) struct Reassignment {
 
 impl ClusterState {
     pub async fn take(client: &mut Client) -> Result<ClusterState, ClientError> {
-        // Finds the current controller.
+        // This request refreshes the client's address of the controller.
         client.metadata(Some(&[])).await?;
-        // A partition lists extra replicas while it moves. So it counts as moving if it does so
-        // before or after the metadata is read.
+        // A partition lists extra replicas during a reassignment. So it counts as moving if it has
+        // a reassignment either before or after the metadata is read.
         let mut moving = reassignments(client).await?;
         let request = MetadataRequest::default().with_topics(None);
         let metadata = client.call_controller(&request, 12).await?;
@@ -86,7 +86,7 @@ impl ClusterState {
         Ok(cluster)
     }
 
-    /// Metadata silently leaves out the topics that the caller may not describe.
+    /// Fails if the metadata is incomplete: it omits the topics that the caller may not describe.
     async fn check_complete(&self, client: &mut Client) -> Result<(), ClientError> {
         let stored = self.brokers.values().flat_map(|it| it.sizes.keys());
         let missing = stored.filter(|id| !self.partitions.contains_key(id));
@@ -132,7 +132,7 @@ impl ClusterState {
         needs.saturating_sub(has.copied().unwrap_or(0))
     }
 
-    /// The brokers, with the room that is left when all reassignments are complete.
+    /// The brokers, each with the disk space that is left when all reassignments are complete.
     pub fn plan_brokers(&self, free_percent_min: u8) -> Vec<plan::Broker> {
         let mut pending = BTreeMap::<i32, u64>::new();
         for (id, partition) in &self.partitions {

@@ -1,4 +1,4 @@
-//! A request to the HTTP API.
+//! A request to the HTTP API, whether it arrives over HTTP, in a Kafka request or from a peer.
 
 use bytes::Bytes;
 use hyper::Method;
@@ -8,29 +8,29 @@ use streamgauge_engine::plan::read_timestamp;
 
 use super::Problem;
 
-/// For whom a broker is to answer.
+/// Whether a response covers the cluster or only this broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Scope {
     #[default]
     Cluster,
-    /// Another broker asks, and puts the answers of all brokers together.
+    /// Another broker is the caller, and merges the responses of all brokers.
     Broker,
 }
 
-/// A request without the rest of HTTP.
+/// The method, path, parameters and body of a request, without HTTP's headers.
 #[derive(Debug, Clone)]
 pub struct ApiRequest {
     pub method: Method,
-    /// The parts of the path, decoded.
+    /// The segments of the path, percent-decoded.
     pub path: Vec<String>,
-    /// In the order of the query.
+    /// The query parameters, in their order in the URL.
     pub parameters: Vec<(String, String)>,
     pub body: Bytes,
     pub scope: Scope,
     target: String,
 }
 
-/// A request as brokers send it to each other.
+/// The form in which a broker forwards a request to another.
 #[derive(Debug, Serialize, Deserialize)]
 struct Sent {
     method: String,
@@ -39,7 +39,7 @@ struct Sent {
 }
 
 impl ApiRequest {
-    /// `target` is path and query, as in a request line.
+    /// `target` is the path and query, as in an HTTP request line.
     pub fn new(method: &str, target: &str, body: Bytes) -> Result<ApiRequest, Problem> {
         let method = Method::from_bytes(method.as_bytes())
             .map_err(|_| Problem::bad_request("the HTTP method is invalid"))?;
@@ -69,7 +69,7 @@ impl ApiRequest {
             && matches!(&self.path[..], [api, topics, _, last] if [api, topics, last] == ["api", "topics", "import"])
     }
 
-    /// True if the body has alerts. In version 1, a POST with a form or nothing asks for them.
+    /// True if the body has alerts. In API version 1, a POST with a form or no body lists them.
     pub(crate) fn posts_alerts(&self) -> bool {
         let has_alerts = || {
             self.body.trim_ascii_start().starts_with(b"[")
@@ -80,14 +80,14 @@ impl ApiRequest {
                 || self.path == ["api", "v1", "alerts"] && has_alerts())
     }
 
-    /// The first parameter of a name.
+    /// The value of the first parameter with this name.
     pub fn parameter(&self, name: &str) -> Option<&str> {
         let mut parameters = self.parameters.iter();
         let (_, value) = parameters.find(|(other, _)| other == name)?;
         Some(value)
     }
 
-    /// A parameter that must be a number if it is there.
+    /// An optional parameter that must be a number.
     pub fn number(&self, name: &str) -> Result<Option<i64>, Problem> {
         let value = self.parameter(name).filter(|value| !value.is_empty());
         let read = |value: &str| {
@@ -97,8 +97,8 @@ impl ApiRequest {
         value.map(read).transpose()
     }
 
-    /// A parameter that must be a time if it is there: milliseconds since the epoch, or ISO-8601
-    /// text. Zero and negative numbers count from `now_ms`.
+    /// An optional parameter that must be a time: milliseconds since the epoch, or ISO-8601 text.
+    /// Zero and negative numbers count from `now_ms`.
     pub fn time(&self, name: &str, now_ms: i64) -> Result<Option<i64>, Problem> {
         let Some(value) = self.parameter(name).filter(|value| !value.is_empty()) else {
             return Ok(None);

@@ -1,15 +1,14 @@
-//! Evaluates the windows of one group, one after the other, and says what has changed.
+//! Evaluates the alert rules on the windows of one group, in order, and emits the state changes.
 //!
-//! A result may be revised after it was evaluated. So the evaluator keeps what the rules said of
-//! the windows that can still change. When a revised result comes, it goes through these windows
-//! once more. If the alert is in another state then than was last said, the evaluator says so. An
-//! alert that should have fired and is over already is told as well, as long as none is up. What
-//! was said of earlier windows is not taken back.
+//! A result may be revised after its evaluation. So the evaluator keeps the verdicts of the windows
+//! that can still change, and replays them when a revision arrives. If an alert's state then
+//! differs from the last reported one, it emits the difference. It also reports an alert that
+//! should have fired and has ended already, unless one is firing. Records that were emitted for
+//! earlier windows are not retracted.
 //!
-//! In a long silence, the rules mostly say the same of each window. Then the evaluator goes at once
-//! to the next window of which there is something to say. After `forget_after`, it forgets the
-//! group, unless an alert fires on the silence itself. That one stays until the group has a result
-//! again.
+//! During a long silence, most windows have the same verdicts, so the evaluator skips to the next
+//! window that emits a record. After `forget_after` it forgets the group, unless an alert fires on
+//! the silence itself. That alert stays until the group has a result again.
 
 use super::baseline::{Baseline, Forecast};
 use super::change::{DATA_STOPPED, State};
@@ -23,31 +22,30 @@ use crate::types::codec::{CodecError, Reader, put_bool, put_signed, put_unsigned
 use crate::windowing::partial::LossMark;
 use crate::windowing::window::{Window, WindowAssigner};
 
-/// While an alert is up, it is said again after this time, so that nobody misses it who begins to
-/// read later.
+/// A firing alert is emitted again at this interval, for consumers that start reading later.
 const REMIND_AFTER_MS: i64 = 3_600_000;
 
-/// How many windows are looked at, at most, when a group turns out to be older than was known.
+/// The most windows that are evaluated when a result precedes the group's first known window.
 const EARLIER_MAX: usize = 1_000;
 
-/// A record that the evaluator has to say.
+/// An alert state change to emit, as a record of the alert topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertRecord {
-    /// The window that has caused it.
+    /// The window whose evaluation caused the change.
     pub window: Window,
     pub key: Vec<u8>,
     pub value: Vec<u8>,
 }
 
-/// See the top of this file.
+/// The state of all rules' alerts for one group.
 #[derive(Debug, Default)]
 pub struct RuleEvaluator {
     /// Windows that end by this time have been evaluated; `None` before the first one.
     evaluated_to: Option<i64>,
     /// The end of the last window with a result.
     seen_to: i64,
-    /// Set while the group is silent and no alert can come of that. Its windows are then not
-    /// evaluated until it has a result again. They count as if the rules had said this of them.
+    /// Set while the group is silent and the silence cannot raise an alert. Its windows are then
+    /// skipped until the next result, and count as having these verdicts.
     asleep: Option<Verdicts>,
     history: History,
     /// Windows that end by this time are not evaluated again. Other rules have evaluated them, or
@@ -63,24 +61,24 @@ pub struct RuleEvaluator {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Alert {
-    /// Before the first window of the history.
+    /// The state before the first window of the history.
     settled: AlertState,
     pub now: AlertState,
-    /// As it was last said.
+    /// The state in the last emitted record.
     reported: AlertState,
     reported_at_ms: i64,
-    /// For rules about anomalies.
+    /// The learned baseline, for an anomaly rule.
     baseline: Option<Box<Baseline>>,
 }
 
 impl RuleEvaluator {
-    /// The window to be evaluated next if no result comes for it. `None` if the group is not known,
-    /// or has been silent for so long that it is forgotten.
+    /// The window to evaluate next if no result arrives for it. `None` if the group is unknown, or
+    /// has been silent for so long that it is forgotten.
     pub fn next_silent(&self, rules: &Rules) -> Option<Window> {
         let window = rules.windows.next_ending_after(self.evaluated_to?)?;
         let is_due = match (window.start() < self.known_to(rules), self.asleep) {
             (true, asleep) => asleep.is_none(),
-            // Other rules have taken over, and may end the alert.
+            // The rules have changed, and the new ones may end the alert.
             (false, None) => self.has_firing(),
             (false, Some(_)) => self.has_firing() && !rules.keep_silence_at(window.end()),
         };
@@ -103,11 +101,11 @@ impl RuleEvaluator {
         heard_to.saturating_add(rules.forget_after_ms)
     }
 
-    /// Evaluates a window that is over. `result` is the group's latest result in it, as JSON. The
-    /// windows come in order, and then those again of which the result is revised.
+    /// Evaluates a closed window. `result` is the group's latest result in it, as JSON. Windows
+    /// must come in order, except that a window comes again when its result is revised.
     ///
-    /// Up to `silent_to_ms`, all windows are over, and the group has no further results. So the
-    /// evaluator may go on to the next one of these of which there is something to say.
+    /// All windows up to `silent_to_ms` are closed and have no result of this group. So the
+    /// evaluator may skip to the next of them that emits a record.
     pub fn evaluate(
         &mut self,
         rules: &Rules,
@@ -120,7 +118,7 @@ impl RuleEvaluator {
         self.evaluate_with((rules, None), group, window, result, silent_to_ms, emitted);
     }
 
-    /// Like [`RuleEvaluator::evaluate`], and keeps the alerts of a group that the rules cannot see.
+    /// Like [`RuleEvaluator::evaluate`], but keeps the alerts of a group whose records were lost.
     pub(crate) fn evaluate_with(
         &mut self,
         (rules, losses): (&Rules, Option<&LossMark>),
@@ -150,7 +148,8 @@ impl RuleEvaluator {
             &forecasts,
             |context, verdicts| {
                 let mut verdicts = self.for_phases(rules, verdicts);
-                // Sessions and single rows come at any time, so none of them is missing.
+                // Sessions and single rows have no fixed times, so none of them can count as
+                // missing.
                 if let Some(losses) = losses
                     .filter(|_| window.end() >= self.seen_to && !rules.source.window.is_session())
                 {
@@ -183,12 +182,12 @@ impl RuleEvaluator {
         self.fixed_to.is_some() || self.history.runs().any(|(_, it)| it != it.without_holds())
     }
 
-    /// The verdicts on a window that has been evaluated.
+    /// The verdicts of a window that has been evaluated.
     pub(super) fn verdicts(&self, window: Window) -> Verdicts {
         self.history.verdicts(window)
     }
 
-    /// The verdicts that [`RuleEvaluator::evaluate`] would reach.
+    /// The verdicts that [`RuleEvaluator::evaluate`] would reach, without changing any state.
     pub(super) fn preview(
         &self,
         rules: &Rules,
@@ -214,7 +213,7 @@ impl RuleEvaluator {
         verdicts
     }
 
-    /// Fires the alerts that an early result of the next window decides already.
+    /// Fires the alerts that an early result of the next window is enough to decide.
     pub(crate) fn fire_early(
         &mut self,
         rules: &Rules,
@@ -263,7 +262,7 @@ impl RuleEvaluator {
         self.changed_by(rules, window, verdicts).next().is_some()
     }
 
-    /// True if they would raise an alert whose condition holds without any records too.
+    /// True if these verdicts would raise an alert whose condition also holds for an empty window.
     pub(super) fn would_raise_if_empty(
         &self,
         rules: &Rules,
@@ -276,7 +275,7 @@ impl RuleEvaluator {
             .any(|at| holds(verdicts, at) && holds(self.preview(rules, group, window, None), at))
     }
 
-    /// The positions of the rules whose alerts would change their phase.
+    /// The indexes of the rules whose alerts would change their phase.
     fn changed_by(
         &self,
         rules: &Rules,
@@ -290,13 +289,13 @@ impl RuleEvaluator {
         })
     }
 
-    /// Takes back the verdicts on a window after the last result, and on all later windows. The
-    /// next evaluation reports the difference.
+    /// Discards the verdicts of a window after the last result, and of all later windows. The next
+    /// evaluation reports the difference.
     pub(super) fn withdraw_silence(&mut self, rules: &Rules, from: Window) {
         if !self.has_evaluated(from) {
             return;
         }
-        // Settled verdicts cannot be taken back, but the group must be evaluated from here on.
+        // Settled verdicts cannot be discarded, but the group must be evaluated from here on.
         self.fixed_to = self.fixed_to.map(|it| it.min(from.start()));
         self.history.truncate(from.start());
         (self.evaluated_to, self.asleep) = (Some(from.start()), None);
@@ -305,19 +304,19 @@ impl RuleEvaluator {
         }
     }
 
-    /// Leaves the alerts as they are through the empty windows before the next result.
+    /// Leaves the alerts unchanged through the empty windows before the next result.
     pub(super) fn skip_silence(&mut self) {
         self.asleep = Some(Verdicts::UNKNOWN);
     }
 
-    /// True if the alert of a rule is pending or up.
+    /// True if the alert of a rule is pending, firing or recovering.
     pub(super) fn is_active(&self, rule: usize) -> bool {
         self.alerts
             .get(rule)
             .is_some_and(|it| it.now.phase != Phase::Inactive)
     }
 
-    /// True if a rule could not be evaluated on the result that was evaluated last, once.
+    /// True if a rule failed on the last evaluated result. Clears that flag.
     pub fn take_failure(&mut self) -> bool {
         std::mem::take(&mut self.has_failed)
     }
@@ -354,14 +353,13 @@ impl RuleEvaluator {
         }
     }
 
-    /// Passes the next windows, which have no results, up to the first one of which there is
-    /// something to say. The rules say the same of each.
+    /// Skips empty windows, which all have these verdicts, up to the first that emits a record.
     fn pass_silence(&mut self, rules: &Rules, verdicts: Verdicts, to_ms: i64) {
         let Some(from_ms) = self.evaluated_to else {
             return;
         };
         let windows = &rules.windows;
-        // The first window that ends at a time or later.
+        // The first window that ends at or after a time.
         let ending_at = |time_ms: i64| windows.next_ending_after(time_ms.saturating_sub(1));
         let forgotten = ending_at(self.known_to(rules));
         let open = windows.next_ending_after(to_ms);
@@ -387,8 +385,8 @@ impl RuleEvaluator {
         self.evaluated_to = Some(passed.end());
     }
 
-    /// What is usual in the windows that begin at these times, by the rule of an alert. `None` if
-    /// the rule does not go by that.
+    /// The forecasts of an alert's rule for the windows that begin at these times. `None` if it is
+    /// no anomaly rule.
     pub fn forecast_at(
         &self,
         rules: &Rules,
@@ -404,7 +402,7 @@ impl RuleEvaluator {
         forecast.collect()
     }
 
-    /// What is usual in a window, for each rule that needs to know. Empty if none does.
+    /// Each anomaly rule's forecast for a window. Empty if there is no such rule.
     fn forecasts(&self, rules: &Rules, window: Window) -> Vec<Option<Forecast>> {
         if !rules.iter().any(Rule::goes_by_usual) {
             return Vec::new();
@@ -415,8 +413,8 @@ impl RuleEvaluator {
             .collect()
     }
 
-    /// Goes on under other rules. An alert goes on if a rule of the same name has the same labels;
-    /// all others end. If the rules mean the same as before, nothing changes.
+    /// Switches to new rules. An alert continues if a new rule has the same name and labels; all
+    /// others end. Equivalent rules change nothing.
     pub fn change_rules(
         &mut self,
         rules: &Rules,
@@ -451,9 +449,9 @@ impl RuleEvaluator {
                 };
                 let mut alert_now = alert.clone();
                 match known.is_same_alert(rule) {
-                    // Nobody is told that it has ended.
+                    // The alert continues, so its end must not be emitted.
                     true => alert.reported = AlertState::default(),
-                    // Receivers would not connect it with the one before.
+                    // Receivers see the relabelled alert as a new one, so it is emitted anew.
                     false => alert_now.reported = AlertState::default(),
                 }
                 alert_now.settled = alert_now.now;
@@ -498,7 +496,8 @@ impl RuleEvaluator {
         })
     }
 
-    /// Ends the alerts of a group that has been silent for too long, except those on its silence.
+    /// Ends the alerts of a group that has been silent for too long, except those that fire on the
+    /// silence.
     fn forget(
         &mut self,
         context: &EvalContext<'_>,
@@ -573,8 +572,8 @@ impl RuleEvaluator {
         }
     }
 
-    /// Takes a result of before the group was known. It was silent from then on. Returns false if
-    /// that was too long ago for rules that need to look at each window.
+    /// Adds a result that precedes the group's first known window; the windows between count as
+    /// empty. Returns false if there are too many of them for rules that evaluate each window.
     fn begin_earlier(&mut self, context: &EvalContext<'_>, verdicts: Verdicts) -> bool {
         let EvalContext { rules, group, .. } = *context;
         let known_ms = self.history.begin_ms();
@@ -585,7 +584,7 @@ impl RuleEvaluator {
             && window.end() <= known_ms
         {
             let of_silence = look(rules, group, window, None, &[], |_, verdicts| verdicts);
-            // The results in between may be on their way, or older than the rules.
+            // The results in between may be in flight, or older than the rules.
             let of_silence = match rules.has_group_time() {
                 true => of_silence.without_holds(),
                 false => of_silence,
@@ -604,7 +603,7 @@ impl RuleEvaluator {
         true
     }
 
-    /// Windows that are closed at this time get no more results.
+    /// Settles the windows that are closed at this time, since they get no more revisions.
     pub fn settle(&mut self, rules: &Rules, late_at: i64) {
         let evaluated_to = self.evaluated_to.unwrap_or(i64::MIN);
         // A window that ends right after an instant is closed at that instant.
@@ -617,8 +616,8 @@ impl RuleEvaluator {
         while self.settle_next(rules, to_ms) {}
     }
 
-    /// Settles the first windows of which the rules said the same, up to this time. Returns false
-    /// if there are none.
+    /// Settles the first run of windows with equal verdicts, up to this time. Returns false if
+    /// there is none.
     fn settle_next(&mut self, rules: &Rules, to_ms: i64) -> bool {
         let Some((span, verdicts)) = self.history.settle_next(to_ms) else {
             return false;
@@ -647,8 +646,8 @@ impl RuleEvaluator {
     /// ```text
     /// is known u8 | if it is:
     ///   evaluated to signed | seen to signed | is fixed u8, and then up to where signed
-    ///   | is asleep u8, and then what counts as said wide
-    ///   | history | alerts: count, each: settled, now, told: a state each, told at signed
+    ///   | is asleep u8, and then the verdicts of skipped windows wide
+    ///   | history | alerts: count, each: settled, now, reported: a state each, reported at signed
     ///     | the baseline
     /// ```
     pub fn save(&self, out: &mut Vec<u8>) {
@@ -703,7 +702,7 @@ impl RuleEvaluator {
     }
 }
 
-/// Looks at a group's result in a window, and at what the rules say of it.
+/// Parses a group's result in a window, and passes it to `then` with the verdicts of the rules.
 pub(super) fn look<T>(
     rules: &Rules,
     group: &[u8],
@@ -747,7 +746,7 @@ pub(super) fn look<T>(
 }
 
 impl Alert {
-    /// Says what has changed since this was last called.
+    /// Emits the changes of state since the last call.
     pub fn report(
         &mut self,
         context: &EvalContext<'_>,
@@ -758,7 +757,7 @@ impl Alert {
         if reported == now {
             return;
         }
-        // Nobody should take an alert that has ended for one that has only just begun.
+        // Emit the end first, or a consumer would take the old alert for the new one.
         if now == Phase::Inactive || now == Phase::Pending {
             self.end(context, rule, None, emitted);
         }
@@ -778,7 +777,7 @@ impl Alert {
         Some(model.forecast(self.baseline.as_deref(), window, rule.sensitivity()))
     }
 
-    /// Learns what is usual. Revised results come too late for that.
+    /// Updates the baseline. Revisions of a result are not learned.
     fn learn(&mut self, context: &EvalContext<'_>, rule: &Rule) {
         if let Some(model) = rule.model()
             && let Some(value) = rule.number(context.row(rule))
@@ -818,7 +817,7 @@ impl Alert {
         self.reported_at_ms = context.window.end().max(self.reported_at_ms);
     }
 
-    /// Says that the alert has ended, if anything was said of it.
+    /// Emits the end of the alert, if any state of it was emitted.
     pub fn end(
         &mut self,
         context: &EvalContext<'_>,
@@ -842,7 +841,7 @@ impl Alert {
         emitted.push(context.record(rule, change));
     }
 
-    /// See [`RuleEvaluator::save`].
+    /// See [`RuleEvaluator::save`] for the format.
     pub fn save(&self, out: &mut Vec<u8>) {
         for state in [&self.settled, &self.now, &self.reported] {
             state.save(out);
@@ -862,15 +861,15 @@ impl Alert {
     }
 }
 
-/// How an alert goes through the windows of a history.
+/// The states of an alert while the windows of a history are replayed.
 struct Course {
-    /// The times during which it was up and that are over.
+    /// The completed periods in which the alert fired.
     over: Vec<Episode>,
     last: AlertState,
 }
 
 struct Episode {
-    /// As it began to fire.
+    /// The state when the alert began to fire.
     state: AlertState,
     ended_at_ms: i64,
 }
@@ -899,7 +898,7 @@ impl Course {
         Course { over, last }
     }
 
-    /// True if the alert was up at some time of this episode.
+    /// True if the alert fired at some time during this episode.
     fn meets(&self, episode: &Episode) -> bool {
         let begins_at_ms = episode.state.fired_at_ms;
         let mut over = self.over.iter();

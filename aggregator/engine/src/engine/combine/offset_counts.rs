@@ -1,16 +1,16 @@
-//! Offset counts: what became of the source offsets that a batch of partials covers.
+//! Counts what became of the source offsets that a batch of partials covers.
 //!
-//! A counts is stored with its batch, and counts only if merge accepts the batch. So each offset is
-//! in one counts of each internal partition, however often combine reads it. Covered offsets that
-//! are in no count hold no record.
+//! The counts are stored with their batch, and take effect only if merge accepts it. So each
+//! internal partition counts each offset once, however often combine reads it. A covered offset
+//! that is in no count holds no record.
 //!
 //! ```text
-//! offset counts   count, each: source signed32 | sent, filtered, unreadable, uncounted unsigned
+//! counts    count, each: source signed32 | sent, filtered, unreadable, uncounted unsigned
 //!             | missed, by cause: 4 times unsigned | missed to signed | current at signed
 //!           | counted records: count, each: source signed32 | offset signed
-//!           | for each counts: its disorder
-//!           | for each counts: has the summary of a table u8, the summary
-//!           | for each counts: has a newest time u8, that time signed
+//!           | for each source: its disorder
+//!           | for each source: has the summary of a table u8, the summary
+//!           | for each source: has a newest time u8, that time signed
 //!           | the times of unreadable records | the counts by pane
 //!           | reasons: count, each: text bytes | records unsigned | the latest: source signed32
 //!             | offset, timestamp signed | value bytes | its whole length + 1, or 0, unsigned
@@ -33,15 +33,16 @@ use crate::windowing::pane_counts::{PaneCount, PaneCounts};
 pub struct OffsetCounts {
     pub by_source: BTreeMap<i32, SourceCounts>,
     /// Records with several rows, by source partition and offset, that merge must not count as
-    /// late, because an earlier row has decided their fate.
+    /// late, because an earlier row of the record has been counted already.
     pub counted: Vec<(i32, i64)>,
-    /// The times of unreadable records, and of revisions that the job takes as new rows.
+    /// The event times of unreadable records, and of revisions that the job treats as new rows.
     pub lost: Incomplete,
-    /// `None` from an earlier release. Only the first internal partition gets the losses.
+    /// `None` in batches of earlier releases. Only the first internal partition gets the losses.
     pub(crate) panes: Option<PaneCounts>,
     /// The unreadable records. Only the first internal partition gets them.
     pub reasons: ByReason,
-    /// The filtered records that are headers, blank or without a time. It gets those too.
+    /// The number of filtered records that are headers, blank or without a time. Only the first
+    /// internal partition gets it.
     pub skipped: u64,
 }
 
@@ -54,7 +55,7 @@ impl OffsetCounts {
         first.map(|((start, _), _)| *start)
     }
 
-    /// The unreadable rows, without tombstones, and those that have passed the filter.
+    /// The number of unreadable rows without tombstones, and how many of them passed the filter.
     pub fn unreadable_rows(&self) -> Option<(u64, u64)> {
         let panes = self.panes.as_ref().filter(|it| !it.has_overflowed)?;
         let mut total = PaneCount::default();
@@ -64,11 +65,11 @@ impl OffsetCounts {
     }
 }
 
-/// Counts of the records in some offsets of a source partition.
+/// The record counts of an offset range of one source partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SourceCounts {
-    /// Passed to merge, which may still find them late or unreadable.
+    /// Records sent to merge, which may still find them late or unreadable.
     pub sent: u64,
     pub filtered: u64,
     pub unreadable: u64,
@@ -83,12 +84,12 @@ pub struct SourceCounts {
     /// The latest event time so far. A watermark may be behind it, or have passed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest_ms: Option<i64>,
-    /// In the first partition of a table that combine looks up: the latest summary of all of it.
+    /// For a lookup table, in its first partition only: the latest summary of the whole table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSummary>,
 }
 
-/// The offsets whose records were gone before the job read them, by [`Cause`].
+/// The number of offsets whose records were deleted before the job read them, by [`Cause`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missed([u64; 4]);
 
@@ -97,16 +98,16 @@ pub struct Missed([u64; 4]);
 pub enum Cause {
     /// Retention or DeleteRecords.
     Deleted,
-    /// Compaction of a source of which every record counts.
+    /// Compaction of a source whose every record the job needs.
     Compacted,
-    /// Compaction of a changelog, late enough to have removed tombstones.
+    /// Compaction of a changelog that may have removed unread tombstones.
     Tombstones,
-    /// A link's source deleted them before they were mirrored.
+    /// The source cluster of a link deleted the records before they were mirrored.
     NotMirrored,
 }
 
 impl Missed {
-    /// In the order of the stored counts.
+    /// The causes in the order in which their counts are stored.
     const CAUSES: [Cause; 4] = [
         Cause::Deleted,
         Cause::Compacted,
@@ -143,7 +144,7 @@ impl Missed {
         }))
     }
 
-    /// The same, with a total of at most `left`.
+    /// These counts, capped to a total of `left`.
     #[must_use]
     pub fn at_most(self, mut left: u64) -> Missed {
         Missed(self.0.map(|count| {
@@ -153,7 +154,7 @@ impl Missed {
         }))
     }
 
-    /// The counts with their causes, in words.
+    /// The counts with their causes, as text for users.
     pub fn text(self) -> String {
         let counts = Missed::CAUSES.into_iter().zip(self.0);
         let parts = counts.filter(|(_, count)| *count > 0).map(|(cause, count)| {
@@ -251,7 +252,7 @@ impl OffsetCounts {
         out
     }
 
-    /// Ignores further bytes, so that a later release can append fields.
+    /// Ignores trailing bytes, so that a later release can append fields.
     pub fn decode(bytes: &[u8]) -> Result<OffsetCounts, CodecError> {
         let (mut reader, mut offset_counts) =
             (Reader::new("tallies", bytes), OffsetCounts::default());

@@ -1,14 +1,13 @@
-//! Pre-aggregates: how other brokers fold records for a job's combiner.
+//! Pre-aggregates source records on another broker or thread, on behalf of a job's combiner.
 //!
 //! The leader of a source partition does not know the job's watermark. But that is never above the
 //! partition's own, so a record that is on time by the partition's watermark is on time for the
-//! job. A [`PreAggregator`] folds such records into rows. All others, and those that cannot be
-//! read, are *leftovers*: they travel whole, and the combiner classifies them. So a pre-aggregate
-//! has the same effect as its records would have had, and one that is lost or refused costs nothing
-//! but time.
+//! job. A [`PreAggregator`] aggregates such records into partials. All other records, including
+//! unreadable ones, are *leftovers*: they are sent whole, and the combiner classifies them. So a
+//! pre-aggregate has the same effect as its records, and a lost or refused one costs only time.
 //!
 //! ```text
-//! pre-aggregate   records in, filtered, rows unsigned
+//! format   records in, filtered, rows unsigned
 //!          | runs: count, each: source signed | to offset signed | watermark signed | active u8
 //!              | leftovers: count, each: watermark signed | a batch with the record, bytes
 //!          | internal partitions: count, each:
@@ -36,16 +35,17 @@ use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_signed, p
 use crate::windowing::disorder::Disorder;
 use crate::windowing::pane_counts::PaneCounts;
 
-/// Says where a pre-aggregate begins.
+/// The combiner's offsets, watermarks and settings at the start of a pre-aggregate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreAggregateStart {
     internal_partitions: i32,
     decompressed_bytes_max: usize,
-    /// The watermark by which the combiner classifies.
+    /// The watermark by which the combiner classifies records as late.
     watermark: i64,
     sources: BTreeMap<i32, SourceStart>,
     scope: Scope,
-    /// Both are true. Without them, a broker of 0.1.6 leaves out the end of its pre-aggregate.
+    /// This flag and the next are always true. Without them, a broker of 0.1.6 omits the last
+    /// fields of its pre-aggregate.
     observes: bool,
     counts: bool,
     /// The classes of values that need no exemplar.
@@ -54,7 +54,7 @@ pub struct PreAggregateStart {
     lookups: Option<LookupStart>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     floor: Option<i64>,
-    /// The skew of each source.
+    /// The time skew of each source partition.
     skews_ms: Vec<i64>,
 }
 
@@ -66,7 +66,7 @@ impl PreAggregateStart {
         Some((lookups.extents.clone(), self.watermark))
     }
 
-    /// Gives a start that has come from another broker its verified tables.
+    /// Attaches the verified lookup tables to a start that came from another broker.
     pub fn set_tables(&mut self, tables: Tables) {
         if let Some(lookups) = &mut self.lookups {
             lookups.tables = Some(tables);
@@ -81,22 +81,22 @@ struct SourceStart {
     disorder_ms: i64,
 }
 
-/// See the top of this file.
+/// The partials and leftovers of consecutive records of some source partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreAggregate {
-    /// Without the leftovers.
+    /// The number of records, without the leftovers.
     records_in: u64,
     filtered: u64,
     rows: u64,
     runs: Vec<Run>,
-    /// By internal partition.
+    /// The partials for each internal partition.
     shares: Vec<Share>,
     observed: Observed,
-    /// Without the leftovers.
+    /// The record counts by pane, without the leftovers.
     panes: PaneCounts,
 }
 
-/// Records of one source partition that were read in a row.
+/// Consecutive records of one source partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Run {
     source: i32,
@@ -104,14 +104,14 @@ struct Run {
     watermark: i64,
     is_active: bool,
     skew_ms: i64,
-    /// Without the leftovers.
+    /// The record counts, without the leftovers.
     source_counts: SourceCounts,
     leftovers: Vec<Leftover>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leftover {
-    /// The watermark of the record's partition when the record came.
+    /// The watermark of the record's partition when the record was read.
     watermark: i64,
     skew_ms: i64,
     batch: Bytes,
@@ -123,9 +123,9 @@ struct Share {
     records: Vec<Bytes>,
 }
 
-/// Makes a pre-aggregate.
+/// Builds a [`PreAggregate`].
 pub struct PreAggregator {
-    /// Has one source at a time, so that it classifies by that source's watermark.
+    /// Is assigned one source partition at a time, so that it classifies by that one's watermark.
     combiner: Combiner,
     sources: BTreeMap<i32, Source>,
     watermark: i64,
@@ -202,7 +202,7 @@ impl PreAggregator {
     ) -> Result<T, CombineError> {
         let missing = || CombineError::NotAssigned(partition);
         let mut source = self.sources.remove(&partition).ok_or_else(missing)?;
-        // A record with a usable event time clears this.
+        // A record with a usable event time clears this flag.
         source.is_quiet = true;
         self.combiner.watermark = self.watermark.max(source.state.watermark);
         self.combiner.sources.insert(partition, source);
@@ -250,18 +250,18 @@ impl PreAggregator {
 }
 
 impl Combiner {
-    /// False for a partition that is idle, and while some internal partitions have its next records
-    /// already. See also [`Plan::may_delegate`].
+    /// True if another broker may pre-aggregate the partition. False if it is idle, or while some
+    /// internal partitions have its next records already. See also [`Plan::may_delegate`].
     pub fn may_delegate(&self, partition: i32) -> bool {
         let source = self.sources.get(&partition);
-        // The copy of a table needs each of its records.
+        // The local copy of a lookup table needs each of the table's records.
         let is_copied = self.broadcasting.is_some() && self.job.is_table(partition);
         let source =
             source.filter(|it| self.job.may_delegate() && !is_copied && it.results.is_none());
         source.is_some_and(|source| source.next_offset >= source.covered_max && !source.state.idle)
     }
 
-    /// The start of a pre-aggregate of these source partitions.
+    /// The state from which a pre-aggregate of these source partitions starts.
     pub fn pre_aggregate_start(&self, partitions: &[i32]) -> PreAggregateStart {
         let sources = partitions
             .iter()
@@ -297,8 +297,8 @@ impl Combiner {
         })
     }
 
-    /// Takes a pre-aggregate as if it read the records. Returns false, and changes nothing, if the
-    /// combiner has gone on since `start` or lacks the schema of a leftover.
+    /// Applies a pre-aggregate as if the combiner had read its records. Returns false, and changes
+    /// nothing, if the combiner has advanced since `start` or lacks the schema of a leftover.
     pub fn add_pre_aggregate(
         &mut self,
         start: &PreAggregateStart,
@@ -335,14 +335,14 @@ impl Combiner {
             self.encoded_bytes += share.records.iter().map(Bytes::len).sum::<usize>();
             internal.builder.add_records(share.records);
         }
-        // The rows stand for all runs, so no flush may come between these.
+        // The partials combine the records of all runs, so no flush may come between two runs.
         let bytes_max = std::mem::replace(&mut self.config.pending_bytes_max, usize::MAX);
         let added = (pre_aggregate.runs.iter()).try_for_each(|run| self.add_run(run, now_ms));
         self.config.pending_bytes_max = bytes_max;
         added.map(|()| true)
     }
 
-    /// True if the partition stands where it did, and its rows are still on time.
+    /// True if the partition is still at its offset in `start`, and the partials are still on time.
     fn continues(&self, start: &PreAggregateStart, partition: i32) -> bool {
         let classified_at = self.watermark.max(self.internal_watermark_max);
         start.sources.get(&partition).is_some_and(|from| {
@@ -370,7 +370,7 @@ impl Combiner {
     }
 
     fn add_run(&mut self, run: &Run, now_ms: i64) -> Result<(), CombineError> {
-        // The other broker's replica may have records that are gone here.
+        // The other broker's replica may still have records that this broker has deleted.
         self.expect_missed(run.source, Vec::new());
         if let Some(source) = self.sources.get_mut(&run.source) {
             source.source_counts.add(&run.source_counts);
@@ -400,7 +400,7 @@ impl Combiner {
         }
     }
 
-    /// In a pre-aggregator: keeps the record for the job's combiner, and returns true.
+    /// In a pre-aggregator, keeps the record as a leftover and returns true. Otherwise false.
     #[cold]
     pub(super) fn leaves_over(
         &mut self,
@@ -414,7 +414,7 @@ impl Combiner {
         let headers = Vec::from_iter(record.headers.map_while(Result::ok));
         let mut builder = BatchBuilder::new().base_offset(record.offset);
         builder.push(record.timestamp, record.key, record.value, &headers);
-        // The combiner refuses a pre-aggregate with a batch that it cannot open.
+        // If the batch cannot be built, the combiner cannot open it and refuses the pre-aggregate.
         let batch = builder.build().unwrap_or_default();
         self.encoded_bytes += batch.len();
         leftovers.push(Leftover {
@@ -428,15 +428,15 @@ impl Combiner {
 }
 
 impl PreAggregate {
-    /// False if the combiner would have had less work with the records themselves.
+    /// False if reading the records would have cost the combiner less than this pre-aggregate.
     pub fn saves_work(&self) -> bool {
-        /// A leftover costs the combiner about as much as so many records.
+        /// A leftover costs the combiner about as much as reading this many records.
         const LEFTOVER_RECORDS: usize = 8;
         let leftovers: usize = self.runs.iter().map(|run| run.leftovers.len()).sum();
         self.records_in > (leftovers * LEFTOVER_RECORDS) as u64
     }
 
-    /// The number of records that the other broker has dealt with.
+    /// The number of records that were aggregated or filtered, without the leftovers.
     pub fn records(&self) -> u64 {
         self.records_in
     }

@@ -1,8 +1,7 @@
-//! A time scan reads the event times of unread [history](super::history), to find the records that
-//! are out of order.
+//! Scans the event times of unread [history](super::history) for out-of-order records.
 //!
-//! The log is cut into [`ScanSplit`]es, which can be read in parallel. The [`TimeScan`] takes them
-//! in order. It keeps at most one entry for each, and none for ordered history.
+//! The log is cut into [`ScanSplit`]s, which can be read in parallel. The [`TimeScan`] adds them in
+//! offset order. It keeps at most one entry for each split, and none for ordered history.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,17 +12,17 @@ use crate::compiled::plan::{PlainTime, Plan, Scratch};
 use crate::formats::decode::member_times::visit_member_times;
 use crate::formats::decode::reading::{Reading, Split};
 
-/// The records that are out of order in a part of a source partition.
+/// Where an offset range of a source partition has out-of-order records.
 #[derive(Debug)]
 pub struct TimeScan {
-    /// Their offsets rise, and so do their watermarks.
+    /// Sorted by offset, and so by watermark.
     pub(super) watermark_holds: VecDeque<WatermarkHold>,
     latest_ms: i64,
-    /// The same without the times that are too far ahead to move the watermark.
+    /// Like `latest_ms`, without the times that are too far ahead to move the watermark.
     pub(super) latest_usable_ms: i64,
     disorder_ms: i64,
-    /// 1 if a record must not have the time of an earlier one. That may close a session which ends
-    /// at this time, and which the record would continue.
+    /// 1 if a record with the same time as an earlier one counts as out of order, else 0. The
+    /// earlier one may close a session that ends at this time, which the record would continue.
     margin_ms: i64,
 }
 
@@ -34,14 +33,15 @@ pub(super) struct WatermarkHold {
     pub watermark_max: i64,
 }
 
-/// The event times of some neighbouring records of a source partition.
+/// A summary of the event times of consecutive records of a source partition.
 #[derive(Debug, Clone)]
 pub struct ScanSplit {
     source: i32,
     offsets: Range<i64>,
     usable_to_ms: i64,
     margin_ms: i64,
-    /// The least time of a record that counts, and that of one which is behind an earlier record.
+    /// The least event time of an unfiltered record. The next field has that of an out-of-order
+    /// one.
     least_ms: i64,
     least_behind_ms: i64,
     latest_ms: i64,
@@ -53,7 +53,7 @@ pub struct ScanSplit {
 }
 
 impl TimeScan {
-    /// No record before the time scan is later than `latest_ms`.
+    /// `latest_ms` bounds the event times of the records before the scanned range.
     pub fn new(plan: &Plan, latest_ms: i64) -> TimeScan {
         TimeScan {
             watermark_holds: VecDeque::new(),
@@ -64,7 +64,7 @@ impl TimeScan {
         }
     }
 
-    /// Begins a split, without waiting for those before it.
+    /// Creates an empty split, which can be filled before the earlier ones are complete.
     pub fn split(&self, plan: &Plan, source: i32, offsets: Range<i64>, now_ms: i64) -> ScanSplit {
         ScanSplit {
             source,
@@ -81,7 +81,7 @@ impl TimeScan {
         }
     }
 
-    /// Takes the next split.
+    /// Adds the next split in offset order.
     pub fn add(&mut self, split: &ScanSplit) {
         let behind_ms = match split.least_ms.saturating_sub(self.margin_ms) < self.latest_ms {
             true => split.least_ms,
@@ -103,14 +103,14 @@ impl TimeScan {
         });
     }
 
-    /// How far a record of the time scan lies behind an earlier one, at most.
+    /// The maximum out-of-orderness of the scanned records.
     pub fn disorder_ms(&self) -> i64 {
         self.disorder_ms
     }
 }
 
 impl ScanSplit {
-    /// Takes a batch of records, or a piece of one. Those at other offsets are skipped.
+    /// Adds a batch of records, or a piece of one. Records outside the split's offsets are skipped.
     pub fn add(&mut self, plan: &Plan, records: &BatchRecords) {
         let header = records.header();
         let is_within =
@@ -162,7 +162,7 @@ impl ScanSplit {
         }
     }
 
-    /// Does without the fast path, as [`ScanSplit::least_time`] needs.
+    /// Disables the fast path, as [`ScanSplit::least_time`] requires.
     #[must_use]
     pub fn decoding_all(self) -> ScanSplit {
         ScanSplit {
@@ -171,7 +171,7 @@ impl ScanSplit {
         }
     }
 
-    /// The least event time, and how far a record lies behind an earlier one at most.
+    /// The least event time and the maximum out-of-orderness.
     pub fn least_time(&self) -> Option<(i64, i64)> {
         Some((
             self.least_of_all_ms.filter(|it| *it < i64::MAX)?,
@@ -189,8 +189,8 @@ impl ScanSplit {
         self.missing_schema
     }
 
-    /// The fast path, which decodes no record. It sees all event times, and maybe other times too.
-    /// Returns false, and changes nothing, unless these are in order.
+    /// The fast path, which decodes no record. It finds all event times, and maybe other times too.
+    /// Returns false, and changes nothing, unless all these times are in order.
     fn add_if_ordered(&mut self, plan: &Plan, records: &BatchRecords) -> bool {
         let (mut first_ms, mut latest_ms) = (i64::MAX, self.latest_ms);
         let mut has_ties = false;
@@ -232,7 +232,7 @@ impl ScanSplit {
                 self.disorder_ms = self.disorder_ms.max(disorder_ms);
                 event_time
             }
-            // It cannot be late, but it moves the watermark.
+            // A filtered record cannot be late, but it moves the watermark.
             Reading::Filtered { event_time } => event_time,
             Reading::NeedsSchema { id } => {
                 (self.offsets.end, self.missing_schema) = (offset, Some(id));

@@ -1,9 +1,10 @@
-//! A top-N of records compares their sort keys in decoded columns, so that combine builds rows only
-//! for the *candidates*. `rows.rs` still sorts these, so a candidate too many costs only time.
+//! Prefilters the records of a top-N query by their sort keys in decoded columns, so that combine
+//! builds rows only for the *candidates*. `rows.rs` still sorts those, so a needless candidate
+//! costs only time.
 //!
-//! A record loses against the cutoff of the rows before its chunk, or against N records of that
-//! chunk. The chunk is visited backwards. So input that is sorted in either direction loses at
-//! one of these two comparisons.
+//! A record is dropped if it sorts after the cutoff of the rows before its chunk, or after N
+//! records of that chunk. The chunk is visited backwards. So for input that is sorted in either
+//! direction, one of these two comparisons drops most records.
 
 use std::ops::Range;
 
@@ -25,29 +26,30 @@ const BLOCK_RECORDS: usize = if cfg!(test) { 5 } else { 512 };
 /// The years 1 to 9998. Such a time is a valid event time, and its JSON reads as the same time.
 const USUAL_TIMES: Range<i64> = -62_135_596_800_000..253_370_764_800_000;
 
-/// The state of a top-N when a chunk is begun.
+/// The state of a top-N at the start of a chunk.
 #[derive(Debug)]
 pub(super) struct TopNFilter {
     pub order: Vec<OrderKey>,
-    /// OFFSET and LIMIT together; at least 1.
+    /// The sum of OFFSET and LIMIT; at least 1.
     pub wanted: usize,
-    /// The keys of the last wanted row so far.
+    /// The sort keys of the last wanted row so far.
     pub cutoff: Option<Keys<'static>>,
-    /// By key. A record with a new kind of value is a candidate, for the sake of the warnings.
+    /// Example values of each sort key. A record with a new kind of value is a candidate, so that
+    /// the warnings see it.
     pub examples: Vec<SortedValues>,
 }
 
 /// The position of a piece in its chunk, and that of a record in the piece.
 type Place = (usize, usize);
 
-/// The findings about a chunk so far.
+/// The candidates of a chunk so far.
 #[derive(Default)]
 struct Findings {
     /// The best records, fewer than twice as many as are wanted.
     leaders: Vec<(Keys<'static>, Place)>,
-    /// Enough leaders sort no later than this.
+    /// At least `wanted` of the best records sort no later than these keys.
     bound: Option<Keys<'static>>,
-    /// The values without an example, each with the number of its key.
+    /// The values of a kind that has no example yet, each with the index of its sort key.
     unknown: Vec<(usize, Value<'static>, Place)>,
 }
 
@@ -57,7 +59,7 @@ enum Member<'t> {
     Computed(&'t Expression),
 }
 
-/// `None` unless each result is a projection of one record.
+/// The columns of the results. `None` unless each result is a projection of one record.
 fn members(tree: &Tree) -> Option<Vec<(&str, Member<'_>)>> {
     if let Some(selection) = &tree.selection {
         return Some(Vec::from_iter(selection.value.iter().map(|(name, it)| {
@@ -100,7 +102,8 @@ impl TopNFilter {
         self.order.iter().all(is_member).then(|| wanted.collect())?
     }
 
-    /// Sets the outcomes of the decoded pieces. `places` has the columns of each input.
+    /// Decides for each record of the decoded pieces whether it is a candidate. `places` has the
+    /// columns of each input.
     pub fn apply(mut self, plan: &Plan, places: &[Vec<usize>], pieces: &mut [Piece]) -> Option<()> {
         let tree = plan.tree.as_deref()?;
         let (members, mut found) = (members(tree)?, Findings::default());
@@ -139,7 +142,8 @@ impl TopNFilter {
         Some(())
     }
 
-    /// The cells of each key. All members are computed, since a record is unreadable if one fails.
+    /// The cells of each sort key. All result columns are computed, since a record is unreadable if
+    /// one of them fails.
     fn keys<'c>(&self, members: &[(&str, Member<'_>)], block: &mut Block<'c>) -> Vec<Column<'c>> {
         let mut keys = vec![Column::default(); self.order.len()];
         for (name, member) in members.iter().rev() {
@@ -158,7 +162,8 @@ impl TopNFilter {
         keys
     }
 
-    /// The cutoff was read from JSON. Beside a column of doubles, the equal double compares faster.
+    /// Converts the cutoff, which was parsed from JSON, to a double if its column has doubles. That
+    /// compares faster.
     fn adapt_cutoff(&mut self, heaps: &Heaps<'_>, cells: &[Column<'_>]) {
         for ((value, _), cells) in self.cutoff.iter_mut().flatten().zip(cells) {
             let mut present = cells.iter().filter_map(|it| heaps.value(it));
@@ -206,7 +211,7 @@ impl TopNFilter {
         }
     }
 
-    /// Keeps the wanted number of leaders. The earlier record wins a tie.
+    /// Keeps only the `wanted` best records. The earlier record wins a tie.
     fn cut(&self, found: &mut Findings) {
         if found.leaders.len() > self.wanted {
             let (_, last, _) = (found.leaders)
@@ -228,14 +233,14 @@ fn as_in_results<'h>(heaps: &'h Heaps<'_>, cell: &'h Cell) -> Value<'h> {
             value
         }
         Value::Timestamp(time) if USUAL_TIMES.contains(&time) => value,
-        // A decimal has all digits of these, so unequal ones stay unequal.
+        // A decimal holds all digits of these doubles, so unequal ones stay unequal.
         Value::Double(it) if (1e-15..1e30).contains(&it.abs()) || it.to_bits() == 0 => value,
         _ => as_written(&value),
     }
 }
 
-/// True if each of these records, in ascending order, is sure to become a row. Columns do not show
-/// that a record is too large or too deeply nested for that.
+/// True if each of these records, given in ascending order, is sure to become a row. Decoded
+/// columns do not show that a record is too large or too deeply nested for that.
 fn are_readable(plan: &Plan, pieces: &[Piece], records: &[Place]) -> bool {
     let (mut scratch, mut event) = (Default::default(), Vec::new());
     records

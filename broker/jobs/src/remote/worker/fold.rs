@@ -1,4 +1,4 @@
-//! Makes a pre-aggregate of source partitions on this broker. No request depends on an earlier one.
+//! Pre-aggregates source partitions that this broker leads. Requests are stateless.
 //!
 //! ```text
 //! answer   more records wait u8 │ the pre-aggregate
@@ -24,7 +24,7 @@ use crate::source::losses::Exposure;
 use crate::source::schemas;
 use crate::source::shared_reads::{self, JobColumns};
 
-/// A pre-aggregate of a backlog ends after so many bytes of the logs, or after this much time.
+/// A pre-aggregate of a backlog ends after this many bytes of the logs, or at the time limit.
 const BYTES_MAX: usize = 32 << 20;
 const WORK_TIME_MAX: Duration = Duration::from_millis(200);
 
@@ -33,7 +33,7 @@ pub struct FoldRequest {
     pub topic: String,
     pub declaration: StoredJob,
     pub inputs: Vec<TopicInfo>,
-    /// The internal topic, which names the version of the job.
+    /// The internal topic, which identifies the job version.
     #[serde(default)]
     pub internal: Option<TopicInfo>,
     pub start: PreAggregateStart,
@@ -42,7 +42,7 @@ pub struct FoldRequest {
     pub hold: Hold,
 }
 
-/// Says how long to wait for further records, so that many of them share a row.
+/// How long to wait for further records, so that many of them share a partial.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Hold {
     pub time: Duration,
@@ -109,7 +109,7 @@ pub(super) async fn answer(host: &Host, mut request: FoldRequest) -> Result<Vec<
         if let Some(exposure) = exposures.get(input) {
             let lost = exposure.lost(&*host.cluster, partition, &read.0, offset);
             if !lost.await.is_empty() {
-                // Only the job leader can tell whether the job needed them.
+                // Only the job leader can tell whether the job needed the removed records.
                 return Err("records were removed from the partition".to_owned());
             }
         }

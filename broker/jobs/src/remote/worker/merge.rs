@@ -1,5 +1,5 @@
-//! Runs merge tasks for the leaders of their jobs. A task runs for as long as a job leader asks for
-//! its updates. A new job leader takes it over with its state.
+//! Hosts the merge tasks of jobs that other brokers lead. A task runs for as long as a job leader
+//! polls it for updates. A new job leader takes it over with its state.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -21,9 +21,9 @@ use crate::offset_stats::{Ledger, Losses};
 use crate::spec::{JobContext, STOP_TIME_MAX};
 use crate::status::{LateExample, MergeStatus, StatusCell, UnreadableRecords};
 
-/// A task stops if nobody has asked about it for this long.
+/// A task stops if no job leader has polled it for this long.
 const LEASE: Duration = Duration::from_secs(5);
-/// The longest that a request is held.
+/// The maximum wait of a long poll.
 pub const HELD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub enum MergeAnswer {
     Ended(Result<(), JobError>),
 }
 
-/// Everything that a task tells through its [`MergeLinks`].
+/// Everything that a task publishes through its [`MergeLinks`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MergeUpdate {
     pub status: Option<MergeStatus>,
@@ -68,11 +68,11 @@ pub struct MergeUpdate {
     pub next_final: Option<i64>,
     pub times: Times,
     pub refusals: u64,
-    /// Why the task does not go on.
+    /// Why the task is paused.
     pub pause: Option<String>,
     pub ledger: Option<Ledger>,
     pub losses: Option<Losses>,
-    /// These two are told once.
+    /// This field and the next have only what is new since the last update.
     pub unreadable: BTreeMap<String, UnreadableRecords>,
     pub latest_late: Option<LateExample>,
 }
@@ -240,7 +240,7 @@ impl HostedMerge {
         task.run(None).await
     }
 
-    /// Tells the task to stop once its lease is over. Returns if it takes too long to do so.
+    /// Signals the task to stop once its lease expires. Returns if the task takes too long to stop.
     async fn expire(&self, job: &JobContext) {
         while !*self.stop.borrow()
             && tokio::time::timeout(LEASE, self.asked.notified())

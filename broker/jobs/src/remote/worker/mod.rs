@@ -1,7 +1,7 @@
-//! Work that this broker does for jobs whose leader is another one: it folds the records of source
-//! partitions that it leads ([`fold`]), and merges internal partitions that it leads ([`merge`]).
+//! The remote worker, which serves jobs that other brokers lead. It pre-aggregates the source
+//! partitions that this broker leads ([`fold`]), and merges its internal partitions ([`merge`]).
 //!
-//! The job leader decides everything, and does the work itself if this broker does not answer.
+//! The job leader makes all decisions, and does the work itself if this broker does not respond.
 //!
 //! ```text
 //! request   a Request, JSON
@@ -31,19 +31,19 @@ use fold::FoldRequest;
 use merge::{HostedMerges, MergeRequest};
 use tables::HostedTables;
 
-/// How long a request may take, beside the time for which it asks to be held.
+/// The request timeout, in addition to the wait of a long poll.
 const PATIENCE: Duration = Duration::from_secs(5);
 const QUEUED_MAX: usize = 256;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Asks whether the broker takes work.
+    /// Checks whether the broker accepts work.
     Ping,
     Fold(Box<FoldRequest>),
     Merge(MergeRequest),
 }
 
-/// Sends a request that the other broker may hold for `held`.
+/// Sends a request whose response the other broker may delay for up to `held`.
 pub fn ask(
     cluster: &dyn JobCluster,
     broker: i32,
@@ -65,7 +65,7 @@ fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
 
-/// Everything that requests share.
+/// The state that all requests share.
 struct Host {
     cluster: Arc<dyn JobCluster>,
     config: JobsConfig,
@@ -75,7 +75,7 @@ struct Host {
     tables: HostedTables,
 }
 
-/// Serves requests until it is told to stop, then stops the merge tasks cleanly.
+/// Serves requests until it is stopped, and then stops the merge tasks cleanly.
 pub async fn serve(
     inbox: &Inbox,
     cluster: Arc<dyn JobCluster>,

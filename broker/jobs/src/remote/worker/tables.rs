@@ -1,4 +1,4 @@
-//! Keeps the tables of other brokers' jobs between their requests for pre-aggregates.
+//! Caches the lookup tables of other brokers' jobs between their requests for pre-aggregates.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,10 +14,10 @@ use super::Host;
 use super::fold::FoldRequest;
 use crate::source::tables::{self, TableMemory};
 
-/// Tables that no request has used for this long are dropped. So are those that were of no use.
+/// Tables are dropped after this long without a request. Unusable ones are kept no longer.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// By the internal topic and the declaration of a job, each with the time of its last use.
+/// The tables by a job's internal topic and declaration, each with the time of its last use.
 #[derive(Default)]
 pub(super) struct HostedTables(Mutex<HashMap<(Uuid, StoredJob), (Shared, Instant)>>);
 
@@ -34,8 +34,8 @@ impl HostedTables {
     }
 }
 
-/// Reads the tables as far as the job's leader has, and gives them to the start of the
-/// pre-aggregate. Hold the result until the pre-aggregate is complete.
+/// Reads the tables up to the job leader's offsets, and attaches them to the pre-aggregate's start.
+/// Hold the result until the pre-aggregate is complete.
 pub(super) async fn provide(
     host: &Host,
     plan: &Arc<Plan>,
@@ -62,7 +62,7 @@ pub(super) async fn provide(
     loading.await.map_err(|error| error.to_string())?;
     loader.verify();
     memory.count(loader.tables());
-    // The leader then reads the records, which is cheaper than to send them as events.
+    // The job leader then reads the records itself, which is cheaper than sending them as events.
     if let Some((_, reason)) = loader.tables().fallbacks().first() {
         return Err(reason.to_string());
     }

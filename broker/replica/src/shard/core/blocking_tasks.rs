@@ -1,12 +1,12 @@
-//! Blocking tasks: work that waits for the disk, and so runs on other threads.
+//! Runs a shard's blocking disk I/O on other threads.
 //!
 //! For a roll, a truncation or retention, the shard lends the whole partition to a blocking task.
 //! The log thus has one writer at any time, and its files change in the same order as on the
-//! shard's thread. Everything that comes for a partition while it is *away* waits, and happens in
-//! order when it is back. Readers and other partitions go on.
+//! shard's thread. Events for a lent (*away*) partition are queued, and handled in order when it
+//! returns. Readers and other partitions are not blocked.
 //!
-//! A partition that is away sends no heartbeats, so it should not stand in a queue. Work that can
-//! wait is therefore lent out for one partition at a time.
+//! A lent partition sends no heartbeats, so it should not wait for a thread. Work that is not
+//! urgent therefore lends one partition at a time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -24,16 +24,16 @@ use crate::shard::partition::Partition;
 /// maintenance. Partitions that were created together reach `segment.ms` together.
 const LENT_FOR_AGE_MAX: usize = 2;
 
-/// So many partitions roll by age in one tick. More would keep the disk from the writes of others.
+/// The most partitions that roll by age in one tick. More would delay the writes of others.
 const ROLLED_PER_TICK_MAX: usize = 4;
 
-/// One flush asks at most this many partitions whether they need maintenance.
+/// The most partitions that one flush checks for due maintenance.
 const LOOKS_PER_FLUSH_MAX: usize = 256;
 
-/// A partition makes up for at most this many ticks that it has missed.
+/// The most missed ticks that a partition replays when it returns.
 const MISSED_TICKS_MAX: usize = 4 * ELECTION_TICKS;
 
-/// The rest of a blocking task, which the shard does itself. The second argument is the time.
+/// The continuation of a blocking task, which runs on the shard. The second argument is the time.
 pub type Sequel = Box<dyn FnOnce(&mut Shard, i64) + Send>;
 
 pub struct BlockingTask {
@@ -41,10 +41,10 @@ pub struct BlockingTask {
     work: Box<dyn FnOnce() -> Sequel + Send>,
 }
 
-/// Blocking tasks of one lane must not have to wait for those of another.
+/// The thread pool of a blocking task. Tasks of one lane must not wait for those of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// A partition stands still until the blocking task ends.
+    /// Works on a lent partition, which is paused until the task ends.
     Lent,
     /// Opens or removes a replica.
     Files,
@@ -65,7 +65,7 @@ pub(super) struct BlockingTasks {
     by_directory: HashMap<PathBuf, PartitionId>,
     lent: usize,
     pub to_maintain: BTreeSet<PartitionId>,
-    /// Maintenance goes round by id, from this one on.
+    /// Maintenance visits partitions round-robin by id, starting with this one.
     next_to_maintain: u32,
     is_maintaining: bool,
     /// The number of rolls by age since the last tick.
@@ -81,15 +81,16 @@ impl BlockingTasks {
 #[derive(Default)]
 struct Away {
     directory: PathBuf,
-    /// The shards that the partition relies on, if it rests.
+    /// The shards whose heartbeats the partition relies on, if it is quiescent.
     relies_on: Vec<Reliance>,
     missed_ticks: usize,
-    /// Bounded like the mailbox, by the memory of requests and by Raft's window.
+    /// The queued events. The memory limit of requests and Raft's window bound them, like the
+    /// mailbox.
     waiting: Vec<Sequel>,
 }
 
 impl Shard {
-    /// Has `work` run elsewhere, and then its result on the shard.
+    /// Runs `work` on another thread, and then the continuation that it returns on the shard.
     pub(super) fn blocking_task<S>(&mut self, lane: Lane, work: impl FnOnce() -> S + Send + 'static)
     where
         S: FnOnce(&mut Self, i64) + Send + 'static,
@@ -99,7 +100,7 @@ impl Shard {
             .push(Effect::BlockingTask(BlockingTask { lane, work }));
     }
 
-    /// Takes an event as soon as no blocking task has its partition or its directory.
+    /// Handles an event as soon as no blocking task has its partition or its directory.
     pub(super) fn admit(&mut self, event: Event, now_ms: i64) {
         let by_directory = &self.blocking_tasks.by_directory;
         let id = match &event {
@@ -117,7 +118,7 @@ impl Shard {
         }
     }
 
-    /// Acts now, or when the partition is back.
+    /// Runs an action now, or when the lent partition returns.
     pub(super) fn when_here(
         &mut self,
         id: PartitionId,
@@ -134,7 +135,7 @@ impl Shard {
         self.blocking_tasks.away.contains_key(&id)
     }
 
-    /// Lends the partition for its next turn, if that turn has to wait for the disk.
+    /// Lends the partition for its next turn, if that turn would block on the disk.
     pub(super) fn lend_for_slow_turn(&mut self, id: PartitionId, now_ms: i64) {
         let is_busy = self
             .blocking_tasks
@@ -161,7 +162,7 @@ impl Shard {
         }
     }
 
-    /// Lends the next partition that needs maintenance, unless one is away for that.
+    /// Lends the next partition that needs maintenance, unless one is lent for that already.
     pub(super) fn begin_maintenance(&mut self, now_ms: i64) {
         for _ in 0..self
             .blocking_tasks
@@ -178,8 +179,8 @@ impl Shard {
                 return;
             };
             blocking_tasks.next_to_maintain = id.0.wrapping_add(1);
-            // After segments have been removed, only the saved state tells of the membership
-            // changes in them.
+            // Once segments are removed, only the saved state has the membership changes that were
+            // in them.
             let durable = self.syncs.states_durable;
             let is_unsaved = self
                 .partition(id)
@@ -190,7 +191,7 @@ impl Shard {
             let group = self.partition(id).and_then(Partition::group);
             if group.is_some_and(|group| group.log().has_postponed_roll()) {
                 if self.blocking_tasks.rolls_in_tick >= ROLLED_PER_TICK_MAX {
-                    // The partition keeps its turn.
+                    // The next round of maintenance starts with this partition again.
                     self.blocking_tasks.next_to_maintain = id.0;
                     return;
                 }
@@ -247,7 +248,7 @@ impl Shard {
         });
     }
 
-    /// Takes a partition for a blocking task, which must end with [`Self::mark_back`].
+    /// Removes a partition for a blocking task, which must end with [`Self::mark_back`].
     pub(super) fn take_out(&mut self, id: PartitionId) -> Option<Box<Partition>> {
         let partition = self.partitions.remove(&id)?;
         self.mark_away(id, partition.directory.clone());
@@ -274,7 +275,7 @@ impl Shard {
         );
     }
 
-    /// Lets everything happen that has waited for the blocking task.
+    /// Handles the events that were queued while the partition was lent.
     pub(super) fn mark_back(&mut self, id: PartitionId, now_ms: i64) {
         let Some(away) = self.blocking_tasks.away.remove(&id) else {
             return;
@@ -285,12 +286,13 @@ impl Shard {
         }
     }
 
-    /// Keeps a tick for each partition that is away.
+    /// Queues a tick for each lent partition.
     pub(super) fn tick_away(&mut self) {
         for (&id, away) in &mut self.blocking_tasks.away {
             away.missed_ticks += 1;
             if away.missed_ticks == ELECTION_TICKS && !away.relies_on.is_empty() {
-                // The disk may hang. Members that rest with this replica must get to notice that.
+                // The disk may hang. Quiescent members of this replica's group must wake and notice
+                // that.
                 self.watch.disavow();
             }
             if away.missed_ticks <= MISSED_TICKS_MAX && self.awake.contains(id) {
@@ -301,7 +303,7 @@ impl Shard {
         }
     }
 
-    /// Like [`Self::wake_those`], for partitions that are away.
+    /// Like [`Self::wake_those`], for lent partitions.
     pub(super) fn wake_away(&mut self, relies: impl Fn(&Reliance) -> bool) {
         for (&id, away) in &mut self.blocking_tasks.away {
             if away.relies_on.iter().any(&relies) {

@@ -6,8 +6,8 @@ use crate::engine::combine::{CombineError, Combiner};
 use crate::formats::decode::columns::{Columns, Outcome};
 
 impl Combiner {
-    /// Like [`Combiner::add_columns`], with an outcome for each record. Only undecided ones are
-    /// read, and move the watermark. Returns false if the combiner had to stop before the end.
+    /// Like [`Combiner::add_columns`], with an outcome for each record. Only undecided records are
+    /// read and advance the watermark. Returns false if the combiner had to stop before the end.
     pub(crate) fn add_candidates(
         &mut self,
         source: i32,

@@ -1,4 +1,4 @@
-//! Reads batches on the broker, and notes the extents of one field in each zone.
+//! Builds a zone map on the broker: the least and greatest values of one field in each zone.
 
 use std::ops::Range;
 
@@ -23,12 +23,12 @@ use crate::types::timestamp::TimestampReader;
 const VALUE_BYTES_MAX: usize = 1 << 20;
 pub(super) const PATH_STEPS_MAX: usize = 16;
 
-/// The field whose extents an index build notes.
+/// The field whose minimum and maximum each zone stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexedField {
-    /// Empty for the record's timestamp.
+    /// The path in the record's value. Empty for the record's timestamp.
     pub(super) path: Vec<String>,
-    /// As in a declaration.
+    /// The value format, written as in a declaration.
     pub(super) format: String,
 }
 
@@ -47,7 +47,7 @@ struct FieldReader {
     rows: Rows,
     decoder: Decoder,
     search: Option<MemberSearch>,
-    /// Keeps the layouts that the decoder has learned.
+    /// Reused between records, since it caches the layouts that the decoder has learned.
     row: Row<'static>,
     missing_schema: Option<i32>,
 }
@@ -91,8 +91,8 @@ impl ZoneBuilder {
         }))))
     }
 
-    /// The zones of the batches with these offsets, all of which `slices` must have. This may
-    /// wait for working memory.
+    /// Builds the zones of these offsets, all of whose batches must be in `slices`. This may wait
+    /// for working memory.
     pub fn build(&mut self, slices: &[Bytes], offsets: Range<i64>) -> Result<Vec<Zone>, ReadError> {
         let (mut all, mut open) = (Vec::new(), Zone::empty(offsets.clone()));
         for batch in slices.iter().cloned().flat_map(BatchIter::new) {
@@ -118,7 +118,7 @@ impl ZoneBuilder {
         Ok(all)
     }
 
-    /// The id of a schema that an index build has lacked. Its records count as having any value.
+    /// The id of a schema that a build lacked. Records of that schema count as having any value.
     pub fn take_missing_schema(&mut self) -> Option<i32> {
         match &mut self.0 {
             Method::Field(reader) => reader.missing_schema.take(),
@@ -149,7 +149,8 @@ impl FieldReader {
     fn add(&mut self, piece: &BatchRecords, values: &mut Vec<Extent>) -> Result<(), ReadError> {
         let (mut row, mut times) = (None, TimestampReader::default());
         let may_search = (self.search.as_ref()).is_some_and(|it| it.suits(piece.as_bytes()));
-        // The search is given up for records of a shape that it cannot decide.
+        // The fast search for the field is abandoned once its failures exceed its successes by
+        // four.
         let mut credit = if may_search { 4 } else { 0 };
         for record in piece.iter() {
             let record = record?;
