@@ -22,7 +22,6 @@ pub type Alerts = Vec<(AlertId, Arc<Change>)>;
 /// Returns those of the alerts for which it finds newer values within the time, with these values.
 pub type Lookup = Box<dyn Fn(Alerts, Duration) -> BoxFuture<'static, Alerts> + Send + Sync>;
 
-/// See the top of this file.
 #[derive(Default)]
 pub struct Refresher {
     lookup: OnceLock<Lookup>,

@@ -57,7 +57,6 @@ impl Histories {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct History {
     /// The end of the window of the first result.

@@ -38,7 +38,6 @@ const RECORD_BYTES_MAX: usize = 2 << 20;
 /// Once there are enough samples, one is replaced at most this often.
 const SAMPLE_INTERVAL_MS: i64 = 250;
 
-/// See the top of this file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Observed {
     /// The number of rows that were decoded, by input.

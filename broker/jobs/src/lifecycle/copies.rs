@@ -30,7 +30,6 @@ type Identity = (i64, Bytes);
 /// The last record that the job's tasks have written for each result; `None` for a tombstone.
 type Revisions = BTreeMap<Identity, Option<Record>>;
 
-/// See the top of this file.
 pub(super) struct Copies<'v> {
     job: &'v JobContext,
     spec: &'v JobSpec,

@@ -17,7 +17,6 @@ const STORE_INTERVAL: Duration = Duration::from_secs(1);
 /// While new windows are marked all the time, the interval between their writes doubles up to this.
 const MARK_INTERVAL_MAX: Duration = Duration::from_secs(32);
 
-/// See the top of this file.
 pub(super) struct Gaps<'v> {
     pub job: &'v JobContext,
     pub spec: &'v JobSpec,

@@ -23,7 +23,6 @@ pub type ExchangeLogs = BTreeMap<i32, Arc<dyn JobLog>>;
 /// A batch on its way: its size, and the offset that it gets.
 pub type Appending = (usize, BoxFuture<'static, Result<i64, LogError>>);
 
-/// See the top of this file.
 #[derive(Default)]
 pub struct Exchange {
     logs: ExchangeLogs,

@@ -107,7 +107,6 @@ fn shared(logs: &[Arc<dyn JobLog>], index: usize) -> Option<OutputLogs> {
     })
 }
 
-/// See the top of this file.
 pub struct Opening<'a> {
     pub cluster: &'a Arc<dyn JobCluster>,
     pub status: &'a StatusCell,

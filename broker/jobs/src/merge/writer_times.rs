@@ -13,7 +13,6 @@ use crate::spec::JobSpec;
 /// A task's time for each of its derived partitions.
 pub type Times = Vec<(i32, DerivedTime)>;
 
-/// See the top of this file.
 pub struct WriterTimes {
     published: Arc<DerivedTimes>,
     /// How many tasks write to each derived partition.

@@ -29,7 +29,6 @@ use crate::spec::{JobContext, JobSpec, TimeSpec};
 /// The time over which traffic is measured, and after which leaders are looked up again.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// See the top of this file.
 pub struct Delegation {
     job: JobContext,
     spec: Arc<JobSpec>,

@@ -29,7 +29,6 @@ const SHUNNED_FOR: Duration = Duration::from_secs(5);
 
 type Requests = mpsc::Receiver<oneshot::Sender<MergeState>>;
 
-/// See the top of this file.
 pub struct MergePlace {
     pub job: JobContext,
     pub setup: MergeSetup,

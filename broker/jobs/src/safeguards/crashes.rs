@@ -54,7 +54,6 @@ impl Job {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub struct CrashDetector {
     /// The jobs that were at work at the last crash.

@@ -21,7 +21,6 @@ pub(super) struct Reading {
     pub late_time_ms: i64,
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct WatermarkAhead {
     /// The first and the last reading of a run of late results with the same delay and watermark.

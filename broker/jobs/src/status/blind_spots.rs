@@ -25,7 +25,6 @@ pub struct BlindRule {
     pub groups: Vec<String>,
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub struct BlindSpots {
     /// See `Combiner::blind_groups`.

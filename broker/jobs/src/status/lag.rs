@@ -27,7 +27,6 @@ impl Cursor {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub struct Lag {
     /// Instants with the ends at that time, the oldest first.

@@ -37,7 +37,6 @@ impl Default for SpillDirectory {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct SpillFile {
     directory: SpillDirectory,

@@ -27,7 +27,6 @@ pub struct DerivedTime {
     pub is_quiet: bool,
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub struct DerivedTimes {
     state: Mutex<State>,

@@ -38,7 +38,6 @@ use summary::Summary;
 /// The most values of a variable that are listed.
 const VALUES_MAX: usize = 1_000;
 
-/// See the top of this file.
 #[derive(Debug, Serialize)]
 pub struct PanelData {
     /// For a line chart, and for the trend of a single figure: one for each column.

@@ -73,7 +73,6 @@ impl ChartedTopic {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub struct Review {
     /// The dashboard must be refused if there are any.

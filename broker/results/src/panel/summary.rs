@@ -18,7 +18,6 @@ use crate::table::{Group, Table};
 use crate::topic::Merge;
 use crate::watched::Contents;
 
-/// See the top of this file.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     pub columns: Vec<SummaryColumn>,

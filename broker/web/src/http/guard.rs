@@ -43,7 +43,6 @@ const SENDER_PATHS: [&str; 6] = [
     "v1/traces",
 ];
 
-/// See the top of this file.
 pub struct Guard {
     allowed_hosts: Vec<String>,
 }

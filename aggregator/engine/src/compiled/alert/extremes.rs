@@ -56,7 +56,6 @@ impl Ranges {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Extremes {
     /// The starts of the first and of the last window.

@@ -64,7 +64,6 @@ impl Verdicts {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
     /// Where the first window begins.

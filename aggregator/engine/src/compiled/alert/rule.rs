@@ -18,7 +18,6 @@ use crate::types::value::Value;
 use crate::windowing::accumulator::AggregateFunction;
 use crate::windowing::emission::Emission;
 
-/// See the top of this file.
 #[derive(Debug, Clone)]
 pub struct Rule {
     pub alert: String,

@@ -85,7 +85,6 @@ impl Season {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Seasonal {
     /// Where the first window began.

@@ -70,7 +70,6 @@ pub struct Patience {
     pub keep_firing_for_ms: i64,
 }
 
-/// See the top of this file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AlertState {
     pub phase: Phase,

@@ -22,7 +22,6 @@ const BLIND_MS: i64 = Cause::NoValue.threshold().over_ms;
 /// With longer windows, an alert on silence does not wait for the records that `RuleBlind` needs.
 const SUPPRESSED_STEP_MS_MAX: i64 = 300_000;
 
-/// See the top of this file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Visibility {
     /// Set since the group's last window with records.

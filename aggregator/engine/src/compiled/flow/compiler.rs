@@ -11,7 +11,6 @@ use crate::query::expression::{CompileError, Conjunct, Containment, Expression, 
 use crate::types::compilation::Compilation;
 use crate::types::diagnostic::Diagnostic;
 
-/// See the top of this file.
 pub(crate) struct FlowCompiler<'c> {
     pub declaration: &'c Declaration,
     pub projection: &'c mut Projection,

@@ -31,7 +31,6 @@ const NO_CONTAINER: u8 = 11;
 /// The memory of a part, beside its columns.
 const PART_BYTES: usize = 32;
 
-/// See the top of this file.
 #[derive(Clone, Debug)]
 pub(crate) struct Tuple {
     /// The position of the latest of its records. Versions of tables do not count.

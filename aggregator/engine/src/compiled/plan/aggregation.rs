@@ -12,7 +12,6 @@ use crate::windowing::accumulator::row::{Place, RowLayout};
 use crate::windowing::accumulator::{Accumulator, AggregateFunction};
 use crate::windowing::window::Window;
 
-/// See the top of this file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Aggregation {
     pub group_by: Vec<GroupColumn>,

@@ -22,7 +22,6 @@ use crate::windowing::accumulator::row::{Place, RowState};
 use crate::windowing::accumulator::summary::Summary;
 use crate::windowing::accumulator::{Accumulator, AggregateFunction, IN_NUMBER_ORDER, Position};
 
-/// See the top of this file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Arguments {
     /// Everything that is checked and computed, in the order in which errors are reported.

@@ -26,7 +26,6 @@ use crate::windowing::accumulator::{Accumulator, LIST_BYTES_MAX};
 /// before to itself would double it a hundred times.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// See the top of this file.
 #[derive(Clone, Debug, Default)]
 pub struct ResultColumns {
     /// The columns of `aggregate`, as declared.

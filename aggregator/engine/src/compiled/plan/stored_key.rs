@@ -11,7 +11,6 @@ use crate::types::timestamp::read_timestamp;
 /// The header of the records with which a reset removes the results of earlier versions.
 pub const RECOMPUTED_HEADER: &str = "streamgauge.recomputed";
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct StoredKey {
     columns: BTreeMap<String, Box<RawValue>>,

@@ -70,7 +70,6 @@ pub(crate) use unnest::Elements;
 /// How many windows may hold the same row if it is copied into each.
 pub(crate) const OVERLAP_MAX: i64 = 1_000;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct Tree {
     pub inputs: Vec<Input>,

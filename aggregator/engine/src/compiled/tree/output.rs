@@ -11,7 +11,6 @@ use crate::types::timestamp::TimeReading;
 use crate::types::value::{Value, write_json_string};
 use crate::windowing::accumulator::Position;
 
-/// See the top of this file.
 #[derive(Clone, Debug)]
 pub(crate) enum Output {
     Column(usize),

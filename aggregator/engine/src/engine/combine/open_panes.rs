@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::{Pane, Window, WindowAssigner};
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct OpenPanes {
     panes: BTreeMap<Window, OpenPane>,

@@ -17,7 +17,6 @@ use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::window::Window;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct AlertsOfGroup {
     /// The results to be evaluated. Each is the only accumulator of a row.

@@ -50,7 +50,6 @@ impl Amount {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     /// See [`Merger::set_limits`].

@@ -4,7 +4,6 @@
 
 use crate::windowing::incomplete::{Incomplete, Loss};
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub struct Dropped {
     pub count: u64,

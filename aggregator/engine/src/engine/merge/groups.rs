@@ -97,7 +97,6 @@ impl<G: GroupWindows> Packable for G {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Groups<G> {
     // The hasher's seed affects only the place in memory; nothing that leaves merge depends on it.

@@ -8,7 +8,6 @@ use std::num::NonZeroU32;
 
 use super::groups::GroupId;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Index {
     /// The length is a power of two. At least a quarter is free.

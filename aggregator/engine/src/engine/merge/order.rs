@@ -10,7 +10,6 @@ use super::groups::{FETCHED_MAX, GroupId, touch};
 /// Keys that are still equal after so many rounds of eight bytes are compared as a whole.
 const ROUNDS_MAX: usize = 4;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct KeyedGroups {
     keys: String,

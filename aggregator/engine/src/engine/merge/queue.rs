@@ -29,7 +29,6 @@ pub(super) trait Moment: Cell {
     fn add_plain(&mut self, position: Position, row: &[u8]);
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct Queue<M> {
     stored: Store<M>,

@@ -32,7 +32,6 @@ const RECORD_OVERHEAD_BYTES: usize = 96;
 /// The reason in the dead letter of a result that the derived topic cannot take.
 pub const RESULT_TOO_LARGE: &str = Fault::ResultTooLarge.text();
 
-/// See the top of this file.
 pub(super) struct Results<'a> {
     job: &'a Plan,
     scope: &'a Scope,

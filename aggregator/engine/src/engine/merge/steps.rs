@@ -19,7 +19,6 @@ use crate::windowing::partial::{
 use crate::windowing::watermark::WATERMARK_MIN;
 use crate::windowing::window::{Window, WindowAssigner};
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// Raises the watermark, and reports what is then over.

@@ -16,7 +16,6 @@ use crate::windowing::accumulator::Accumulator;
 use crate::windowing::accumulator::aggregates::Aggregates;
 use crate::windowing::window::Window;
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct AlertsOfRow {
     /// By tick. Each is the only accumulator of a partial row, and is NULL for a deletion.

@@ -21,7 +21,6 @@ const THERE: u8 = 8;
 /// this size they are dropped, and the next snapshot has to have everything.
 const GONE_BYTES_MAX: usize = 16 << 20;
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct Unsaved {
     /// By the group's number.

@@ -17,7 +17,6 @@ use super::recomputation::Recomputation;
 use super::{Begin, Position, Version, Versions};
 use crate::validation::catalogue;
 
-/// See the top of this file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Flags", into = "Flags")]
 pub enum Clearing {

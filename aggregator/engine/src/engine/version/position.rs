@@ -10,7 +10,6 @@ use crate::types::timestamp::{read_timestamp, timestamp_text};
 /// A greater number is far more likely to be meant as milliseconds since the epoch.
 const OFFSET_MAX: i64 = 1_000_000_000_000;
 
-/// See the top of this file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Position {

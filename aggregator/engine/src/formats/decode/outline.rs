@@ -6,7 +6,6 @@ use std::ops::Range;
 use super::json::Scanner;
 use super::json_text::{Source, compact, unescape};
 
-/// See the top of this file.
 pub struct Outline<'t> {
     text: &'t str,
     /// In the order of the text. The first is the whole value.

@@ -13,7 +13,6 @@ use crate::types::canonical::canonical;
 use crate::types::timestamp::Epoch;
 use crate::types::value::Value;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(crate) struct Containment {
     value: Expression,

@@ -75,7 +75,6 @@ impl Relation {
         matches!(&self.operator, Operator::Scan(scan) if scan.sources.iter().any(is_meant))
     }
 
-    /// See the top of this file.
     pub fn is_opening_row(&self) -> bool {
         let is_total = |it: &Relation| matches!(it.operator, Operator::Aggregate(_));
         matches!(&self.operator, Operator::FirstSeen(it) if it.by.is_empty() && it.column.is_none())

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::query::declaration::{Column, JoinKind, JoinTime, Pattern, Text, Window, Within};
 
-/// See the top of this file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flat {
     pub from: Input,

@@ -16,7 +16,6 @@ use crate::windowing::accumulator::combined::Combination;
 /// A larger formula is unknown. Columns that each use the one before twice would double in size.
 const SIZE_MAX: usize = 100;
 
-/// See the top of this file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Formula {
     /// Depends on more than aggregates, such as the group, the window or other rows.

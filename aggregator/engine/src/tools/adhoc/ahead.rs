@@ -56,7 +56,6 @@ pub(super) struct Chunk {
     pub pre_aggregate: Option<PreAggregate>,
 }
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     shared: Arc<Shared>,

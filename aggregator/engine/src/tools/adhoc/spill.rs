@@ -23,7 +23,6 @@ const INDEX_BYTES_MAX: usize = 64 << 20;
 /// So many distinct values are counted between two checks of the limits.
 const COUNTED_MAX: usize = if cfg!(test) { 7 } else { 1_024 };
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Spill {
     store: Arc<dyn SpillStore>,

@@ -13,7 +13,6 @@ const SHORT_BYTES_MAX: usize = 15;
 /// The last byte of a key that has a start (8 bytes) and a length (4) in [`Counts::long`].
 const LONG: u8 = u8::MAX;
 
-/// See the top of this file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Counts {
     hasher: RandomState,

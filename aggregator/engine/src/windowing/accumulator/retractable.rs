@@ -20,7 +20,6 @@ use crate::types::value::Value;
 /// The memory of a counted value in its tree, beside its texts.
 const VALUE_BYTES: usize = 2 * size_of::<(Counted, u64)>();
 
-/// See the top of this file.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Retractable {
     /// Of the values that are not in `values`.

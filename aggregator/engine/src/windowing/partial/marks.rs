@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 
 use crate::types::codec::{CodecError, Reader, put_bytes, put_signed, put_unsigned};
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     /// True if more records are read right after this batch, so that tables need not be written.

@@ -43,7 +43,6 @@ const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
 /// What each member counts for beside its subscription, with an id of the greatest length.
 const MEMBER_BYTES: usize = 1_536;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct ConsumerGroup {
     config: ConsumerConfig,

@@ -26,7 +26,6 @@ use crate::windowing::window::{Window, WindowAssigner};
 pub(crate) use columns::Columns;
 pub(crate) use input::TableChange;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct Flow {
     /// `from`, then one for each join.

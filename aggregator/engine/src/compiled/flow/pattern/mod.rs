@@ -18,7 +18,6 @@ use crate::types::bounds::check_row;
 pub(crate) use matcher::{Found, Matcher};
 use registers::Registers;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     pub by: Vec<(String, Expression)>,

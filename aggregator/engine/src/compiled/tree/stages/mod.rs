@@ -38,7 +38,6 @@ use planner::Planner;
 use route::By;
 pub(crate) use route::{Route, column_at, hash_bytes};
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct Stages {
     pub(crate) layout: Layout,

@@ -11,7 +11,6 @@ use super::planner::{Order, Planner};
 use crate::compiled::tree::{Aggregate, Edge, Kind, Tree};
 use crate::windowing::accumulator::AggregateFunction;
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(crate) struct Orders {
     /// The order to restore in front of each node, if any.

@@ -1,6 +1,5 @@
 //! Encoded rows in one buffer.
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct RowList {
     /// Bytes appended here become a row with [`RowList::end_row`].

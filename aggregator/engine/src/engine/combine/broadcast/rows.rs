@@ -33,7 +33,6 @@ const KEY_MARK: u8 = 255;
 const HIDDEN: u32 = u32::MAX - 1;
 const DELETED: u32 = u32::MAX;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Rows {
     /// The number of cells of a row.

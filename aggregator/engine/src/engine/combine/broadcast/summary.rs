@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::codec::{CodecError, Reader, put_bool, put_signed};
 
-/// See the top of this file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TableSummary {

@@ -22,7 +22,6 @@ use crate::compiled::tree::{Action, Change, Stages};
 use crate::types::codec::{CodecError, Reader, put_bool, put_bytes, put_unsigned, put_written};
 use crate::windowing::partial::Event;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Turns {
     /// For each scan: true if this task has a share of its table, and awaits its moves.

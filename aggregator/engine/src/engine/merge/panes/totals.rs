@@ -32,7 +32,6 @@ pub(super) fn direct_max(pane: &PaneRow) -> usize {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Totals {
     /// Sums from a pane's start to the middle, with the longest one last.

@@ -28,7 +28,6 @@ use crate::windowing::window::{SessionWindows, Window, WindowAssigner};
 pub(super) use ends::SessionEnds;
 pub(super) use revising::RevisingSessions;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct SessionsOfGroup {
     /// In the order of time.

@@ -60,7 +60,6 @@ pub(super) trait Cell: Debug + Default + Send + 'static {
     fn decode(context: &Self::Context, reader: &mut Reader<'_>) -> Result<Self, CodecError>;
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct Store<C> {
     hot: Hot<C>,

@@ -28,7 +28,6 @@ pub struct Times {
     pub duplicates_to: i64,
 }
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct Converter {
     old: Arc<Tree>,

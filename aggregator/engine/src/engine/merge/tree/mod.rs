@@ -86,7 +86,6 @@ const INBOX_BYTES: usize = 1 << 20;
 /// What a node needs to decode its state.
 pub(super) type Functions = Vec<AggregateFunction>;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct TreeOperator {
     tree: Arc<Tree>,

@@ -37,7 +37,6 @@ const ITEM_BYTES_KEPT: usize = 1 << 20;
 /// A window that is being reported, its groups, and how many of them are done.
 type Reporting = (Window, KeyedGroups, usize);
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Windows<G: GroupWindows, A: Archive = ()> {
     pub archive: A,

@@ -20,7 +20,6 @@ use crate::formats::format::Format;
 use crate::formats::source::Source;
 use crate::types::value::Value;
 
-/// See the top of this file.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyReader {
     encoding: Encoding,

@@ -28,7 +28,6 @@ use crate::types::value::write_json_string;
 /// Up to so many names are compared with each other, instead of being hashed.
 const COMPARED_NAMES_MAX: usize = 24;
 
-/// See the top of this file.
 #[derive(Clone, Debug)]
 pub(super) struct Unnest {
     decoder: Decoder,

@@ -89,7 +89,6 @@ pub struct Tally {
     pub has_skipped_tail: bool,
 }
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct Run {
     plan: Arc<Plan>,

@@ -41,7 +41,6 @@ const PASS_GROWTH: u64 = 4;
 /// then add at most a sixth.
 const LAST_PASS_DIVISOR: u64 = 8;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub struct Skipping {
     inputs: Vec<Input>,

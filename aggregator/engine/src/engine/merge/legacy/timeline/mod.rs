@@ -29,7 +29,6 @@ use crate::windowing::window::Window;
 
 use join::{Partners, Side};
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(in crate::engine::merge) struct Timeline {
     flow: Arc<Flow>,

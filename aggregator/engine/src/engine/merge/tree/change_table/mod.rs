@@ -49,7 +49,6 @@ const UNMATCHED: u8 = 5;
 const HAS_DROPPED_ROWS: u8 = 6;
 const HAS_GAPS: u8 = 7;
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct ChangeTable {
     entries: Store<Entry>,

@@ -28,7 +28,6 @@ const MOVES_MAX: usize = 256;
 /// A move follows its row through at most so many keys. Contradictory stamps can form a cycle.
 const HOPS_MAX: u64 = 1 << 20;
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     /// Each has the stamp of its delete.

@@ -45,7 +45,6 @@ const LOSER_BYTES_MAX: usize = 16 << 10;
 /// The bound on each list of values that is computed to examine rows. Further rows pass.
 const COMPUTED_BYTES_MAX: usize = 4 * INBOX_BYTES;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct PruningStage {
     latest: Latest,

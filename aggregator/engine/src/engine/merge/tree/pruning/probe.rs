@@ -29,7 +29,6 @@ impl Fate {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct Probe {
     pub rank: Arc<Rank>,

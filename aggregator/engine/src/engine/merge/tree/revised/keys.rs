@@ -24,7 +24,6 @@ use crate::windowing::accumulator::Position;
 use crate::windowing::partial::Upsert;
 use crate::windowing::window::WindowAssigner;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct LatestKeys {
     pub store: Store<Records>,

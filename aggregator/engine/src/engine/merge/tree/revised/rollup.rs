@@ -43,7 +43,6 @@ const HEAD: u8 = 255;
 /// A filter forgets a key at the latest when it has seen a result that is this much newer.
 const FILTER_MEMORY_MS: i64 = 3_600_000;
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(in crate::engine::merge) struct LatestOperator {
     upserts: Upserts,

@@ -67,7 +67,6 @@ impl Rules {
     }
 }
 
-/// See the top of this file.
 #[derive(Debug, Default)]
 pub(super) struct GroupRows {
     /// The encoded accumulators of each row alone.

@@ -15,7 +15,6 @@ use crate::engine::merge::tree::expiry::UNSLICED_BYTES_MAX;
 use crate::windowing::accumulator::empty_row;
 use crate::windowing::window::{Pane, Window, WindowAssigner};
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(super) struct RetractingWindows {
     pub rules: Rules,

@@ -18,7 +18,6 @@ use crate::windowing::accumulator::Accumulator;
 /// The memory of an entry of [`Table::due`].
 pub(super) const DUE_BYTES: usize = size_of::<(u64, GroupId)>();
 
-/// See the top of this file.
 #[derive(Debug)]
 pub(in crate::engine::merge::tree) struct Table {
     pub(super) form: Form,
