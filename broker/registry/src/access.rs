@@ -15,7 +15,7 @@ pub struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// Judges quietly, for lists.
+    /// Authorizes quietly, for lists.
     pub fn sees(&self, subject: &str) -> bool {
         self.is_viewer
             || self.rights.allow(Operation::Describe, topic_of(subject))

@@ -70,7 +70,7 @@ pub fn overdue_after_ms(node: &Node) -> i64 {
     interval_ms.saturating_mul(3).max(OVERDUE_MS_MIN)
 }
 
-/// Describes the last save point if it is overdue. Each broker judges that by itself, so that it is
+/// Describes the last save point if it is overdue. Each broker checks that by itself, so that it is
 /// noticed whatever is wrong with the controller.
 pub fn overdue(node: &Node, now_ms: i64) -> Option<String> {
     let since = are_expected(node).then_some(&node.cluster.save_points.expected_since_ms)?;

@@ -2,7 +2,7 @@
 //!
 //! Opening the logs replays journals, so a broker that cannot take part has to know that before.
 //! It asks as a [`JoiningPeer`], with an ApiVersions request. Peers that do not answer now are
-//! judged when they connect; see [`streamgauge_cluster::cluster::earlier_peers`].
+//! checked when they connect; see [`streamgauge_cluster::cluster::earlier_peers`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -144,7 +144,7 @@ pub(super) async fn of(
             marks.threshold = marks.threshold.or(limit);
             let unusual = rules
                 .iter()
-                .find(|rule| rule.goes_by_usual() && rule.column() == Some(&*column.name));
+                .find(|rule| rule.needs_forecast() && rule.column() == Some(&*column.name));
             if let Some(rule) = unusual
                 && marks.band.is_none()
                 && marks.learning.is_none()

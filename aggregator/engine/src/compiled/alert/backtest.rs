@@ -238,7 +238,7 @@ mod tests {
         let expected = ["3610 firing", "3620 recovering", "5410 resolved"];
         assert_eq!(over_sessions(window, rule, &sessions), expected);
         let rule = "expr: orders > 5, keep_firing_for: 2h";
-        // It is said again after an hour.
+        // It is emitted again after an hour.
         let expected = [
             "3610 firing",
             "3620 recovering",

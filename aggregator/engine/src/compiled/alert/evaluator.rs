@@ -394,7 +394,7 @@ impl RuleEvaluator {
         starts_ms: &[i64],
     ) -> Option<Vec<Forecast>> {
         let mut known = rules.iter().zip(&self.alerts);
-        let (rule, alert) = known.find(|(rule, _)| rule.alert == alert && rule.goes_by_usual())?;
+        let (rule, alert) = known.find(|(rule, _)| rule.alert == alert && rule.needs_forecast())?;
         let forecast = starts_ms.iter().map(|start_ms| {
             let window = Window::new(*start_ms, start_ms.saturating_add(1))?;
             alert.forecast(rule, window)
@@ -404,7 +404,7 @@ impl RuleEvaluator {
 
     /// Each anomaly rule's forecast for a window. Empty if there is no such rule.
     fn forecasts(&self, rules: &Rules, window: Window) -> Vec<Option<Forecast>> {
-        if !rules.iter().any(Rule::goes_by_usual) {
+        if !rules.iter().any(Rule::needs_forecast) {
             return Vec::new();
         }
         let alerts = rules.iter().zip(&self.alerts);

@@ -1,6 +1,6 @@
-//! What the rules said of a group's windows that may still be revised.
+//! The verdicts of the rules on a group's windows that may still be revised.
 //!
-//! Neighbouring windows of which all rules said the same take up one entry. So a group that is
+//! Neighbouring windows with equal verdicts share one entry. So a group that is
 //! silent for a day costs no more than one that is silent for a minute. If the rules say something
 //! else again and again, the oldest windows are settled early, and can no longer be revised.
 
@@ -111,7 +111,7 @@ impl History {
         self.from_ms = span.start();
     }
 
-    /// Replaces what was said of one window.
+    /// Replaces the verdicts of one window.
     pub fn replace(&mut self, window: Window, verdicts: Verdicts) {
         let at = self.position(window);
         let Some(run) = self.runs.get(at).copied() else {
@@ -143,13 +143,13 @@ impl History {
         }
     }
 
-    /// What was said of a window.
+    /// The verdicts of a window.
     pub fn verdicts(&self, window: Window) -> Verdicts {
         let run = self.runs.get(self.position(window));
         run.map_or(Verdicts::UNKNOWN, |run| run.verdicts)
     }
 
-    /// The stretches of time in whose windows the rules said the same, in order.
+    /// The time ranges whose windows have equal verdicts, in order.
     pub fn runs(&self) -> impl Iterator<Item = (Window, Verdicts)> + '_ {
         let mut from_ms = self.from_ms;
         self.runs.iter().filter_map(move |run| {

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! An evaluator depends on the windows and results that it is given, and on the rules. So after a
-//! crash it says the same again, and merge's sequence numbers keep it from being written twice.
+//! crash it emits the same records again, and merge's sequence numbers keep it from being written
+//! twice.
 //!
 //! Rules over a table are evaluated on its current rows instead, by the job's clock (`table`). Rows
 //! that are `events` are evaluated one by one.
@@ -339,7 +340,7 @@ impl Rules {
             && pairs.all(|(rule, other)| rule.evaluates_like(other))
     }
 
-    /// How long a result has an influence on what is said of later ones.
+    /// How long a result has an influence on the verdicts of later ones.
     pub fn memory_ms(&self) -> i64 {
         let of_rules = self.rules.iter().map(|rule| {
             let season_ms = rule.model().map_or(0, Model::memory_ms);

@@ -20,7 +20,7 @@ use crate::types::timestamp::timestamp_text;
 use crate::types::value::{Value, write_json_string};
 use crate::windowing::window::Window;
 
-/// What there is to see of a group in a window.
+/// The values of one group in one window on which the rules are evaluated.
 #[derive(Clone, Copy)]
 pub(super) struct EvalContext<'s> {
     pub rules: &'s Rules,

@@ -440,7 +440,7 @@ impl Rule {
     }
 
     /// True if the rule is about values that are not usual.
-    pub fn goes_by_usual(&self) -> bool {
+    pub fn needs_forecast(&self) -> bool {
         matches!(self.condition, Condition::Anomaly { .. })
     }
 
@@ -485,10 +485,14 @@ impl Rule {
 
     /// What the rule says of a group's result in a window. Without records there is none, unless
     /// the rule looks at zeros instead.
-    pub(super) fn evaluate(&self, result: Option<&Row<'_>>, usual: Option<&Forecast>) -> Verdict {
+    pub(super) fn evaluate(
+        &self,
+        result: Option<&Row<'_>>,
+        forecast: Option<&Forecast>,
+    ) -> Verdict {
         match self.is_of_events {
             true => Verdict::Over,
-            false => self.verdict(result, usual),
+            false => self.verdict(result, forecast),
         }
     }
 
@@ -503,7 +507,7 @@ impl Rule {
     }
 
     /// Like [`Rule::evaluate`], also for a rule on events.
-    pub(super) fn verdict(&self, result: Option<&Row<'_>>, usual: Option<&Forecast>) -> Verdict {
+    pub(super) fn verdict(&self, result: Option<&Row<'_>>, forecast: Option<&Forecast>) -> Verdict {
         let Some(row) = result else {
             return match self.waits_for_rows {
                 true => Verdict::Unknown,
@@ -512,13 +516,15 @@ impl Rule {
         };
         let holds = match &self.condition {
             Condition::Threshold { holds, .. } => truth(holds, row),
-            Condition::Anomaly { direction, .. } => self.number(result).map(|value| match usual {
-                Some(Forecast::Band(band)) => {
-                    value < band.lower && *direction != Direction::Above
-                        || value > band.upper && *direction != Direction::Below
-                }
-                _ => false,
-            }),
+            Condition::Anomaly { direction, .. } => {
+                self.number(result).map(|value| match forecast {
+                    Some(Forecast::Band(band)) => {
+                        value < band.lower && *direction != Direction::Above
+                            || value > band.upper && *direction != Direction::Below
+                    }
+                    _ => false,
+                })
+            }
         };
         match holds {
             Some(true) => Verdict::Holds,

@@ -64,7 +64,7 @@ impl Shop {
         Window::new(minute * 60_000, (minute + 1) * 60_000).unwrap()
     }
 
-    /// Evaluates a minute with this revenue in one order, and returns what is said.
+    /// Evaluates a minute with this revenue in one order, and returns what is emitted.
     pub(super) fn takes(&mut self, minute: i64, revenue: i64) -> Vec<String> {
         let result = json!({ "shop": "amber", "orders": 1, "revenue": revenue });
         self.evaluate(minute, Some(&result))
@@ -414,7 +414,7 @@ fn a_chart_knows_which_column_a_rule_is_about_and_its_limit() {
         let rules = rules_over(SOURCE, &format!("- {{ alert: A, {rule} }}")).unwrap();
         let rule = rules.iter().next().unwrap();
         assert_eq!((rule.column(), rule.limit()), (column, expected));
-        assert_eq!(rule.goes_by_usual(), rule.text.contains("usual"));
+        assert_eq!(rule.needs_forecast(), rule.text.contains("usual"));
     }
 }
 

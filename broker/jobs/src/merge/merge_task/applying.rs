@@ -122,8 +122,9 @@ impl Running {
         Ok(true)
     }
 
-    /// The first stage has judged the epoch of what it sends on. But nobody waits for the exchanges
-    /// between the tasks of one stage, so these must cause no results once the version ends.
+    /// The first stage has checked the epoch of what it sends on. But nobody waits for the
+    /// exchanges between the tasks of one stage, so these must cause no results once the version
+    /// ends.
     fn takes_exchange(&self, batch: &Bytes) -> bool {
         !self.fence.is_last || !self.merger.is_from_peer(batch)
     }

@@ -151,7 +151,7 @@ impl FlowCompiler<'_> {
         stage
     }
 
-    /// Divides `where` into the parts that each input judges as it is read, and the rest.
+    /// Divides `where` into the parts that each input evaluates as it is read, and the rest.
     fn filters(&mut self) -> (Vec<Conditions>, Conditions) {
         let Declaration {
             join: joins,

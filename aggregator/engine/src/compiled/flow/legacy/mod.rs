@@ -31,7 +31,7 @@ pub struct Flow {
     /// `from`, then one for each join.
     pub inputs: Vec<Input>,
     pub(crate) joins: Vec<JoinStage>,
-    /// The parts of `where` that no input can judge alone.
+    /// The parts of `where` that no input can evaluate alone.
     pub(crate) filter: Conditions,
     pub(crate) sink: Sink,
     /// The windows of joins with `same window`.

@@ -53,7 +53,7 @@ struct Entry {
 
 impl Store<Partners> {
     /// Takes a tuple, and passes on its pairs. An error says why the tuple, or a pair with it,
-    /// could not be judged.
+    /// could not be evaluated.
     pub fn add(
         &mut self,
         flow: &Flow,
