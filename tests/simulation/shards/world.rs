@@ -1100,8 +1100,8 @@ impl World {
         };
         self.handle(node, event);
         // Unless the request is refused at once, the offset may be deleted from now on, even if the
-        // answer is an error. A request waits while its partition is away for a blocking task, and
-        // the high watermark may reach the offset meanwhile.
+        // answer is an error. A request waits while its partition is detached for a blocking task,
+        // and the high watermark may reach the offset meanwhile.
         let topic = &mut self.topics[number];
         if before_offset <= end || answer.is_empty() {
             topic.deleted_before = topic.deleted_before.max(before_offset);

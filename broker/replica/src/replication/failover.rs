@@ -4,7 +4,7 @@
 //! A witness refuses its vote to a replica that lacks an entry which the witness has acknowledged,
 //! and it cannot supply that entry. If the leader died then, no replica could be elected. So the
 //! witness is asked to acknowledge only entries that all replicas have on disk, the leader
-//! included, except unavailable (*away*) ones. A replica is in sync only if the witness would elect
+//! included, except unavailable ones. A replica is in sync only if the witness would elect
 //! it.
 //!
 //! While all replicas are available, the witness acknowledges one entry in each term. So it does
@@ -38,7 +38,7 @@ enum Standing {
     Overdue {
         is_confirmed: bool,
     },
-    Away,
+    Unavailable,
 }
 
 /// Another voter that holds records.
@@ -127,10 +127,10 @@ impl WitnessFailover {
     /// first entry.
     pub fn advance(&mut self, held: impl Iterator<Item = (u64, u64)>, term_start: u64) -> bool {
         let is_first = self.asked == 0 && !self.replicas.is_empty();
-        if !is_first && !self.replicas.iter().any(Replica::is_away) {
+        if !is_first && !self.replicas.iter().any(Replica::is_unavailable) {
             return false;
         }
-        let present = held.filter(|(id, _)| !self.is_away(*id));
+        let present = held.filter(|(id, _)| !self.is_unavailable(*id));
         let by_all = present.map(|(_, matched)| matched).min().unwrap_or(0);
         let moves = by_all >= term_start && by_all > self.asked;
         if moves {
@@ -146,12 +146,12 @@ impl WitnessFailover {
     /// True if the witness would vote for that replica. Only [`Self::assess`] can make this false.
     pub fn is_electable(&self, raft_id: u64, matched: u64) -> bool {
         let mut known = self.replicas.iter().filter(|it| it.raft_id == raft_id);
-        known.all(|replica| !replica.is_away() && matched >= self.asked)
+        known.all(|replica| !replica.is_unavailable() && matched >= self.asked)
     }
 
-    fn is_away(&self, raft_id: u64) -> bool {
+    fn is_unavailable(&self, raft_id: u64) -> bool {
         let mut replicas = self.replicas.iter();
-        replicas.any(|replica| replica.raft_id == raft_id && replica.is_away())
+        replicas.any(|replica| replica.raft_id == raft_id && replica.is_unavailable())
     }
 
     fn find(&mut self, raft_id: u64) -> Option<&mut Replica> {
@@ -172,8 +172,8 @@ impl Replica {
         }
     }
 
-    fn is_away(&self) -> bool {
-        self.standing == Standing::Away
+    fn is_unavailable(&self) -> bool {
+        self.standing == Standing::Unavailable
     }
 
     fn assess(&mut self, matched: u64, last: u64) {
@@ -186,18 +186,20 @@ impl Replica {
         let works = self.silent_ticks <= SILENCE_TICKS_MAX && self.stalled_ticks <= STALL_TICKS_MAX;
         let has_caught_up = matched >= *self.goal.get_or_insert(last) && works;
         self.standing = match self.standing {
-            Standing::Away if has_caught_up => Standing::CatchingUp,
+            Standing::Unavailable if has_caught_up => Standing::CatchingUp,
             _ if has_caught_up => Standing::Steady,
             Standing::CatchingUp if works && self.goal_ticks <= CATCH_UP_TICKS_MAX => {
                 Standing::CatchingUp
             }
             Standing::Steady if works && self.goal_ticks <= LAG_TICKS_MAX => Standing::Steady,
-            Standing::Away | Standing::Overdue { is_confirmed: true } => Standing::Away,
+            Standing::Unavailable | Standing::Overdue { is_confirmed: true } => {
+                Standing::Unavailable
+            }
             _ => Standing::Overdue {
                 is_confirmed: false,
             },
         };
-        if has_caught_up || (self.is_away() && self.goal_ticks >= NEAR_TICKS_MAX) {
+        if has_caught_up || (self.is_unavailable() && self.goal_ticks >= NEAR_TICKS_MAX) {
             (self.goal, self.goal_ticks) = (Some(last), 0);
         }
     }

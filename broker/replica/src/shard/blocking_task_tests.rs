@@ -310,7 +310,7 @@ fn a_sync_that_misses_a_deleted_directory_does_not_fail_the_shard() {
 }
 
 #[test]
-fn a_failed_sync_also_ends_a_partition_that_is_away() {
+fn a_failed_sync_also_ends_a_partition_that_is_detached() {
     let mut rig = Rig::alone(1);
     drop([SEGMENT_BYTES - 1_000, 2_000].map(|bytes| rig.append(0, bytes)));
     let (of, result) = (SyncOf::Log(PartitionId(0)), Err(StorageError::Failed));

@@ -15,7 +15,7 @@ impl RaftGroup {
         voters.any(|id| is_witness(*id))
     }
 
-    /// To be called at each tick: decides which replicas are away.
+    /// To be called at each tick: decides which replicas are unavailable.
     pub(super) fn assess_replicas(&mut self) {
         if !self.has_witness() {
             self.failover.tick(&[]);

@@ -2,8 +2,8 @@
 //!
 //! For a roll, a truncation or retention, the shard lends the whole partition to a blocking task.
 //! The log thus has one writer at any time, and its files change in the same order as on the
-//! shard's thread. Events for a lent (*away*) partition are queued, and handled in order when it
-//! returns. Readers and other partitions are not blocked.
+//! shard's thread. Events for a lent (*detached*) partition are queued, and handled in order when
+//! it returns. Readers and other partitions are not blocked.
 //!
 //! A lent partition sends no heartbeats, so it should not wait for a thread. Work that is not
 //! urgent therefore lends one partition at a time.
@@ -61,7 +61,7 @@ impl BlockingTask {
 #[derive(Default)]
 pub(super) struct BlockingTasks {
     /// Partitions that are lent, or being opened or removed.
-    away: BTreeMap<PartitionId, Away>,
+    detached: BTreeMap<PartitionId, Detached>,
     by_directory: HashMap<PathBuf, PartitionId>,
     lent: usize,
     pub to_maintain: BTreeSet<PartitionId>,
@@ -73,13 +73,13 @@ pub(super) struct BlockingTasks {
 }
 
 impl BlockingTasks {
-    pub fn away_ids(&self) -> impl Iterator<Item = PartitionId> {
-        self.away.keys().copied()
+    pub fn detached_ids(&self) -> impl Iterator<Item = PartitionId> {
+        self.detached.keys().copied()
     }
 }
 
 #[derive(Default)]
-struct Away {
+struct Detached {
     directory: PathBuf,
     /// The shards whose heartbeats the partition relies on, if it is quiescent.
     relies_on: Vec<Reliance>,
@@ -110,8 +110,8 @@ impl Shard {
             Event::RemoveLeftovers { directory, .. } => by_directory.get(directory).copied(),
             other => other.partition(),
         };
-        match id.and_then(|id| self.blocking_tasks.away.get_mut(&id)) {
-            Some(away) => away
+        match id.and_then(|id| self.blocking_tasks.detached.get_mut(&id)) {
+            Some(detached) => detached
                 .waiting
                 .push(Box::new(|shard, now_ms| shard.admit(event, now_ms))),
             None => self.take(event, now_ms),
@@ -125,14 +125,14 @@ impl Shard {
         now_ms: i64,
         act: impl FnOnce(&mut Self, i64) + Send + 'static,
     ) {
-        match self.blocking_tasks.away.get_mut(&id) {
-            Some(away) => away.waiting.push(Box::new(act)),
+        match self.blocking_tasks.detached.get_mut(&id) {
+            Some(detached) => detached.waiting.push(Box::new(act)),
             None => act(self, now_ms),
         }
     }
 
-    pub(super) fn is_away(&self, id: PartitionId) -> bool {
-        self.blocking_tasks.away.contains_key(&id)
+    pub(super) fn is_detached(&self, id: PartitionId) -> bool {
+        self.blocking_tasks.detached.contains_key(&id)
     }
 
     /// Lends the partition for its next turn, if that turn would block on the disk.
@@ -185,7 +185,7 @@ impl Shard {
             let is_unsaved = self
                 .partition(id)
                 .is_some_and(|partition| partition.members_number > durable);
-            if is_unsaved || self.is_away(id) {
+            if is_unsaved || self.is_detached(id) {
                 continue;
             }
             let group = self.partition(id).and_then(Partition::group);
@@ -243,16 +243,16 @@ impl Shard {
                 if !shard.has_failed {
                     sequel(shard, now_ms);
                 }
-                shard.mark_back(id, now_ms);
+                shard.mark_attached(id, now_ms);
             }
         });
     }
 
-    /// Removes a partition for a blocking task, which must end with [`Self::mark_back`].
+    /// Removes a partition for a blocking task, which must end with [`Self::mark_attached`].
     pub(super) fn take_out(&mut self, id: PartitionId) -> Option<Box<Partition>> {
         let partition = self.partitions.remove(&id)?;
-        self.mark_away(id, partition.directory.clone());
-        self.blocking_tasks.away.get_mut(&id)?.relies_on =
+        self.mark_detached(id, partition.directory.clone());
+        self.blocking_tasks.detached.get_mut(&id)?.relies_on =
             partition.relies_on().unwrap_or_default().to_vec();
         Some(partition)
     }
@@ -262,41 +262,41 @@ impl Shard {
         self.activate(id);
     }
 
-    pub(super) fn mark_away(&mut self, id: PartitionId, directory: PathBuf) {
+    pub(super) fn mark_detached(&mut self, id: PartitionId, directory: PathBuf) {
         self.blocking_tasks
             .by_directory
             .insert(directory.clone(), id);
-        self.blocking_tasks.away.insert(
+        self.blocking_tasks.detached.insert(
             id,
-            Away {
+            Detached {
                 directory,
-                ..Away::default()
+                ..Detached::default()
             },
         );
     }
 
     /// Handles the events that were queued while the partition was lent.
-    pub(super) fn mark_back(&mut self, id: PartitionId, now_ms: i64) {
-        let Some(away) = self.blocking_tasks.away.remove(&id) else {
+    pub(super) fn mark_attached(&mut self, id: PartitionId, now_ms: i64) {
+        let Some(detached) = self.blocking_tasks.detached.remove(&id) else {
             return;
         };
-        self.blocking_tasks.by_directory.remove(&away.directory);
-        for act in away.waiting {
+        self.blocking_tasks.by_directory.remove(&detached.directory);
+        for act in detached.waiting {
             act(self, now_ms);
         }
     }
 
     /// Queues a tick for each lent partition.
-    pub(super) fn tick_away(&mut self) {
-        for (&id, away) in &mut self.blocking_tasks.away {
-            away.missed_ticks += 1;
-            if away.missed_ticks == ELECTION_TICKS && !away.relies_on.is_empty() {
+    pub(super) fn tick_detached(&mut self) {
+        for (&id, detached) in &mut self.blocking_tasks.detached {
+            detached.missed_ticks += 1;
+            if detached.missed_ticks == ELECTION_TICKS && !detached.relies_on.is_empty() {
                 // The disk may hang. Quiescent members of this replica's group must wake and notice
                 // that.
                 self.watch.disavow();
             }
-            if away.missed_ticks <= MISSED_TICKS_MAX && self.awake.contains(id) {
-                away.waiting.push(Box::new(move |shard, now_ms| {
+            if detached.missed_ticks <= MISSED_TICKS_MAX && self.awake.contains(id) {
+                detached.waiting.push(Box::new(move |shard, now_ms| {
                     shard.tick_partition(id, now_ms);
                 }));
             }
@@ -304,10 +304,12 @@ impl Shard {
     }
 
     /// Like [`Self::wake_those`], for lent partitions.
-    pub(super) fn wake_away(&mut self, relies: impl Fn(&Reliance) -> bool) {
-        for (&id, away) in &mut self.blocking_tasks.away {
-            if away.relies_on.iter().any(&relies) {
-                away.waiting.push(Box::new(move |shard, _| shard.wake(id)));
+    pub(super) fn wake_detached(&mut self, relies: impl Fn(&Reliance) -> bool) {
+        for (&id, detached) in &mut self.blocking_tasks.detached {
+            if detached.relies_on.iter().any(&relies) {
+                detached
+                    .waiting
+                    .push(Box::new(move |shard, _| shard.wake(id)));
                 self.awake.insert(id);
             }
         }

@@ -114,7 +114,7 @@ impl Shard {
             while let Some((id, bytes_max)) = window.next(now_ms) {
                 let group = self.partition(id).and_then(Partition::group);
                 let Some(read) = group.and_then(|group| group.read_for(member, bytes_max)) else {
-                    // If the partition is only away, Raft asks again at its next heartbeat.
+                    // If the partition is only detached, Raft asks again at its next heartbeat.
                     window.wanted.remove(&id);
                     continue;
                 };

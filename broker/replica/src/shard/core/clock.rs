@@ -66,9 +66,9 @@ impl Shard {
             .tick(&self.settings.backlogs, self.settings.number);
         self.blocking_tasks.rolls_in_tick = 0;
         self.tick_space(now_ms);
-        self.tick_away();
+        self.tick_detached();
         for id in self.awake.take() {
-            if self.is_away(id) || self.tick_partition(id, now_ms) {
+            if self.is_detached(id) || self.tick_partition(id, now_ms) {
                 self.awake.insert(id);
             }
         }
@@ -197,7 +197,7 @@ impl Shard {
 
     /// Wakes the partitions that rest and rely on a shard for which `relies` is true.
     pub(super) fn wake_those(&mut self, relies: impl Fn(&Reliance) -> bool) {
-        self.wake_away(&relies);
+        self.wake_detached(&relies);
         for id in self.ids() {
             let relied = self
                 .partition(id)

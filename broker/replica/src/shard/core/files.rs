@@ -57,7 +57,7 @@ impl Shard {
         self.next_id += 1;
         // Messages of the other replicas wait from here on, instead of being lost.
         self.by_key.insert(key, id);
-        self.mark_away(id, open.directory.clone());
+        self.mark_detached(id, open.directory.clone());
         let opening = Opening {
             disk: Arc::clone(&self.disk),
             settings: self.settings.clone(),
@@ -78,7 +78,7 @@ impl Shard {
                     shard.by_key.remove(&key);
                 }
                 drop(open.reply.send(opened));
-                shard.mark_back(id, now_ms);
+                shard.mark_attached(id, now_ms);
             }
         });
     }
@@ -141,7 +141,7 @@ impl Shard {
                     shard.left_behind.insert(key);
                 }
                 let _ = reply.send(());
-                shard.mark_back(id, now_ms);
+                shard.mark_attached(id, now_ms);
             }
         });
     }

@@ -81,7 +81,7 @@ enum Phase {
 pub struct Shard {
     settings: ShardSettings,
     disk: Arc<dyn Disk>,
-    /// A partition that is away for a blocking task is missing here. Use [`Self::ids`] to go
+    /// A partition that is detached for a blocking task is missing here. Use [`Self::ids`] to go
     /// through them, or a simulation could not be repeated.
     partitions: foldhash::HashMap<PartitionId, Box<Partition>>,
     /// The id of a deleted partition is not given out again.
@@ -604,13 +604,13 @@ impl Shard {
         self.partitions.get_mut(&id).map(Box::as_mut)
     }
 
-    /// The ids of all partitions in order, also of those that are away.
+    /// The ids of all partitions in order, also of those that are detached.
     fn ids(&self) -> Vec<PartitionId> {
         let mut ids: Vec<_> = self
             .partitions
             .keys()
             .copied()
-            .chain(self.blocking_tasks.away_ids())
+            .chain(self.blocking_tasks.detached_ids())
             .collect();
         ids.sort_unstable();
         ids.dedup();
