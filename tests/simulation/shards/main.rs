@@ -74,8 +74,8 @@ struct Tally {
     acknowledged: u64,
     leader_epochs: i64,
     moves: u64,
-    /// Number of resting replicas, summed over all ticks.
-    rested: u64,
+    /// Number of hibernating replicas, summed over all ticks.
+    hibernated: u64,
     /// Number of segments that compaction has written anew.
     compacted: u64,
 }
@@ -117,7 +117,7 @@ fn run(seed: u64) -> Tally {
     aimed::run(seed);
     Tally {
         starts: world.restarts,
-        rested: world.rested,
+        hibernated: world.hibernated,
         compacted: world.compacted,
         moves: world.topics.iter().map(|topic| topic.moves.ended()).sum(),
         acknowledged: world
@@ -153,7 +153,7 @@ fn whatever_fails_promises_are_kept() {
             sum.acknowledged += tally.acknowledged;
             sum.leader_epochs += tally.leader_epochs;
             sum.moves += tally.moves;
-            sum.rested += tally.rested;
+            sum.hibernated += tally.hibernated;
             sum.compacted += tally.compacted;
         });
     });

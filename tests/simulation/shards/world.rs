@@ -105,7 +105,7 @@ enum Content {
 }
 
 /// Two election timeouts, one more if a leader begins to hand over meanwhile, which sets its clock
-/// back, and the time that a resting leader takes to notice, in ticks.
+/// back, and the time that a hibernating leader takes to notice, in ticks.
 const CUT_OFF_TICKS_MAX: u64 = 34;
 
 /// Maximum number of messages under way. Further ones are lost, as with a full queue.
@@ -127,10 +127,10 @@ pub struct World {
     pub slow: Option<usize>,
     /// Whether messages are also lost, doubled and reordered.
     pub unreliable: bool,
-    /// Number of further steps in which clients ask for nothing, so that groups come to rest.
+    /// Number of further steps in which clients ask for nothing, so that groups hibernate.
     quiet: u64,
-    /// Number of resting replicas, summed over all ticks.
-    pub rested: u64,
+    /// Number of hibernating replicas, summed over all ticks.
+    pub hibernated: u64,
     /// Number of segments that compaction has written anew.
     pub compacted: u64,
     now_ms: i64,
@@ -189,7 +189,7 @@ impl World {
             slow: None,
             unreliable: true,
             quiet: 0,
-            rested: 0,
+            hibernated: 0,
             compacted: 0,
             now_ms: 10_000_000,
             next_producer_id: 1,
@@ -615,7 +615,7 @@ impl World {
     pub fn tick(&mut self, node: usize, passed_ms: i64) {
         self.now_ms += passed_ms;
         self.handle(node, Event::Tick);
-        self.rested += self.resting(node);
+        self.hibernated += self.hibernating(node);
         self.check_cut_off(node);
     }
 
@@ -657,8 +657,8 @@ impl World {
         }
     }
 
-    /// Number of resting replicas on a node.
-    fn resting(&self, node: usize) -> u64 {
+    /// Number of hibernating replicas on a node.
+    fn hibernating(&self, node: usize) -> u64 {
         let open = self
             .topics
             .iter()
@@ -745,8 +745,8 @@ impl World {
     }
 
     /// Makes a step of a quiet period, if there is one, and returns whether there is. Time then
-    /// passes faster and groups come to rest. Now and then something disturbs them: links are cut
-    /// and repaired, brokers stop and come back, disks fail.
+    /// passes faster and groups hibernate. Now and then something disturbs them: links are
+    /// cut and repaired, brokers stop and come back, disks fail.
     fn quiet_step(&mut self, node: usize) -> bool {
         if self.quiet == 0 {
             if self.random.one_in(300) {

@@ -4,8 +4,7 @@
 //! A witness refuses its vote to a replica that lacks an entry which the witness has acknowledged,
 //! and it cannot supply that entry. If the leader died then, no replica could be elected. So the
 //! witness is asked to acknowledge only entries that all replicas have on disk, the leader
-//! included, except unavailable ones. A replica is in sync only if the witness would elect
-//! it.
+//! included, except unavailable ones. A replica is in sync only if the witness would elect it.
 //!
 //! While all replicas are available, the witness acknowledges one entry in each term. So it does
 //! not elect a replica whose directory was removed.

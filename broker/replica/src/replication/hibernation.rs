@@ -1,12 +1,12 @@
-//! Groups that rest: a group in which nothing happens sends no messages and runs no clock.
+//! Groups that hibernate: a group in which nothing happens sends no messages and runs no clock.
 //!
-//! A leader offers rest with its next heartbeats once its followers hold everything that it holds,
-//! and know that it is committed. A follower that agrees says so in its answer and stops its clock.
-//! Once all have agreed, the leader stops its own. From then on each side relies on the shard of
-//! the other. Shards that have met send each other a *shard heartbeat* a few times a second,
-//! however many groups they have; it vouches for all groups that rest on the shard's epoch. A
-//! replica wakes in each of the following cases, and is then where it would be if its clock had
-//! never stopped:
+//! A leader offers hibernation with its next heartbeats once its followers hold everything that it
+//! holds, and know that it is committed. A follower that agrees says so in its answer and stops its
+//! clock. Once all have agreed, the leader stops its own. From then on each side relies on the
+//! shard of the other. Shards that have met send each other a *shard heartbeat* a few times a
+//! second, however many groups they have; it vouches for all groups that hibernate on the shard's
+//! epoch. A replica wakes in each of the following cases, and is then where it would be if its
+//! clock had never stopped:
 //!
 //! - It has something to do, or any message of its group comes.
 //! - The connection to a broker that it relies on is lost.
@@ -18,8 +18,9 @@
 //!   replica was removed.
 //!
 //! Raft's safety does not rest on clocks, so a replica that sleeps too long can only cost time. It
-//! does not even cost time: as long as an epoch is vouched for, each group that rests on it has a
-//! live replica there, which either rests too or keeps its clock running and talks to all members.
+//! does not even cost time: as long as an epoch is vouched for, each group that hibernates on it
+//! has a live replica there, which either hibernates too or keeps its clock running and talks to
+//! all members.
 //!
 //! The offer and the answers are Raft's heartbeats and their responses. Their context field, which
 //! Raft would use for read requests that we do not make, carries the [`Mark`].
@@ -42,7 +43,8 @@ const SHARDS_MAX: usize = 16 * 1024;
 
 const MARK_BYTES: usize = 4 + 8;
 
-/// Names a shard in one of its epochs. The shard vouches for the groups that rest on this mark.
+/// Names a shard in one of its epochs. The shard vouches for the groups that hibernate on this
+/// mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
     /// The shard's number on its broker.
@@ -74,7 +76,7 @@ impl Mark {
     }
 }
 
-/// The shard of another member, which a resting replica relies on.
+/// The shard of another member, which a hibernating replica relies on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reliance {
     pub raft_id: u64,
@@ -88,7 +90,7 @@ struct Heard {
     at: u64,
 }
 
-/// A shard's watch over the shards that its resting groups rely on.
+/// A shard's watch over the shards that its hibernating groups rely on.
 #[derive(Debug)]
 pub struct Watch {
     own: Mark,
@@ -159,8 +161,8 @@ impl Watch {
         }
     }
 
-    /// Called when a group begins to rest. Returns whether the shards that it relies on still vouch
-    /// for it, as far as known.
+    /// Called when a group begins to hibernate. Returns whether the shards that it relies on still
+    /// vouch for it, as far as known.
     pub fn rely(&mut self, on: &[Reliance]) -> bool {
         let is_sound = on.iter().all(|reliance| {
             let key = (reliance.raft_id, reliance.mark.shard);
@@ -176,7 +178,7 @@ impl Watch {
                     epoch: reliance.mark.epoch,
                     at: self.tick,
                 };
-                // The agreement to rest is as good a sign of life as a shard heartbeat.
+                // The agreement to hibernate is as good a sign of life as a shard heartbeat.
                 self.heard
                     .entry((reliance.raft_id, reliance.mark.shard))
                     .or_insert(heard);

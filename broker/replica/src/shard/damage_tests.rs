@@ -75,7 +75,7 @@ fn whoever_finds_damage_the_replica_votes_on_and_a_sound_one_leads() {
             let (mut trio, disk, _) = start();
             // New entries go to later sectors.
             (0..20).for_each(|_| assert_eq!(writer(&mut trio), Some(0)));
-            trio.rest();
+            trio.hibernate();
             trio.nodes[2].is_cut_off = is_one_away;
             trio.run(5_000);
             let segment = format!("{victim}/t-0/{SEGMENT}");

@@ -351,7 +351,7 @@ pub enum Event {
     Raft {
         messages: Vec<GroupMessage>,
     },
-    /// A shard of that broker is alive, and vouches for the groups that rest on it.
+    /// A shard of that broker is alive, and vouches for the groups that hibernate on it.
     ShardHeartbeat {
         broker: i32,
         mark: Mark,

@@ -146,8 +146,8 @@ impl Trio {
         self.nodes.iter().map(|node| node.shard.awake_count()).sum()
     }
 
-    /// Lets time pass until the group rests.
-    pub(super) fn rest(&mut self) {
+    /// Lets time pass until the group hibernates.
+    pub(super) fn hibernate(&mut self) {
         for _ in 0..40 {
             self.run(100);
             if self.awake() == 0 {
@@ -535,9 +535,9 @@ fn replicas_stay_in_sync_while_nothing_is_written() {
 }
 
 #[test]
-fn a_group_in_which_nothing_happens_rests_and_says_nothing() {
+fn a_group_in_which_nothing_happens_hibernates_and_says_nothing() {
     let mut trio = Trio::start(3);
-    trio.rest();
+    trio.hibernate();
     // The journal's checkpoint still belongs to the writes before.
     trio.run(10_000);
     for _ in 0..100 {
@@ -557,41 +557,41 @@ fn a_group_in_which_nothing_happens_rests_and_says_nothing() {
     assert_eq!(high_watermarks.collect::<Vec<_>>(), [1, 1, 1]);
     assert!(trio.is_served_by(0), "no election was held meanwhile");
     assert_eq!(trio.nodes[0].view.leader_epoch(), 0);
-    trio.rest();
+    trio.hibernate();
 }
 
 #[test]
-fn a_resting_leader_that_is_cut_off_steps_down_and_another_leads() {
+fn a_hibernating_leader_that_is_cut_off_steps_down_and_another_leads() {
     let mut trio = Trio::start(1);
-    trio.rest();
+    trio.hibernate();
     trio.nodes[0].is_cut_off = true;
     trio.run(2_100);
     assert!(!trio.is_served_by(0), "two election timeouts have passed");
     trio.run(2_000);
     assert!(trio.is_served_by(1) || trio.is_served_by(2));
     trio.nodes[0].is_cut_off = false;
-    trio.rest();
+    trio.hibernate();
 }
 
 #[test]
-fn a_resting_follower_that_is_cut_off_is_missed_and_disturbs_nobody() {
+fn a_hibernating_follower_that_is_cut_off_is_missed_and_disturbs_nobody() {
     let mut trio = Trio::start(1);
-    trio.rest();
+    trio.hibernate();
     trio.nodes[2].is_cut_off = true;
     trio.run(3_500);
     assert_eq!(*trio.nodes[0].view.in_sync(), [0, 1]);
     assert!(trio.awake() > 0, "one is missing");
     trio.nodes[2].is_cut_off = false;
-    trio.rest();
+    trio.hibernate();
     assert_eq!(trio.nodes[0].view.leader_epoch(), 0, "nobody was elected");
     assert_eq!(*trio.nodes[0].view.in_sync(), [0, 1, 2]);
 }
 
 #[test]
-fn followers_that_rest_wake_when_their_leaders_replica_ends() {
+fn hibernating_followers_wake_when_their_leaders_replica_ends() {
     for leader_ends in [true, false] {
         let mut trio = Trio::start(1);
-        trio.rest();
+        trio.hibernate();
         let node = &mut trio.nodes[if leader_ends { 0 } else { 2 }];
         let (reply, _done) = oneshot::channel();
         let event = Event::Delete {
@@ -611,16 +611,16 @@ fn followers_that_rest_wake_when_their_leaders_replica_ends() {
 }
 
 #[test]
-fn a_candidate_wakes_those_who_rest_and_they_tell_their_leader() {
+fn a_candidate_wakes_hibernating_replicas_and_they_tell_their_leader() {
     let mut trio = Trio::start(1);
-    trio.rest();
+    trio.hibernate();
     // Broker 2 believes that its leader is lost; the others do not.
     let lost = Event::Disconnected { broker: 0 };
     trio.nodes[2].shard.handle(lost, trio.now_ms);
     trio.run(1_000);
     assert!(trio.is_served_by(0));
     assert_eq!(trio.nodes[0].view.leader_epoch(), 0);
-    trio.rest();
+    trio.hibernate();
 }
 
 #[test]

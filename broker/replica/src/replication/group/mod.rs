@@ -31,12 +31,12 @@ mod assignment;
 mod catch_up;
 mod compaction;
 mod election;
+mod hibernate;
 mod kept_time;
 mod members;
 mod pace;
 mod proposals;
 mod ready;
-mod rest;
 mod restart;
 mod slow;
 mod witnesses;
@@ -180,7 +180,7 @@ pub struct RaftGroup {
     lasts_through: Option<u64>,
     /// See [`compaction`].
     compacted_by_all: i64,
-    rest: rest::Rest,
+    hibernation: hibernate::HibernationState,
     pace: pace::Pace,
     /// The entries that change the log's start checkpoint and may not be applied yet; see [`slow`].
     log_starts: Vec<u64>,
@@ -310,7 +310,7 @@ impl RaftGroup {
             step_under_way: None,
             lasts_through: None,
             compacted_by_all: 0,
-            rest: rest::Rest::default(),
+            hibernation: hibernate::HibernationState::default(),
             pace: pace::Pace::default(),
             log_starts: Vec::new(),
         };
@@ -336,7 +336,7 @@ impl RaftGroup {
         self.ticks += 1;
         self.observe_followers();
         self.assess_replicas();
-        self.consider_rest();
+        self.consider_hibernation();
         if self.ticks.is_multiple_of(ELECTION_TICKS as u64) {
             self.tell_again_where_to_begin();
             self.age_backlog();
@@ -412,7 +412,7 @@ impl RaftGroup {
                     }
                 }
                 self.heard_for_failover(from);
-                self.heard_of_rest(from, term, mark);
+                self.note_hibernation_mark(from, term, mark);
                 Ok(())
             }
             Err(panic) => Err(GroupError::Diverged(panic_text(&*panic))),

@@ -1,4 +1,4 @@
-//! The shard's clock: which partitions it ticks, and which ones rest meanwhile.
+//! The shard's clock: which partitions it ticks, and which ones hibernate meanwhile.
 //!
 //! Each tick looks only at partitions that are awake, and progress is noted only for those that
 //! were touched since the last time. So the cost of a shard depends on what happens in its
@@ -161,7 +161,7 @@ impl Shard {
     }
 
     /// If the replica has left its group without a word, changes the shard's epoch. That wakes the
-    /// members that rest with this replica.
+    /// members that hibernate with this replica.
     pub(super) fn note_end(&mut self, id: PartitionId) {
         if self
             .partition(id)
@@ -195,7 +195,7 @@ impl Shard {
         }
     }
 
-    /// Wakes the partitions that rest and rely on a shard for which `relies` is true.
+    /// Wakes the partitions that hibernate and rely on a shard for which `relies` is true.
     pub(super) fn wake_those(&mut self, relies: impl Fn(&Reliance) -> bool) {
         self.wake_detached(&relies);
         for id in self.ids() {
@@ -208,7 +208,8 @@ impl Shard {
         }
     }
 
-    /// Takes a shard heartbeat: a shard of another broker vouches for the groups that rest on it.
+    /// Takes a shard heartbeat: a shard of another broker vouches for the groups that hibernate on
+    /// it.
     pub(super) fn shard_heartbeat(&mut self, broker: i32, mark: Mark) {
         let from = raft_id(broker);
         if self.watch.shard_heartbeat(from, mark) {

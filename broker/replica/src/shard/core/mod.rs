@@ -91,7 +91,7 @@ pub struct Shard {
     outbox: Vec<(i32, GroupMessage)>,
     /// Partitions that have something for Raft to do.
     active: IdSet,
-    /// Partitions whose clock runs, some of which may have begun to rest since the last tick.
+    /// Partitions whose clock runs, some of which may have begun to hibernate since the last tick.
     awake: IdSet,
     /// Partitions in which something happened since progress was last noted.
     touched: IdSet,
@@ -546,7 +546,7 @@ impl Shard {
             }
             if let Some(mark) = Mark::of(&message) {
                 // The mark is as good as a shard heartbeat. The other shard sends no shard
-                // heartbeats to a broker with which none of its groups has rested yet.
+                // heartbeats to a broker with which none of its groups has hibernated yet.
                 self.shard_heartbeat(broker_id(message.from), mark);
             }
             self.when_here(id, now_ms, move |shard, _| {
@@ -559,7 +559,7 @@ impl Shard {
         let Some(partition) = self.partition(id) else {
             return;
         };
-        if !partition.is_of_rest(&message) {
+        if !partition.confirms_hibernation(&message) {
             match partition.view.leader() == broker_id(message.from) {
                 true => self.wake_by_leader(id),
                 false => self.wake(id),

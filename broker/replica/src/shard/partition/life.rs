@@ -156,7 +156,7 @@ impl Partition {
     }
 
     /// Whether the replica was suspended, has failed or was found damaged since this was last
-    /// asked. Members that rest with this replica must not rely on it any longer.
+    /// asked. Members that hibernate with this replica must not rely on it any longer.
     pub fn take_ended(&mut self) -> bool {
         std::mem::take(&mut self.has_ended)
     }

@@ -135,7 +135,7 @@ pub struct Partition {
     snapshot_offset: i64,
     /// The first segment as of the last [`Self::take_deleted_segments`] that returned true.
     deleted_base_offset: i64,
-    /// The members that rest with this replica must wake; see [`Self::take_ended`].
+    /// The members that hibernate with this replica must wake; see [`Self::take_ended`].
     has_ended: bool,
     damage: Option<Box<Damage>>,
     quotas: Arc<ReplicationQuotas>,
@@ -303,11 +303,11 @@ impl Partition {
         if !self.admit_message(&mut message) {
             return;
         }
-        let may_rest = self.may_rest();
+        let may_hibernate = self.may_hibernate();
         let Life::Running(group) = &mut self.life else {
             return;
         };
-        group.allow_rest(may_rest.then_some(own));
+        group.allow_hibernation(may_hibernate.then_some(own));
         if let Err(error) = group.step(message) {
             match error.is_damage() {
                 true => self.fail_damaged(&error),
@@ -319,7 +319,7 @@ impl Partition {
     }
 
     /// Whether nothing here waits for an answer, a sync or a repair.
-    fn may_rest(&self) -> bool {
+    fn may_hibernate(&self) -> bool {
         self.pending.is_empty()
             && self.damage.is_none()
             && self.unwritten.is_empty()
@@ -328,7 +328,7 @@ impl Partition {
             && (self.unsynced_messages == 0 || self.config.flush == Flush::BeforeAcknowledge)
     }
 
-    /// The shards that the group relies on while it rests; `None` if it is awake.
+    /// The shards that the group relies on while it hibernates; `None` if it is awake.
     pub fn relies_on(&self) -> Option<&[Reliance]> {
         match &self.life {
             Life::Running(group) => group.relies_on(),
@@ -336,9 +336,9 @@ impl Partition {
         }
     }
 
-    /// Whether the message only confirms that the group rests, and so does not wake it.
-    pub fn is_of_rest(&self, message: &Message) -> bool {
-        matches!(&self.life, Life::Running(group) if group.is_of_rest(message))
+    /// Whether the message only confirms that the group hibernates, and so does not wake it.
+    pub fn confirms_hibernation(&self, message: &Message) -> bool {
+        matches!(&self.life, Life::Running(group) if group.confirms_hibernation(message))
     }
 
     /// Starts the group's clock again; see [`RaftGroup::wake`].
@@ -354,16 +354,16 @@ impl Partition {
         self.refuse_overdue(now_ms);
         self.heed_space();
         self.heed_damage();
-        let may_rest = self.may_rest();
+        let may_hibernate = self.may_hibernate();
         let Life::Running(group) = &mut self.life else {
             return;
         };
         if let Err(error) = group.pursue() {
             logging::warn!(topic = %self.topic, %error, "the group's members could not be changed");
         }
-        group.allow_rest(may_rest.then_some(own));
+        group.allow_hibernation(may_hibernate.then_some(own));
         if !group.has_peers() && group.is_leader() {
-            group.rest_alone();
+            group.hibernate_alone();
         } else {
             group.tick();
             group.pace_members(now_ms);

@@ -1,6 +1,7 @@
-//! How a group comes to rest and wakes; see [`super::super::hibernation`] for why it may.
+//! Moves an idle Raft group into and out of hibernation. [`super::super::hibernation`] explains the
+//! protocol.
 //!
-//! A witness has no clock to stop, so it is not asked and nobody relies on it.
+//! A witness has no clock to stop, so it is not asked, and no replica relies on it.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole};
@@ -9,49 +10,51 @@ use super::super::hibernation::{Mark, Reliance};
 use super::super::is_witness;
 use super::RaftGroup;
 
-/// Ticks for which nothing must have happened before a leader offers rest.
+/// The idle ticks after which a leader offers hibernation.
 const QUIET_TICKS_MIN: u64 = 10;
 
-/// A replica's part in its group's rest.
+/// The hibernation state of one replica.
 #[derive(Default)]
-pub(super) struct Rest {
-    /// The mark of this replica's shard; `None` while the partition has something to do.
+pub(super) struct HibernationState {
+    /// The mark of this replica's shard; `None` while the partition has work to do.
     own: Option<Mark>,
-    /// On a leader: for how long nothing has happened.
+    /// On a leader: the number of consecutive idle ticks.
     quiet_ticks: u64,
-    /// On a leader: the members that have agreed to rest.
+    /// On a leader: the members that have agreed to hibernate.
     answers: Vec<Reliance>,
-    /// Set while this replica rests: the shards that it relies on. A leader relies on those of all
-    /// other members, a follower on its leader's.
+    /// Set while this replica hibernates: the shards that it relies on. A leader relies on those of
+    /// all other members, a follower on its leader's.
     relies_on: Option<Vec<Reliance>>,
 }
 
 impl RaftGroup {
-    /// Sets whether the partition would let its group rest: `own` is the mark of its shard, or
-    /// `None` if it would not.
-    pub fn allow_rest(&mut self, own: Option<Mark>) {
-        self.rest.own = own;
+    /// Sets whether the partition allows hibernation: `own` is the mark of its shard, or `None` if
+    /// it does not.
+    pub fn allow_hibernation(&mut self, own: Option<Mark>) {
+        self.hibernation.own = own;
     }
 
-    /// The shards that this replica relies on while it rests; `None` if it is awake.
+    /// The shards that this replica relies on while it hibernates; `None` if it is awake.
     pub fn relies_on(&self) -> Option<&[Reliance]> {
-        self.rest.relies_on.as_deref()
+        self.hibernation.relies_on.as_deref()
     }
 
-    /// Lets a leader without other members rest, if there is nothing to do.
-    pub fn rest_alone(&mut self) {
-        if self.rest.own.is_some() && self.is_at_rest_with(&[]) {
-            self.rest.relies_on = Some(Vec::new());
+    /// Hibernates an idle leader that has no other members.
+    pub fn hibernate_alone(&mut self) {
+        if self.hibernation.own.is_some() && self.can_hibernate_with(&[]) {
+            self.hibernation.relies_on = Some(Vec::new());
         }
     }
 
-    /// Whether the message only confirms that the group rests, and so does not wake this replica.
-    pub fn is_of_rest(&self, message: &Message) -> bool {
+    /// Whether the message only confirms that the group hibernates, and so does not wake this
+    /// replica.
+    pub fn confirms_hibernation(&self, message: &Message) -> bool {
         if is_witness(message.from) {
             return message.get_msg_type() == MessageType::MsgHeartbeatResponse
                 && message.term == self.raw.raft.term;
         }
-        let Some((mark, relied)) = Mark::of(message).zip(self.rest.relies_on.as_ref()) else {
+        let Some((mark, relied)) = Mark::of(message).zip(self.hibernation.relies_on.as_ref())
+        else {
             return false;
         };
         let reliance = Reliance {
@@ -63,15 +66,15 @@ impl RaftGroup {
             && relied.contains(&reliance)
     }
 
-    /// Starts the clock again. `silent_ticks` says for how long a shard has not been heard from. A
-    /// follower that is woken by anything but its leader has to tell the leader (`tell_leader`),
-    /// which may still be resting.
+    /// Restarts the clock. `silent_ticks` gives the time since a shard's last heartbeat. A follower
+    /// that is woken by anything but its leader must notify the leader (`tell_leader`), which may
+    /// still be hibernating.
     pub fn wake(&mut self, silent_ticks: impl Fn(&Reliance) -> u64, tell_leader: bool) {
-        let Some(relied) = self.rest.relies_on.take() else {
+        let Some(relied) = self.hibernation.relies_on.take() else {
             return;
         };
-        self.rest.quiet_ticks = 0;
-        self.rest.answers.clear();
+        self.hibernation.quiet_ticks = 0;
+        self.hibernation.answers.clear();
         if relied.is_empty() {
             return;
         }
@@ -96,8 +99,8 @@ impl RaftGroup {
         }
     }
 
-    /// Followers count as heard from when their shards last were, but as active only once they
-    /// answer. So a leader that nobody answers steps down one election timeout from now.
+    /// A follower's last contact is its shard's last heartbeat, but it counts as active only once
+    /// it responds. So a leader that gets no response steps down one election timeout from now.
     fn wake_as_leader(&mut self, relied: &[Reliance], silent_ticks: impl Fn(&Reliance) -> u64) {
         let longest = relied.iter().map(&silent_ticks).max().unwrap_or(0);
         self.ticks += longest;
@@ -113,25 +116,25 @@ impl RaftGroup {
         raft.ping();
     }
 
-    /// To be called at each tick of a replica that is awake.
-    pub(super) fn consider_rest(&mut self) {
-        if self.may_offer_rest() {
-            self.rest.quiet_ticks += 1;
+    /// Counts the idle ticks. Call this at each tick of a replica that is awake.
+    pub(super) fn consider_hibernation(&mut self) {
+        if self.may_offer_hibernation() {
+            self.hibernation.quiet_ticks += 1;
         } else {
-            self.rest.quiet_ticks = 0;
-            self.rest.answers.clear();
+            self.hibernation.quiet_ticks = 0;
+            self.hibernation.answers.clear();
         }
     }
 
-    fn offers_rest(&self) -> bool {
-        self.rest.quiet_ticks >= QUIET_TICKS_MIN && self.may_offer_rest()
+    fn offers_hibernation(&self) -> bool {
+        self.hibernation.quiet_ticks >= QUIET_TICKS_MIN && self.may_offer_hibernation()
     }
 
-    /// Whether nothing is proposed, unsynced or under way, and every member holds the whole log and
+    /// Whether nothing is proposed, unsynced or in flight, and every member holds the whole log and
     /// knows that it is committed.
-    fn may_offer_rest(&self) -> bool {
+    fn may_offer_hibernation(&self) -> bool {
         let raft = &self.raw.raft;
-        self.rest.own.is_some()
+        self.hibernation.own.is_some()
             && self.may_serve()
             && !self.is_handing_over()
             && !raft.has_pending_conf()
@@ -142,14 +145,14 @@ impl RaftGroup {
                     || is_witness(*id)
                     || (progress.matched == raft.raft_log.committed
                         && progress.committed_index == raft.raft_log.committed
-                        // A member in `Probe` may rest: after a lost message, Raft probes it until
-                        // it takes an entry, and there may be no new entry for a long time.
+                        // A member in `Probe` may hibernate: after a lost message, Raft probes it
+                        // until it takes an entry, and there may be no new entry for a long time.
                         && progress.state != ProgressState::Snapshot
                         && self.keeps_up(*id))
             })
     }
 
-    fn is_at_rest_with(&self, answers: &[Reliance]) -> bool {
+    fn can_hibernate_with(&self, answers: &[Reliance]) -> bool {
         let members = self
             .raw
             .raft
@@ -157,7 +160,7 @@ impl RaftGroup {
             .iter()
             .filter(|(id, _)| !is_witness(**id));
         let mut others = members.filter(|(id, _)| **id != self.raw.raft.id);
-        self.may_offer_rest()
+        self.may_offer_hibernation()
             && others.all(|(id, _)| answers.iter().any(|answer| answer.raft_id == *id))
     }
 
@@ -175,7 +178,7 @@ impl RaftGroup {
             && self.committed.0 == last
     }
 
-    /// Takes the mark off a message, before Raft sees it.
+    /// Removes the shard's mark from a message, before Raft sees it.
     pub(super) fn take_mark(&self, message: &mut Message) -> Option<Mark> {
         let mark = Mark::of(message);
         if mark.is_some() {
@@ -184,28 +187,30 @@ impl RaftGroup {
         mark
     }
 
-    /// Raft has taken a message from another member; `mark` is the mark that it carried. A leader
-    /// counts who agrees to rest, a follower agrees if it can.
-    pub(super) fn heard_of_rest(&mut self, from: u64, term: u64, mark: Option<Mark>) {
+    /// Handles the mark of a message that Raft has just processed. A leader counts the members that
+    /// agree to hibernate, and a follower agrees if it can.
+    pub(super) fn note_hibernation_mark(&mut self, from: u64, term: u64, mark: Option<Mark>) {
         if self.is_leader() {
-            self.rest.answers.retain(|answer| answer.raft_id != from);
+            self.hibernation
+                .answers
+                .retain(|answer| answer.raft_id != from);
             if let Some(mark) = mark.filter(|_| term == self.raw.raft.term)
-                && self.offers_rest()
+                && self.offers_hibernation()
             {
                 let answer = Reliance {
                     raft_id: from,
                     mark,
                 };
-                self.rest.answers.push(answer);
-                if self.is_at_rest_with(&self.rest.answers) {
-                    self.rest.relies_on = Some(self.rest.answers.clone());
+                self.hibernation.answers.push(answer);
+                if self.can_hibernate_with(&self.hibernation.answers) {
+                    self.hibernation.relies_on = Some(self.hibernation.answers.clone());
                 }
             }
             return;
         }
         let raft = &self.raw.raft;
         if let Some(mark) = mark
-            && self.rest.own.is_some()
+            && self.hibernation.own.is_some()
             && raft.state == StateRole::Follower
             && (raft.term, raft.leader_id) == (term, from)
             && !self.membership().is_joining()
@@ -215,22 +220,22 @@ impl RaftGroup {
                 raft_id: from,
                 mark,
             };
-            self.rest.relies_on = Some(vec![leader]);
+            self.hibernation.relies_on = Some(vec![leader]);
         }
     }
 
-    /// Puts this shard's mark on heartbeats, to offer rest, and on answers to heartbeats, to agree
-    /// to it.
+    /// Puts this shard's mark on heartbeats, to offer hibernation, and on answers to heartbeats, to
+    /// agree to it.
     pub(super) fn mark_messages(&self, messages: &mut [Message]) {
-        let Some(own) = self.rest.own else {
+        let Some(own) = self.hibernation.own else {
             return;
         };
         let last = self.raw.raft.raft_log.last_index();
         for message in messages {
             let marks = match message.get_msg_type() {
-                MessageType::MsgHeartbeat => self.offers_rest() && message.commit == last,
+                MessageType::MsgHeartbeat => self.offers_hibernation() && message.commit == last,
                 MessageType::MsgHeartbeatResponse => {
-                    let relied = self.rest.relies_on.as_deref().unwrap_or_default();
+                    let relied = self.hibernation.relies_on.as_deref().unwrap_or_default();
                     relied.iter().any(|leader| leader.raft_id == message.to)
                 }
                 _ => false,
