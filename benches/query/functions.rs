@@ -1,5 +1,5 @@
-//! Compares each family of scalar functions with DuckDB on one thread, in a query, a job and a rule,
-//! and long lists with a list of one. The worst ratio is printed first.
+//! Compares each family of scalar functions with DuckDB on one thread, in a query, a job and a
+//! rule, and long lists with a list of one. The worst ratio is printed first.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};

@@ -34,8 +34,8 @@ impl Flink {
             &[
                 ["state.backend.type", "rocksdb"],
                 ["taskmanager.memory.managed.size", &memory],
-                // A memtable of the default size exceeds a small budget at its first write, so RocksDB
-                // would flush after every record.
+                // A memtable of the default size exceeds a small budget at its first write, so
+                // RocksDB would flush after every record.
                 ["state.backend.rocksdb.writebuffer.size", &memtable],
                 // These two spare it most reads for keys that a file lacks.
                 ["state.backend.rocksdb.use-bloom-filter", "true"],

@@ -2,11 +2,11 @@
 //!
 //! The index has one [`FramePlace`] for each frame of the segment, in order. A frame is one entry,
 //! but for the gaps that compaction leaves: these stand for several. So each place says how many
-//! entries there are up to the frame's end. An entry's ordinal is its Raft index minus the segment's
-//! first. The active segment's places are a paged list. The file is written when a segment is
-//! sealed and when a log is closed. It holds all that opening the segment needs, so a sealed segment
-//! is not scanned, and its places are read a block at a time. The file can be rebuilt by scanning
-//! the log, so it is not synced: whoever reads one checks it.
+//! entries there are up to the frame's end. An entry's ordinal is its Raft index minus the
+//! segment's first. The active segment's places are a paged list. The file is written when a
+//! segment is sealed and when a log is closed. It holds all that opening the segment needs, so a
+//! sealed segment is not scanned, and its places are read a block at a time. The file can be
+//! rebuilt by scanning the log, so it is not synced: whoever reads one checks it.
 //!
 //! ```text
 //! NNN.ridx

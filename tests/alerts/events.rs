@@ -1,4 +1,5 @@
-//! Rules on filters, deduplications and patterns notify of each row, through every kind of receiver.
+//! Rules on filters, deduplications and patterns notify of each row, through every kind of
+//! receiver.
 
 use std::collections::BTreeSet;
 

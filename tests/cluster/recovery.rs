@@ -26,7 +26,8 @@ fn a_history_through_the_loss_of_a_majority_is_true() {
     cluster.wait_until_in_sync("__consumer_offsets", TIME_MAX);
     cluster.lose(3);
     workload.wait_until_written("the loss of a broker");
-    // A broker without a majority lists only the others, and librdkafka can then forget it for good.
+    // A broker without a majority lists only the others, and librdkafka can then forget it for
+    // good.
     cluster.kill(1);
     cluster.lose(2);
     recover(&cluster, &[1], &["--execute"]).expect_success("recover");

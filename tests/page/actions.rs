@@ -1,4 +1,5 @@
-//! Changes in the browser (`actions.mjs`): none destroys work by accident, and each can be finished.
+//! Changes in the browser (`actions.mjs`): none destroys work by accident, and each can be
+//! finished.
 
 use std::net::TcpListener;
 

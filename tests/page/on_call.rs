@@ -1,5 +1,5 @@
-//! What somebody on call does in the browser (`on-call.mjs`): reads the history, plans silences, and
-//! judges whether jobs are behind.
+//! What somebody on call does in the browser (`on-call.mjs`): reads the history, plans silences,
+//! and judges whether jobs are behind.
 
 use std::net::TcpListener;
 

@@ -1,5 +1,5 @@
-//! The recipes in `examples/recipes/` give the right figures and alerts. Each test runs the commands
-//! in the first lines of its recipe.
+//! The recipes in `examples/recipes/` give the right figures and alerts. Each test runs the
+//! commands in the first lines of its recipe.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The jobs of the first release: they go on from their state, with that release's defaults as fields.
+//! The jobs of the first release: they go on from their state, with that release's defaults as
+//! fields.
 
 use streamgauge_tests::broker::{Broker, only_streamgauge};
 use streamgauge_tests::process::poll;

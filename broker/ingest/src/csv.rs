@@ -1,5 +1,5 @@
-//! Splits a row of CSV into cells, with quotes as in RFC 4180. Jobs, files, the detection of formats
-//! and `produce` all read CSV through this.
+//! Splits a row of CSV into cells, with quotes as in RFC 4180. Jobs, files, the detection of
+//! formats and `produce` all read CSV through this.
 //!
 //! Cells borrow from the row, and a misplaced quote is an error. The usual CSV libraries copy each
 //! cell and accept any input, so that a stray quote swallows the rows after it.

@@ -16,7 +16,8 @@ pub fn progress_ms() -> i64 {
     now_ms + paused.duration_since(std::time::Instant::now()).as_millis() as i64
 }
 
-/// Sleeps until the next multiple of an interval, so that the timers of all jobs wake a thread once.
+/// Sleeps until the next multiple of an interval, so that the timers of all jobs wake a thread
+/// once.
 pub(crate) async fn next_tick(interval: Duration) {
     let interval_ms = interval.as_millis() as i64;
     let left_ms = interval_ms - progress_ms().rem_euclid(interval_ms);

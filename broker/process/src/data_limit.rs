@@ -33,8 +33,8 @@ pub(crate) fn reserve_arena() {
     let Ok(start) = mapped else { return };
     let (is_committed, is_pinned, is_zero, numa_node, is_exclusive) =
         (false, false, true, -1, false);
-    // SAFETY: the mapping is never removed, and only the allocator uses it. If the allocator refuses
-    // it, it goes on with arenas of its own.
+    // SAFETY: the mapping is never removed, and only the allocator uses it. If the allocator
+    // refuses it, it goes on with arenas of its own.
     unsafe {
         sys::mi_manage_memory(
             start,

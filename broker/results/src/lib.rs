@@ -8,9 +8,9 @@
 //! ([`watched`]), and only what is new is read. Everything else reads the log ([`list`],
 //! [`follow`]).
 //!
-//! Charts and PromQL read long time ranges from packed tables, which are compressed and have a memory
-//! budget of their own. Those of dashboards are loaded before anybody asks (`preload`), and a `cache`
-//! on disk keeps them through a restart.
+//! Charts and PromQL read long time ranges from packed tables, which are compressed and have a
+//! memory budget of their own. Those of dashboards are loaded before anybody asks (`preload`), and
+//! a `cache` on disk keeps them through a restart.
 //!
 //! A table has no windows, and its timestamps are not ordered. Its whole log is replayed into
 //! memory, where its current [`rows`] are listed as well. A request that names whole [`keys`] reads
@@ -300,8 +300,8 @@ impl Results {
         Ok(blocking(move || refreshed.take(take)).await)
     }
 
-    /// The results for PromQL. If they do not fit into the table of a chart, the other kind of table
-    /// is tried, since each kind has its own memory.
+    /// The results for PromQL. If they do not fit into the table of a chart, the other kind of
+    /// table is tried, since each kind has its own memory.
     async fn refresh(
         &self,
         topic: &Arc<ResultTopic>,

@@ -94,8 +94,8 @@ impl Steps {
     }
 
     /// How large a group is beside the others: by the column if that adds up, otherwise by another
-    /// one that does. A percentile goes by its mean, so that the slowest groups come first. `None` if
-    /// the group has no results in these steps.
+    /// one that does. A percentile goes by its mean, so that the slowest groups come first. `None`
+    /// if the group has no results in these steps.
     fn size(
         &self,
         topic: &ResultTopic,

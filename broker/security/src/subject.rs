@@ -1,5 +1,5 @@
-//! From a client's certificate to its user name: the subject as Java writes it (RFC 2253), changed by
-//! `ssl.principal.mapping.rules` (KIP-371).
+//! From a client's certificate to its user name: the subject as Java writes it (RFC 2253), changed
+//! by `ssl.principal.mapping.rules` (KIP-371).
 
 use regex::{Captures, Regex};
 use x509_parser::asn1_rs::{FromDer, ToDer};

@@ -161,8 +161,8 @@ pub enum TermError {
 /// files are not mapped, a file descriptor). The active segment is not counted.
 const LOADED_SEGMENTS_MAX: usize = 8;
 
-/// What an entry in a gap counts for where entries are limited by their bytes: about the memory that
-/// it takes on its way to a follower.
+/// What an entry in a gap counts for where entries are limited by their bytes: about the memory
+/// that it takes on its way to a follower.
 const REMOVED_ENTRY_BYTES: u64 = 128;
 
 /// State that readers and the owner share.

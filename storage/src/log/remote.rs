@@ -1,7 +1,7 @@
 //! The part of a log that is in a remote store: its older tier, or its backup.
 //!
-//! A [`RemoteLog`] is the payload of a Raft entry, and the newest one is saved with the log's start.
-//! Retention removes no segment of a tiered log that it does not cover.
+//! A [`RemoteLog`] is the payload of a Raft entry, and the newest one is saved with the log's
+//! start. Retention removes no segment of a tiered log that it does not cover.
 //!
 //! ```text
 //! remote log   version u8 = 0 | phase u8 | revision u64 | generation u64 | start offset i64 |

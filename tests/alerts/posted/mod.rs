@@ -282,7 +282,8 @@ fn a_pair_of_prometheus_pages_once_through_a_failover() {
         &setup.setting,
         NO_DISK_ALERT,
         "streamgauge.alert.delay.ms=3600000",
-        // Prometheus keeps posting to the killed broker, whose default port another test would take.
+        // Prometheus keeps posting to the killed broker, whose default port another test would
+        // take.
         "http.listeners=127.0.0.1:0",
     ];
     let mut cluster = Cluster::start_prepared("alerts-prometheus", &settings, |_, _| ());

@@ -35,7 +35,8 @@ struct Drill {
 }
 
 impl Drill {
-    /// Every `for` becomes one window, and a forecast needs two minutes. The starter's own tests check the real durations.
+    /// Every `for` becomes one window, and a forecast needs two minutes. The starter's own tests
+    /// check the real durations.
     fn start(starter: &str) -> Drill {
         let (hook, name) = (Hook::start(), format!("drill-{starter}"));
         let directory = tempfile::tempdir().unwrap();

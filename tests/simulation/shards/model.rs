@@ -513,8 +513,8 @@ impl Topic {
         self.expected = self.expected.split_off(&self.log_start_min);
     }
 
-    /// Whether compaction may have removed a record. A follower may not have the newer record yet for
-    /// which its leader has dropped this one.
+    /// Whether compaction may have removed a record. A follower may not have the newer record yet
+    /// for which its leader has dropped this one.
     fn may_be_gone(&self, offset: i64, value: &str, found: &BTreeMap<i64, String>) -> bool {
         let key = key_of(value);
         let newer = self.expected.range(offset + 1..);

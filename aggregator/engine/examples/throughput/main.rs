@@ -9,7 +9,8 @@
 //!
 //! The argument `state` measures instead how much memory merge needs for a million groups, and how
 //! long it takes to save and restore them. The argument `costs` measures other kinds of jobs: all
-//! in `costs.rs`, or the loads and statements that follow it. `PLANNER=new` leaves out the other one.
+//! in `costs.rs`, or the loads and statements that follow it. `PLANNER=new` leaves out the other
+//! one.
 
 mod costs;
 mod formats;

@@ -1,4 +1,5 @@
-//! Sorts rows that are large, or whose keys lie on the heap, without moving or reading most of them.
+//! Sorts rows that are large, or whose keys lie on the heap, without moving or reading most of
+//! them.
 
 use std::cmp::Ordering;
 

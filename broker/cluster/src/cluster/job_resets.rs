@@ -141,7 +141,8 @@ impl JobChange<'_> {
             is_table(self.old) && !is_table(self.new) && image.readers(self.name).next().is_none();
         let has_appended_rows = replaces_rows && (self.appends(self.old) || self.appends(self.new))
             || earlier.iter().any(Version::is_rewriting_log);
-        // A tombstone has its row's timestamp, so nothing orders it against another partition's row.
+        // A tombstone has its row's timestamp, so nothing orders it against another partition's
+        // row.
         let moves_rows =
             replaces_rows && !is_table(self.new) && self.versions.spreads_keys(version.partitions);
         match may_replace {

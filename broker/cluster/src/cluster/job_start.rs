@@ -1,8 +1,8 @@
 //! Fixes the offsets that `latest` means for a job, in the same metadata write that declares it.
 //!
 //! The job may start much later: its source may not exist yet, or its broker may be busy or down.
-//! All records that are produced after the declaration count nevertheless. For the same reason, that
-//! write says which incidents are history to an alert rule.
+//! All records that are produced after the declaration count nevertheless. For the same reason,
+//! that write says which incidents are history to an alert rule.
 
 use std::collections::BTreeSet;
 

@@ -361,7 +361,8 @@ impl Node {
     }
 
     /// Has the files of deleted topics removed that are still here. First, the image here must show
-    /// everything that the controller knows now: it could lack a topic whose files are here already.
+    /// everything that the controller knows now: it could lack a topic whose files are here
+    /// already.
     pub async fn remove_strays(self: Arc<Self>) {
         loop {
             let known_to = match self.controller.is_active() {

@@ -226,7 +226,8 @@ impl PartitionCoordinator {
         Ok(reply)
     }
 
-    /// Removes the old offsets of topics without subscribers, and then groups that have nothing left.
+    /// Removes the old offsets of topics without subscribers, and then groups that have nothing
+    /// left.
     pub(super) fn expire_consumer_offsets(&mut self, now_ms: i64) -> Vec<CoordinatorRecord> {
         let mut records = Vec::new();
         for group_id in Vec::from_iter(self.consumer_groups.keys().cloned()) {

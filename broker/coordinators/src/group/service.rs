@@ -33,8 +33,8 @@ use streamgauge_protocol::messages::{
 use streamgauge_storage::producer_state::VerificationGuard;
 use uuid::Uuid;
 
-/// Maximum number of groups that a coordinator reports on at once, so that its clients need not wait
-/// for long.
+/// Maximum number of groups that a coordinator reports on at once, so that its clients need not
+/// wait for long.
 const REPORTED_AT_ONCE: usize = 100;
 
 /// All offsets partitions that this broker leads.

@@ -1,4 +1,5 @@
-//! Where the flat records go: into the batches of a route, or to a job that reads OTLP from a topic.
+//! Where the flat records go: into the batches of a route, or to a job that reads OTLP from a
+//! topic.
 
 use crate::Error;
 use crate::batches::{Batcher, Record};

@@ -222,8 +222,8 @@ impl<'w> Writer<'w> {
         self.quoted(hex.as_bytes());
     }
 
-    /// Writes the attributes in a field of a message. For a metric, returns a hash that ignores their
-    /// order.
+    /// Writes the attributes in a field of a message. For a metric, returns a hash that ignores
+    /// their order.
     pub fn attributes(&mut self, message: &Message<'_>, field: u32) -> Result<u64> {
         self.name("attributes");
         self.map(message, field, 0)

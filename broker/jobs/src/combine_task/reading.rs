@@ -131,7 +131,8 @@ impl Running<'_> {
             self.read_from(partition, now_ms).await?;
             let to = self.combiner.next_offset(partition).unwrap_or(0);
             self.note_read(partition, from..to, now_ms);
-            // A busy table would otherwise hold back the time in every flush that its records cause.
+            // A busy table would otherwise hold back the time in every flush that its records
+            // cause.
             if self.is_table(partition) && to >= end_offset {
                 self.combiner
                     .caught_up(partition, now_ms)

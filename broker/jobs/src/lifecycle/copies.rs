@@ -1,7 +1,7 @@
 //! Repeats the revisions of a window in the partitions that have a copy of it.
 //!
-//! When a reset moves a key to another partition, `sweep.rs` leaves a copy of each of its windows in
-//! the old one: readers take partitions in any order, so a tombstone there could delete the new
+//! When a reset moves a key to another partition, `sweep.rs` leaves a copy of each of its windows
+//! in the old one: readers take partitions in any order, so a tombstone there could delete the new
 //! result. For the same reason, a copy must follow each revision. The job's tasks never write the
 //! key to that partition, so they need not stand still for this.
 

@@ -4,7 +4,8 @@
 //! - for a job that appends what it could take as upserts: it was declared before its source, or
 //!   by a release without upserts;
 //! - when the keys of the source's results get another meaning;
-//! - after a reset of the source, whose results come too late for the windows of the running version.
+//! - after a reset of the source, whose results come too late for the windows of the running
+//!   version.
 
 use std::time::Duration;
 

@@ -7,7 +7,8 @@ const OUTAGE_MS_MIN: i64 = 5_000;
 /// After an outage, senders get as long as it has lasted, up to this time.
 const RECOVERY_MS_MAX: i64 = 120_000;
 
-/// The first and the last instant of the present stretch in which this broker ran with a controller.
+/// The first and the last instant of the present stretch in which this broker ran with a
+/// controller.
 #[derive(Debug, Default)]
 pub struct Uptime(Mutex<Option<(i64, i64)>>);
 

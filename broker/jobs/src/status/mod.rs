@@ -843,8 +843,8 @@ impl StatusRegistry {
     }
 
     /// What is usual for a group, by the rule of an alert, in the windows that begin at these
-    /// times. `group` has the group's columns as a JSON object. `None` if the job does not run here,
-    /// the rule does not go by that, or the group is not known.
+    /// times. `group` has the group's columns as a JSON object. `None` if the job does not run
+    /// here, the rule does not go by that, or the group is not known.
     pub async fn usual(
         &self,
         alert_topic: &str,

@@ -1,9 +1,9 @@
 //! Restores the warnings of a job after a restart or a move, if its source is silent.
 //!
 //! Warnings are kept in memory only. A job that goes on at the end of a silent source would have
-//! none, and look healthy. So its last records are decoded once more, apart from the job. That finds
-//! unreadable records and missing fields, but not which records were late. It marks the job, and
-//! neither raises nor resolves an alert.
+//! none, and look healthy. So its last records are decoded once more, apart from the job. That
+//! finds unreadable records and missing fields, but not which records were late. It marks the job,
+//! and neither raises nor resolves an alert.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Tests each operator with late records, through kills. With `allowed_lateness: auto`, the results
-//! equal their query and have no mark. Without it, every wrong row lies inside a mark. The oracle is
-//! the same job over a sorted copy of the records.
+//! equal their query and have no mark. Without it, every wrong row lies inside a mark. The oracle
+//! is the same job over a sorted copy of the records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

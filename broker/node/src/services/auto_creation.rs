@@ -152,7 +152,8 @@ impl Broker {
     fn new_topic(&self, topic: &str, is_for_samples: bool) -> NewTopic {
         let node = &self.node;
         let mut configs = ConfigMap::new();
-        // A Kafka client may use the default name for other records, and expect the usual retention.
+        // A Kafka client may use the default name for other records, and expect the usual
+        // retention.
         let is_named = (node
             .config
             .settings

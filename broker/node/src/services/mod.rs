@@ -1,5 +1,5 @@
-//! The services that request handlers call: groups, transactions, fetch sessions, alerts, the status
-//! of jobs, and what people see of topics.
+//! The services that request handlers call: groups, transactions, fetch sessions, alerts, the
+//! status of jobs, and what people see of topics.
 //!
 //! The services stand on this broker's [`Node`]. The coordinators in
 //! [`streamgauge_coordinators::group`] and [`streamgauge_coordinators::transaction`] know neither:

@@ -1,5 +1,6 @@
 //! Decides whether a record has a text, as people see the record: in its key, its headers or its
-//! value, in any letter case, behind JSON's escapes, decoded by its schema, and as hexadecimal bytes.
+//! value, in any letter case, behind JSON's escapes, decoded by its schema, and as hexadecimal
+//! bytes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

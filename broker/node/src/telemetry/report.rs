@@ -1,8 +1,8 @@
 //! What a client has pushed, as Prometheus wants it.
 //!
 //! `org.apache.kafka.producer.record.send.total` becomes `kafka_client_producer_record_send_total`.
-//! All names begin with `kafka_client_`, so that no client can write into metrics of the broker. One
-//! line that is wrong would cost all of them: Prometheus then takes nothing from this broker.
+//! All names begin with `kafka_client_`, so that no client can write into metrics of the broker.
+//! One line that is wrong would cost all of them: Prometheus then takes nothing from this broker.
 
 use std::collections::BTreeMap;
 

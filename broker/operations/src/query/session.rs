@@ -134,8 +134,8 @@ impl Session {
         Ok(logs)
     }
 
-    /// Fails for a derived topic whose declaration cannot be read. A query would take it for a plain
-    /// topic, and count rows that later ones have replaced.
+    /// Fails for a derived topic whose declaration cannot be read. A query would take it for a
+    /// plain topic, and count rows that later ones have replaced.
     pub(super) async fn check_configs(&mut self, topic: &str) -> Result<Traits, OperationError> {
         let code = ErrorCode::TopicAuthorizationFailed;
         match self.client().describe_topic_configs(topic).await {

@@ -147,8 +147,8 @@ pub fn to_log_entries(entries: &[RaftEntry], next_offset: i64) -> Result<Vec<Ent
     Ok(frames)
 }
 
-/// The offset below which everything is gone, if the entry says so, or if it is a batch whose offsets
-/// are gone in a log that ends at `next_offset`.
+/// The offset below which everything is gone, if the entry says so, or if it is a batch whose
+/// offsets are gone in a log that ends at `next_offset`.
 fn removed_to(entry: &RaftEntry, next_offset: i64) -> Option<i64> {
     if internal_kind(entry) == Some(InternalKind::Removed) {
         return entry.data.first_chunk().copied().map(i64::from_be_bytes);

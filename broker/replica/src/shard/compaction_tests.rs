@@ -158,8 +158,8 @@ fn a_replica_that_was_away_catches_up_from_a_compacted_log_and_can_lead() {
     }
 }
 
-/// The first leader has compacted its log, and the second one has not. So the replica gets the first
-/// entries of a gap, and then batches whose offsets are gone already.
+/// The first leader has compacted its log, and the second one has not. So the replica gets the
+/// first entries of a gap, and then batches whose offsets are gone already.
 #[test]
 fn a_replica_goes_on_in_the_middle_of_a_gap_when_the_leader_changes() {
     let mut trio = start();
@@ -179,8 +179,8 @@ fn a_replica_goes_on_in_the_middle_of_a_gap_when_the_leader_changes() {
     assert_eq!(table(&trio, 2).0, expected);
 }
 
-/// A replica misses a deletion while it is away. The others must not forget the deletion before that
-/// replica has heard of it.
+/// A replica misses a deletion while it is away. The others must not forget the deletion before
+/// that replica has heard of it.
 #[test]
 fn deleted_keys_do_not_come_back_with_a_replica_that_was_away() {
     let mut trio = start();

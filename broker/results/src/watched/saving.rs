@@ -1,7 +1,7 @@
 //! Saves a packed table that follows its topic, and restores it.
 //!
-//! A saved table is the topic up to an offset in each partition. So reading on from there brings all
-//! revisions, provided that the logs are still the same, and that compaction has removed no
+//! A saved table is the topic up to an offset in each partition. So reading on from there brings
+//! all revisions, provided that the logs are still the same, and that compaction has removed no
 //! tombstone since.
 
 use std::io;

@@ -30,8 +30,8 @@ const LATE_PERMILLE: u64 = 2;
 /// One event in so many is malformed. At random, several would meet in one short window.
 const EVENTS_PER_MALFORMED: u64 = 700;
 
-/// Every few minutes, many payments fail for a while, so that an alert fires and resolves. It happens
-/// for the first time soon after the start.
+/// Every few minutes, many payments fail for a while, so that an alert fires and resolves. It
+/// happens for the first time soon after the start.
 const TROUBLE_AFTER_MS: i64 = 20_000;
 const TROUBLE_MS: i64 = 45_000;
 const TROUBLE_INTERVAL_MS: i64 = 300_000;

@@ -57,7 +57,8 @@ pub struct Task {
     pub key: Key,
     pub keeping: Keeping,
     pub position: Position,
-    /// Too few replicas have responded to rule out a later leader, so this one must commit an entry.
+    /// Too few replicas have responded to rule out a later leader, so this one must commit an
+    /// entry.
     pub needs_proof: bool,
     /// The copy to extend.
     pub previous: Option<SavedLog>,

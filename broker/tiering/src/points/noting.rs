@@ -130,7 +130,8 @@ async fn ask_replicas(
     Ok(positions)
 }
 
-/// A deposed leader lacks committed records. If all replicas have responded, one knows its successor.
+/// A deposed leader lacks committed records. If all replicas have responded, one knows its
+/// successor.
 fn of_leader(positions: &[(i32, Position)], replicas: usize) -> Option<Noted> {
     let &(leader, position) = positions
         .iter()

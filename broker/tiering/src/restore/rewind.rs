@@ -73,8 +73,8 @@ pub async fn candidates(store: &dyn Store, epoch: Epoch) -> Result<Vec<SavePoint
     Ok(points)
 }
 
-/// Takes the newest of the points that lack the fewest topics. It puts the store on hold if it drops
-/// records that were uploaded more than `stale_after_ms` after that point.
+/// Takes the newest of the points that lack the fewest topics. It puts the store on hold if it
+/// drops records that were uploaded more than `stale_after_ms` after that point.
 pub async fn rewind(
     store: &dyn Store,
     choice: &mut Choice,
@@ -240,7 +240,8 @@ fn ends(choice: &Choice, jobs: &[(SavedJob, JobTopics)]) -> Vec<(Topic, End)> {
 }
 
 impl Rewound {
-    /// Restores a partition from the point's objects, unless its manifest is better. Returns a warning.
+    /// Restores a partition from the point's objects, unless its manifest is better. Returns a
+    /// warning.
     fn take_copy(
         &mut self,
         choice: &mut Choice,
@@ -313,7 +314,8 @@ impl Rewound {
     }
 }
 
-/// Ends a remote log at an offset between two batches. The object there is replaced by its first part.
+/// Ends a remote log at an offset between two batches. The object there is replaced by its first
+/// part.
 pub async fn cut(
     store: &dyn Store,
     key: PartitionKey,

@@ -7,8 +7,8 @@
 //!   (DNS rebinding). The browser still sends that name as `Host`. So only addresses, `localhost`,
 //!   this machine's name, its advertised names and those in `http.allowed.hosts` are served.
 //! - **Origin.** A page may send requests to other sites without reading the answers. For requests
-//!   that change something, browsers send the page's `Origin`, which must be ours. Programs that are
-//!   no browsers send none.
+//!   that change something, browsers send the page's `Origin`, which must be ours. Programs that
+//!   are no browsers send none.
 //!
 //! Senders of telemetry drop their data after a 421. So their POST may have any `Host` if it has no
 //! `Origin`, since it is then from no browser.

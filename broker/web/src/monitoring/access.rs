@@ -2,8 +2,8 @@
 //!
 //! Viewers (`http.viewers`) see everything and change nothing. For all others the ACLs count, and a
 //! request needs the rights that a Kafka client would need to find the answer. A request that has
-//! no line here needs the most. [`check_may_change`] comes before the ACLs, on every HTTP route that
-//! changes something.
+//! no line here needs the most. [`check_may_change`] comes before the ACLs, on every HTTP route
+//! that changes something.
 
 use std::sync::Arc;
 

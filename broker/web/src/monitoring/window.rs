@@ -49,8 +49,8 @@ struct Pass {
     duplicates: Duplicates,
 }
 
-/// `GET /api/topics/TOPIC/window?start=&end=&group=`. The bounds are event times; without an end, it
-/// is that of the window. The group is a JSON object of its columns.
+/// `GET /api/topics/TOPIC/window?start=&end=&group=`. The bounds are event times; without an end,
+/// it is that of the window. The group is a JSON object of its columns.
 pub(super) async fn find(
     broker: &Arc<Broker>,
     caller: &Arc<Caller>,

@@ -8,9 +8,9 @@
 //! does not wait for the disk.
 //!
 //! Offsets and Raft indexes never change. A batch that loses some of its records still covers the
-//! same offsets. Where whole entries go, one frame stands for all neighbours of the same term, a gap
-//! ([`StampedBatch::gap`]). So every entry still has its index and its term, frames still follow
-//! each other, and the log takes as much space as what is left in it.
+//! same offsets. Where whole entries go, one frame stands for all neighbours of the same term, a
+//! gap ([`StampedBatch::gap`]). So every entry still has its index and its term, frames still
+//! follow each other, and the log takes as much space as what is left in it.
 //!
 //! ```text
 //! NNN.log.cleaned, NNN.txnindex.cleaned, …   a new segment, until it is swapped in
@@ -117,8 +117,8 @@ pub struct Compaction {
     /// Segments whose times lie further apart stay apart, since retention removes only whole ones.
     span_ms_max: i64,
     index_interval_bytes: u32,
-    /// The segments to compact, from the log's first on. Those that have been written anew are taken
-    /// out, so that their files can go.
+    /// The segments to compact, from the log's first on. Those that have been written anew are
+    /// taken out, so that their files can go.
     segments: Vec<Arc<Segment>>,
     /// The base offset of the first segment.
     start: i64,
@@ -149,8 +149,8 @@ struct Files {
     is_open: Arc<Mutex<bool>>,
 }
 
-/// Held by a log. Once it is dropped, no compaction makes files in the log's directory, which may be
-/// about to be removed.
+/// Held by a log. Once it is dropped, no compaction makes files in the log's directory, which may
+/// be about to be removed.
 pub(super) struct Gate(Arc<Mutex<bool>>);
 
 impl Default for Gate {

@@ -5,9 +5,9 @@
 //!   outside of transactions, so that nobody needs the marker to know its end.
 //! - Deletions (records without a value) and markers stay for `delete.retention.ms` after they were
 //!   first compacted. The batch's header says when that time ends. So a reader that begins at the
-//!   start hears of a deletion if it is not slower. They also stay until all replicas have compacted
-//!   their logs past them ([`Bounds::deletions_to`]): any other replica could still have what they
-//!   end, and keep it for ever.
+//!   start hears of a deletion if it is not slower. They also stay until all replicas have
+//!   compacted their logs past them ([`Bounds::deletions_to`]): any other replica could still have
+//!   what they end, and keep it for ever.
 //! - The last five batches of each known producer stay, maybe without records, since it may send
 //!   any of them again. Whoever knows the producer from the log alone then still tells duplicates
 //!   from new batches. Kafka keeps only the last one.

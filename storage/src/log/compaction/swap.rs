@@ -152,8 +152,8 @@ impl Log {
         self.shared.compacted_to.load(Ordering::Acquire)
     }
 
-    /// Takes the next step to put a new segment in the place of the old ones. Nothing here waits for
-    /// the disk.
+    /// Takes the next step to put a new segment in the place of the old ones. Nothing here waits
+    /// for the disk.
     ///
     /// After a crash, the log has either the old segments or the new one.
     pub fn swap_in(&mut self, cleaned: &mut CleanedSegment) -> Result<Swap, StorageError> {

@@ -321,8 +321,9 @@ fn read_table(world: &World, reader: &LogReader, limit: i64) -> Table {
     while offset < limit {
         let read = reader.read(offset, 400, limit, true).unwrap();
         assert!(read.next_offset > offset, "the reader is stuck at {offset}");
-        // Clients skip the records of a producer from the first offset of an aborted transaction on,
-        // until they find an abort marker. librdkafka waits for one marker for each transaction.
+        // Clients skip the records of a producer from the first offset of an aborted transaction
+        // on, until they find an abort marker. librdkafka waits for one marker for each
+        // transaction.
         let mut aborted: BTreeMap<i64, VecDeque<i64>> = BTreeMap::new();
         for transaction in reader
             .aborted_transactions(offset, read.next_offset)

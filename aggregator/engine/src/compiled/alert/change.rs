@@ -14,8 +14,8 @@
 //! ```
 //!
 //! All records of an alert have the same key. `value` and `values` are null where there is no data.
-//! `reason` is there if an alert has ended for another reason than its rule. An event is one `firing`
-//! record with `"event":true`.
+//! `reason` is there if an alert has ended for another reason than its rule. An event is one
+//! `firing` record with `"event":true`.
 //!
 //! In `labels`, both NULL and the empty string are `""`. [`Change::read`] tells them apart by the
 //! key, so the records of every release yield the same alerts.

@@ -1,6 +1,8 @@
-//! Evaluates rules on rows that are events: those of a filter, a deduplication, a join or a pattern.
+//! Evaluates rules on rows that are events: those of a filter, a deduplication, a join or a
+//! pattern.
 //!
-//! Each row that meets a rule's condition gives one record, which nothing resolves. No state is kept.
+//! Each row that meets a rule's condition gives one record, which nothing resolves. No state is
+//! kept.
 
 use serde_json::{Map, Value as Json};
 use streamgauge_protocol::batch::RecordRef;

@@ -10,9 +10,9 @@
 //! - **Batches.** A sender that was behind a moment ago keeps its lag, though a result is on time.
 //! - **A clock that stands or steps back.** While records revise the group's earlier windows, its
 //!   empty ones wait. If the group then skips them, they change no alert.
-//! - **An outage of brokers.** Senders have queues to replay, or are stuck until their requests time
-//!   out, so any window may lack records. An empty window waits if it would change an alert, and
-//!   another one if it raises an alert that an empty one would raise too.
+//! - **An outage of brokers.** Senders have queues to replay, or are stuck until their requests
+//!   time out, so any window may lack records. An empty window waits if it would change an alert,
+//!   and another one if it raises an alert that an empty one would raise too.
 //! - **Old records on an idle source.** The clock has passed all their windows, but the source
 //!   emits the last one only when it is idle again. Empty windows wait for that report.
 //!

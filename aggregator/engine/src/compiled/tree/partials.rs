@@ -2,7 +2,8 @@
 //! their records are never retracted.
 //!
 //! A tree that is nothing but such an aggregate is a *lone aggregate*: a plain window or table. In
-//! any other tree, the accumulators of a partial follow a byte, the *tag*, that names its aggregate.
+//! any other tree, the accumulators of a partial follow a byte, the *tag*, that names its
+//! aggregate.
 
 use super::compile::Compiler;
 use super::{Aggregate, Kind, Tree};

@@ -59,7 +59,8 @@ pub(crate) struct Scan {
     pub(super) keys: Option<KeyDecoder>,
     /// True if the rows of a changelog end with their key.
     pub adds_key: bool,
-    /// True for a lookup's table whose keys nothing reads. A record without one is a row of its own.
+    /// True for a lookup's table whose keys nothing reads. A record without one is a row of its
+    /// own.
     pub(super) has_optional_keys: bool,
     /// True for the results of windows, whose keys lack the window with `key: group`.
     pub(super) has_timestamp_in_key: bool,

@@ -1,5 +1,5 @@
-//! A tree may have several aggregates that take partials. Each has its own pending rows, its *lane*.
-//! The lane of the partition that is being read is in the combiner's own fields.
+//! A tree may have several aggregates that take partials. Each has its own pending rows, its
+//! *lane*. The lane of the partition that is being read is in the combiner's own fields.
 
 use std::collections::BTreeMap;
 use std::mem::swap;

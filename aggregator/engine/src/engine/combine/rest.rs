@@ -40,8 +40,8 @@ impl Combiner {
         self.sources.values().all(|source| source.is_quiet)
     }
 
-    /// The first time after `after_ms` at which the stream becomes quiet, or the clock ends a window
-    /// of a quiet one.
+    /// The first time after `after_ms` at which the stream becomes quiet, or the clock ends a
+    /// window of a quiet one.
     pub fn closing_clock_ms(&self, after_ms: i64) -> i64 {
         let Some(timeout_ms) = self.job.idle_timeout_ms() else {
             return i64::MAX;
@@ -56,8 +56,8 @@ impl Combiner {
         end.map_or(i64::MAX, |it| it.saturating_add(bound_ms))
     }
 
-    /// Call this if the last records of a partition had arrived by this time, before they were read.
-    /// Its idle timeout counts from there.
+    /// Call this if the last records of a partition had arrived by this time, before they were
+    /// read. Its idle timeout counts from there.
     pub fn note_arrival(&mut self, source_partition: i32, at_ms: i64) {
         if let Some(source) = self.sources.get_mut(&source_partition) {
             source.active_at_ms = source.active_at_ms.min(at_ms);

@@ -62,8 +62,8 @@ pub(super) fn truncated(plan: &Plan, observed: &Observed) -> Option<Warning> {
     })
 }
 
-/// The arguments of `extract(EPOCH FROM a - b)`, and of a shifted or cast time that is compared with
-/// another one in the same millisecond.
+/// The arguments of `extract(EPOCH FROM a - b)`, and of a shifted or cast time that is compared
+/// with another one in the same millisecond.
 fn truncated_operands<'n>(
     node: &'n Node,
     sampled: &dyn Fn(&Node) -> Vec<Value<'static>>,

@@ -87,7 +87,8 @@ pub(crate) fn unexpected_field(plan: &Plan, observed: &Observed) -> Option<Strin
     })
 }
 
-/// The warning for a name such as `_time`, if it reads metadata although the records have that field.
+/// The warning for a name such as `_time`, if it reads metadata although the records have that
+/// field.
 pub(crate) fn hidden_field(plan: &Plan, observed: &Observed) -> Option<Warning> {
     const METADATA: [(&str, &str); 6] = [
         ("_time", "event time"),

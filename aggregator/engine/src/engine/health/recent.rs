@@ -9,8 +9,8 @@
 //!   at least.
 //! - It also goes blind when it has lost every record for 30 seconds, and five at least. A slow
 //!   source would take minutes to outweigh its earlier records.
-//! - A job **sees** when it loses at most a fifth of the records of the last five seconds, or of the
-//!   last five records if that is more. It takes three usable records at least.
+//! - A job **sees** when it loses at most a fifth of the records of the last five seconds, or of
+//!   the last five records if that is more. It takes three usable records at least.
 //!
 //! In between, the verdict stays as it is.
 
@@ -203,8 +203,8 @@ impl Recent {
     }
 }
 
-/// Sums up the spans of the last [`RECENT_MS`]. An older one counts in proportion, as far as the sum
-/// has fewer records than the number that comes with the span.
+/// Sums up the spans of the last [`RECENT_MS`]. An older one counts in proportion, as far as the
+/// sum has fewer records than the number that comes with the span.
 fn newest(spans: impl Iterator<Item = (i64, Fates, u64)>, now_ms: i64) -> Fates {
     let mut sum = Fates::default();
     for (at_ms, fates, wanted) in spans.filter(|(_, fates, _)| fates.records > 0) {

@@ -97,7 +97,8 @@ impl Merger {
         self.operator.closed_state().bytes
     }
 
-    /// True if the floor can free most of the state on disk, so that the job need not wait for space.
+    /// True if the floor can free most of the state on disk, so that the job need not wait for
+    /// space.
     pub fn has_only_closed_state_on_disk(&self) -> bool {
         let is_mostly_closed = |counted: usize| {
             let closed = self.operator.closed_state();

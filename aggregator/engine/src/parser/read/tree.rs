@@ -151,7 +151,8 @@ impl Reader<'_> {
         query
     }
 
-    /// Applies `from`, or an entry of `join`, to the topics that it names. `from` need not name any.
+    /// Applies `from`, or an entry of `join`, to the topics that it names. `from` need not name
+    /// any.
     fn settings_of_scans(&mut self, node: &Node, path: &str, root: &mut Relation) {
         let fields = [SOURCE_FIELDS, if path == "join" { &["time"] } else { &[] }].concat();
         let Some(mapping) = self.mapping(node, path, &fields) else {

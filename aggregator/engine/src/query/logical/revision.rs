@@ -82,8 +82,8 @@ impl Relation {
         }
     }
 
-    /// Lets each OVER on windows, of this job or of another, revise its rows, if its functions allow
-    /// that and only projections and filters follow it. Returns true if there is one.
+    /// Lets each OVER on windows, of this job or of another, revise its rows, if its functions
+    /// allow that and only projections and filters follow it. Returns true if there is one.
     pub fn revise_over_windows(&mut self) -> bool {
         let [input] = &mut self.inputs[..] else {
             return false;
@@ -109,8 +109,8 @@ impl Relation {
         true
     }
 
-    /// Undoes [`Relation::in_order_of`] for the windows whose rows these are. Returns false if there
-    /// are none. A topic has windows if it is sorted by one of their columns.
+    /// Undoes [`Relation::in_order_of`] for the windows whose rows these are. Returns false if
+    /// there are none. A topic has windows if it is sorted by one of their columns.
     fn reopen_windows(&mut self, is_by_window: bool) -> bool {
         match (&mut self.operator, &mut self.inputs[..]) {
             (Operator::Aggregate(it), _) if it.firing == Firing::Final => {

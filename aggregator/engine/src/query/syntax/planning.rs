@@ -1,4 +1,5 @@
-//! Connects the syntax tree with the functions and the logical plan, which its parser does not know.
+//! Connects the syntax tree with the functions and the logical plan, which its parser does not
+//! know.
 
 use super::Refusal;
 use super::expr::{Expr, Kind};

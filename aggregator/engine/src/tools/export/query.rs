@@ -21,8 +21,8 @@ pub(super) struct Query {
 pub(super) enum RecordKey {
     /// A JSON object of these columns, unless there are none.
     Columns(Vec<String>),
-    /// The last column, which the value lacks. Flink allows no NULL in a primary key, so this is one
-    /// text for all columns of the key.
+    /// The last column, which the value lacks. Flink allows no NULL in a primary key, so this is
+    /// one text for all columns of the key.
     Computed,
     /// The same, for results that Flink revises.
     Upsert,

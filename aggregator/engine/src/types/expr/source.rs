@@ -17,7 +17,8 @@ pub(crate) const CLOCKS: [&str; 5] = [
     "LOCALTIMESTAMP",
 ];
 
-/// Precedes the number in the name of the call that stands for a subquery. No query can write it without quotes.
+/// Precedes the number in the name of the call that stands for a subquery. No query can write it
+/// without quotes.
 pub(crate) const SUBQUERY_CALL: &str = "$select";
 
 /// Why an expression cannot be compiled, and the position in its text, counted from 1.

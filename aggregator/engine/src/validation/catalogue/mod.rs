@@ -1,9 +1,10 @@
 //! The catalogue of jobs: one [`Definition`] for each stored job, which is parsed and compiled at
 //! most once.
 //!
-//! A definition depends on nothing but its [`StoredJob`], so that is the key, and it is never stale.
-//! It lives as long as somebody holds it. A broker's metadata image holds those of all versions of
-//! its jobs. The catalogue itself holds only the newest few, for texts that are being validated.
+//! A definition depends on nothing but its [`StoredJob`], so that is the key, and it is never
+//! stale. It lives as long as somebody holds it. A broker's metadata image holds those of all
+//! versions of its jobs. The catalogue itself holds only the newest few, for texts that are being
+//! validated.
 
 use std::any::Any;
 use std::cell::RefCell;

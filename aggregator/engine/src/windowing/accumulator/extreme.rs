@@ -124,7 +124,8 @@ impl Extreme {
             TextOrder::Bytes => value.total_cmp(current),
             TextOrder::Times => value.cmp_in_time_order(current),
             TextOrder::TimesAndNumbers => {
-                // A placeholder such as `n/a` is neither the least nor the greatest of some numbers.
+                // A placeholder such as `n/a` is neither the least nor the greatest of some
+                // numbers.
                 let loses = |it: &Value<'_>| wins.is_gt() && it.is_missing();
                 (loses(current).cmp(&loses(value))).then_with(|| value.cmp_in_number_order(current))
             }

@@ -32,8 +32,8 @@ impl Sum {
         }
     }
 
-    /// The sum as `mantissa / 10^scale`. `None` if it is larger than 128 bits, or there was no value
-    /// or a double.
+    /// The sum as `mantissa / 10^scale`. `None` if it is larger than 128 bits, or there was no
+    /// value or a double.
     pub(super) fn exact(&self) -> Option<(i128, u32)> {
         self.total.to_small().filter(|_| self.flags == SEEN)
     }

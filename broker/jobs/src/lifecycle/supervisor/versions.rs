@@ -82,8 +82,8 @@ impl Supervisor {
         }
     }
 
-    /// Returns true if the controller has replaced the version; see [`replan`]. A version that has not
-    /// begun waits for that answer, since it would count each revision as a new record.
+    /// Returns true if the controller has replaced the version; see [`replan`]. A version that has
+    /// not begun waits for that answer, since it would count each revision as a new record.
     pub(super) async fn asks_for_replan(
         &mut self,
         key: &JobKey,

@@ -1,10 +1,10 @@
 //! Up to where all replicas have compacted their logs.
 //!
 //! A deletion has to stay until no replica has the records that it deletes, and a transaction's
-//! marker until no replica has records that wait for it. A replica that missed one of them would keep
-//! those records for ever. It could also pass them on to a new replica, and another leader could then
-//! send that replica a gap in the place of the deletion. So it is not enough that all replicas hold
-//! the deletion: all of them must have compacted their logs past it.
+//! marker until no replica has records that wait for it. A replica that missed one of them would
+//! keep those records for ever. It could also pass them on to a new replica, and another leader
+//! could then send that replica a gap in the place of the deletion. So it is not enough that all
+//! replicas hold the deletion: all of them must have compacted their logs past it.
 //!
 //! Followers tell their leader how far they have come, and the leader tells them how far all have.
 //! What it says stays true: a replica that joins later gets its log from those that are here now.

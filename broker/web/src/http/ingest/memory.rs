@@ -131,7 +131,8 @@ impl Upload {
         self.discard_within(DISCARD_TIME_MAX).await;
     }
 
-    /// A sender that is to retry has as long as for an accepted body, or it would miss the response.
+    /// A sender that is to retry has as long as for an accepted body, or it would miss the
+    /// response.
     pub async fn discard_after(self, rejection: &Rejection) {
         match rejection.status {
             StatusCode::SERVICE_UNAVAILABLE => self.discard_within(UPLOAD_TIME_MAX).await,

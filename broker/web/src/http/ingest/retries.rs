@@ -1,6 +1,6 @@
-//! Recognizes a request of OTLP or remote write that its sender repeats, so that the partitions that
-//! have committed its records do not get them again. These have their own times, so an equal body is
-//! never new data.
+//! Recognizes a request of OTLP or remote write that its sender repeats, so that the partitions
+//! that have committed its records do not get them again. These have their own times, so an equal
+//! body is never new data.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -59,7 +59,8 @@ impl Operator for RevisingSessions {
         let mut sessions = closed.take(row.group, row.pane);
         let timestamps = sessions.iter().map(|it| it.window.max_timestamp());
         (self.reopened_final).extend(timestamps.filter(|it| *it <= floor));
-        // With `key: group`, the latest result keeps the revisions of earlier ones from replacing it.
+        // With `key: group`, the latest result keeps the revisions of earlier ones from replacing
+        // it.
         let latest = closed.blocks.latest_result(row.group);
         if let Some(latest) = latest.and_then(|time| Window::new(time, time + 1)) {
             sessions.extend(closed.take(row.group, latest));

@@ -47,7 +47,8 @@ pub(super) struct Table<X> {
     has_gaps: bool,
     /// The earliest of the times that stand in for missing event times.
     written_from: Option<i64>,
-    /// Before this time, a row may have been valid of which [`Versions::lacks_earlier`] tells nothing.
+    /// Before this time, a row may have been valid of which [`Versions::lacks_earlier`] tells
+    /// nothing.
     dropped_to: i64,
 }
 
@@ -180,7 +181,8 @@ impl<X: Clone + Debug + Send + 'static> Table<X> {
                 (self.has_gaps || change.may_lack_earlier) && row.versions.is_empty();
             row.kept_ms = self.kept_ms;
             // A deletion has no time field, and its timestamp may be later than the time of what
-            // follows it in its partition. It must not delete that. Between partitions, times decide.
+            // follows it in its partition. It must not delete that. Between partitions, times
+            // decide.
             let is_outdated = |last: &mut Version| {
                 let partitions = last.deleted_in.zip(change.partition);
                 last.columns.is_none() && last.time > time && partitions.is_none_or(|(a, b)| a == b)

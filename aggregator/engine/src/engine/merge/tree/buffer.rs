@@ -72,7 +72,8 @@ impl Buffer {
         }
     }
 
-    /// Removes the partition with the least key, and returns the [rows](rows_in) that are left of it.
+    /// Removes the partition with the least key, and returns the [rows](rows_in) that are left of
+    /// it.
     pub fn pop(&mut self) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.is_sorted, true) {
             (self.partitions).sort_unstable_by(|one, _, other, _| other[..].cmp(&one[..]));

@@ -188,7 +188,8 @@ impl Partition {
             return;
         }
         let at = self.top.partition_point(|other| **other <= row);
-        // A row that has lost its place for good, and was never shown, gives its memory to this one.
+        // A row that has lost its place for good, and was never shown, gives its memory to this
+        // one.
         let is_full = self.top.len() >= rank.limit && at < self.top.len();
         if is_full
             && !rank.takes_retractions

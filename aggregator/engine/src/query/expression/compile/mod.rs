@@ -93,7 +93,8 @@ impl Scalar {
         Compiler::new(Scope::Record(projection)).expression(self.tree()?)
     }
 
-    /// Like [`Scalar::compile`], for a column of GROUP BY, which may be a declared array, map or row.
+    /// Like [`Scalar::compile`], for a column of GROUP BY, which may be a declared array, map or
+    /// row.
     pub fn compile_group(&self, projection: &mut Projection) -> Result<Expression, CompileError> {
         let has_union = projection.naming.has_union;
         let mut compiler = Compiler::new(Scope::Record(projection));

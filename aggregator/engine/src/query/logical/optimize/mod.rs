@@ -1,5 +1,6 @@
 //! Rewrites a plan so that a subquery, a view or WITH costs what the flat statement does:
-//! `projections.rs` removes their projections, and `filters.rs` pushes conditions towards the scans.
+//! `projections.rs` removes their projections, and `filters.rs` pushes conditions towards the
+//! scans.
 //!
 //! No rewrite changes the rows, the retractions or the watermarks of a query. A record that a moved
 //! condition excludes counts as filtered, as in the flat statement. It is no longer late or

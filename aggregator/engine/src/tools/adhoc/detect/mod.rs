@@ -1,8 +1,8 @@
 //! Detects how a topic is to be read, from a sample of its values.
 //!
 //! A topic is OTLP if a value at either end of a partition is an export request, and JSON if one
-//! begins like an object. Otherwise it has the format that most of its lines fit, which the decoders
-//! of jobs decide, or else it is text.
+//! begins like an object. Otherwise it has the format that most of its lines fit, which the
+//! decoders of jobs decide, or else it is text.
 
 mod csv;
 pub mod table;

@@ -366,8 +366,8 @@ impl Run {
         Ok(step)
     }
 
-    /// The rows that are known by now and were not taken before. While the query follows its topics,
-    /// these include changed rows, and with ORDER BY all rows.
+    /// The rows that are known by now and were not taken before. While the query follows its
+    /// topics, these include changed rows, and with ORDER BY all rows.
     pub fn take_rows(&mut self) -> Vec<Row> {
         match self.is_finished || self.scan.is_live || self.rows.is_streaming() {
             true => self.memory.note_taken(self.rows.take(self.is_finished)),

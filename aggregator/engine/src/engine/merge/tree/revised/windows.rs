@@ -207,7 +207,8 @@ impl RetractingWindows {
             (Some(time), _) => Some(Round::Over(time)),
             (None, Some(Round::Open(_))) => None,
             (None, _) => due.and_open.then(|| {
-                // With one key for each group, a window of the future must not hide the current one.
+                // With one key for each group, a window of the future must not hide the current
+                // one.
                 let current = self
                     .rules
                     .windows
