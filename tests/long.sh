@@ -200,8 +200,8 @@ run_part() {
       command=("${on_optimised[@]}" "${cargo_test[@]}" --test cluster -- --ignored)
       command+=(large_state::ten_million_keys_are_exact_through_twenty_kills)
       ;;
+    # These three build the broker again: the last release, or with planted bugs.
     machine) command=("${on_optimised[@]}" tests/machine/run.sh) ;;
-    # These two build the broker again, each in a directory of its own.
     upgrade) command=("${on_optimised[@]}" tests/releases/earlier.sh upgrade) ;;
     planted)
       command=(nice -n 19 tests/simulation/planted-bugs.sh acknowledged-before-sync)

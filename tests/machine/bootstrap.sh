@@ -15,6 +15,7 @@ fi
 packages=(
   linux-image-cloud-amd64 systemd systemd-sysv udev dbus kmod adduser procps iproute2
   docker.io docker-cli docker-compose apparmor ca-certificates curl kcat openssl socat libeatmydata1
+  containerd containernetworking-plugins iptables runc
   # The kernel needs no initrd for ext4 on NVMe, but its package needs a tool that makes one.
   tiny-initramfs
 )

@@ -1,4 +1,4 @@
-"""A Debian guest in QEMU, with one emulated CPU and no network device.
+"""A Debian guest in QEMU, with one emulated CPU and, unless a test adds one, no network device.
 
     /dev/nvme0n1   the root file system of bootstrap.sh; each boot starts from the same state
     /dev/vda       /payload, read-only: guest/ and the files that a test brings
@@ -45,24 +45,33 @@ def make_payload(*files: Path) -> Path:
     return make_disk("4G", [*(Path(__file__).parent / "guest").iterdir(), *files])
 
 
-def wait_until(what: str, condition: Callable[[], bool]) -> None:
+def wait_until(what: str, condition: Callable[[], bool], interval_seconds: float = 0.5) -> None:
     deadline = time.monotonic() + DEADLINE_SECONDS
     while not condition():
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.5)
+        time.sleep(interval_seconds)
 
 
 class Machine:
-    def __init__(self, payload: Path, disk: Path | None = None, systemd: bool = False) -> None:
+    def __init__(
+        self,
+        payload: Path,
+        disk: Path | None = None,
+        systemd: bool = False,
+        kernel_options: str = "",
+        qemu_options: Iterable[str] = (),
+    ) -> None:
         self.console = WORK / "console.log"
         kernel = "root=/dev/nvme0n1 rw rootwait devtmpfs.mount=1 console=ttyS0 quiet panic=-1"
-        kernel += " mitigations=off init=/start" + (" -- systemd" if systemd else "")
+        kernel += f" mitigations=off {kernel_options} init=/start"
+        kernel += " -- systemd" if systemd else ""
         # Without setpriv, a guest would outlive tests that are killed.
         command = ["setpriv", "--pdeathsig=KILL", "qemu-system-x86_64", "-nodefaults"]
         command += ["-accel", "tcg", "-cpu", "max", "-m", "2048", "-nic", "none", "-no-reboot"]
         command += ["-display", "none", "-serial", f"file:{self.console}"]
         command += ["-kernel", str(GUEST / "vmlinuz"), "-append", kernel]
         command += ["-device", "nvme,serial=root,drive=root", "-device", "virtio-serial"]
+        command += qemu_options
 
         drives = [f"if=none,id=root,snapshot=on,file={GUEST / 'root.img'}"]
         drives += [f"if=virtio,readonly=on,file={payload}"]

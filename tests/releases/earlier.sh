@@ -5,24 +5,29 @@
 #   tests/releases/earlier.sh upgrade COMMIT   the same with any commit
 #   tests/releases/earlier.sh keep             writes the last release's data beside this file
 #   tests/releases/earlier.sh keep COMMIT      the same for an earlier release
+#   tests/releases/earlier.sh program          prints the path of the last release, optimised
 #
 # The last release is the last line of the file "commits". STREAMGAUGE_OLD_BIN names its program if
 # that has been built already.
 set -eu
 cd "$(dirname "$0")/../.."
-action=${1:?upgrade or keep}
+action=${1:?upgrade, keep or program}
 commit=${2:-$(tail -n 1 tests/releases/commits | cut -d ' ' -f 2)}
 
 if [ -z "${STREAMGAUGE_OLD_BIN:-}" ]; then
   target=${CARGO_TARGET_DIR:-$PWD/target}/earlier/$commit
   mkdir -p "$target/source"
   git archive "$commit" | tar -x -C "$target/source"
-  (cd "$target/source" && cargo build -p streamgauge --target-dir "$target")
-  STREAMGAUGE_OLD_BIN=$target/debug/streamgauge
+  if [ "$action" = program ]; then profile=release folder=release; else profile=dev folder=debug; fi
+  (cd "$target/source" && cargo build -p streamgauge --profile $profile --target-dir "$target")
+  STREAMGAUGE_OLD_BIN=$target/$folder/streamgauge
 fi
 export STREAMGAUGE_OLD_BIN
 
 case $action in
+program)
+  realpath -e "$STREAMGAUGE_OLD_BIN"
+  ;;
 upgrade)
   cargo test --workspace --test cluster -- --ignored --nocapture upgrade::
   ;;
