@@ -5,12 +5,12 @@ use crate::{files, read, root};
 /// The files that decompress by themselves, each with what bounds their memory.
 const EXCEPTIONS: [(&str, &str); 16] = [
     (
-        "aggregator/engine/src/engine/combine/pre_aggregate.rs",
-        "uncompressed",
-    ),
-    (
         "aggregator/engine/src/engine/combine/mod.rs",
         "8 MiB for each thread",
+    ),
+    (
+        "aggregator/engine/src/engine/combine/pre_aggregate.rs",
+        "uncompressed",
     ),
     (
         "aggregator/engine/src/engine/merge/budget.rs",
