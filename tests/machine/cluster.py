@@ -1,7 +1,7 @@
 """A Kubernetes cluster whose only node is the guest.
 
     10.99.0.1      the host: etcd, the control plane, DNS, and the clients of a test
-    10.99.0.2      the guest: the kubelet, kube-proxy and containerd; see guest/kubernetes.sh
+    10.99.0.2      the guest: the node's daemons, which guest/kubernetes.sh starts
     10.98.0.0/24   Services
     10.97.0.0/24   pods
 
@@ -19,6 +19,7 @@ import signal
 import ssl
 import subprocess
 import tarfile
+import tempfile
 import threading
 import urllib.request
 from collections.abc import Iterator
@@ -101,10 +102,13 @@ def dns_records() -> Iterator[tuple[str, str]]:
 class Cluster(ExitStack):
     """Moves the calling thread into the cluster's network, until the cluster is closed."""
 
-    def boot(self, *images: Path) -> None:
+    def boot(self, *images: Path, enforces_policies: bool = False) -> None:
         self.enter_network()
         self.write_credentials()
-        programs = [Path(shutil.which(it) or it) for it in ("kubelet", "kube-proxy")]
+        daemons = ["kubelet", "kube-proxy"]
+        if enforces_policies:
+            daemons.append("kube-network-policies")
+        programs = [Path(shutil.which(it) or it) for it in daemons]
         payload = make_payload(PEM, KUBECONFIG, *programs, *map(decompress, images))
         self.node = Machine(payload, kernel_options=KERNEL, qemu_options=QEMU)
         self.callback(self.node.close)
@@ -156,7 +160,7 @@ class Cluster(ExitStack):
     def start_control_plane(self) -> None:
         self.start(
             "etcd",
-            f"--data-dir={WORK}/etcd",
+            f"--data-dir={tempfile.mkdtemp(dir=WORK)}",
             f"--listen-client-urls={ETCD}",
             f"--advertise-client-urls={ETCD}",
             "--listen-peer-urls=http://127.0.0.1:22380",

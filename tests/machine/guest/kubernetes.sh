@@ -1,6 +1,7 @@
 #!/bin/bash
-# Makes the guest a Kubernetes node: starts containerd, imports the images, and starts kube-proxy
-# and the kubelet. cluster.py has the addresses. The logs are in /var/log.
+# Makes the guest a Kubernetes node: starts containerd, imports the images, and starts kube-proxy,
+# the kubelet and, if the payload has it, the controller of NetworkPolicies. cluster.py has the
+# addresses. The logs are in /var/log.
 set -euo pipefail
 # Less garbage collection spares the emulated CPU.
 export GOGC=400
@@ -64,6 +65,22 @@ EOF
   tar -c -- * | ctr --namespace k8s.io images import -
 }
 
+# The kernel queues the first packet of each connection of a selected pod for the controller's
+# verdict, and drops it if the controller has died. Without NRI, the controller learns the address
+# of a new pod as late as most others do: from the API server.
+start_policy_controller() {
+  modprobe --all nft_ct nft_queue nfnetlink_queue nf_conntrack_netlink
+  /payload/kube-network-policies --kubeconfig /payload/kubeconfig --fail-open=false --disable-nri \
+    --strict-mode=false --netfilter-bug-1766-fix=false &>/var/log/policies.log &
+  # Connections wait for it, so it must not wait for the daemons.
+  mkdir /sys/fs/cgroup/policies
+  echo $! >/sys/fs/cgroup/policies/cgroup.procs
+  until grep -q . /proc/net/netfilter/nfnetlink_queue; do
+    kill -0 $!
+    sleep 1
+  done
+}
+
 start_kubelet() {
   # The long intervals spare the emulated CPU.
   cat >/etc/kubelet.yaml <<'EOF'
@@ -91,4 +108,5 @@ import_pause_image
 for image in /payload/*.oci.tar; do
   ctr --namespace k8s.io images import "$image"
 done
+if [ -e /payload/kube-network-policies ]; then start_policy_controller; fi
 start_kubelet
