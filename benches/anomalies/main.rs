@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::{env, fs};
 
-use streamgauge_engine::alert::change::{Change, State};
-use streamgauge_engine::alert::{PastResult, backtest};
-use streamgauge_engine::check::{SourceTopic, compile_over};
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_catalog::check::{SourceTopic, compile_over};
+use streamgauge_physical_plan::alert::change::{Change, State};
+use streamgauge_physical_plan::alert::{PastResult, backtest};
+use streamgauge_physical_plan::plan::read_timestamp;
 
 /// What a false alarm costs, if a miss costs 1.
 const FALSE_ALARM: f64 = 0.11;

@@ -11,7 +11,7 @@ use streamgauge_benches::flink::Flink;
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Server, settle};
 use streamgauge_benches::table::record;
-use streamgauge_engine::declaration::Declaration;
+use streamgauge_catalog::documents::parse_declarations;
 use streamgauge_tests::fetch::python_with;
 use streamgauge_tests::process::run;
 
@@ -72,7 +72,7 @@ pub async fn compare(bench: &mut Bench, load: &Load) {
 pub async fn check(broker: SocketAddr, load: &Load, topic: &str, engine: &str, lines: &str) {
     let records = rows::read_from(broker, topic, 0).await;
     let declaration = topics::declaration((load.query, topics::BOUND), topic);
-    let jobs = Declaration::parse_all(&declaration, topic).expect("a valid job");
+    let jobs = parse_declarations(&declaration, topic).expect("a valid job");
     let mut found = match topic {
         "flink" => Vec::from_iter(&records),
         _ => rows::last_of(&jobs[0], &records),

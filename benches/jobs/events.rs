@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 use streamgauge_benches::load::{Connection, batch, produce_request};
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_tests::process::poll;
 
 use crate::jobs::TIME_MAX;

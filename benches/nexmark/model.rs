@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nexmark::event::{Auction, Bid, Event, Person};
 use serde_json::{Value, json};
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 
 const PLAIN: &str = "auction bidder price date_time extra";
 const WITH_CHANNEL: &str = "auction bidder price channel";

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Peer, Server, settle};
 use streamgauge_benches::variables::number;
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_tests::random::Random;
 
 use crate::ratios::{Row, print, publish};

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use streamgauge_benches::server::{Peer, Server};
 use streamgauge_benches::table::{cell, record, spread};
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::process::run;
 

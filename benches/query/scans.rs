@@ -10,7 +10,7 @@ use serde_json::Value;
 use streamgauge_benches::nexmark::rows;
 use streamgauge_benches::server::{Column, Peer, Server, settle};
 use streamgauge_benches::table::{Table, record};
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_tests::process::run;
 
 use crate::{TIME_MAX, children_cpu_seconds, command};

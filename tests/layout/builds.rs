@@ -1,4 +1,5 @@
-//! README's two commands share their build, and every property test follows `TEST_SCALE`.
+//! README's two commands and the tests of one crate share their build, and every property test
+//! follows `TEST_SCALE`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -6,6 +7,7 @@ use std::time::Duration;
 
 use streamgauge_tests::process::run;
 
+use crate::layers::members;
 use crate::{files, read, root};
 
 /// The crates that a selection compiles for the target, each with its features.
@@ -28,6 +30,26 @@ fn the_demo_compiles_every_crate_as_the_tests_do() {
         "the tests give these crates more features; add those to `test-util` in \
          broker/Cargo.toml: {twice:#?}"
     );
+}
+
+#[test]
+fn the_tests_of_one_crate_compile_all_others_as_the_workspace_does() {
+    let of_all = crates("--workspace --edges=normal,dev,build");
+    let mut libraries = members();
+    libraries.retain(|it| {
+        it.starts_with("aggregator/") || it.starts_with("broker/") && it != "broker/commit"
+    });
+    for member in test_scale::sample(4, libraries) {
+        let manifest = format!("--manifest-path={member}/Cargo.toml");
+        let of_one = crates(&format!("{manifest} --edges=normal,dev,build"));
+        let others = of_one.difference(&of_all);
+        let twice = Vec::from_iter(others.filter(|it| !it.contains(&format!("/{member})"))));
+        assert!(
+            twice.is_empty(),
+            "the tests of {member} give these crates other features; add those of the workspace to \
+             tests/workspace-hack: {twice:#?}"
+        );
+    }
 }
 
 #[test]

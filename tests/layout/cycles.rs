@@ -7,8 +7,13 @@ use crate::layers::members;
 use crate::{files, read, root};
 
 const FILES_MAX: usize = 25;
-/// The aggregator's folders whose types are recursive, and so have larger cycles.
-const LARGER: [(&str, usize); 3] = [("query", 55), ("compiled", 50), ("formats", 35)];
+/// The crates with another limit. Those with a higher one have recursive types.
+const OWN_LIMITS: [(&str, usize); 4] = [
+    ("aggregator/formats", 35),
+    ("aggregator/logical-plan", 55),
+    ("aggregator/physical-plan", 50),
+    ("aggregator/stream", 15),
+];
 
 /// The segments of a path from the crate's root.
 type ItemPath = Vec<String>;
@@ -77,11 +82,17 @@ impl Imports {
         Imports(modules)
     }
 
-    /// The module that defines an item.
+    /// The module that defines an item, unless that is in another crate of the workspace.
     fn origin<'p>(&'p self, path: &'p [String]) -> Option<&'p ItemPath> {
         let (module, imports) = (1..=path.len())
             .rev()
             .find_map(|length| self.0.get_key_value(&path[..length]))?;
+        if path
+            .get(module.len())
+            .is_some_and(|it| it.starts_with("streamgauge_"))
+        {
+            return None;
+        }
         match imports
             .iter()
             .find(|(it, _)| it.last() == path.get(module.len()) && it != path)
@@ -121,12 +132,10 @@ impl Imports {
 fn no_import_cycle_has_many_files() {
     for member in members() {
         for cycle in Imports::of(&root().join(&member).join("src")).cycles() {
-            let larger = LARGER
-                .iter()
-                .find(|it| member == "aggregator/engine" && it.0 == cycle[0][0]);
+            let limit = OWN_LIMITS.iter().find(|it| it.0 == member);
             let names = Vec::from_iter(cycle.iter().map(|it| it.join("/")));
             assert!(
-                names.len() <= larger.map_or(FILES_MAX, |it| it.1),
+                names.len() <= limit.map_or(FILES_MAX, |it| it.1),
                 "{} files of {member} import each other: {names:?}",
                 names.len()
             );
@@ -138,10 +147,13 @@ fn no_import_cycle_has_many_files() {
 fn a_cycle_is_found_through_groups_and_reexports() {
     let directory = tempfile::tempdir().unwrap();
     for (file, text) in [
-        ("a.rs", "\nuse crate::{d::{self, D}, b::C as Other};"),
+        (
+            "a.rs",
+            "\nuse crate::{d::{self, D}, b::C as Other};\npub use streamgauge_e::Foreign;",
+        ),
         ("b.rs", "\npub use crate::c::C;"),
         ("c.rs", "\nuse super::a::A;"),
-        ("d.rs", ""),
+        ("d.rs", "\nuse crate::a::Foreign;"),
     ] {
         std::fs::write(directory.path().join(file), text).unwrap();
     }

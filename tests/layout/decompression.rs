@@ -4,35 +4,29 @@ use crate::{files, read, root};
 
 /// The files that decompress by themselves, each with what bounds their memory.
 const EXCEPTIONS: [(&str, &str); 16] = [
+    ("aggregator/batch/src/adhoc/scan.rs", "uncompressed"),
     (
-        "aggregator/engine/src/engine/combine/mod.rs",
+        "aggregator/formats/src/decode/columns.rs",
+        "the jobs' chunks",
+    ),
+    (
+        "aggregator/stream/src/combine/mod.rs",
         "8 MiB for each thread",
     ),
     (
-        "aggregator/engine/src/engine/combine/pre_aggregate.rs",
+        "aggregator/stream/src/combine/pre_aggregate.rs",
         "uncompressed",
     ),
+    ("aggregator/stream/src/merge/budget.rs", "an internal topic"),
     (
-        "aggregator/engine/src/engine/merge/budget.rs",
+        "aggregator/stream/src/merge/exchange/mod.rs",
         "an internal topic",
     ),
     (
-        "aggregator/engine/src/engine/merge/exchange/mod.rs",
+        "aggregator/stream/src/merge/lookahead.rs",
         "an internal topic",
     ),
-    (
-        "aggregator/engine/src/engine/merge/lookahead.rs",
-        "an internal topic",
-    ),
-    (
-        "aggregator/engine/src/engine/merge/mod.rs",
-        "an internal topic",
-    ),
-    (
-        "aggregator/engine/src/formats/decode/columns.rs",
-        "the jobs' chunks",
-    ),
-    ("aggregator/engine/src/tools/adhoc/scan.rs", "uncompressed"),
+    ("aggregator/stream/src/merge/mod.rs", "an internal topic"),
     (
         "broker/cluster/src/controller/applier/read.rs",
         "the metadata log",
@@ -52,7 +46,7 @@ const EXCEPTIONS: [(&str, &str); 16] = [
 #[test]
 fn nothing_else_decompresses_outside_the_budget() {
     let mut found = Vec::new();
-    for folder in ["aggregator/engine/src", "broker", "storage/src"] {
+    for folder in ["aggregator", "broker", "storage/src"] {
         for file in files(&root().join(folder), "rs") {
             let name = file.strip_prefix(root()).unwrap().display().to_string();
             let source = read(&file);

@@ -133,7 +133,8 @@ fn upward_imports(source_directory: &Path) -> Vec<String> {
 
 #[test]
 fn no_import_runs_upwards_in_any_crate() {
-    let crates = members().into_iter();
+    // Like the modules of tests, the crate of tests has no layers.
+    let crates = members().into_iter().filter(|it| it != "aggregator/tests");
     let wrong: Vec<String> = crates
         .flat_map(|member| upward_imports(&root().join(member).join("src")))
         .collect();
@@ -208,13 +209,27 @@ fn an_upward_import_is_found_however_it_is_written() {
 
 #[test]
 fn only_the_syntax_uses_sqlparser_and_only_for_its_tokens() {
-    let source = root().join("aggregator/engine/src");
-    let syntax = source.join("query/syntax");
+    let source = root().join("aggregator");
+    let syntax = [
+        "logical-plan/src/syntax",
+        "tests/src/logical_plan/syntax_comments.rs",
+    ];
     let mut others = files(&source, "rs");
     others.retain(|file| {
         let text = read(file);
-        text.contains("sqlparser::parser")
-            || !file.starts_with(&syntax) && text.contains("sqlparser::")
+        let is_syntax = syntax.iter().any(|it| file.starts_with(source.join(it)));
+        text.contains("sqlparser::parser") || !is_syntax && text.contains("sqlparser::")
     });
     assert!(others.is_empty(), "{others:?}");
+}
+
+#[test]
+fn execution_does_not_depend_on_the_sql_front_end() {
+    for name in ["physical-plan", "stream"] {
+        let manifest = read(&root().join(format!("aggregator/{name}/Cargo.toml")));
+        let (normal, _) = manifest.split_once("[dev-dependencies]").unwrap();
+        for front_end in ["streamgauge-sql", "streamgauge-catalog"] {
+            assert!(!normal.contains(front_end), "{name} depends on {front_end}");
+        }
+    }
 }

@@ -1,14 +1,14 @@
 //! The bodies of the fuzz targets for jobs and queries. No input may cause a panic.
 
-use streamgauge_engine::check::compile_rules;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::decode::WriterSchema;
-use streamgauge_engine::dry_run::DryRun;
-use streamgauge_engine::explain::explain;
-use streamgauge_engine::export::{ExportOptions, to_flink};
-use streamgauge_engine::flow::source_id;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::schema::{SchemaText, SchemaType};
+use streamgauge_batch::dry_run::DryRun;
+use streamgauge_batch::explain::explain;
+use streamgauge_catalog::check::compile_rules;
+use streamgauge_catalog::documents::parse_declarations;
+use streamgauge_flink_export::{ExportOptions, to_flink};
+use streamgauge_formats::decode::WriterSchema;
+use streamgauge_formats::schema::{SchemaText, SchemaType};
+use streamgauge_physical_plan::events::source_id;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::batch::BatchBuilder;
 use streamgauge_results::promql::{Query, Selector};
 
@@ -45,7 +45,7 @@ pub const FORMATS: [&str; 17] = [
 
 /// Validates, explains, exports and runs the jobs of a YAML file.
 pub fn declaration(bytes: &[u8]) {
-    let Ok(jobs) = Declaration::parse_all(&String::from_utf8_lossy(bytes), "job.yaml") else {
+    let Ok(jobs) = parse_declarations(&String::from_utf8_lossy(bytes), "job.yaml") else {
         return;
     };
     for job in &jobs {
@@ -142,7 +142,7 @@ fn plans(format: &str) -> [Plan; 3] {
     ]
     .map(|job| {
         let text = format!("topic: results\nfrom: {{ topic: s, format: {format} }}\n{job}");
-        streamgauge_engine::check::compile("results", &text).expect("a valid declaration")
+        streamgauge_catalog::check::compile("results", &text).expect("a valid declaration")
     })
 }
 

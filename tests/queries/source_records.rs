@@ -211,7 +211,7 @@ fn check(address: SocketAddr, topic: &str, columns: &[&str]) -> Vec<String> {
 
 /// The rows of the job with OVER have no bounds; they are those of [`MINUTES`].
 fn window_of(result: &Value) -> [i64; 2] {
-    let time = |name: &str| streamgauge_engine::plan::read_timestamp(result[name].as_str()?);
+    let time = |name: &str| streamgauge_physical_plan::plan::read_timestamp(result[name].as_str()?);
     let of_minute = time("window_time").map(|last| [last + 1 - 60_000, last + 1]);
     let bounds = time("window_start")
         .zip(time("window_end"))

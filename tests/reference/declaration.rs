@@ -1,7 +1,7 @@
 //! The tables of `declaration.md`, from the JSON Schemas that `streamgauge schema` prints.
 
 use serde_json::Value;
-use streamgauge_engine::declaration::{dashboard_json_schema, json_schema};
+use streamgauge_logical_plan::declaration::{dashboard_json_schema, json_schema};
 
 use crate::markdown::{code, table, text};
 use crate::page;

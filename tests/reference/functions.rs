@@ -1,6 +1,6 @@
 //! The tables of `functions.md`, from those of the expression compiler.
 
-use streamgauge_engine::expression::{
+use streamgauge_logical_plan::expression::{
     FunctionReference, Signature, aggregate_functions, function_synonyms, scalar_function_reference,
 };
 

@@ -39,7 +39,7 @@ for bug in "${bugs[@]}"; do
   git checkout --quiet .
   git apply "$patches/$bug.patch"
   case $bug in
-    jobs/order-*) target=(-p streamgauge-engine --lib) filter=spellings::any_order ;;
+    jobs/order-*) target=(-p streamgauge-engine-tests --lib) filter=spellings::any_order ;;
     jobs/run-*) target=(-p streamgauge-jobs --lib) filter=tests::runs::results_are ;;
     jobs/stages-*) target=(-p streamgauge-jobs --lib) filter=tests::stages ;;
     jobs/ahead-*) target=(-p streamgauge-jobs --lib) filter=tests::backlogs ;;
@@ -50,7 +50,7 @@ for bug in "${bugs[@]}"; do
     jobs/covers-*) target=(-p streamgauge-jobs --lib) filter=tests::lost_batches ;;
     jobs/*) target=(-p streamgauge-jobs --lib) filter=tests::trees ;;
     values/parquet-*) target=(-p streamgauge-files --lib) filter=the_same_row ;;
-    values/*) target=(-p streamgauge-engine --lib) filter=the_same_row ;;
+    values/*) target=(-p streamgauge-engine-tests --lib) filter=the_same_row ;;
     groups/*) target=(-p streamgauge-coordinators --lib) filter=consumer::simulation ;;
     alerts/*) target=(--workspace --test simulation-brokers) filter=receivers_hear ;;
     routing/*) target=(--workspace --test simulation-brokers) filter=alerts_follow ;;

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use streamgauge_engine::declaration::Declaration;
+use streamgauge_catalog::documents::parse_declarations;
+use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_tests::broker::streamgauge;
 use streamgauge_tests::process::run;
 
@@ -27,7 +28,7 @@ pub fn file(name: &str) -> PathBuf {
 /// The jobs of a query. The last one makes the topic that has the query's name.
 pub fn declarations(query: &str) -> Vec<Declaration> {
     let text = std::fs::read_to_string(file(&format!("queries/{query}.yaml")));
-    Declaration::parse_all(&text.expect("a known query"), query).expect("no mistakes")
+    parse_declarations(&text.expect("a known query"), query).expect("no mistakes")
 }
 
 pub fn start(server: &Server, query: &str) {

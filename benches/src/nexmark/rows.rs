@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::plan::Plan;
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::plan::Plan;
 
 use super::connect_to;
 use super::events::END_MS;

@@ -1,7 +1,7 @@
 //! The records of alert topics. The aggregator defines them, because its jobs write them.
 
-pub(crate) use streamgauge_engine::alert::bounds;
-pub use streamgauge_engine::alert::change::{
+pub(crate) use streamgauge_physical_plan::alert::bounds;
+pub use streamgauge_physical_plan::alert::change::{
     ALERT, ALERT_NAME, AlertId, Change, DATA_STOPPED, EVENT_ID, NULL, NULL_COLUMNS, State, Time,
     digest, text,
 };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use streamgauge_engine::regexp::RegexBudget;
+use streamgauge_common::regexp::RegexBudget;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::alert::{ALERT_NAME, AlertId, Change};

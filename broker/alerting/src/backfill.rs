@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_engine::declaration::IDLE_TIMEOUT_MS;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::status::{JobState, JobSummary};
 use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
+use streamgauge_logical_plan::declaration::IDLE_TIMEOUT_MS;
 use streamgauge_process::{clock, logging};
 use tokio::time::timeout;
 use uuid::Uuid;

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_engine::combine::partitioner::partition_for_key;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::{BrokerCluster, StatusRegistry, overview};
 use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_stream::combine::partitioner::partition_for_key;
 use tokio::time::timeout;
 
 use super::alert::{AlertId, Change};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
-use streamgauge_engine::template::{Library, Template};
+use streamgauge_physical_plan::template::{Library, Template};
 use streamgauge_process::logging;
 
 use super::message::Message;

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use streamgauge_engine::regexp::{Regex, RegexBudget, from_go};
+use streamgauge_common::regexp::{Regex, RegexBudget, from_go};
 
 use super::alert::{ALERT, ALERT_NAME, Change, NULL};
 

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value as Json;
 use streamgauge_cluster::built_in_alert;
-use streamgauge_engine::template::{Library, Origin, Template, Value};
+use streamgauge_physical_plan::template::{Library, Origin, Template, Value};
 
 use super::alert::Change;
 use super::alert::bounds::truncated;

@@ -4,8 +4,8 @@
 //! records, so it is escaped for the place where it stands.
 
 use percent_encoding::{AsciiSet, utf8_percent_encode};
-use streamgauge_engine::expression::CompileError;
-use streamgauge_engine::template::{IN_URL, Library, Origin, Template, Value};
+use streamgauge_logical_plan::expression::CompileError;
+use streamgauge_physical_plan::template::{IN_URL, Library, Origin, Template, Value};
 use streamgauge_process::logging;
 
 use super::alert::Change;

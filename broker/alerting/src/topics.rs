@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use streamgauge_catalog::version::{Offsets, Versions};
 use streamgauge_cluster::cluster::create_topics::declaration_of;
 use streamgauge_cluster::cluster::job_start::upstream_of_rules;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::image::{Image, Topic};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::version::{Offsets, Versions};
+use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_replica::topics::LINK_ALERTS_TOPIC;
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@
 
 use percent_encoding::utf8_percent_encode;
 use streamgauge_cluster::built_in_alert::LINK_DOWN;
-use streamgauge_engine::template::IN_URL;
+use streamgauge_physical_plan::template::IN_URL;
 
 use super::alert::bounds::LABEL_BYTES_MAX;
 use super::alert::{Change, NULL, digest};

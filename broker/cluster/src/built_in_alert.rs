@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
-use streamgauge_engine::alert::change::{Change, State, Time};
+use streamgauge_physical_plan::alert::change::{Change, State, Time};
 
 pub const LINK_DOWN: &str = "LinkDown";
 

@@ -1,7 +1,7 @@
 //! Converts rows to JSON records, by the decisions of `schema`.
 
 use indexmap::IndexMap;
-use streamgauge_engine::value::write_json_string;
+use streamgauge_common::value::write_json_string;
 
 use crate::column_stats::position;
 use crate::error::{Place, quoted};

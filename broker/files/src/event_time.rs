@@ -2,8 +2,8 @@
 
 use indexmap::IndexMap;
 use serde_json::{Map, Value};
-use streamgauge_engine::adhoc::table::has_word;
-use streamgauge_engine::adhoc::{Fields, Row};
+use streamgauge_batch::adhoc::table::has_word;
+use streamgauge_batch::adhoc::{Fields, Row};
 
 use crate::column_stats::{ColumnStats, Profile, Spelling};
 use crate::error::{Error, flag, quoted};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Command, FromArgMatches};
 use regex::RegexBuilder;
-use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_common::diagnostic::did_you_mean;
 
 use crate::error::Error;
 use crate::limits::not_uploadable;

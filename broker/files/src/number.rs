@@ -153,7 +153,7 @@ impl<'c> Number<'c> {
     }
 }
 
-pub(crate) use streamgauge_engine::value::is_placeholder;
+pub(crate) use streamgauge_common::value::is_placeholder;
 
 pub(crate) fn boolean(cell: &str) -> Option<&'static str> {
     ["true", "false"]

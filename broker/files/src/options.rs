@@ -5,7 +5,7 @@ use encoding_rs::Encoding;
 use indexmap::IndexMap;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::adhoc::Needs;
+use streamgauge_batch::adhoc::Needs;
 use streamgauge_ingest::text::encoding_named;
 
 #[derive(Clone, Debug, Default, Args)]

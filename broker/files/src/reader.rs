@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use streamgauge_engine::health::count_text;
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_diagnostics::count_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 
 use crate::column_stats::ColumnStats;
 use crate::convert::{Context, Converter, Pass, Record};

@@ -1,7 +1,7 @@
 //! Scans the files of a command, and then infers their columns and their event time.
 
 use indexmap::IndexMap;
-use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_common::diagnostic::did_you_mean;
 
 use crate::column_stats::{ColumnStats, Spelling};
 use crate::convert::{Converter, Field};

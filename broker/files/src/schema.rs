@@ -7,8 +7,8 @@
 //! A file with types of its own keeps its values, except for the event time.
 
 use indexmap::IndexMap;
-use streamgauge_engine::adhoc::table::{has_word, names_code};
-use streamgauge_engine::value::read_number;
+use streamgauge_batch::adhoc::table::{has_word, names_code};
+use streamgauge_common::value::read_number;
 
 use crate::column_stats::Spelling::{
     self, AmbiguousComma, AmbiguousPoint, Boolean, Code, Comma, Date, Instant, JsonBoolean,

@@ -1,8 +1,8 @@
 //! Dates and times in cells. The aggregator reads them, once their parts are in the order of ISO.
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use streamgauge_engine::plan::{TimeReading, timestamp_text};
-use streamgauge_engine::value::Value;
+use streamgauge_common::value::Value;
+use streamgauge_physical_plan::plan::{TimeReading, timestamp_text};
 
 use crate::error::Error;
 use crate::options::DateOrder;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use streamgauge_engine::merge::MergerConfig;
+use streamgauge_stream::merge::MergerConfig;
 
 pub use crate::clock::Clock;
 use crate::safeguards::uptime::Uptime;

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::levels::LevelError;
+use streamgauge_common::levels::LevelError;
 use thiserror::Error;
 
 use crate::partitions::log::{LogError, Outage};

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::declaration::Limits;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::migrate::upstream_jobs;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Gate, HandoverPhase, Version};
+use streamgauge_catalog::version::{Gate, HandoverPhase, Version};
+use streamgauge_logical_plan::declaration::{Limits, StoredJob};
+use streamgauge_logical_plan::migrate::upstream_jobs;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_replica::topics::{aggregation_topic, staging_topic};
 
 use crate::config::JobsConfig;

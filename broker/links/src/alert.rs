@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::json;
 use streamgauge_cluster::built_in_alert::{self, LINK_DOWN as NAME};
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_engine::alert::change::{ALERT, Change, State as AlertState};
+use streamgauge_physical_plan::alert::change::{ALERT, Change, State as AlertState};
 use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, BatchRecords};
 use streamgauge_replica::shard::event::Acks;

@@ -10,6 +10,16 @@
 //! | `alert` | the leader of `__link_alerts` | in that topic |
 //!
 //! Any task can therefore be aborted at any point, and another broker can take over.
+//!
+//! The path of a mirrored record:
+//!
+//! 1. On the controller, `discovery` creates a mirror for each matching topic of the source, and
+//!    `following` keeps its configs at the source's.
+//! 2. Each broker runs a `fetcher` per source broker, for the mirrored partitions that it leads.
+//! 3. `cursor` first verifies that the source continues the mirror. It then drops aborted batches
+//!    and fills the gaps with `padding`. The shard appends a batch only at its offset.
+//! 4. The fetcher publishes the source's end. From that, `jobs/source/mirrors` tells combine up to
+//!    which time the mirror is complete.
 
 mod supervisor;
 

@@ -8,16 +8,17 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 use streamgauge_alerting::alert::{Change, State};
+use streamgauge_catalog::check::rules_plan;
+use streamgauge_catalog::documents::parse_declarations;
 use streamgauge_client::{
     Client, ClientError, ConsumedRecord, Consumer, ConsumerOptions, StartOffset,
 };
 use streamgauge_config::AGGREGATION;
-use streamgauge_engine::alert::{PastResult, Rules, backtest_within};
-use streamgauge_engine::check::rules_plan;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::health::{self, Warning};
-use streamgauge_engine::plan::Plan;
+use streamgauge_diagnostics::Warning;
 use streamgauge_jobs::status::JobStatus;
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::alert::{PastResult, Rules, backtest_within};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_protocol::memory::{BUDGET, Reservation, Shortage};
 
@@ -121,7 +122,7 @@ fn evaluate(
     let evaluated =
         evaluated.filter_map(|result| plan.decoder.to_json(result.value.as_deref()?).ok());
     let mut report = Report {
-        warnings: health::of_results(plan, evaluated),
+        warnings: streamgauge_diagnostics::of_results(plan, evaluated),
         topic: plan.topic.clone(),
         source: plan.source.topic.clone(),
         from,
@@ -155,7 +156,7 @@ async fn compile(client: &mut Client, declaration: &Declaration) -> Result<Plan,
     let mut configs = configs.into_iter();
     let made_by = configs.find(|config| config.name == AGGREGATION);
     let text = made_by.and_then(|config| config.value).unwrap_or_default();
-    let declared = Declaration::parse_all(&text, source).unwrap_or_default();
+    let declared = parse_declarations(&text, source).unwrap_or_default();
     let Some(made_by) = declared.into_iter().next() else {
         return Err(OperationError::Refused(format!(
             "{}: no job writes topic '{source}', and rules are evaluated only on a job's results",

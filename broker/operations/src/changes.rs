@@ -4,17 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::json;
+use streamgauge_catalog::catalogue;
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, ClientError};
-pub use streamgauge_cluster::cluster::topic_changes::TopicChange;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, ConfigMap, is_job_setting};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::{Declaration, PlainTopic, Rule};
 use streamgauge_jobs::declared::{HAS_JOB, differing};
+use streamgauge_logical_plan::declaration::{Declaration, PlainTopic, Rule};
 
 use crate::ask;
 use crate::diff::{differences, fields_of};
 use crate::topics::{StoredTopic, losses};
+
+pub use streamgauge_cluster::cluster::topic_changes::TopicChange;
 
 /// Bounds the time that the brokers take for one request, since they open each partition.
 const BATCH_PARTITIONS_MAX: i64 = 100;

@@ -1,11 +1,11 @@
 //! Names the jobs and the alert rules that a change of a job affects.
 
 use serde::Deserialize;
+use streamgauge_catalog::check::{SourceTopic, parse, remove_misfits, series_plan};
 use streamgauge_client::Client;
-use streamgauge_engine::check::{SourceTopic, parse, remove_misfits, series_plan};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::health::unknown_columns;
+use streamgauge_diagnostics::unknown_columns;
 use streamgauge_jobs::status::JobSummary;
+use streamgauge_logical_plan::declaration::Declaration;
 
 use crate::ask;
 use crate::error::OperationError;

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 use similar::{Algorithm, ChangeTag, capture_diff_slices};
-use streamgauge_engine::declaration::yaml;
+use streamgauge_common::yaml;
 
 /// The values of a document by their paths, such as `rules[Busy].for`, in the document's order.
 pub type Fields = Map<String, Value>;

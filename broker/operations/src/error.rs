@@ -1,7 +1,7 @@
 //! Why an operation failed.
 
 use streamgauge_client::ClientError;
-use streamgauge_engine::diagnostic::Diagnostic;
+use streamgauge_common::diagnostic::Diagnostic;
 use thiserror::Error;
 
 #[derive(Debug, Error)]

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use serde_json::Value;
+use streamgauge_catalog::check::parse;
 use streamgauge_client::Client;
 use streamgauge_config::{AGGREGATION_ADOPTED, ConfigMap};
-use streamgauge_engine::check::parse;
 use streamgauge_jobs::declared::differing;
 
 use crate::ask;

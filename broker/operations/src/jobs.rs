@@ -1,5 +1,11 @@
 //! Creates, changes, pauses and deletes jobs. Each of these is a change of a topic or its configs.
 
+use streamgauge_catalog::binding::{with_bindings_of, with_defaults};
+use streamgauge_catalog::check::{
+    SourceTopic, check_handover, compile, parse, parts_for_new_version,
+};
+use streamgauge_catalog::in_place;
+use streamgauge_catalog::version::{Position, Reset, is_cut_by_time};
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_resets::FORCE_HELP;
 use streamgauge_config::topic::is_true;
@@ -7,16 +13,9 @@ use streamgauge_config::{
     AGGREGATION, AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_PAUSED,
     AGGREGATION_PAUSED_REASON, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED,
 };
-use streamgauge_engine::binding::{with_bindings_of, with_defaults};
-use streamgauge_engine::check::{
-    SourceTopic, check_handover, compile, parse, parts_for_new_version,
-};
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::declaration::{Clock, Declaration, Start};
-use streamgauge_engine::in_place;
-use streamgauge_engine::version::{Position, Reset, is_cut_by_time};
 use streamgauge_jobs::declared::{ADOPTION_REFUSED, configs_of};
 use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_logical_plan::declaration::{Clock, Declaration, Start, StoredJob};
 use streamgauge_protocol::error::ErrorCode;
 
 pub use crate::changes::Applied;

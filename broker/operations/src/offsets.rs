@@ -6,7 +6,7 @@ use serde::Serialize;
 use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, StartOffset, TopicPartition,
 };
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::error::OperationError;

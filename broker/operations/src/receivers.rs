@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use streamgauge_client::Client;
-use streamgauge_engine::declaration::{Declaration, Rule};
-use streamgauge_engine::message::{not_found_or, with_help};
+use streamgauge_common::message::{not_found_or, with_help};
+use streamgauge_logical_plan::declaration::{Declaration, Rule};
 
 use crate::ask;
 

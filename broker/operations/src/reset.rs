@@ -1,11 +1,11 @@
 //! Decides how a job recomputes its results. It may not lose, falsify or repeat any unless it is
 //! forced to.
 
+use streamgauge_catalog::version::{Position, Reset};
 use streamgauge_client::{Client, ClientError};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Position, Reset};
 use streamgauge_jobs::status::JobState;
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::clock;
 
 use crate::shortfall::{Retained, Shortfall};

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use streamgauge_catalog::changelog::Changelog;
 use streamgauge_client::{Client, ClientError};
-use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::declaration::{Clock, Declaration};
-use streamgauge_engine::plan::Plan;
 use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_logical_plan::declaration::{Clock, Declaration};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::ask;

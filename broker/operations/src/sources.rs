@@ -3,20 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use streamgauge_client::Client;
-use streamgauge_config::{AGGREGATION, AGGREGATION_ROW_IDS, CleanupPolicy};
-use streamgauge_engine::binding::{
+use streamgauge_catalog::binding::{
     bind, bound, declared_with_defaults, rebind, unmatched_pattern, with_defaults,
 };
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::{
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::{
     CHAIN_JOBS_MAX, SourceTopic, parse, plan_over, source_warnings, state_warnings,
 };
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::declaration::{Clock, Declaration};
-use streamgauge_engine::health::{Warning, unknown_columns};
-use streamgauge_engine::message::{Message, Severity};
-use streamgauge_engine::plan::Plan;
+use streamgauge_client::Client;
+use streamgauge_common::message::{Message, Severity};
+use streamgauge_config::{AGGREGATION, AGGREGATION_ROW_IDS, CleanupPolicy};
+use streamgauge_diagnostics::{Warning, unknown_columns};
+use streamgauge_logical_plan::declaration::{Clock, Declaration, StoredJob};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::error::ErrorCode;
 
 use crate::error::OperationError;

@@ -1,6 +1,6 @@
 //! The starter folders of `examples/starters`, which `init` writes and the web UI applies.
 
-use streamgauge_engine::message::not_found_or;
+use streamgauge_common::message::not_found_or;
 
 /// A folder with declarations at its top, their tests, and the settings of a broker and a sender.
 #[derive(Debug)]

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use streamgauge_catalog::binding::with_retention;
+use streamgauge_catalog::check::SourceTopic;
 use streamgauge_client::list_offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use streamgauge_client::{Client, ClientError};
 use streamgauge_cluster::cluster::job_retention::default_retention;
@@ -13,9 +15,7 @@ use streamgauge_config::{
     AGGREGATION_ADOPTED, BrokerLayers, CleanupPolicy, ConfigMap, RETENTION_CLOCK, StaticSettings,
     is_job_setting,
 };
-use streamgauge_engine::binding::with_retention;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::StoredJob;
+use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_protocol::error::ErrorCode;
 
 #[derive(Debug, Default)]

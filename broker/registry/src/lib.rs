@@ -29,23 +29,24 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use error::{Code, Error};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use leader::{Leader, Outcome};
-pub use request::{Reply, Request, is_registry_path};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::NewTopic;
-use streamgauge_engine::schema::SchemaText;
+use streamgauge_formats::schema::SchemaText;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::peers::PeerError;
 use streamgauge_replica::replication::{broker_id, is_witness, voter_ids};
 use streamgauge_replica::shard::view::PartitionKey;
 use streamgauge_replica::topics::SCHEMAS_TOPIC;
+
+pub use error::{Code, Error};
+use leader::{Leader, Outcome};
+pub use request::{Reply, Request, is_registry_path};
 
 /// A request waits so long for a leader and its answer.
 const PATIENCE: Duration = Duration::from_secs(15);

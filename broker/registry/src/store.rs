@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use streamgauge_engine::schema::{Reference, SchemaText, SchemaType};
+use streamgauge_formats::schema::{Reference, SchemaText, SchemaType};
 
 use super::Error;
 use super::records::{Record, Scope};

@@ -1,8 +1,8 @@
 //! Reads results from pieces of a log.
 
 use bytes::Bytes;
-use streamgauge_engine::plan::{ResultReader, StoredResult};
 use streamgauge_jobs::log::LogError;
+use streamgauge_physical_plan::plan::{ResultReader, StoredResult};
 use streamgauge_protocol::batch::{BatchIter, Pieces};
 use streamgauge_protocol::memory::Wait;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
-use streamgauge_engine::declaration::FORGET_AFTER_MS;
+use streamgauge_logical_plan::declaration::FORGET_AFTER_MS;
 
 use super::filter::{GroupFilter, group_name};
 use super::history::History;

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use streamgauge_engine::catalogue::Definition;
-use streamgauge_engine::check::{SourceTopic, series_plan};
-use streamgauge_engine::plan::Plan;
+use streamgauge_catalog::catalogue::Definition;
+use streamgauge_catalog::check::{SourceTopic, series_plan};
 use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
+use streamgauge_physical_plan::plan::Plan;
 
 use super::topic::ResultTopic;
 use super::{NoSeries, ResultsError};

@@ -1,6 +1,6 @@
 //! Which groups somebody wants to see.
 
-use streamgauge_engine::plan::StoredResult;
+use streamgauge_physical_plan::plan::StoredResult;
 
 /// Conditions on the group columns, as text. All of them must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use streamgauge_engine::plan::ResultReader;
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
+use streamgauge_physical_plan::plan::ResultReader;
 use streamgauge_protocol::memory::{BUDGET, Reservation};
 
 use super::batches::read_results;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::incomplete::{Incomplete, Overlap};
+use streamgauge_aggregates::incomplete::{Incomplete, Overlap};
 
 use super::Results;
 

@@ -56,7 +56,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use streamgauge_engine::check::SourceTopic;
+use streamgauge_catalog::check::SourceTopic;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
 use streamgauge_protocol::memory::BUDGET;

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use streamgauge_engine::plan::ResultReader;
+use streamgauge_jobs::log::LogError;
+use streamgauge_jobs::reader::PartitionReader;
+use streamgauge_physical_plan::plan::ResultReader;
 
 use super::batches::read_results;
 use super::filter::GroupFilter;
@@ -19,8 +21,6 @@ pub use super::page::{Order, Place};
 use super::revisions::RevisionIndex;
 use super::topic::ResultTopic;
 use super::{Results, ResultsError};
-use streamgauge_jobs::log::LogError;
-use streamgauge_jobs::reader::PartitionReader;
 
 /// The most bytes of results on a page.
 pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;

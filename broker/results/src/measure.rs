@@ -3,7 +3,7 @@
 //! The job's plan has a [`Recipe`] wherever the results determine the query's value. Without one,
 //! the windows of a step are merged as [`Merge`] says, and a caveat tells the reader.
 
-use streamgauge_engine::plan::{Fold, Measures, Recipe, RecipePart};
+use streamgauge_physical_plan::plan::{Fold, Measures, Recipe, RecipePart};
 
 use crate::steps::Steps;
 use crate::table::{Group, Samples, Table};

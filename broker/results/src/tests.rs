@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::test_util::Random;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::filter::GroupFilter;

@@ -1,16 +1,16 @@
 //! A derived topic as readers of its results need it.
 
 use serde::Serialize;
-use streamgauge_engine::accumulator::AggregateFunction;
-use streamgauge_engine::check::{CompileFailure, SourceTopic, compile_over};
-use streamgauge_engine::emission::Emission;
-use streamgauge_engine::expression::{StaticType, result_type};
-use streamgauge_engine::plan::ResultReader;
-use streamgauge_engine::plan::{Fold, Plan, Recipe, ResultSource};
-use streamgauge_engine::window::WindowAssigner;
+use streamgauge_aggregates::accumulator::AggregateFunction;
+use streamgauge_aggregates::emission::Emission;
+use streamgauge_aggregates::window::WindowAssigner;
+use streamgauge_catalog::check::{CompileFailure, SourceTopic, compile_over};
+use streamgauge_catalog::parallelism::laid_out;
 use streamgauge_jobs::cluster::{DerivedTopic, JobCluster};
 use streamgauge_jobs::log::LogError;
 use streamgauge_jobs::reader::PartitionReader;
+use streamgauge_logical_plan::expression::{StaticType, result_type};
+use streamgauge_physical_plan::plan::{Fold, Plan, Recipe, ResultReader, ResultSource};
 
 use super::ResultsError;
 
@@ -71,7 +71,7 @@ impl ResultTopic {
         })?;
         let front = derived.versions.front();
         let reading = plan.clone().with_upserts(front.upserts());
-        let plan = reading.laid_out(&front.declaration).unwrap_or(plan);
+        let plan = laid_out(reading, &front.declaration).unwrap_or(plan);
         if plan.writes_records() && !plan.writes_rows() {
             return Err(ResultsError::HasRecords(derived.name));
         }
@@ -262,7 +262,7 @@ fn merge_of(recipe: Option<Recipe>, function: Option<AggregateFunction>, overlap
 
 #[cfg(test)]
 pub(super) mod tests {
-    use streamgauge_engine::version::Versions;
+    use streamgauge_catalog::version::Versions;
     use uuid::Uuid;
 
     use super::*;

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::Value;
-use streamgauge_engine::alert::change::rounded_for;
+use streamgauge_physical_plan::alert::change::rounded_for;
 use streamgauge_process::clock;
 
-use super::alert_route::Recipients;
+use super::alert_route::{self, Recipients};
 use super::ask::{self, AnswerArgs, Format, parse, print_json};
 use super::error::CommandError;
 use super::terminal::{duration_text, or_dash, print, printable, table, time_text};
 use super::topic::row;
-use super::{ConnectArgs, alert_route, backtest, silence};
+use super::{ConnectArgs, backtest, silence};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AlertCommand {

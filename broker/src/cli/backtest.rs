@@ -7,25 +7,24 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::backtest::{Report, Tested, test};
 use streamgauge_operations::sources::Sources;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_process::clock;
 
-use super::ConnectArgs;
 use super::alert::{labels_text, value_text};
 use super::apply::read_documents;
 use super::ask::{AnswerArgs, Format};
 use super::diagnosis::warn;
 use super::error::CommandError;
-use super::report;
 use super::sample::{self, Bounds};
 use super::simulation::Simulation;
 use super::terminal::{duration_text, print, printable, table, time_text};
 use super::topic::row;
+use super::{ConnectArgs, report};
 
 /// How long to keep trying if brokers do not answer.
 const OPERATION_TIME_MAX: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use streamgauge_client::{Client, ClientError, ClientOptions, ClientSecurity, without_code};
-use streamgauge_engine::message::{not_found_or, with_help};
+use streamgauge_common::message::{not_found_or, with_help};
 use streamgauge_operations::ask;
 use streamgauge_protocol::error::ErrorCode;
 use tokio::net::TcpStream;

@@ -10,16 +10,15 @@ use streamgauge_client::{
     ClientError, ConsumedRecord, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
     StartOffset, TopicPartition,
 };
-use streamgauge_engine::decode::Schemas;
+use streamgauge_formats::decode::Schemas;
 use tokio::time::Instant;
 
-use super::ConnectArgs;
 use super::decoding::decode;
 use super::error::CommandError;
 use super::produce::Format;
 use super::record_line::{write_json, write_plain};
-use super::report;
 use super::terminal::stop_signal;
+use super::{ConnectArgs, report};
 
 const POLL_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long a consumer keeps trying if brokers do not answer.

@@ -1,12 +1,11 @@
 //! `consume --decode`: turns values with a schema id into JSON. The broker supplies the schemas.
 
 use streamgauge_client::ConsumedRecord;
-use streamgauge_engine::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
-use streamgauge_engine::schema::SchemaText;
+use streamgauge_formats::decode::{DecodeError, Schemas, WriterSchema, split_schema_id};
+use streamgauge_formats::schema::SchemaText;
 
 use super::error::CommandError;
-use super::report;
-use super::{ConnectArgs, ask};
+use super::{ConnectArgs, ask, report};
 
 const JSON_BYTES_MAX: usize = 64 << 20;
 

@@ -4,17 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use streamgauge_batch::dry_run::{Outcome, on_unreadable};
+use streamgauge_batch::remedy::is_missing_time;
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::{SourceTopic, compile_over};
 use streamgauge_client::Client;
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::{SourceTopic, compile_over};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::dry_run::{Outcome, on_unreadable};
-use streamgauge_engine::health::{self, Warning, WarningKind};
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::remedy::is_missing_time;
+use streamgauge_diagnostics::{Warning, WarningKind};
+use streamgauge_logical_plan::declaration::{Declaration, StoredJob};
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
+use streamgauge_physical_plan::plan::Plan;
 use tokio::time::{Instant, timeout_at};
 
 use super::ConnectArgs;
@@ -63,7 +62,7 @@ impl DryRuns {
         };
         if let Some(results) = self.results.get(&job.from.topic) {
             let results = results.iter().map(|json| String::from_utf8_lossy(json));
-            return Ok(health::of_results(&plan, results));
+            return Ok(streamgauge_diagnostics::of_results(&plan, results));
         }
         if !sources.exist_for(job) {
             return Ok(Vec::new());
@@ -75,7 +74,7 @@ impl DryRuns {
             .records;
         let values = records.values().flatten();
         let results = values.filter_map(|it| plan.decoder.to_json(it.value.as_deref()?).ok());
-        Ok(health::of_results(&plan, results))
+        Ok(streamgauge_diagnostics::of_results(&plan, results))
     }
 
     /// The warnings of a dry run on the few newest records, and what it tells of late ones.
@@ -107,7 +106,10 @@ impl DryRuns {
             _ => true,
         });
         for warning in warnings.iter_mut().filter(|_| is_cut) {
-            let (count, mut message) = (outcome.counters.records_in, health::message_of(warning));
+            let (count, mut message) = (
+                outcome.counters.records_in,
+                streamgauge_diagnostics::message_of(warning),
+            );
             message.text += &format!(" (in a trial on the newest {count} records)");
             warning.text = message.line();
         }
@@ -154,8 +156,10 @@ pub(super) async fn before_apply(
     declared: &[Declaration],
     job: &Declaration,
 ) -> Result<(), CommandError> {
-    let has_bounds =
-        |job| catalogue::plan(job).is_some_and(|it| health::aggregates_window_bounds(&it));
+    let has_bounds = |job| {
+        catalogue::plan(job)
+            .is_some_and(|it| streamgauge_diagnostics::aggregates_window_bounds(&it))
+    };
     if !has_bounds(job.stored())
         || (declaration_of(client, &job.topic).await)
             .is_ok_and(|old| has_bounds(StoredJob::new(&old)))
@@ -179,7 +183,7 @@ pub(super) async fn before_apply(
 
 pub(super) fn warn(topic: &str, warnings: &[Warning]) {
     for warning in warnings {
-        report(&health::message_of(warning).about(topic));
+        report(&streamgauge_diagnostics::message_of(warning).about(topic));
     }
 }
 

@@ -4,20 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::dry_run::Outcome;
-use streamgauge_engine::health::count_text;
-use streamgauge_engine::plan::Plan;
+use streamgauge_batch::dry_run::Outcome;
+use streamgauge_catalog::documents::parse_declarations;
+use streamgauge_diagnostics::count_text;
 use streamgauge_operations::jobs::declaration_of;
 use streamgauge_operations::sources::Sources;
+use streamgauge_physical_plan::plan::Plan;
 
-use super::ConnectArgs;
 use super::apply::read_documents;
 use super::diagnosis::{DryRuns, check_window_bounds, in_dry_run_order, of_dry_run, warn};
 use super::error::CommandError;
-use super::late;
 use super::sample::{self, Bounds};
 use super::terminal::{print, printable_lines};
+use super::{ConnectArgs, late};
 
 /// The most bytes that are sampled from one topic.
 const SAMPLE_BYTES_MAX: usize = 512 << 20;
@@ -60,7 +59,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
                     "the declaration has errors; help: run `streamgauge job describe {topic}`"
                 ))
             };
-            let declarations = Declaration::parse_all(&text, topic).map_err(has_errors)?;
+            let declarations = parse_declarations(&text, topic).map_err(has_errors)?;
             (
                 Sources::look_up(&mut client, &declarations).await,
                 declarations,
@@ -72,7 +71,7 @@ pub(super) async fn explain(args: &ExplainArgs) -> Result<(), CommandError> {
         plans.push(match job.rules.len() {
             0 => {
                 let job = sources.as_new(job)?;
-                streamgauge_engine::explain::explain(&job, &sources.plan_as_declared(&job)?)
+                streamgauge_batch::explain::explain(&job, &sources.plan_as_declared(&job)?)
             }
             rules => format!(
                 "evaluate {rules} rules on each result in {}\nwrite {}\n",

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use streamgauge_engine::binding::has_tables;
-use streamgauge_engine::export::{ExportOptions, SchemaFile, to_flink};
+use streamgauge_catalog::binding::has_tables;
+use streamgauge_flink_export::{ExportOptions, SchemaFile, to_flink};
 use streamgauge_operations::sources::Sources;
 
 use super::apply::read_documents;

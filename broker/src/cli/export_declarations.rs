@@ -5,14 +5,13 @@ use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_engine::message::with_help;
+use streamgauge_common::message::with_help;
 use streamgauge_jobs::declared::Declared;
 use streamgauge_operations::export::{Exported, declarations};
 
-use super::ConnectArgs;
 use super::error::CommandError;
-use super::report;
 use super::terminal::print;
+use super::{ConnectArgs, report};
 
 /// A file's name has at most 255 bytes, and a topic's 249.
 const NAME_CHARS_MAX: usize = 200;

@@ -1,9 +1,9 @@
 //! Names the format that a job lacks, in `apply` and `job test`.
 
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::message::with_help;
-use streamgauge_engine::plan::Plan;
+use streamgauge_common::message::with_help;
+use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_operations::query::{Session, preview};
+use streamgauge_physical_plan::plan::Plan;
 
 use super::ConnectArgs;
 use super::report::warn_about;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use streamgauge_client::admin::DescribedGroup;
 use streamgauge_client::{Client, Consumer, ConsumerOptions, TopicPartition};
-use streamgauge_engine::message::not_found_or;
+use streamgauge_common::message::not_found_or;
 use streamgauge_protocol::error::ErrorCode;
 
 use super::ConnectArgs;

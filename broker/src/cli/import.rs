@@ -6,19 +6,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use streamgauge_engine::health::count_text;
-use streamgauge_engine::message::not_found_or;
+use streamgauge_common::message::not_found_or;
+use streamgauge_diagnostics::count_text;
 use streamgauge_files::ImportOptions;
 use streamgauge_operations::import::{
     Destination, LateRecords, OPERATION_TIME_MAX, Pending, Sender,
 };
 use tokio::task::block_in_place;
 
-use super::ConnectArgs;
 use super::error::CommandError;
 use super::files::{OpenFile, failed};
-use super::report;
 use super::terminal::{print, printable, stop_signal};
+use super::{ConnectArgs, report};
 
 const IMPORTED_BEFORE: &str = "it was imported before (see --force)";
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 
 use clap::Args;
-use streamgauge_engine::message::with_help;
+use streamgauge_common::message::with_help;
 use streamgauge_operations::starters::{STARTERS, Starter};
 
 use super::error::CommandError;

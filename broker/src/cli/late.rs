@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use streamgauge_batch::dry_run::Outcome;
 use streamgauge_client::Client;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::dry_run::Outcome;
-use streamgauge_engine::plan::Plan;
 use streamgauge_jobs::status::{JobState, JobStatus};
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::plan::Plan;
 use tokio::time::Instant;
 
 use super::life::newest_version;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::Value;
+use streamgauge_catalog::version::Position;
 use streamgauge_client::Client;
 use streamgauge_config::{AGGREGATION_PAUSED_REASON, CleanupPolicy};
-use streamgauge_engine::version::Position;
 use streamgauge_jobs::status::{JobState, JobStatus};
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs;

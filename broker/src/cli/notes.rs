@@ -1,18 +1,19 @@
 //! Notes on a topic for whoever made, changed or looks at it: settings that do not do what they
 //! seem to, and what its aggregation waits for. They go to stderr.
 
-use super::report::warn_about;
+use streamgauge_catalog::binding::{bind, unmatched_pattern};
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::SourceTopic;
 use streamgauge_client::admin::ConfigEntry;
 use streamgauge_client::{Client, ClientError, TopicMetadata};
 use streamgauge_cluster::cluster::append_times::without_append_times;
+use streamgauge_common::message::not_found_or;
 use streamgauge_config::{AGGREGATION, ConfigMap, advice};
-use streamgauge_engine::binding::{bind, unmatched_pattern};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::{Clock, Declaration, Within};
-use streamgauge_engine::message::not_found_or;
+use streamgauge_logical_plan::declaration::{Clock, Declaration, Within};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::METRICS_TOPIC;
+
+use super::report::warn_about;
 
 /// Prints the notes on a topic as it is now. The command has done its work already, so that an
 /// error is only told.

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use streamgauge_catalog::version::Position;
 use streamgauge_client::{Client, ClientError};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::version::Position;
+use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::jobs::{Change, declaration_of};
 use streamgauge_operations::reset::Recomputation;

@@ -78,7 +78,7 @@ pub(super) fn parse_json(line: &[u8]) -> Result<ParsedRecord, String> {
                     "partition",
                     "headers",
                 ];
-                let hint = streamgauge_engine::diagnostic::did_you_mean(&name, known);
+                let hint = streamgauge_common::diagnostic::did_you_mean(&name, known);
                 let hint = hint.map_or(String::new(), |hint| format!(" ({hint})"));
                 return Err(format!("has an unknown field '{name}'{hint}"));
             }

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use streamgauge_engine::health::count_text;
-use streamgauge_engine::message::{Message, Severity};
+use streamgauge_common::message::{Message, Severity};
+use streamgauge_diagnostics::count_text;
 
 use super::error::CommandError;
 use super::terminal::{printable, printable_lines};
@@ -42,7 +42,7 @@ pub(super) fn report(message: &Message) {
     eprint!("{}", rendered(message));
 }
 
-/// `line` may end with a remedy; see [`streamgauge_engine::message::with_help`].
+/// `line` may end with a remedy; see [`streamgauge_common::message::with_help`].
 pub(super) fn warn(line: impl Display) {
     report(&Message::warning(line));
 }

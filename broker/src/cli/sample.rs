@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_batch::dry_run::{DryRun, Outcome};
 use streamgauge_client::{ConsumedRecord, Consumer, ConsumerOptions, StartOffset};
-use streamgauge_engine::declaration::Format;
-use streamgauge_engine::decode::{DecodeError, Schemas, split_schema_id};
-use streamgauge_engine::dry_run::{DryRun, Outcome};
-use streamgauge_engine::flow::source_id;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::schema::SchemaText;
+use streamgauge_formats::decode::{DecodeError, Schemas, split_schema_id};
+use streamgauge_formats::schema::SchemaText;
+use streamgauge_logical_plan::declaration::Format;
+use streamgauge_physical_plan::events::source_id;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 
 use super::error::CommandError;

@@ -1,7 +1,7 @@
 //! `schema`: prints the JSON Schema of declarations.
 
 use clap::Args;
-use streamgauge_engine::declaration::{
+use streamgauge_logical_plan::declaration::{
     dashboard_json_schema, json_schema, plain_topic_json_schema,
 };
 

@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use rustix::fs::Mode;
-use streamgauge_config::ConfigProblem;
-use streamgauge_config::{BrokerConfig, ConfigLoader, LogFormat, local_hostname};
-use streamgauge_engine::message::with_help;
+use streamgauge_common::message::with_help;
+use streamgauge_config::{BrokerConfig, ConfigLoader, ConfigProblem, LogFormat, local_hostname};
 use streamgauge_process::fatal::Failure;
 use streamgauge_process::log_levels;
 use streamgauge_server::server::{self, ServeError};

@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use streamgauge_alerting::alert::ALERT;
 use streamgauge_alerting::matcher::Matcher;
-use streamgauge_engine::diagnostic::did_you_mean;
-use streamgauge_engine::health::count_text;
-use streamgauge_engine::message::with_help;
+use streamgauge_common::diagnostic::did_you_mean;
+use streamgauge_common::message::with_help;
+use streamgauge_diagnostics::count_text;
 use streamgauge_process::clock;
 
 use super::ask::{self, AnswerArgs, Format, parse};

@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use streamgauge_batch::dry_run::{DryRun, Outcome};
+use streamgauge_catalog::check::compile_over;
 use streamgauge_client::ConsumedRecord;
-use streamgauge_engine::check::compile_over;
-use streamgauge_engine::declaration::{Clock, Declaration, ResultKey};
-use streamgauge_engine::dry_run::{DryRun, Outcome};
-use streamgauge_engine::flow::{source_id, split_source};
-use streamgauge_engine::health::Fates;
-use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_diagnostics::Fates;
+use streamgauge_logical_plan::declaration::{Clock, Declaration, ResultKey};
 use streamgauge_operations::backtest::{Report, test_on};
 use streamgauge_operations::sources::Sources;
+use streamgauge_physical_plan::events::{source_id, split_source};
+use streamgauge_physical_plan::plan::{EventTime, Plan};
 
 use super::diagnosis::{of_dry_run, warn};
 use super::error::CommandError;

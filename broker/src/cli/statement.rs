@@ -2,9 +2,10 @@
 
 use clap::Args;
 use indexmap::IndexSet;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::diagnostic::Diagnostic;
-use streamgauge_engine::message::{Message, Severity};
+use streamgauge_catalog::documents::parse_declarations;
+use streamgauge_common::diagnostic::Diagnostic;
+use streamgauge_common::message::{Message, Severity};
+use streamgauge_logical_plan::declaration::Declaration;
 
 use super::error::CommandError;
 use super::report::report;
@@ -49,9 +50,9 @@ impl StatementArgs {
             return Ok(None);
         };
         let text = self.text(topic, statement);
-        let mut parsed = Declaration::parse_all(&text, "-e");
+        let mut parsed = parse_declarations(&text, "-e");
         if let (Ok([job]), Some(format)) = (parsed.as_deref(), &self.format) {
-            parsed = Declaration::parse_all(&(text + &sources(job, format)), "-e");
+            parsed = parse_declarations(&(text + &sources(job, format)), "-e");
         }
         match parsed {
             Ok(mut declarations) => {
@@ -127,8 +128,8 @@ fn in_arguments(mut error: Diagnostic, statement: &str) -> Message {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::state_warnings;
-    use streamgauge_engine::declaration::Documents;
+    use streamgauge_catalog::check::state_warnings;
+    use streamgauge_catalog::documents::Documents;
 
     use super::*;
 
@@ -177,7 +178,7 @@ mod tests {
         let told = |arguments: StatementArgs| {
             let statement = arguments.statement.clone().unwrap();
             let text = arguments.text(arguments.topic.as_ref().unwrap(), &statement);
-            let validation_errors = Declaration::parse_all(&text, "-e").unwrap_err();
+            let validation_errors = parse_declarations(&text, "-e").unwrap_err();
             let told: Vec<String> = validation_errors
                 .into_iter()
                 .map(|it| in_arguments(it, &statement).line())

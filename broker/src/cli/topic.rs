@@ -5,20 +5,20 @@ use std::fmt::Write;
 use clap::{Args, Subcommand};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{Client, TopicMetadata};
+use streamgauge_common::diagnostic::did_you_mean;
+use streamgauge_common::message::with_help;
 use streamgauge_config::remote::BACKUP;
 use streamgauge_config::{TOPIC_DEFINITIONS, topic_definition};
-use streamgauge_engine::diagnostic::did_you_mean;
-use streamgauge_engine::message::with_help;
-use streamgauge_engine::plan::timestamp_text;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::topics::{StoredTopic, losses, retained_offsets};
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::error::ErrorCode;
 
-use super::ask::Format;
+use super::ask::{self, Format};
 use super::error::CommandError;
 use super::report::duration_help;
 use super::terminal::{print, table};
-use super::{ConnectArgs, ask, life, notes, reassign, rows, sql, window};
+use super::{ConnectArgs, life, notes, reassign, rows, sql, window};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TopicCommand {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, Error};
-use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_common::diagnostic::did_you_mean;
 
 /// `words` are the process's arguments.
 pub(super) fn with_fitting_tip(

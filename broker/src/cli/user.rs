@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
 use streamgauge_client::Client;
-use streamgauge_engine::message::{not_found, with_help};
+use streamgauge_common::message::{not_found, with_help};
 use streamgauge_protocol::messages::DescribeConfigsRequest;
 use streamgauge_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use streamgauge_security::Secret;

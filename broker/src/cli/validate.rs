@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::health::message_of;
-use streamgauge_engine::message::Message;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_common::message::Message;
+use streamgauge_diagnostics::message_of;
 use streamgauge_operations::sources::Sources;
 use streamgauge_results::panel::{ChartedTopic, Review};
 

@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn rules_whose_state_is_in_their_versions_keep_their_alerts() {
         let (mut restored, topic_id) = (restored(), TOPIC_ID);
-        let versions = streamgauge_engine::version::Versions::first(String::new(), 2);
+        let versions = streamgauge_catalog::version::Versions::first(String::new(), 2);
         restored
             .image
             .apply(MetadataRecord::JobVersions { topic_id, versions });

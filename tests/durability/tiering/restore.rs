@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use streamgauge_protocol::messages::offset_commit_request::{

@@ -9,6 +9,21 @@ use std::str::FromStr;
 
 use proptest::test_runner::{Config, RngSeed};
 
+pub use ctor::declarative::ctor;
+
+/// Calls a function before the first test of this executable.
+#[macro_export]
+macro_rules! before_tests {
+    ($function:path) => {
+        $crate::ctor! {
+            #[ctor(unsafe)]
+            fn before_tests() {
+                $function();
+            }
+        }
+    };
+}
+
 /// By default, a property runs one in so many of its cases.
 const QUICK_DIVISOR: u32 = 16;
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use streamgauge_engine::health::InputHealth;
+use streamgauge_diagnostics::InputHealth;
 use streamgauge_jobs::status::{JobState, JobSummary};
 
 use crate::alert::Change;

@@ -7,15 +7,14 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use streamgauge_engine::alert::Rules;
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::decode::PathStep;
-use streamgauge_engine::health::InputHealth;
-use streamgauge_engine::plan::Plan;
+use streamgauge_catalog::catalogue;
+use streamgauge_diagnostics::InputHealth;
+use streamgauge_formats::decode::PathStep;
 use streamgauge_jobs::status::JobSummary;
 use streamgauge_jobs::status::progress::Progress;
+use streamgauge_logical_plan::declaration::{Declaration, StoredJob};
+use streamgauge_physical_plan::alert::Rules;
+use streamgauge_physical_plan::plan::Plan;
 
 /// By job. A rule may need any field of a job that is not listed.
 pub(crate) type NeededFields = BTreeMap<String, BTreeSet<String>>;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use serde_json::json;
-use streamgauge_engine::alert::rule_title;
-use streamgauge_engine::declaration::Declaration;
 use streamgauge_jobs::status::{JobSummary, LateShare};
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::alert::rule_title;
 
 use super::{Cause, Fault, Finding, RULE, SEE, fired, is_news, resolved};
 use crate::alert::Change;

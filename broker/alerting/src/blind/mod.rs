@@ -27,11 +27,11 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use streamgauge_cluster::built_in_alert;
-use streamgauge_engine::alert::rule_title;
-use streamgauge_engine::blindness::Cause;
-use streamgauge_engine::declaration::{Declaration, Rule};
-use streamgauge_engine::health::{InputHealth, rule_error_summary};
+use streamgauge_common::blindness::Cause;
+use streamgauge_diagnostics::{InputHealth, rule_error_summary};
 use streamgauge_jobs::status::{Blindness, JobSummary};
+use streamgauge_logical_plan::declaration::{Declaration, Rule};
+use streamgauge_physical_plan::alert::rule_title;
 
 use super::alert::{ALERT, Change, State, bounds};
 pub(crate) use causes::Causes;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use streamgauge_engine::blindness::Cause;
+use streamgauge_common::blindness::Cause;
 use streamgauge_jobs::status::progress::Progress;
 use streamgauge_jobs::status::{JobState, JobSummary};
 

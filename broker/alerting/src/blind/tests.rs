@@ -1,8 +1,8 @@
 //! Blind rules over a chain of jobs, whose reports the tests make up.
 
 use proptest::prelude::*;
-use streamgauge_engine::check::{SourceTopic, compile_skipping_rules, parse};
-use streamgauge_engine::health::Fates;
+use streamgauge_catalog::check::{SourceTopic, compile_skipping_rules, parse};
+use streamgauge_diagnostics::Fates;
 use streamgauge_jobs::status::progress::Progress;
 use streamgauge_jobs::status::{Blindness, JobState};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_engine::message::grouped;
+use streamgauge_common::message::grouped;
 use streamgauge_jobs::status::{JobState, JobSummary};
 use streamgauge_process::clock::ClockError;
 use streamgauge_replica::topics::ALERT_STATE_TOPIC;

@@ -17,8 +17,8 @@ use hyper::header::HeaderValue;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
-use streamgauge_engine::declaration::yaml::{Kind, Node};
-use streamgauge_engine::template::Template;
+use streamgauge_common::yaml::{Kind, Node};
+use streamgauge_physical_plan::template::Template;
 use streamgauge_security::Secret;
 use streamgauge_transport::tls::Trust;
 use streamgauge_transport::tls::http::Proxy;
@@ -242,7 +242,7 @@ fn routing(
     Ok(routing)
 }
 
-type Entries = [(streamgauge_engine::declaration::Text, Node)];
+type Entries = [(streamgauge_logical_plan::declaration::Text, Node)];
 
 /// The entries of a mapping; nothing counts as an empty one.
 fn entries(node: &Node) -> Option<&Entries> {

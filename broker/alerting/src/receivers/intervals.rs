@@ -5,7 +5,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use jiff::tz::TimeZone;
-use streamgauge_engine::declaration::yaml::{Node, items};
+use streamgauge_common::yaml::{Node, items};
 
 use super::settings::{ConfigError, Notes, Settings, scalar};
 use crate::matcher::Dialect;

@@ -2,7 +2,7 @@
 //! further lines of brackets and quotes, before a comment, and after a colon. Where the parser
 //! misses some, it is added. Values and line numbers stay the same.
 
-use streamgauge_engine::declaration::yaml::{Document, YamlError, config_documents};
+use streamgauge_common::yaml::{Document, YamlError, config_documents};
 
 /// The text is parsed again after each.
 const REPAIRS_MAX: usize = 200;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_engine::declaration::yaml::{Kind, Node, items};
-use streamgauge_engine::regexp::RegexBudget;
+use streamgauge_common::regexp::RegexBudget;
+use streamgauge_common::yaml::{Kind, Node, items};
 
 use super::file::{Flag, Labels, Span};
 use super::intervals::Intervals;

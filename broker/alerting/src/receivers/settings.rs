@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
-use streamgauge_engine::declaration::Text;
-use streamgauge_engine::declaration::yaml::{Kind, Node, items};
-use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_common::diagnostic::did_you_mean;
+use streamgauge_common::yaml::{Kind, Node, items};
+use streamgauge_logical_plan::declaration::Text;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ConfigError {

@@ -1,7 +1,7 @@
 //! Cases that a real Alertmanager cannot confirm. `tests/alerts/same_messages.rs` has the rest.
 
 use proptest::prelude::*;
-use streamgauge_engine::template::{Library, Template};
+use streamgauge_physical_plan::template::{Library, Template};
 
 use crate::notification::tests::message;
 use crate::template::Markup;

@@ -1,10 +1,10 @@
 //! Whether a topic gives its records the time of their append, which aggregations with
 //! `time: append` depend on.
 
+use streamgauge_catalog::catalogue;
 use streamgauge_config::{BrokerConfig, BrokerLayers, TimestampType, TopicConfig};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::plan::EventTime;
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_physical_plan::plan::EventTime;
 
 use crate::controller::image::Image;
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use streamgauge_config::{AUTO_UPGRADE_DELAY, dynamic_long};
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_process::{blocking, clock, logging};
 use streamgauge_storage::checkpoint::{read_file, replace_file};
 use streamgauge_storage::disk::Disk;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use streamgauge_engine::declaration::StoredJob;
+use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::audit::Event;
 use streamgauge_security::policy::Change;

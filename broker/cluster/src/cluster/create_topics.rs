@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::check_aggregation;
+use streamgauge_catalog::cycle::check_cycles_among;
+use streamgauge_catalog::version::Offsets;
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, TopicConfig};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::check_aggregation;
-use streamgauge_engine::cycle::check_cycles_among;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::version::Offsets;
+use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::topic_id_for;
 use streamgauge_security::Caller;

@@ -1,16 +1,16 @@
 //! Decides what a reset does with the earlier results, and with the jobs that read them.
 
+use streamgauge_aggregates::window::WindowAssigner;
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::changelog::{Changelog, names_windows_by_timestamp};
+use streamgauge_catalog::check::{SourceTopic, reset_clears};
+use streamgauge_catalog::version::{Begin, Clearing, Position, Reset, Version};
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{
     AGGREGATION_ADOPTED, AGGREGATION_RESUME_BLOCKED, CleanupPolicy, ConfigMap, RETENTION_CLOCK,
 };
-use streamgauge_engine::catalogue;
-use streamgauge_engine::changelog::{Changelog, names_windows_by_timestamp};
-use streamgauge_engine::check::{SourceTopic, reset_clears};
-use streamgauge_engine::declaration::{Clock, Declaration, Start, StoredJob};
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, Clearing, Position, Reset, Version};
-use streamgauge_engine::window::WindowAssigner;
+use streamgauge_logical_plan::declaration::{Clock, Declaration, Start, StoredJob};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::clock;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::Caller;

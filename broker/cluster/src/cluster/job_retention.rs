@@ -1,9 +1,9 @@
 //! The default retention of new derived topics.
 
+use streamgauge_catalog::catalogue::Definition;
+use streamgauge_catalog::check::{SourceTopic, series_plan};
 use streamgauge_config::{AGGREGATION, BrokerLayers, ConfigMap};
-use streamgauge_engine::catalogue::Definition;
-use streamgauge_engine::check::{SourceTopic, series_plan};
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::plan::Plan;
 
 use crate::controller::implied_retention::{RETENTION_BYTES, RETENTION_MS, is_stated};
 
@@ -48,8 +48,7 @@ fn writes_history(definition: &Definition, find: &impl Fn(&str) -> SourceTopic) 
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::parse;
-
+    use streamgauge_catalog::check::parse;
     use streamgauge_config::StaticSettings;
 
     use super::*;

@@ -6,12 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_catalog::version::{Begin, Declared, Offsets, Position, Versions};
 use streamgauge_config::topic::job_in;
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::Start;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::version::{Begin, Declared, Offsets, Position, Versions};
+use streamgauge_logical_plan::declaration::{Start, StoredJob};
 
 use crate::controller::image::Image;
 use crate::controller::job_steps::producer_ids_of;

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use streamgauge_catalog::binding::{self, bind, with_bindings_of, with_retention};
+use streamgauge_catalog::catalogue::{self, Definition};
+use streamgauge_catalog::changelog::Changelog;
+use streamgauge_catalog::check::{check_handover, parts_for_new_version};
+use streamgauge_catalog::in_place;
+use streamgauge_catalog::parallelism::with_layout_of;
+use streamgauge_catalog::version::{Begin, Reset, Revisions, Version, Versions};
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{AGGREGATION_ADOPTED, AGGREGATION_DETACH, AGGREGATION_RESET};
-use streamgauge_engine::binding::{self, bind, with_bindings_of, with_retention};
-use streamgauge_engine::catalogue::{self, Definition};
-use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::check::{check_handover, parts_for_new_version};
-use streamgauge_engine::declaration::{StateFormat, StoredJob};
-use streamgauge_engine::in_place;
-use streamgauge_engine::migrate::as_written;
-use streamgauge_engine::parallelism::with_layout_of;
-use streamgauge_engine::version::{Begin, Reset, Revisions, Version, Versions};
+use streamgauge_logical_plan::declaration::{StateFormat, StoredJob};
+use streamgauge_logical_plan::migrate::as_written;
 use uuid::Uuid;
 
 use super::create_topics::{check_job_cycles, declaration_of};

@@ -4,20 +4,17 @@
 //! runs the same query on the same records, and its results replace the earlier ones by their keys.
 
 use std::collections::BTreeMap;
-
 use std::sync::Arc;
 
+use streamgauge_catalog::version::{Begin, Position};
+use streamgauge_catalog::{catalogue, in_place};
 use streamgauge_config::topic::{is_true, job_in};
 use streamgauge_config::{
     AGGREGATION_ADOPTED, AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, AGGREGATION_RESUME_BLOCKED,
     ConfigMap,
 };
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::declaration::{Clock, Declaration, Start};
-use streamgauge_engine::in_place;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_logical_plan::declaration::{Clock, Declaration, Start, StoredJob};
+use streamgauge_physical_plan::plan::Plan;
 
 use super::job_resets::{Rejection, check_readers};
 use super::job_versions::revisions_of;

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::reset_clears;
+use streamgauge_catalog::version::{Begin, Clearing, Position, Version, Versions};
 use streamgauge_config::{AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON, is_dynamic_only};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::reset_clears;
-use streamgauge_engine::declaration::Clock;
-use streamgauge_engine::version::{Begin, Clearing, Position, Version, Versions};
+use streamgauge_logical_plan::declaration::Clock;
 use streamgauge_replica::topics::job_of;
 use uuid::Uuid;
 
@@ -245,10 +245,10 @@ fn pause_job(
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_catalog::version::HandoverPhase;
     use streamgauge_config::{
         AGGREGATION, AGGREGATION_RESET, CORDONED_BROKERS, ConfigImage, ConfigMap,
     };
-    use streamgauge_engine::version::HandoverPhase;
 
     use super::*;
     use crate::cluster::job_versions::with_versions;

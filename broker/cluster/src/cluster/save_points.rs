@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_process::ids::to_base64;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::version::Versions;
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, AGGREGATION_RESUME_BLOCKED};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::version::Versions;
+use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_replica::topics::{is_staging_topic, job_of};
 
 use crate::controller::image::{Image, Topic};

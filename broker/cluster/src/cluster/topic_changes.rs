@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_catalog::check::check_aggregation;
 use streamgauge_config::{AGGREGATION, BrokerConfig, BrokerLayers, ConfigMap, TopicConfig};
-use streamgauge_engine::check::check_aggregation;
-use streamgauge_engine::declaration::StoredJob;
+use streamgauge_logical_plan::declaration::StoredJob;
 
 use super::append_times::check_source_times;
 use super::create_topics::{self, check_job_cycles, declaration_of};

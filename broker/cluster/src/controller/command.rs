@@ -2,8 +2,8 @@
 //! forwarded as they are.
 
 use serde::{Deserialize, Serialize};
+use streamgauge_catalog::version::Step;
 use streamgauge_config::{AGGREGATION_PAUSED, AGGREGATION_PAUSED_REASON};
-use streamgauge_engine::version::Step;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
 use uuid::Uuid;
@@ -12,12 +12,10 @@ use super::decide::{NewTopic, Refusal};
 use super::gaps::{self, GapChange};
 use super::image::{BrokerInfo, Image};
 use super::job_gaps::{self, JobGapChange};
-use super::job_steps;
-use super::levels;
 use super::mirrors::MirrorChange;
-use super::reassign;
 use super::record::MetadataRecord;
 use super::web_sessions::SessionChange;
+use super::{job_steps, levels, reassign};
 
 /// A change of the metadata that a broker wants.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -7,8 +7,8 @@
 //!
 //! The releases of levels 29 and 30 did not recognize these jobs. Later ones mark them in records.
 
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::migrate::of_first_release;
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_logical_plan::migrate::of_first_release;
 use uuid::Uuid;
 
 use super::image::{BrokerInfo, Image};

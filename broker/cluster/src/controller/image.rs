@@ -6,12 +6,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use streamgauge_catalog::catalogue::Definition;
+use streamgauge_catalog::version::Versions;
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{BrokerLayers, ConfigImage, ConfigMap};
-use streamgauge_engine::catalogue::Definition;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::version::Versions;
+use streamgauge_logical_plan::declaration::{Declaration, StoredJob};
 use streamgauge_process::ids::base64;
 use streamgauge_security::policy::Change;
 use streamgauge_security::{Caller, Policy};
@@ -19,10 +18,8 @@ use uuid::Uuid;
 
 use super::assignment::Moved;
 use super::features::Feature;
-use super::first_release_jobs;
 use super::gaps::Gap;
 use super::job_gaps::JobGaps;
-use super::job_producers;
 use super::levels::{self, Levels};
 use super::mirrors::Mirror;
 use super::record::MetadataRecord;
@@ -30,6 +27,7 @@ use super::rejoin::Rejoins;
 use super::store_claim::StoreClaim;
 use super::topic_configs::TopicConfigs;
 use super::web_sessions::{WebSession, WebSessions};
+use super::{first_release_jobs, job_producers};
 
 /// A topic as the metadata log declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -893,7 +891,7 @@ impl ConfigImage for Image {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::catalogue;
+    use streamgauge_catalog::catalogue;
 
     use super::*;
 

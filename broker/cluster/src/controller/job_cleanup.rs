@@ -1,8 +1,8 @@
 //! The cleanup policy and the retention that a job's query implies for its topic.
 
+use streamgauge_catalog::catalogue;
 use streamgauge_config::topic::is_true;
 use streamgauge_config::{AGGREGATION_ADOPTED, AGGREGATION_ROW_IDS, ConfigMap, RETENTION_CLOCK};
-use streamgauge_engine::catalogue;
 
 use super::topic_configs::TopicConfigs;
 
@@ -85,9 +85,8 @@ fn implied(configs: &TopicConfigs) -> Vec<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::binding::with_retention;
-    use streamgauge_engine::check::parse;
-
+    use streamgauge_catalog::binding::with_retention;
+    use streamgauge_catalog::check::parse;
     use streamgauge_config::AGGREGATION;
 
     use super::*;

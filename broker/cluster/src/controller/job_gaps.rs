@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::offset_counts::Missed;
-use streamgauge_engine::incomplete::{Incomplete, Overlap};
-use streamgauge_engine::version::VERSIONS_MAX;
+use streamgauge_aggregates::incomplete::{Incomplete, Overlap};
+use streamgauge_catalog::version::VERSIONS_MAX;
 use streamgauge_process::ids::base64;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::aggregation_topic;
+use streamgauge_stream::combine::offset_counts::Missed;
 use uuid::Uuid;
 
 use super::decide::Refusal;
@@ -278,7 +278,7 @@ pub(super) fn decide(
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::combine::offset_counts::Cause;
+    use streamgauge_stream::combine::offset_counts::Cause;
 
     use super::*;
 

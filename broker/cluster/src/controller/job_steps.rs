@@ -1,15 +1,17 @@
 //! Decides about the steps that the versions of a job report.
 
+use streamgauge_catalog::binding;
+use streamgauge_catalog::catalogue::{self, Definition};
+use streamgauge_catalog::changelog::Upserts;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_catalog::cycle::fed_by;
+use streamgauge_catalog::parallelism::{lay_out_in_order, lay_out_on, layout_of, with_layout_of};
+use streamgauge_catalog::version::{
+    Begin, Migration, Position, Revisions, Step, Version, Versions,
+};
 use streamgauge_config::AGGREGATION_ADOPTED;
 use streamgauge_config::topic::is_true;
-use streamgauge_engine::binding;
-use streamgauge_engine::catalogue::{self, Definition};
-use streamgauge_engine::changelog::Upserts;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::cycle::fed_by;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::parallelism::{lay_out_in_order, lay_out_on, layout_of, with_layout_of};
-use streamgauge_engine::version::{Begin, Migration, Position, Revisions, Step, Version, Versions};
+use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_replica::topics::aggregation_topic;
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::version::Versions;
+use streamgauge_catalog::version::Versions;
 use streamgauge_process::ids::base64;
 use streamgauge_security::Caller;
 use streamgauge_security::policy::Change;

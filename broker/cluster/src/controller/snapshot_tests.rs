@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use streamgauge_engine::version::Versions;
+use streamgauge_catalog::version::Versions;
 use streamgauge_security::{Caller, test_util};
 use uuid::Uuid;
 

@@ -1,8 +1,8 @@
 //! From `metadata.version` 35 on, a declaration without `allowed_lateness` counts late records. So
 //! the step to that level writes `0s` into the jobs that drop them. They keep their state.
 
-use streamgauge_engine::binding::with_stated_lateness;
-use streamgauge_engine::version::Versions;
+use streamgauge_catalog::binding::with_stated_lateness;
+use streamgauge_catalog::version::Versions;
 
 use super::features::Feature;
 use super::image::Image;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::Value;
 use streamgauge_config::topic::job_in;
 use streamgauge_config::{AGGREGATION, ConfigMap};
-use streamgauge_engine::declaration::StoredJob;
+use streamgauge_logical_plan::declaration::StoredJob;
 
 /// The configs as clients see them, where `aggregation` is the text of the job. In a record, that
 /// config has the whole [`StoredJob`].
@@ -111,8 +111,8 @@ impl<'d> Deserialize<'d> for TopicConfigs {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use streamgauge_engine::declaration::StateFormat;
-    use streamgauge_engine::version::Versions;
+    use streamgauge_catalog::version::Versions;
+    use streamgauge_logical_plan::declaration::StateFormat;
     use uuid::Uuid;
 
     use super::super::image::Image;

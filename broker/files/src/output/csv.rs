@@ -2,8 +2,8 @@
 //! evaluate gets a leading apostrophe.
 
 use indexmap::IndexMap;
-use streamgauge_engine::adhoc::Row;
-use streamgauge_engine::decode::Outline;
+use streamgauge_batch::adhoc::Row;
+use streamgauge_formats::decode::Outline;
 
 use super::text_of;
 use crate::column_stats::position;

@@ -8,20 +8,20 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::sync::Arc;
 
-use ::parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
-use ::parquet::data_type::{
+use bytes::Bytes;
+use indexmap::IndexMap;
+use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
+use parquet::data_type::{
     BoolType, ByteArray, ByteArrayType, DataType, DoubleType, FixedLenByteArray,
     FixedLenByteArrayType, Int32Type, Int64Type,
 };
-use ::parquet::errors::ParquetError;
-use ::parquet::file::properties::WriterProperties;
-use ::parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
-use ::parquet::schema::types::Type;
-use bytes::Bytes;
-use indexmap::IndexMap;
+use parquet::errors::ParquetError;
+use parquet::file::properties::WriterProperties;
+use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
+use parquet::schema::types::Type;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::adhoc::{Row, SqlType};
-use streamgauge_engine::decode::Outline;
+use streamgauge_batch::adhoc::{Row, SqlType};
+use streamgauge_formats::decode::Outline;
 
 use super::text_of;
 use super::types::{self, ColumnType, DECIMAL_DIGITS, Observed};

@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
-use streamgauge_engine::adhoc::SqlType;
-use streamgauge_engine::decimal::Decimal;
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_batch::adhoc::SqlType;
+use streamgauge_common::decimal::Decimal;
+use streamgauge_physical_plan::plan::read_timestamp;
 
 pub(super) const DECIMAL_DIGITS: u32 = 38;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);

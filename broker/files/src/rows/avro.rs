@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
 
-use streamgauge_engine::decode::split_avro;
-use streamgauge_engine::schema::avro::Schema;
+use streamgauge_formats::decode::split_avro;
+use streamgauge_formats::schema::avro::Schema;
 use streamgauge_protocol::compression::{Compression, decompress};
 use streamgauge_protocol::varint;
 

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use streamgauge_engine::adhoc::table::{Cells, is_total};
-use streamgauge_engine::health::count_text;
+use streamgauge_batch::adhoc::table::{Cells, is_total};
+use streamgauge_diagnostics::count_text;
 use streamgauge_ingest::csv::Malformed;
 
 use super::csv_layout::{

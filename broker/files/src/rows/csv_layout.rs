@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_engine::adhoc::table::{self, Cells, DELIMITERS, is_header, is_typed};
+use streamgauge_batch::adhoc::table::{self, Cells, DELIMITERS, is_header, is_typed};
 use streamgauge_ingest::csv::Malformed;
 
 use super::entries::{begins_with_time, has_clock};

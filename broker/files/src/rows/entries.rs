@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_physical_plan::plan::read_timestamp;
 
 use super::row::{Visitor, each_line};
 use crate::error::{Error, Place};

@@ -7,7 +7,7 @@ use std::io::BufRead;
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess};
 use serde_json::value::RawValue;
-use streamgauge_engine::decode::Outline;
+use streamgauge_formats::decode::Outline;
 
 use super::row::{Cell, Item, Visitor};
 use crate::error::{Error, Place, quoted};

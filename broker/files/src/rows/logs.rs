@@ -1,10 +1,10 @@
 //! The lines of logs as rows, through the decoders of jobs or a regular expression.
 
 use regex::Regex;
-use streamgauge_engine::declaration::{Format, LineFormat};
-use streamgauge_engine::decode::{DecodeError, Decoder, Projection, Schemas};
-use streamgauge_engine::plan::read_timestamp;
-use streamgauge_engine::value::write_json_string;
+use streamgauge_common::value::write_json_string;
+use streamgauge_formats::decode::{DecodeError, Decoder, Projection, Schemas};
+use streamgauge_logical_plan::declaration::{Format, LineFormat};
+use streamgauge_physical_plan::plan::read_timestamp;
 
 use super::entries::{begins_with_time, each_entry, has_clock, leading_time};
 use super::json::Members;

@@ -14,7 +14,7 @@ use std::fs::File;
 
 use clap::ValueEnum;
 use encoding_rs::{Encoding, UTF_8};
-use streamgauge_engine::adhoc::Detection;
+use streamgauge_batch::adhoc::Detection;
 use streamgauge_ingest::{Container, detect_archive, detect_container, text};
 
 use crate::error::{Error, Place};

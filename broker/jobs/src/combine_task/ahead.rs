@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::flow::split_source;
+use streamgauge_physical_plan::events::split_source;
 use tokio::time::Instant;
 
 use super::read_ahead::{Origin, PreAggregateOptions, Split, Splits, bytes_of, more_from};

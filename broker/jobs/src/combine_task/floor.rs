@@ -1,6 +1,6 @@
 //! Raises the floor of a job whose results late records revise.
 
-use streamgauge_engine::version::{Begin, Position, Version};
+use streamgauge_catalog::version::{Begin, Position, Version};
 
 use super::Running;
 

@@ -1,13 +1,13 @@
 //! Scans the event times of the records that were stored when the job began. The aggregator's
-//! `combine/history.rs` says when and why.
+//! `stream/combine/history.rs` says when and why.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_engine::combine::time_scan::TimeScan;
-use streamgauge_engine::declaration::Limits;
+use streamgauge_logical_plan::declaration::Limits;
+use streamgauge_stream::combine::time_scan::TimeScan;
 
 use super::{QUIET_TICK_MS, Running};
 use crate::error::JobError;

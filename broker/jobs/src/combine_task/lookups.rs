@@ -1,5 +1,6 @@
 //! Feeds the broadcast joins of a combiner: restores its tables, and looks ahead at the ends of
-//! busy streams. The aggregator's `combine/broadcast` says why the results are those of merge.
+//! busy streams. The aggregator's `stream/combine/broadcast` says why the results are those of
+//! merge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use streamgauge_engine::combine::CombineError;
-use streamgauge_engine::combine::broadcast::{TableLoader, TableSummary, Tables};
-use streamgauge_engine::version::Gate;
+use streamgauge_catalog::version::Gate;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
+use streamgauge_stream::combine::CombineError;
+use streamgauge_stream::combine::broadcast::{TableLoader, TableSummary, Tables};
 
 use super::Running;
 use crate::error::JobError;

@@ -1,9 +1,9 @@
 //! Passes lost groups from upstream jobs to the combiner, and from there to downstream jobs.
 
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::CHAIN_JOBS_MAX;
-use streamgauge_engine::health::has_conditional_values;
-use streamgauge_engine::plan::Plan;
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::CHAIN_JOBS_MAX;
+use streamgauge_diagnostics::has_conditional_values;
+use streamgauge_physical_plan::plan::Plan;
 
 use super::Running;
 use crate::partitions::cluster::JobCluster;

@@ -24,15 +24,15 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesOrdered, StreamExt};
-use streamgauge_engine::combine::due::Due;
-use streamgauge_engine::combine::{CombineError, Combiner, CombinerConfig};
-use streamgauge_engine::emission::Emission;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Gate, Scope};
+use streamgauge_aggregates::emission::Emission;
+use streamgauge_catalog::version::{Gate, Scope};
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::{clock, logging};
 use streamgauge_protocol::batch::pieces::WHOLE_BYTES_MAX;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
+use streamgauge_stream::combine::due::Due;
+use streamgauge_stream::combine::{CombineError, Combiner, CombinerConfig};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -76,7 +76,7 @@ pub struct CombineTask {
     /// Nothing is read or passed on while the watermark is above this; see [`Gate`].
     pub watermark_max: watch::Receiver<i64>,
     pub start: Arc<StartMark>,
-    /// The logs of all source topics, by [`streamgauge_engine::flow::source_id`].
+    /// The logs of all source topics, by [`streamgauge_physical_plan::events::source_id`].
     pub sources: BTreeMap<i32, Arc<dyn JobLog>>,
     pub readers: Readers,
     /// The logs of the first stage, by internal partition.

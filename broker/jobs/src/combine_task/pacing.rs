@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::version::{Gate, HandoverPhase};
+use streamgauge_catalog::version::{Gate, HandoverPhase};
+use streamgauge_stream::combine::Combiner;
 use tokio::sync::Notify;
 
 use super::{CombineTask, QUIET_TICK_MS, Running, WAIT_MS_MAX};

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::flow::split_source;
+use streamgauge_physical_plan::events::split_source;
 use streamgauge_process::clock;
+use streamgauge_stream::combine::Combiner;
 
 use super::{CombineTask, Running};
 use crate::merge::merge_links::MergeState;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use streamgauge_aggregates::watermark::least_active;
 use streamgauge_cluster::cluster::vanished::STUCK_MS_MAX;
-use streamgauge_engine::watermark::least_active;
 
 use super::Running;
 use crate::offset_stats::Sent;

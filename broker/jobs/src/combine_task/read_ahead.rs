@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::future::{self, BoxFuture, FutureExt};
-use streamgauge_engine::combine::ahead::{PreAggregateAhead, PreAggregatorAhead};
-use streamgauge_engine::combine::{CombineError, Combiner};
-use streamgauge_engine::flow::split_source;
+use streamgauge_physical_plan::events::split_source;
 use streamgauge_protocol::batch::BatchIter;
+use streamgauge_stream::combine::fold::ahead::{PreAggregateAhead, PreAggregatorAhead};
+use streamgauge_stream::combine::{CombineError, Combiner};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 

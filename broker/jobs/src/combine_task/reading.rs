@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_engine::combine::{Added, CombineError, Combiner};
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::version::HandoverPhase;
+use streamgauge_catalog::version::HandoverPhase;
+use streamgauge_physical_plan::events::split_source;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
 use streamgauge_protocol::memory::{BUDGET, Shortage};
+use streamgauge_stream::combine::{Added, CombineError, Combiner};
 use tokio::time::Instant;
 
 use super::{Running, combine_error};

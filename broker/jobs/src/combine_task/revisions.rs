@@ -1,9 +1,9 @@
 //! Finds the sources whose revisions the job takes as new rows, so that the combiner marks them.
 
-use streamgauge_engine::changelog::lag_of_appended_revisions;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::flow::split_source;
+use streamgauge_catalog::changelog::lag_of_appended_revisions;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_stream::combine::Combiner;
 
 use super::CombineTask;
 

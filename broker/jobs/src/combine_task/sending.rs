@@ -1,7 +1,7 @@
 //! Appends the combiner's partials to the internal partitions.
 
 use futures_util::StreamExt;
-use streamgauge_engine::partial::PartialBatch;
+use streamgauge_aggregates::partial::PartialBatch;
 
 use super::Running;
 use crate::error::JobError;

@@ -4,7 +4,7 @@
 //! has unread records, so no later window ends. No other partition is read meanwhile: its windows
 //! would stay open, and could fill the state until merge takes nothing more.
 
-use streamgauge_engine::flow::split_source;
+use streamgauge_physical_plan::events::split_source;
 use tokio::time::Instant;
 
 use super::Running;

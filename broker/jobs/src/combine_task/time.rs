@@ -1,8 +1,8 @@
 //! Moves the combiner's watermark without records: by the clock, and at the end of a version.
 
-use streamgauge_engine::combine::CombineError;
-use streamgauge_engine::combine::due::Due;
-use streamgauge_engine::watermark::least_active;
+use streamgauge_aggregates::watermark::least_active;
+use streamgauge_stream::combine::CombineError;
+use streamgauge_stream::combine::due::Due;
 
 use super::{Running, combine_error};
 use crate::error::JobError;

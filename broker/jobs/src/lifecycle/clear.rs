@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_engine::row_id::{REPLACES_HEADER, has_row_id};
+use streamgauge_physical_plan::row_id::{REPLACES_HEADER, has_row_id};
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header, Pieces, RecordRef};
 use streamgauge_protocol::compression::Compression;
 

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use streamgauge_engine::declaration::DECLARATION_BYTES_MAX;
+use streamgauge_logical_plan::declaration::DECLARATION_BYTES_MAX;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::check::check_rules_among;
+use streamgauge_catalog::cycle::check_cycles_among;
+use streamgauge_catalog::documents::Documents;
+use streamgauge_common::diagnostic::{Diagnostic, did_you_mean};
+use streamgauge_common::message::{Message, Severity};
 use streamgauge_config::{AGGREGATION, ConfigMap, TOPIC_DEFINITIONS, topic_definition};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::check::check_rules_among;
-use streamgauge_engine::cycle::check_cycles_among;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::declaration::{Dashboard, Declaration, Documents, PlainTopic};
-use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
-use streamgauge_engine::message::{Message, Severity};
+use streamgauge_logical_plan::declaration::{Dashboard, Declaration, PlainTopic, StoredJob};
 
 use super::declaration_files::{Depth, files_of, identity, is_script, read_text};
 
@@ -291,6 +291,7 @@ pub fn scripts_in_directories(paths: &[PathBuf]) -> Vec<(String, String)> {
 
 #[cfg(test)]
 mod tests {
+    use streamgauge_catalog::documents::parse_declarations;
     use streamgauge_ingest::text::of_file as text_of;
 
     use super::*;
@@ -396,7 +397,7 @@ mod tests {
 
     #[test]
     fn only_what_differs_is_changed() {
-        let declaration = Declaration::parse_all(TEXT, "f").unwrap().remove(0);
+        let declaration = parse_declarations(TEXT, "f").unwrap().remove(0);
         let mut in_force = configs_of(&declaration);
         in_force.insert("segment.ms".to_owned(), "9".to_owned());
         assert!(differing(configs_of(&declaration), &in_force).is_empty());

@@ -1,9 +1,9 @@
 //! Finds the new topics that the patterns of a job match. The controller adds them to the job's
 //! bindings, and the supervisor then restarts the job with its state.
 
-use streamgauge_engine::binding::{discover, has_patterns, unmatched_pattern, unread_topics};
-use streamgauge_engine::catalogue::Definition;
-use streamgauge_engine::version::{Step, Version};
+use streamgauge_catalog::binding::{discover, has_patterns, unmatched_pattern, unread_topics};
+use streamgauge_catalog::catalogue::Definition;
+use streamgauge_catalog::version::{Step, Version};
 
 use super::prepare::present_and_next;
 use crate::partitions::cluster::{DerivedTopic, JobCluster};

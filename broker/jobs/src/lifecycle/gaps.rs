@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use streamgauge_aggregates::incomplete::{Incomplete, Loss};
+use streamgauge_catalog::version::{Begin, HandoverPhase, Position};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
-use streamgauge_engine::incomplete::{Incomplete, Loss};
-use streamgauge_engine::version::{Begin, HandoverPhase, Position};
 use streamgauge_process::logging;
 use tokio::time::{Instant, sleep};
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::flow::{source_id, split_source};
-use streamgauge_engine::version::{
+use streamgauge_aggregates::watermark::{UNORDERED, WATERMARK_MIN};
+use streamgauge_aggregates::window::WindowAssigner;
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::version::{
     Begin, Cut, Gate, HandoverPhase, Offsets, Position, Scope, Standing, Step, cut, flow_reach_ms,
 };
-use streamgauge_engine::watermark::{UNORDERED, WATERMARK_MIN};
-use streamgauge_engine::window::WindowAssigner;
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_physical_plan::events::{source_id, split_source};
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::sync::watch;
 use tokio::time::Instant;

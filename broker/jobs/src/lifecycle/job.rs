@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use streamgauge_engine::flow::source_id;
-use streamgauge_engine::in_place::is_changed;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Clearing, Gate, HandoverPhase};
+use streamgauge_catalog::in_place::is_changed;
+use streamgauge_catalog::parallelism::{pending_parallelism, unused_parallelism};
+use streamgauge_catalog::version::{Clearing, Gate, HandoverPhase};
+use streamgauge_physical_plan::events::source_id;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::logging;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -209,9 +210,9 @@ async fn start(
     let unused = || {
         let widest = spec.inputs.iter().map(|it| it.topic.partitions).max();
         let widest = widest.min(cluster.cores().map(|it| it.max(2)).or(widest));
-        plan.unused_parallelism(text, targets, widest, partitions)
+        unused_parallelism(plan, text, targets, widest, partitions)
     };
-    let pending = plan.pending_parallelism(text, targets, partitions);
+    let pending = pending_parallelism(plan, text, targets, partitions);
     status.set_pending_parallelism(pending.or_else(unused));
     let result_schema = register_results(&*config.registry, plan, status).await;
     let topic_ids = spec.input_ids();

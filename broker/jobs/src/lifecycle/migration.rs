@@ -1,7 +1,7 @@
 //! Finds out whether a job can leave the legacy planner now; see [`Migration`].
 
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::Migration;
+use streamgauge_catalog::version::Migration;
+use streamgauge_physical_plan::plan::Plan;
 
 use super::replan::READ_TIME_MAX;
 use crate::partitions::cluster::JobCluster;

@@ -4,20 +4,19 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use streamgauge_cluster::cluster::job_versions::producer_ids;
-use streamgauge_cluster::controller::features::Feature;
-use streamgauge_engine::binding::{appended_table, rebind};
-use streamgauge_engine::catalogue;
-use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::check::{
+use streamgauge_catalog::binding::{appended_table, rebind};
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::changelog::Changelog;
+use streamgauge_catalog::check::{
     CompileFailure, SourceTopic, compile_over, compile_skipping_rules, parts_for_new_version,
 };
-use streamgauge_engine::declaration::Limits;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, HandoverPhase, Migration, Version};
-use streamgauge_replica::topics::METRICS_TOPIC;
-use streamgauge_replica::topics::{aggregation_topic, staging_topic};
+use streamgauge_catalog::parallelism::laid_out;
+use streamgauge_catalog::version::{Begin, HandoverPhase, Migration, Version};
+use streamgauge_cluster::cluster::job_versions::producer_ids;
+use streamgauge_cluster::controller::features::Feature;
+use streamgauge_logical_plan::declaration::{Limits, StoredJob};
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_replica::topics::{METRICS_TOPIC, aggregation_topic, staging_topic};
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster, NewJobTopic, TopicInfo};
 use crate::spec::{InputSpec, JobSpec, TimeSpec};
@@ -87,7 +86,7 @@ impl Compiled {
                 Err(reason) => Some(Err(reason)),
             };
         }
-        match Plan::clone(plan).laid_out(text) {
+        match laid_out(Plan::clone(plan), text) {
             Ok(laid_out) => *plan = Arc::new(laid_out),
             // A job that has not begun gets another layout.
             Err(reason) => compiled.misfit = Some(reason),

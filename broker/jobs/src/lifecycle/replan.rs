@@ -9,10 +9,10 @@
 
 use std::time::Duration;
 
-use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::declaration::Start;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Begin, Position, Revisions, Step, Version};
+use streamgauge_catalog::changelog::Changelog;
+use streamgauge_catalog::version::{Begin, Position, Revisions, Step, Version};
+use streamgauge_logical_plan::declaration::Start;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 
 use crate::partitions::cluster::{DerivedTopic, JobCluster};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
+use streamgauge_catalog::version::Offsets;
 use streamgauge_cluster::cluster::job_start::UNKNOWN_END;
-use streamgauge_engine::version::Offsets;
 use streamgauge_process::logging;
 use tokio::time::Instant;
 

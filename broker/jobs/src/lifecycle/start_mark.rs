@@ -4,21 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use streamgauge_engine::alert::Rules;
-use streamgauge_engine::catalogue;
-use streamgauge_engine::change::{Change, check_change};
-use streamgauge_engine::declaration::Start;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::in_place::is_changed;
-use streamgauge_engine::levels::Levels;
-use streamgauge_engine::plan::{EventTime, Plan};
-use streamgauge_engine::version::{Begin, Offsets, Position, flow_reach_ms};
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::change::{Change, check_change};
+use streamgauge_catalog::in_place::is_changed;
+use streamgauge_catalog::version::{Begin, Offsets, Position, flow_reach_ms};
+use streamgauge_common::levels::Levels;
+use streamgauge_logical_plan::declaration::Start;
+use streamgauge_physical_plan::alert::Rules;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::{EventTime, Plan};
 
 use super::whole_windows::replaced;
 use crate::error::JobError;
 use crate::partitions::log::JobLog;
-use crate::spec::JobContext;
-use crate::spec::{JobSpec, begin_anew};
+use crate::spec::{JobContext, JobSpec, begin_anew};
 use crate::state::internal::{JoinedStart, StartMark};
 use crate::state::scan::{Found, scan};
 

@@ -19,9 +19,9 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use streamgauge_catalog::version::{Begin, Position};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
-use streamgauge_engine::plan::{RECOMPUTED_HEADER, StoredKey};
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_physical_plan::plan::{RECOMPUTED_HEADER, StoredKey};
 use streamgauge_protocol::batch::{BatchBuilder, Header, RecordRef};
 use streamgauge_protocol::compression::Compression;
 

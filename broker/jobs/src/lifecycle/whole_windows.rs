@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use streamgauge_engine::catalogue;
-use streamgauge_engine::combine::time_scan::{ScanSplit, TimeScan};
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::version::{Begin, Position, Version};
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::version::{Begin, Position, Version};
+use streamgauge_physical_plan::events::split_source;
 use streamgauge_replica::topics::aggregation_topic;
+use streamgauge_stream::combine::time_scan::{ScanSplit, TimeScan};
 
 use super::clear::{result_log, visit_records};
 use crate::error::JobError;

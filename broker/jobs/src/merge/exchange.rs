@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use streamgauge_engine::merge::ExchangeBatch;
+use streamgauge_stream::merge::ExchangeBatch;
 
 use crate::error::JobError;
 use crate::partitions::log::{JobLog, LogError};

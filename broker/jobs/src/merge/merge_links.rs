@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::SourceRange;
-use streamgauge_engine::combine::broadcast::TableSummary;
-use streamgauge_engine::merge::MergerConfig;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::window::Window;
+use streamgauge_aggregates::window::Window;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_replica::shard::derived_times::DerivedTimes;
+use streamgauge_stream::combine::SourceRange;
+use streamgauge_stream::combine::broadcast::TableSummary;
+use streamgauge_stream::merge::MergerConfig;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::exchange::ExchangeLogs;

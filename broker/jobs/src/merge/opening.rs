@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::layout::Layout;
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::layout::Layout;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::logging;
 use tokio::sync::Notify;
 use tokio::time::Instant;

@@ -30,13 +30,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
+use streamgauge_aggregates::partial::SourceRecord;
 use streamgauge_cluster::cluster::job_versions::OUTPUT_KINDS;
-use streamgauge_engine::decode::Row;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::merge::{ExchangeBatch, LateRecord, Merger, Outputs};
-use streamgauge_engine::partial::SourceRecord;
+use streamgauge_formats::decode::Row;
+use streamgauge_physical_plan::events::split_source;
 use streamgauge_protocol::batch::{BatchBuilder, BatchIter, Header};
 use streamgauge_protocol::compression::Compression;
+use streamgauge_stream::merge::{ExchangeBatch, LateRecord, Merger, Outputs};
 use tokio::time::Instant;
 
 use super::exchange::{Exchange, ExchangeLogs};
@@ -616,7 +616,7 @@ fn text_header<'a>(key: &'a str, text: &'a str) -> Header<'a> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::merge::ResultRecord;
+    use streamgauge_stream::merge::ResultRecord;
 
     use super::*;
     use crate::test_util::memory::{MemoryCluster, MemoryLog};

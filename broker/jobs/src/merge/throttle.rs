@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use streamgauge_engine::layout::Layout;
+use streamgauge_physical_plan::layout::Layout;
 use tokio::sync::watch;
 
 use super::merge_links::{MergeHandle, MergeLinks};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_replica::shard::derived_times::{DerivedTime, DerivedTimes};
 
 use super::opening::targets;

@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::broadcast::TableSummary;
-use streamgauge_engine::combine::offset_counts::{OffsetCounts, SourceCounts};
-use streamgauge_engine::combine::{BadRecord, SourceRange};
-use streamgauge_engine::incomplete::{Incomplete, Loss};
-use streamgauge_engine::merge::{Dropped, Outputs};
-use streamgauge_engine::partial::SourceRecord;
-use streamgauge_engine::plan::Plan;
+use streamgauge_aggregates::incomplete::{Incomplete, Loss};
+use streamgauge_aggregates::partial::SourceRecord;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_stream::combine::broadcast::TableSummary;
+use streamgauge_stream::combine::offset_counts::{OffsetCounts, SourceCounts};
+use streamgauge_stream::combine::{BadRecord, SourceRange};
+use streamgauge_stream::merge::{Dropped, Outputs};
 
 use super::{Losses, RecentCounts, count_reason};
 
@@ -348,7 +348,7 @@ pub(super) fn distance(from: i64, to: i64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::watermark::SourceWatermark;
+    use streamgauge_aggregates::watermark::SourceWatermark;
 
     use super::*;
 

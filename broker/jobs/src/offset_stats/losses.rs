@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::incomplete::Incomplete;
-use streamgauge_engine::loss_meter::LossMeter;
+use streamgauge_aggregates::incomplete::Incomplete;
+use streamgauge_stream::loss_meter::LossMeter;
 
 use super::reasons::Reasons;
 
@@ -19,9 +19,9 @@ const INTERVAL_MS: i64 = 300_000;
 #[serde(default)]
 pub struct Losses {
     pub(super) windows: Incomplete,
-    /// See [`streamgauge_engine::merge::Dropped`].
+    /// See [`streamgauge_stream::merge::Dropped`].
     pub(super) dropped: u64,
-    /// See [`streamgauge_engine::merge::Dropped::session_ms`].
+    /// See [`streamgauge_stream::merge::Dropped::session_ms`].
     pub(super) session_ms: i64,
     /// The event time before which the job has no records.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::{BAD_REASONS_MAX, BadRecord};
+use streamgauge_stream::combine::{BAD_REASONS_MAX, BadRecord};
 
 pub(crate) type Reasons = BTreeMap<String, UnreadableRecords>;
 

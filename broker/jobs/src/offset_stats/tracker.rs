@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use streamgauge_aggregates::incomplete::{Incomplete, Overlap};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps, MissedInput};
-use streamgauge_engine::combine::offset_counts::{Cause, Disorder, Missed};
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::health::{Warning, WarningKind};
-use streamgauge_engine::incomplete::{Incomplete, Overlap};
+use streamgauge_diagnostics::{Warning, WarningKind};
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_stream::combine::offset_counts::{Cause, Disorder, Missed};
 use uuid::Uuid;
 
 use super::ledger::{Entry, Ledger, distance};
@@ -109,7 +109,7 @@ impl OffsetTracker {
         all
     }
 
-    /// See [`streamgauge_engine::merge::Dropped::session_ms`].
+    /// See [`streamgauge_stream::merge::Dropped::session_ms`].
     pub(crate) fn session_ms(&self) -> i64 {
         self.losses
             .values()
@@ -118,7 +118,7 @@ impl OffsetTracker {
             .unwrap_or(0)
     }
 
-    /// See [`streamgauge_engine::merge::Dropped`].
+    /// See [`streamgauge_stream::merge::Dropped`].
     pub fn dropped(&self) -> u64 {
         self.losses.values().map(|it| it.dropped).sum()
     }

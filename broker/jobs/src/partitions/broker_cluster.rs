@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use streamgauge_catalog::version::{Step, Version, Versions};
 use streamgauge_cluster::cluster::append_times::has_append_times;
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, vanished};
@@ -20,8 +21,7 @@ use streamgauge_config::{
     AGGREGATION_PAUSED_REASON, AGGREGATION_STATE_BYTES_MAX, ALL_AGGREGATIONS_PAUSED, BrokerLayers,
     TopicConfig, dynamic_long,
 };
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Step, Version, Versions};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::logging;
 use streamgauge_protocol::compression::Compression;
 use streamgauge_protocol::error::ErrorCode;

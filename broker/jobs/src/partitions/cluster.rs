@@ -9,14 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use streamgauge_catalog::version::{Step, Version, Versions};
 use streamgauge_cluster::controller::features::Feature;
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::merge::MergerConfig;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::{Step, Version, Versions};
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::compression::Compression;
 use streamgauge_replica::topics::aggregation_topic;
+use streamgauge_stream::merge::MergerConfig;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use uuid::Uuid;
 

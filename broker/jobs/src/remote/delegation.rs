@@ -1,5 +1,5 @@
 //! Lets the leaders of busy source partitions fold their records, so that the job leader gets rows
-//! instead. The aggregator's `combine/pre_aggregate.rs` says why the results are the same.
+//! instead. The aggregator's `stream/combine/pre_aggregate.rs` says why the results are the same.
 //!
 //! Each broker has one request at a time, for all partitions that it leads. The job leader reads
 //! whatever is in no request: its own partitions, those with little traffic, and all after a
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use streamgauge_engine::combine::pre_aggregate::{PreAggregate, PreAggregateStart};
-use streamgauge_engine::combine::{CombineError, Combiner};
-use streamgauge_engine::emission::Emission;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::window::WindowAssigner;
+use streamgauge_aggregates::emission::Emission;
+use streamgauge_aggregates::window::WindowAssigner;
+use streamgauge_physical_plan::events::split_source;
 use streamgauge_process::logging;
+use streamgauge_stream::combine::pre_aggregate::{PreAggregate, PreAggregateStart};
+use streamgauge_stream::combine::{CombineError, Combiner};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -23,8 +23,7 @@ use super::worker::fold::{FoldRequest, Hold};
 use super::worker::{self, Request};
 use crate::partitions::log::JobLog;
 use crate::source::source_time::SourceTimes;
-use crate::spec::RESULT_INTERVAL_MS;
-use crate::spec::{JobContext, JobSpec, TimeSpec};
+use crate::spec::{JobContext, JobSpec, RESULT_INTERVAL_MS, TimeSpec};
 
 /// The time over which traffic is measured, and after which leaders are looked up again.
 const PERIOD: Duration = Duration::from_secs(1);

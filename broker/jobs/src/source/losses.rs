@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::combine::offset_counts::Cause;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::Bounds;
+use streamgauge_catalog::changelog::Changelog;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_catalog::version::Bounds;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_stream::combine::Combiner;
+use streamgauge_stream::combine::offset_counts::Cause;
 use tokio::sync::watch;
 use uuid::Uuid;
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use streamgauge_engine::combine::Combiner;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_replica::shard::mirror::{Reached, SourceEnd};
+use streamgauge_stream::combine::Combiner;
 use tokio::time::{Instant, sleep_until};
 
 use crate::partitions::cluster::JobCluster;

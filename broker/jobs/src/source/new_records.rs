@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
-use streamgauge_engine::check::{SourceTopic, compile_skipping_rules};
-use streamgauge_engine::combine::time_scan::TimeScan;
-use streamgauge_engine::flow::source_id;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::Offsets;
+use streamgauge_catalog::check::{SourceTopic, compile_skipping_rules};
+use streamgauge_catalog::version::Offsets;
+use streamgauge_physical_plan::events::source_id;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::clock;
+use streamgauge_stream::combine::time_scan::TimeScan;
 
 use super::scan_splits::read_split;
 use super::schemas::{self, SchemaRegistry};

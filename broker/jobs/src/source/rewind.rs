@@ -14,9 +14,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::combine::SourceRange;
-use streamgauge_engine::flow::split_source;
+use streamgauge_physical_plan::events::split_source;
 use streamgauge_protocol::batch::BatchIter;
+use streamgauge_stream::combine::SourceRange;
 
 use crate::error::JobError;
 use crate::partitions::cluster::JobCluster;
@@ -94,7 +94,7 @@ impl Progress {
 pub(crate) struct SourcePartition<'a> {
     pub(crate) topic: &'a str,
     pub(crate) topic_id: uuid::Uuid,
-    /// See [`streamgauge_engine::flow::source_id`].
+    /// See [`streamgauge_physical_plan::events::source_id`].
     pub(crate) source: i32,
     pub(crate) log: Arc<dyn JobLog>,
     pub(crate) progress: Progress,

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_engine::combine::time_scan::ScanSplit;
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
 use streamgauge_protocol::batch::pieces::Pieces;
 use streamgauge_protocol::memory::{BUDGET, Shortage};
+use streamgauge_stream::combine::time_scan::ScanSplit;
 
 use crate::error::JobError;
 

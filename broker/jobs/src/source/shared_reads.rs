@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use streamgauge_engine::declaration::Format;
-use streamgauge_engine::decode::columns::{ColumnDecoder, Columns, Wanted};
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
+use streamgauge_formats::decode::columns::{ColumnDecoder, Columns, Wanted};
+use streamgauge_logical_plan::declaration::Format;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
 use tokio::sync::{Notify, OnceCell};
 use uuid::Uuid;
 
@@ -662,7 +662,7 @@ impl Kept {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::compile;
+    use streamgauge_catalog::check::compile;
     use streamgauge_protocol::batch::BatchBuilder;
 
     use super::*;

@@ -17,12 +17,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use streamgauge_engine::combine::{CombineError, Combiner};
-use streamgauge_engine::flow::{source_id, split_source};
-use streamgauge_engine::plan::Finality;
-use streamgauge_engine::watermark::UNORDERED;
+use streamgauge_aggregates::watermark::UNORDERED;
+use streamgauge_physical_plan::events::{source_id, split_source};
+use streamgauge_physical_plan::plan::Finality;
 use streamgauge_replica::shard::derived_times::DerivedTime;
 use streamgauge_replica::shard::event::TimeBound;
+use streamgauge_stream::combine::{CombineError, Combiner};
 
 use crate::partitions::log::{JobLog, LogError};
 
@@ -527,8 +527,8 @@ impl PartitionTime {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::compile;
-    use streamgauge_engine::combine::CombinerConfig;
+    use streamgauge_catalog::check::compile;
+    use streamgauge_stream::combine::CombinerConfig;
 
     use super::*;
     use crate::test_util::memory::MemoryLog;

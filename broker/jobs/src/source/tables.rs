@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use streamgauge_engine::combine::broadcast::{Fallback, TableLoader, Tables};
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
+use streamgauge_stream::combine::broadcast::{Fallback, TableLoader, Tables};
 
 use super::schemas::{self, SchemaRegistry};
 use crate::partitions::cluster::{JobCluster, TopicInfo};

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_engine::runs::{RUN_CHUNK_BYTES, RunId};
-use streamgauge_engine::snapshot::SnapshotChunk;
+use streamgauge_stream::merge::snapshot::SnapshotChunk;
+use streamgauge_stream::state::sst::{RUN_CHUNK_BYTES, RunId};
 
 use super::internal::{CheckpointMeta, chunk_batch};
 use super::run_reader::RunReader;

@@ -41,21 +41,21 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::check::{CompileFailure, SourceTopic, compile_skipping_rules};
-use streamgauge_engine::combine::offset_counts::OffsetCounts;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::levels::{Format, LevelError, Levels};
-use streamgauge_engine::merge::is_exchange_record;
-use streamgauge_engine::migrate::upstream_jobs;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::runs::{RunChunk, RunId};
-use streamgauge_engine::snapshot::SnapshotChunk;
-use streamgauge_engine::version::{Offsets, Scope};
+use streamgauge_catalog::check::{CompileFailure, SourceTopic, compile_skipping_rules};
+use streamgauge_catalog::version::{Offsets, Scope};
+use streamgauge_common::levels::{Format, LevelError, Levels};
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_logical_plan::migrate::upstream_jobs;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::batch::{
     BATCH_HEADER_BYTES, BatchBuilder, BatchError, BatchHeader, BatchRecords, Header, RecordError,
 };
 use streamgauge_protocol::varint;
+use streamgauge_stream::combine::offset_counts::OffsetCounts;
+use streamgauge_stream::merge::is_exchange_record;
+use streamgauge_stream::merge::snapshot::SnapshotChunk;
+use streamgauge_stream::state::sst::{RunChunk, RunId};
 use uuid::Uuid;
 
 use crate::error::JobError;
@@ -218,7 +218,7 @@ impl StartMark {
     }
 }
 
-/// The beginning of an epoch of a version; see [`streamgauge_engine::version`].
+/// The beginning of an epoch of a version; see [`streamgauge_catalog::version`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
     pub epoch: u64,
@@ -230,7 +230,7 @@ pub struct Fence {
     /// True if the results of this epoch belong into the version's staging topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_staging: bool,
-    /// Set once the version has been [changed in place](streamgauge_engine::in_place): the
+    /// Set once the version has been [changed in place](streamgauge_catalog::in_place): the
     /// declaration of the batches from here on. Until then, it is that of the start mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declaration: Option<StoredJob>,

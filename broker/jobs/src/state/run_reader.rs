@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_engine::runs::{RunError, RunId, RunSource};
+use streamgauge_stream::state::sst::{RunError, RunId, RunSource};
 use tokio::time::Instant;
 
 use super::internal::{ChunkAt, Head, RUN_VALUE_AT_MAX, RunPlace, read_head};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use streamgauge_engine::runs::{Compaction, RunChunk, RunError, RunId};
 use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchIter;
+use streamgauge_stream::state::sst::{Compaction, RunChunk, RunError, RunId};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_engine::levels::LevelError;
+use streamgauge_common::levels::LevelError;
 use streamgauge_process::blocking;
 use streamgauge_protocol::batch::BatchIter;
 
@@ -308,10 +308,10 @@ impl Collector {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::levels::Levels;
-    use streamgauge_engine::runs::{RunChunk, RunId};
-    use streamgauge_engine::snapshot::SnapshotChunk;
+    use streamgauge_common::levels::Levels;
     use streamgauge_protocol::batch::BatchBuilder;
+    use streamgauge_stream::merge::snapshot::SnapshotChunk;
+    use streamgauge_stream::state::sst::{RunChunk, RunId};
 
     use super::*;
     use crate::state::internal::{RunPlace, chunk_batch, read_run_chunk, run_chunk_batch};

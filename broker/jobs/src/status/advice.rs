@@ -1,9 +1,9 @@
 //! What an operator should know or do about a job, from its status.
 
 use streamgauge_config::AGGREGATION_MEMORY_BYTES_MAX;
-use streamgauge_engine::combine::broadcast::Fallback;
-use streamgauge_engine::health::count_text;
-use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_diagnostics::count_text;
+use streamgauge_physical_plan::plan::{EventTime, Plan};
+use streamgauge_stream::combine::broadcast::Fallback;
 
 use super::limits::on_limits;
 use super::{JobState, JobStatus, SourceStatus};
@@ -27,7 +27,7 @@ pub fn advice(job: &JobStatus) -> Vec<String> {
 /// The advice on records that are in no result, in the terms of the job's declaration.
 pub fn on_lost_records(job: &JobStatus, plan: &Plan) -> Vec<String> {
     let mut advice = Vec::from_iter(job.on_late_records(plan));
-    let future = streamgauge_engine::health::on_future_record;
+    let future = streamgauge_diagnostics::on_future_record;
     advice.extend(future(plan, &job.disorder, job.reported_at_ms));
     let has_late = job.merges.values().any(|merge| merge.late > 0) && plan.rules.is_none();
     let has_unreadable = !job.unreadable.is_empty() && job.blindness.is_none();
@@ -112,7 +112,7 @@ pub(super) fn on_skipped_windows(first_whole_ms: i64) -> String {
     format!(
         "The reset has not recomputed the windows before {}, because they may have had deleted or \
          skipped records. To compute them from the remaining ones, reset with --force.",
-        streamgauge_engine::plan::timestamp_text(first_whole_ms)
+        streamgauge_physical_plan::plan::timestamp_text(first_whole_ms)
     )
 }
 
@@ -185,7 +185,7 @@ pub(super) fn on_dropped(count: u64, plan: &Plan) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::compile;
+    use streamgauge_catalog::check::compile;
 
     use super::*;
     use crate::status::UnreadableRecords;

@@ -3,8 +3,8 @@
 //! Late results alone prove nothing, since a reset of the source's job writes old windows again.
 //! A replay runs through event time faster than the clock; current results keep pace with it.
 
-use streamgauge_engine::blindness::Cause;
-use streamgauge_engine::plan::Plan;
+use streamgauge_common::blindness::Cause;
+use streamgauge_physical_plan::plan::Plan;
 
 use super::Blindness;
 

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::alert::Coverage;
-use streamgauge_engine::blindness::{Cause, NAMED_GROUPS_MAX, Streak};
-use streamgauge_engine::combine::{BlindGroup, CombinerCounters};
-use streamgauge_engine::health::{InputHealth, Warning, WarningKind, count_text};
-use streamgauge_engine::plan::Plan;
+use streamgauge_common::blindness::{Cause, NAMED_GROUPS_MAX, Streak};
+use streamgauge_diagnostics::{InputHealth, Warning, WarningKind, count_text};
+use streamgauge_physical_plan::alert::Coverage;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_stream::combine::{BlindGroup, CombinerCounters};
 
 use super::{Blindness, JobStatus};
 

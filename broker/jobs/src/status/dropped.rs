@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::health::{InputHealth, Progress, Recent};
-use streamgauge_engine::merge::RESULT_TOO_LARGE;
+use streamgauge_diagnostics::{InputHealth, Progress, Recent};
+use streamgauge_stream::merge::RESULT_TOO_LARGE;
 
 use super::{Blindness, MergeStatus};
 

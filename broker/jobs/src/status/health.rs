@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::blindness::Cause;
-use streamgauge_engine::combine::CombinerCounters;
-use streamgauge_engine::decode::DecodeError;
-use streamgauge_engine::health::{
-    self, Conditions, Fates, InputHealth, Progress, Recent, VanishedFields, Warning, WarningKind,
+use streamgauge_batch::remedy::{cause, remedy_for};
+use streamgauge_common::blindness::Cause;
+use streamgauge_diagnostics::{
+    Conditions, Fates, InputHealth, Progress, Recent, VanishedFields, Warning, WarningKind,
 };
-use streamgauge_engine::merge::RESULT_TOO_LARGE;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::remedy::{cause, remedy_for};
+use streamgauge_formats::decode::DecodeError;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::clock;
+use streamgauge_stream::combine::CombinerCounters;
+use streamgauge_stream::merge::RESULT_TOO_LARGE;
 
 use super::ahead::{self, Reading, WatermarkAhead};
 use super::blind_spots::BlindSpots;
@@ -281,19 +281,19 @@ impl Health {
         warnings.extend(self.vanished.warnings().map(|(warning, _)| warning));
         // Without positions the job does not run, and its counters may be of another declaration.
         if !status.sources.is_empty() {
-            warnings.extend(health::of_counts(plan, &status.counts()));
-            let mut failures = streamgauge_engine::merge::Failures::default();
-            let mut faults = streamgauge_engine::merge::ChangeFaults::default();
+            warnings.extend(streamgauge_diagnostics::of_counts(plan, &status.counts()));
+            let mut failures = streamgauge_stream::merge::Failures::default();
+            let mut faults = streamgauge_stream::merge::ChangeFaults::default();
             for merge in status.merges.values() {
                 failures.add(&merge.progress.failures);
                 faults.add(merge.progress.change_faults);
             }
-            warnings.extend(health::of_failures(&failures));
-            warnings.extend(health::of_mixed_series(&failures));
-            warnings.extend(health::of_inaccuracies(&failures));
-            warnings.extend(health::of_change_faults(faults));
+            warnings.extend(streamgauge_diagnostics::of_failures(&failures));
+            warnings.extend(streamgauge_diagnostics::of_mixed_series(&failures));
+            warnings.extend(streamgauge_diagnostics::of_inaccuracies(&failures));
+            warnings.extend(streamgauge_diagnostics::of_change_faults(faults));
         }
-        warnings.extend(health::of_skipped_rules(plan));
+        warnings.extend(streamgauge_diagnostics::of_skipped_rules(plan));
         warnings.extend(self.blind_spots.warning());
         let since_error = self
             .rule_error_at
@@ -349,7 +349,7 @@ impl Health {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::compile;
+    use streamgauge_catalog::check::compile;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use streamgauge_config::{
     AGGREGATION_DISK_BYTES_MAX, AGGREGATION_MEMORY_BYTES_MAX, AGGREGATION_STATE_BYTES_MAX,
 };
-use streamgauge_engine::declaration::Limits;
-use streamgauge_engine::merge::operator::StateSize;
+use streamgauge_logical_plan::declaration::Limits;
+use streamgauge_stream::state::size::StateSize;
 
 use super::{JobStatus, MergeStatus};
 

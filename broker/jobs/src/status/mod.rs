@@ -24,22 +24,24 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use serde::{Deserialize, Serialize};
+use streamgauge_batch::remedy::{Evidence, is_missing_time};
 use streamgauge_cluster::controller::job_gaps::JobGaps;
-use streamgauge_engine::alert::Forecast;
-use streamgauge_engine::combine::CombinerCounters;
-use streamgauge_engine::combine::broadcast::Fallback;
-use streamgauge_engine::combine::offset_counts::Disorder;
-use streamgauge_engine::combine::partitioner::partition_for_key;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::health::{
+use streamgauge_diagnostics::{
     Conditions, Counts, InputHealth, SampledFields, Warning, WarningKind, failing_rules, of_records,
 };
-use streamgauge_engine::merge::{LateRecord, MergeObserved};
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::remedy::{Evidence, is_missing_time};
+use streamgauge_physical_plan::alert::Forecast;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_process::{clock, logging};
+use streamgauge_stream::combine::CombinerCounters;
+use streamgauge_stream::combine::broadcast::Fallback;
+use streamgauge_stream::combine::offset_counts::Disorder;
+use streamgauge_stream::combine::partitioner::partition_for_key;
+use streamgauge_stream::merge::{LateRecord, MergeObserved};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 
 use crate::clock::progress_ms;
+pub use crate::offset_stats::{Account, LateShare, RecordExample, UnreadableRecords};
 use crate::offset_stats::{Ledger, Losses, OffsetTracker, count_reason, missed_warning};
 use crate::partitions::log::Outage;
 pub(crate) use crate::status::advice::reset_advice;
@@ -50,12 +52,9 @@ use crate::status::limits::LimitStatus;
 use crate::status::progress::{MergeProgress, Progress, Sample, Tracker};
 use crate::status::reminder::{Reminder, Reminding};
 use crate::status::requests::{ForecastRequest, Inbox};
-use health::Health;
-use streamgauge_process::{clock, logging};
-
-pub use crate::offset_stats::{Account, LateShare, RecordExample, UnreadableRecords};
 pub use blind_spots::BlindRule;
 pub use health::Blindness;
+use health::Health;
 pub use limits::LimitUse;
 
 /// Whether a job runs.
@@ -367,7 +366,7 @@ impl JobStatus {
         let late: u64 = self.merges.values().map(|merge| merge.late).sum();
         // A merge task reports its ledger and its counters apart.
         let late = late.max(self.account.map_or(0, |account| account.late));
-        streamgauge_engine::health::on_late_records(plan, late, &self.disorder)
+        streamgauge_diagnostics::on_late_records(plan, late, &self.disorder)
     }
 
     /// The counters behind the warnings, over all partitions.

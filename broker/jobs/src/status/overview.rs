@@ -12,9 +12,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use streamgauge_catalog::check::source_topic;
 use streamgauge_cluster::cluster::ClusterRequest;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_engine::check::source_topic;
 use streamgauge_process::clock;
 
 use super::{JobState, JobStatus, JobSummary, StatusRegistry};
@@ -204,7 +204,7 @@ fn unreported(
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::version::Versions;
+    use streamgauge_catalog::version::Versions;
     use uuid::Uuid;
 
     use super::*;

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::health::Conditions;
-use streamgauge_engine::merge::{ChangeFaults, Failures, Merger};
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::flow_reach_ms;
+use streamgauge_catalog::version::flow_reach_ms;
+use streamgauge_diagnostics::Conditions;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_stream::merge::{ChangeFaults, Failures, Merger};
 
 use super::JobStatus;
 pub(crate) use super::lag::Cursor;
@@ -434,7 +434,7 @@ fn expected_delay_ms(plan: &Plan) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::compile;
+    use streamgauge_catalog::check::compile;
 
     use super::*;
     use crate::status::{MergeStatus, SourceStatus};

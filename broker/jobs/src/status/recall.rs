@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use streamgauge_batch::dry_run::DryRun;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_engine::dry_run::DryRun;
-use streamgauge_engine::health::{self, InputHealth, Warning, WarningKind};
-use streamgauge_engine::plan::Plan;
+use streamgauge_diagnostics::{InputHealth, Warning, WarningKind};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::{blocking, clock};
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
 
@@ -136,7 +136,8 @@ fn examine(
         health.update(&mut status, plan, dry_run.counters(), header.max_timestamp);
     }
     health.update(&mut status, plan, dry_run.counters(), i64::MAX);
-    let mut warnings = health::of_records(plan, &dry_run.conclude().ok()?.counters);
+    let mut warnings =
+        streamgauge_diagnostics::of_records(plan, &dry_run.conclude().ok()?.counters);
     // A few records say nothing about a filter for rare ones.
     warnings.retain(|warning| warning.kind != WarningKind::AllLeftOutByWhere);
     Some((status.blindness, warnings))

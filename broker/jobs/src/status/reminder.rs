@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 const INTERVAL_MS: u64 = 60_000;
 
-use streamgauge_engine::flow::split_source;
+use streamgauge_physical_plan::events::split_source;
 
 /// The records that the log has not mentioned yet.
 #[derive(Debug, Default)]

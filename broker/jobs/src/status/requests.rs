@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use streamgauge_engine::alert::Forecast;
+use streamgauge_physical_plan::alert::Forecast;
 use tokio::sync::{mpsc, oneshot};
 
 /// The first byte of a response to another broker.

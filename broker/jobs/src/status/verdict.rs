@@ -3,9 +3,9 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::health::WarningKind;
-use streamgauge_engine::message::Message;
-use streamgauge_engine::share::Share;
+use streamgauge_common::message::Message;
+use streamgauge_common::share::Share;
+use streamgauge_diagnostics::WarningKind;
 
 use super::{Account, JobState, JobStatus, JobSummary};
 use crate::offset_stats::{Filtered, RecentCounts};

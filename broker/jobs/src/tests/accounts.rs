@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use streamgauge_catalog::version::{Begin, Position};
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
-use streamgauge_engine::health::WarningKind;
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_diagnostics::WarningKind;
 use streamgauge_protocol::batch::{BatchBuilder, TransactionMarker, TransactionResult};
 
 use super::brokers::{Lives, runtime, seeds};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_engine::alert::Forecast;
-use streamgauge_engine::version::Begin;
+use streamgauge_catalog::version::Begin;
+use streamgauge_physical_plan::alert::Forecast;
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::merge::MergerConfig;
+use streamgauge_stream::merge::MergerConfig;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::changelog::{UpsertKey, Upserts};
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::parallelism::{lay_out_over, layout_of};
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_catalog::changelog::{UpsertKey, Upserts};
+use streamgauge_catalog::parallelism::{lay_out_over, layout_of};
+use streamgauge_catalog::version::{Begin, Position};
+use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
 use tokio::time::sleep;
 

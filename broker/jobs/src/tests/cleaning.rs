@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use streamgauge_config::AGGREGATION_DISK_BYTES_MAX;
-use streamgauge_engine::runs::{RunChunk, RunId};
+use streamgauge_stream::state::sst::{RunChunk, RunId};
 use tokio::time::{sleep, timeout};
 
 use super::brokers::{runtime, seeds_with_quick};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::changelog::Changelog;
-use streamgauge_engine::check::{SourceTopic, compile};
-use streamgauge_engine::incomplete::{Incomplete, Loss};
-use streamgauge_engine::plan::read_timestamp;
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_aggregates::incomplete::{Incomplete, Loss};
+use streamgauge_catalog::changelog::Changelog;
+use streamgauge_catalog::check::{SourceTopic, compile};
+use streamgauge_catalog::version::{Begin, Position};
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::sleep;
 

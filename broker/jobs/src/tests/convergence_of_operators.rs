@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::binding::{rebind, with_defaults};
-use streamgauge_engine::check::{SourceTopic, compile};
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::incomplete::{Incomplete, Loss};
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_aggregates::incomplete::{Incomplete, Loss};
+use streamgauge_catalog::binding::{rebind, with_defaults};
+use streamgauge_catalog::check::{SourceTopic, compile};
+use streamgauge_catalog::version::{Begin, Position};
+use streamgauge_logical_plan::declaration::StoredJob;
 use streamgauge_protocol::batch::BatchBuilder;
 use tokio::time::sleep;
 

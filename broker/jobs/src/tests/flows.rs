@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::combine::partitioner::partition_for_key;
-use streamgauge_engine::declaration::StateFormat;
-use streamgauge_engine::version::Begin;
+use streamgauge_catalog::version::Begin;
+use streamgauge_logical_plan::declaration::StateFormat;
 use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_stream::combine::partitioner::partition_for_key;
 
 use super::brokers::{Lives, runtime, seeds};
 use super::memory_brokers::{BROKERS, MemoryBrokers};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::binding::with_defaults;
-use streamgauge_engine::check::SourceTopic;
+use streamgauge_catalog::binding::with_defaults;
+use streamgauge_catalog::check::SourceTopic;
 use tokio::time::sleep;
 
 use super::convergence::{AUTO, SUMS, send};

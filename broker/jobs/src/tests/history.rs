@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_catalog::version::{Begin, Position};
 
 use super::brokers::{Lives, runtime, seeds};
 use super::memory_brokers::{BROKERS, MemoryBrokers};

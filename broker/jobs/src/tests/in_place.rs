@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::declaration::StateFormat;
-use streamgauge_engine::parallelism::{lay_out, layout_of};
+use streamgauge_catalog::parallelism::{lay_out, layout_of};
+use streamgauge_logical_plan::declaration::StateFormat;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};

@@ -36,10 +36,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_engine::merge::MergerConfig;
-use streamgauge_engine::parallelism::layout_of;
+use streamgauge_catalog::parallelism::layout_of;
 use streamgauge_protocol::batch::{BatchBuilder, RecordView};
 use streamgauge_protocol::compression::Compression;
+use streamgauge_stream::merge::MergerConfig;
 use tokio::sync::watch;
 
 use super::status::{JobState, JobStatus, StatusRegistry};

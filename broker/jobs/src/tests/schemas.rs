@@ -4,9 +4,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
-use streamgauge_engine::check::compile;
-use streamgauge_engine::codec::put_signed;
-use streamgauge_engine::schema::{SchemaText, SchemaType};
+use streamgauge_catalog::check::compile;
+use streamgauge_common::codec::put_signed;
+use streamgauge_formats::schema::{SchemaText, SchemaType};
 
 use super::*;
 use crate::source::schemas::SchemaRegistry;

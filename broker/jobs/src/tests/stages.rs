@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::parallelism::{lay_out, layout_of};
+use streamgauge_catalog::parallelism::{lay_out, layout_of};
+use streamgauge_logical_plan::declaration::StoredJob;
 use tokio::time::sleep;
 
 use super::brokers::seeds_with_quick;

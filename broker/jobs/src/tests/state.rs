@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::levels::Levels;
-use streamgauge_engine::merge::MergerConfig;
+use streamgauge_common::levels::Levels;
 use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_stream::merge::MergerConfig;
 use uuid::Uuid;
 
-use super::internal_topic;
-use super::{BASE_MS, DECLARATION, World, wait_until};
+use super::{BASE_MS, DECLARATION, World, internal_topic, wait_until};
 use crate::status::{JobState, JobStatus, StatusRegistry};
 use crate::test_util::memory::{MemoryCluster, MemoryLog};
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_engine::merge::MergerConfig;
 use streamgauge_protocol::batch::BatchBuilder;
+use streamgauge_stream::merge::MergerConfig;
 use tokio::sync::watch;
 
 use super::{BASE_MS, wait_until};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use streamgauge_engine::binding::bind;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::parallelism::lay_out;
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_catalog::binding::bind;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_catalog::parallelism::lay_out;
+use streamgauge_catalog::version::{Begin, Position};
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::brokers::{Lives, runtime, seeds};

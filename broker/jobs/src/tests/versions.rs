@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use streamgauge_engine::plan::read_timestamp;
-use streamgauge_engine::version::{Begin, Position};
+use streamgauge_catalog::version::{Begin, Position};
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_replica::topics::{aggregation_topic, job_of};
 
 use super::brokers::{Lives, runtime, seeds};

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use streamgauge_client::ClientSecurity;
 use streamgauge_cluster::controller::decide::check_topic_name;
+use streamgauge_common::yaml::{self, Kind, Node, items};
 use streamgauge_config::{is_job_setting, properties, topic_definition};
-use streamgauge_engine::declaration::yaml::{self, Kind, Node, items};
 use streamgauge_replica::topics::is_internal;
 
 use super::{LinkConfig, LinkConfigs, MirrorRule, addresses, patterns, split};

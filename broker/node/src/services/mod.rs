@@ -37,7 +37,7 @@ use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::web_sessions::WebSessions;
 use streamgauge_coordinators::group::service::GroupCoordinator;
 use streamgauge_coordinators::transaction::service::TransactionCoordinator;
-use streamgauge_engine::decode::Schemas;
+use streamgauge_formats::decode::Schemas;
 use streamgauge_jobs::StatusRegistry;
 use streamgauge_jobs::schemas::SchemaRegistry;
 use streamgauge_links::Links;

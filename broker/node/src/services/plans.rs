@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use streamgauge_catalog::catalogue::{Definition, writer_of};
+use streamgauge_catalog::check::{SourceTopic, compile_skipping_rules, series_plan};
 use streamgauge_cluster::controller::job_steps::declaration_of;
-use streamgauge_engine::catalogue::{Definition, writer_of};
-use streamgauge_engine::check::{SourceTopic, compile_skipping_rules, series_plan};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::plan::Plan;
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::plan::Plan;
 
 use super::Broker;
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::decode::split_schema_id;
+use streamgauge_formats::decode::split_schema_id;
 use streamgauge_jobs::log::{JobLog, LogError};
 use streamgauge_protocol::batch::{BatchIter, BatchRecords, Pieces, ReadError, RecordRef};
 use streamgauge_protocol::memory::Wait;

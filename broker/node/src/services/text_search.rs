@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use regex::bytes::{Regex, RegexBuilder};
-use streamgauge_engine::decode::{DecodeError, Schemas, split_schema_id};
+use streamgauge_formats::decode::{DecodeError, Schemas, split_schema_id};
 use streamgauge_jobs::schemas::{SchemaRegistry, fetch};
 use streamgauge_process::blocking;
 use streamgauge_protocol::batch::RecordRef;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::flow::source_id;
 use streamgauge_jobs::status::{JobStatus, overview};
+use streamgauge_physical_plan::events::source_id;
 use streamgauge_replica::topics::TopicHandle;
 
 use super::Broker;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use streamgauge_catalog::check::parse;
 use streamgauge_client::Client;
-use streamgauge_engine::check::parse;
-use streamgauge_engine::health::count_text;
+use streamgauge_diagnostics::count_text;
 use streamgauge_jobs::status::{Account, JobState, JobStatus, JobSummary};
 use tokio::time::{Instant, sleep};
 

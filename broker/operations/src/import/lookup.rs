@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use streamgauge_client::{Client, Consumer, ConsumerOptions, StartOffset, TopicPartition};
-use streamgauge_engine::plan::read_timestamp;
 use streamgauge_files::{Conventions, Fingerprint, Type};
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_protocol::batch::RecordRef;
 
 use super::ledger::{Ledger, Progress};

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use streamgauge_engine::adhoc::{AdHoc, Samples, Watermarks};
+use streamgauge_batch::adhoc::{AdHoc, Samples, Watermarks};
 
 use super::preview::samples;
 use super::{Query, QueryOptions, Session};

@@ -1,10 +1,10 @@
 //! Asks the brokers for the bounds by which a query skips zones of its topics.
 
+use streamgauge_batch::adhoc::skipping::{Need, Skipping};
+use streamgauge_batch::adhoc::{PartitionScan, Watermarks};
 use streamgauge_client::StartOffset;
-use streamgauge_engine::adhoc::skipping::{Need, Skipping};
-use streamgauge_engine::adhoc::{PartitionScan, Watermarks};
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
 
 use super::QueryOptions;
 use super::prepare::Prepared;

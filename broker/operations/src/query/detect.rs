@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
+use streamgauge_batch::adhoc::{DECISIVE_VALUES, Detection};
 use streamgauge_client::{StartOffset, TopicPartition};
-use streamgauge_engine::adhoc::{DECISIVE_VALUES, Detection};
-use streamgauge_engine::decode::split_schema_id;
-use streamgauge_engine::schema::{SchemaText, SchemaType};
+use streamgauge_formats::decode::split_schema_id;
+use streamgauge_formats::schema::{SchemaText, SchemaType};
 
 use super::session::{Logs, Session, break_if};
 use super::{FETCH_WAIT, STALL_TIME_MAX, stalled};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use streamgauge_batch::adhoc::skipping::Choice;
 use streamgauge_client::{Fetched, StartOffset, TopicPartition};
-use streamgauge_engine::adhoc::skipping::Choice;
 use streamgauge_protocol::batch::BatchHeader;
 
 use super::FETCH_WAIT;

@@ -1,8 +1,8 @@
 //! Answers `SHOW TABLES`, `DESCRIBE` and `EXPLAIN` with rows, as a query would.
 
 use serde_json::Value;
-use streamgauge_engine::adhoc::{Field, Inspection, Row};
-use streamgauge_engine::health::Warning;
+use streamgauge_batch::adhoc::{Field, Inspection, Row};
+use streamgauge_diagnostics::Warning;
 use streamgauge_protocol::error::ErrorCode::UnknownTopicOrPartition;
 
 use super::{Limit, Query, QueryOptions, Session, Summary, prepare, preview};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::Declaration;
+use streamgauge_catalog::catalogue;
+use streamgauge_logical_plan::declaration::Declaration;
 
 use super::binding::may_have;
 use super::preview::{fields, sampling};

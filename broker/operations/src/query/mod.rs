@@ -32,24 +32,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-pub use local::LocalTable;
-pub use session::Session;
-use streamgauge_client::ClientError;
-use streamgauge_engine::adhoc::skipping::{Choice, LastKey, Skipping};
-use streamgauge_engine::adhoc::{
+use streamgauge_batch::adhoc::skipping::{Choice, LastKey, Skipping};
+use streamgauge_batch::adhoc::{
     AdHoc, JobSources, PartitionScan, Row, Run, RunOptions, Step, Watermarks,
 };
-use streamgauge_engine::plan::Plan;
+use streamgauge_client::ClientError;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::memory::{BUDGET, Reservation};
-pub use summary::{Limit, Summary};
 
 use crate::error::{OperationError, blocking};
 use fetch::{Round, fetch};
+pub use local::LocalTable;
 use passes::Fallback;
 use prepare::Prepared;
 use records::RecordTable;
 use session::FETCH_BYTES_MAX;
+pub use session::Session;
+pub use summary::{Limit, Summary};
 
 const FETCH_WAIT: Duration = Duration::from_millis(250);
 /// The time that a query has after its time limit, to compute the rows of what it has read.

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use streamgauge_engine::adhoc::skipping::{Choice, Skipping, Verdict};
-use streamgauge_engine::adhoc::{Row, Step};
-use streamgauge_engine::health::Warning;
+use streamgauge_batch::adhoc::skipping::{Choice, Skipping, Verdict};
+use streamgauge_batch::adhoc::{Row, Step};
+use streamgauge_diagnostics::Warning;
 
 use super::bounds::{ZonesLoaded, load_zones, skipping, with_skipping};
 use super::summary::Period;

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use streamgauge_client::{StartOffset, TopicPartition};
-use streamgauge_engine::adhoc::{
+use streamgauge_aggregates::incomplete::Incomplete;
+use streamgauge_batch::adhoc::{
     AdHoc, Environment, FILE, ONE_ROW_TOPIC, PartitionScan, Settings, Watermarks,
 };
-use streamgauge_engine::changelog::{Changelog, topic_of_appended_revisions};
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::diagnostic::{Diagnostic, did_you_mean};
-use streamgauge_engine::flow::source_id;
-use streamgauge_engine::health::Warning;
-use streamgauge_engine::incomplete::Incomplete;
-use streamgauge_engine::plan::Plan;
+use streamgauge_catalog::changelog::{Changelog, topic_of_appended_revisions};
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_client::{StartOffset, TopicPartition};
+use streamgauge_common::diagnostic::{Diagnostic, did_you_mean};
+use streamgauge_diagnostics::Warning;
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::events::source_id;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::clock::now_ms;
 use streamgauge_protocol::error::ErrorCode;
 

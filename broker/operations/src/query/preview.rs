@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use serde::Serialize;
+use streamgauge_batch::adhoc::{Fields, Inspection, Row, Samples, Watermarks, with_tumble};
 use streamgauge_client::ClientError;
-use streamgauge_engine::adhoc::{Fields, Inspection, Row, Samples, Watermarks, with_tumble};
-use streamgauge_engine::declaration::{Format, Start};
-use streamgauge_engine::health::{Warning, WarningKind};
-use streamgauge_engine::plan::Plan;
+use streamgauge_diagnostics::{Warning, WarningKind};
+use streamgauge_logical_plan::declaration::{Format, Start};
+use streamgauge_physical_plan::plan::Plan;
 
 use super::prepare::MAX_OUT_OF_ORDERNESS;
 use super::{Limit, Query, QueryOptions, Session, Summary};

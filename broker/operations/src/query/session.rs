@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
+use streamgauge_batch::adhoc::{Environment, Run};
 use streamgauge_client::{
     Client, ClientError, Consumer, ConsumerOptions, Fetched, StartOffset, TopicPartition,
 };
 use streamgauge_config::AGGREGATION;
-use streamgauge_engine::adhoc::{Environment, Run};
-use streamgauge_engine::decode::{Schemas, split_schema_id};
-use streamgauge_engine::schema::SchemaText;
+use streamgauge_formats::decode::{Schemas, split_schema_id};
+use streamgauge_formats::schema::SchemaText;
 use streamgauge_jobs::schemas::{self, SchemaRegistry};
 use streamgauge_protocol::batch::BatchHeader;
 use streamgauge_protocol::error::ErrorCode;

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use streamgauge_engine::adhoc::SpillStore;
-use streamgauge_engine::runs::{RUN_CHUNK_BYTES, RunChunk, RunId, RunSource};
+use streamgauge_batch::adhoc::SpillStore;
+use streamgauge_stream::state::sst::{RUN_CHUNK_BYTES, RunChunk, RunId, RunSource};
 
 const SLOT_BYTES: u64 = RUN_CHUNK_BYTES as u64;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use streamgauge_engine::adhoc::{Run, Step, Tally, unreadable_warnings};
-use streamgauge_engine::health::{Warning, count_text};
-use streamgauge_engine::plan::timestamp_text;
-use streamgauge_engine::remedy::is_of_event_time;
+use streamgauge_batch::adhoc::{Run, Step, Tally, unreadable_warnings};
+use streamgauge_batch::remedy::is_of_event_time;
+use streamgauge_diagnostics::{Warning, count_text};
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::memory::Shortage;
 
 /// What has ended a query early.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use streamgauge_engine::schema::{SchemaText, is_of_other_records, subject_of_readers};
+use streamgauge_formats::schema::{SchemaText, is_of_other_records, subject_of_readers};
 use uuid::Uuid;
 
 use super::Call;

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use streamgauge_engine::schema::avro::{Field, Schema, Type, TypeId};
+use streamgauge_formats::schema::avro::{Field, Schema, Type, TypeId};
 
 use super::walk::{Obstacle, Walk, Walker};
 

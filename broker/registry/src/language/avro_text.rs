@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
-use streamgauge_engine::schema::Reference;
+use streamgauge_formats::schema::Reference;
 
 use crate::Error;
 

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use streamgauge_engine::schema::{Reference, SchemaError};
+use streamgauge_formats::schema::{Reference, SchemaError};
 
 /// Each type with the keywords that speak of it.
 const TYPES: [(&str, &[&str]); 7] = [

@@ -11,7 +11,7 @@ mod protobuf_text;
 mod walk;
 
 use ring::digest::{SHA256, digest};
-use streamgauge_engine::schema::{SchemaText, SchemaType, avro};
+use streamgauge_formats::schema::{SchemaText, SchemaType, avro};
 
 use super::Error;
 use super::schema::Fingerprint;

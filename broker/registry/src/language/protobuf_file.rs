@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
 use prost_reflect::{DescriptorPool, FileDescriptor, ReflectMessage, Value};
-use streamgauge_engine::schema::{Reference, SchemaError, protobuf};
+use streamgauge_formats::schema::{Reference, SchemaError, protobuf};
 
 use super::protobuf_text;
 

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use streamgauge_engine::schema::Reference;
-use streamgauge_engine::schema::SchemaType::{Avro, Json, Protobuf};
+use streamgauge_formats::schema::Reference;
+use streamgauge_formats::schema::SchemaType::{Avro, Json, Protobuf};
 
 use super::*;
 

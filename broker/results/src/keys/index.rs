@@ -10,19 +10,18 @@
 //! from the log again after a restart. Methods that use files block.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::hash::Hasher;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::migrate::cache_key;
-use streamgauge_engine::plan::{KeyReader, ResultReader, StoredResult};
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::log::LogError;
+use streamgauge_logical_plan::migrate::cache_key;
+use streamgauge_physical_plan::plan::{KeyReader, ResultReader, StoredResult};
 use streamgauge_protocol::batch::{BatchIter, BatchRecords, Pieces, ReadError};
 use streamgauge_protocol::memory::Wait;
 use uuid::Uuid;

@@ -21,8 +21,8 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_engine::plan::put_normalized;
 use streamgauge_jobs::cluster::JobCluster;
+use streamgauge_physical_plan::plan::put_normalized;
 use streamgauge_protocol::batch::{BatchHeader, Pieces};
 use streamgauge_protocol::memory::Wait;
 use tokio::time::{Instant, sleep};

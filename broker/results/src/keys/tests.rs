@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value as Json;
-use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::Random;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::batch::{BatchBuilder, BatchRecords};
 use streamgauge_protocol::compression::Compression;
 use tempfile::TempDir;

@@ -21,8 +21,8 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use serde::Serialize;
-use streamgauge_engine::declaration::ChartType;
-use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_aggregates::incomplete::Incomplete;
+use streamgauge_logical_plan::declaration::ChartType;
 
 use super::chart::{Chart, ChartQuery, closed_until, shows_silence};
 use super::history::History;

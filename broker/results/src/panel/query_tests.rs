@@ -6,12 +6,12 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use serde_json::{Value, json};
-use streamgauge_engine::check::compile;
-use streamgauge_engine::declaration::ChartType;
-use streamgauge_engine::dry_run::DryRun;
-use streamgauge_engine::merge::ResultRecord;
+use streamgauge_batch::dry_run::DryRun;
+use streamgauge_catalog::check::compile;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_logical_plan::declaration::ChartType;
 use streamgauge_protocol::batch::{BatchBuilder, Header};
+use streamgauge_stream::merge::ResultRecord;
 
 use super::{Panel, PanelData, PanelOptions};
 use crate::Results;

@@ -4,14 +4,15 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use streamgauge_engine::check::{SourceTopic, series_plan};
-use streamgauge_engine::declaration::{
+use streamgauge_catalog::check::{SourceTopic, series_plan};
+use streamgauge_catalog::version::Versions;
+use streamgauge_common::diagnostic::Diagnostic;
+use streamgauge_jobs::cluster::DerivedTopic;
+use streamgauge_logical_plan::declaration::{
     ChartReduce, ChartType, ChartUnit, Dashboard, DashboardChart, Declaration,
 };
-use streamgauge_engine::diagnostic::Diagnostic;
-use streamgauge_engine::plan::Fold;
-use streamgauge_engine::version::Versions;
-use streamgauge_jobs::cluster::DerivedTopic;
+use streamgauge_physical_plan::plan::Fold;
+use streamgauge_sql::dashboard_view;
 use uuid::Uuid;
 
 use super::shape::{Panel, PanelOptions};
@@ -89,7 +90,7 @@ impl Review {
     ) -> Review {
         let mut review = Review::default();
         let mut topics: HashMap<&str, Option<ChartedTopic>> = HashMap::new();
-        let mut views = dashboard.view().charts.into_iter();
+        let mut views = dashboard_view(dashboard).charts.into_iter();
         for (number, chart) in (1..).zip(&dashboard.charts) {
             let is_stacked = views.next().is_some_and(|view| view.stack);
             let known = topics.entry(&chart.topic);

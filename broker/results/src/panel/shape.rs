@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use streamgauge_engine::declaration::{ChartReduce, ChartType};
+use streamgauge_logical_plan::declaration::{ChartReduce, ChartType};
 
 use crate::measure::Measure;
 use crate::topic::{ResultTopic, drawn_columns};

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::{
-    ChartReduce, ChartType, Declaration, Documents, StateFormat,
-};
-use streamgauge_engine::plan::{Fold, timestamp_text};
-use streamgauge_engine::version::Versions;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_catalog::documents::{Documents, parse_declarations};
+use streamgauge_catalog::version::Versions;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_logical_plan::declaration::{ChartReduce, ChartType, StateFormat};
+use streamgauge_physical_plan::plan::{Fold, timestamp_text};
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::{ChartedTopic, Panel, PanelData, PanelOptions, Review};
@@ -529,7 +528,7 @@ sql: SELECT host, x - LAG(x) OVER (PARTITION BY host ORDER BY _timestamp) AS ste
 
 /// The errors and warnings of a dashboard with one chart.
 fn review(rest: &str) -> String {
-    let jobs = Declaration::parse_all(JOBS, "jobs").unwrap();
+    let jobs = parse_declarations(JOBS, "jobs").unwrap();
     let text = format!("dashboard: d\ncharts:\n  - {rest}\n");
     let dashboard = match Documents::parse(&text, "f") {
         Ok(mut documents) => documents.dashboards.remove(0),

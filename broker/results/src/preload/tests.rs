@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use streamgauge_engine::declaration::{ChartReduce, ChartType};
-use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_logical_plan::declaration::{ChartReduce, ChartType};
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use crate::chart::{Chart, ChartQuery};

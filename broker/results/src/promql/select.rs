@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 
 use super::PromqlError;
 use super::budget::Budget;

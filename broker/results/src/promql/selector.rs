@@ -1,6 +1,6 @@
 //! Label matchers, and the selectors that consist of them.
 
-use streamgauge_engine::regexp::Regex;
+use streamgauge_common::regexp::Regex;
 
 use super::value::{Labels, label};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use streamgauge_engine::regexp::Regex;
+use streamgauge_common::regexp::Regex;
 
 use super::aggregate::Aggregation;
 use super::binary::Operator;

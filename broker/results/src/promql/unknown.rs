@@ -1,7 +1,7 @@
 //! The warnings for selectors whose metric no job produces. Such a selector is empty, so `absent`
 //! and `or` would give a wrong answer in silence.
 
-use streamgauge_engine::diagnostic::did_you_mean;
+use streamgauge_common::diagnostic::did_you_mean;
 
 use super::metrics::Metric;
 use super::tree::Tree;

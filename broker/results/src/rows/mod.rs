@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use streamgauge_engine::plan::{ResultReader, StoredResult, read_timestamp};
+use streamgauge_physical_plan::plan::{ResultReader, StoredResult, read_timestamp};
 
 use super::batches::read_results;
 use super::filter::GroupFilter;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value as Json;
-use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::test_util::Random;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Combines a column of several groups, window by window. For a long range of many groups, this is
 //! where a panel spends its time.
 
-use streamgauge_engine::plan::Fold;
+use streamgauge_physical_plan::plan::Fold;
 
 use super::{Group, Samples, Table};
 

@@ -1,6 +1,6 @@
 //! A topic's results in memory, and their eviction when they exceed the memory limit.
 
-use streamgauge_engine::plan::StoredResult;
+use streamgauge_physical_plan::plan::StoredResult;
 
 use crate::table::{Origin, Span, Table};
 use crate::topic::ResultTopic;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::migrate::cache_key;
 use streamgauge_jobs::cluster::JobCluster;
 use streamgauge_jobs::reader::PartitionReader;
+use streamgauge_logical_plan::migrate::cache_key;
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::BatchIter;
 use uuid::Uuid;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use streamgauge_engine::plan::ResultReader;
 use streamgauge_jobs::log::{Chunk, LogError, Outage};
+use streamgauge_physical_plan::plan::ResultReader;
 use streamgauge_protocol::memory::{BUDGET, CacheCharge, Shortage};
 use tokio::time::Instant;
 

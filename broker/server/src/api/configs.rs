@@ -5,8 +5,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use streamgauge_cluster::cluster::create_topics::check_job_cycles;
-use streamgauge_cluster::cluster::create_topics::declaration_of;
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_catalog::version::Reset;
+use streamgauge_cluster::cluster::create_topics::{check_job_cycles, declaration_of};
 use streamgauge_cluster::cluster::job_start::{
     latest_sources, upstream, upstream_of_rules, with_latest,
 };
@@ -17,16 +18,13 @@ use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET, BrokerConfig, advice};
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::version::Reset;
-use streamgauge_process::clock;
-use streamgauge_process::logging;
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_process::{clock, logging};
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_security::{Operation, Resource};
 
 use super::alter_configs::{self, AlterDecision, ConfigChange, ConfigResource, Mode};
-use super::describe_configs::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use super::describe_configs::{self, RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::kafka::describe_configs_response::DescribeConfigsResult;
 use super::kafka::incremental_alter_configs_request::AlterConfigsResource;
 use super::kafka::{
@@ -34,7 +32,7 @@ use super::kafka::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     incremental_alter_configs_response,
 };
-use super::{Context, adoption, broker_loggers, describe_configs};
+use super::{Context, adoption, broker_loggers};
 
 /// The answer for a resource that is refused. The APIs have the same fields in different types.
 macro_rules! refused {

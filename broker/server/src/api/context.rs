@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use streamgauge_catalog::binding::unmatched_pattern;
+use streamgauge_catalog::catalogue;
+use streamgauge_catalog::version::Offsets;
 use streamgauge_cluster::cluster::job_versions::job_as_bound;
 use streamgauge_cluster::controller::decide::Refusal;
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
 use streamgauge_coordinators::group::coordinator::RequestInfo;
-use streamgauge_engine::binding::unmatched_pattern;
-use streamgauge_engine::catalogue;
-use streamgauge_engine::version::Offsets;
 use streamgauge_jobs::BrokerCluster;
 use streamgauge_jobs::source_ends::source_ends;
 use streamgauge_node::services::Broker;

@@ -2,11 +2,11 @@
 //!
 //! A topic that the request names twice is refused, once, and stays as it is.
 
+use streamgauge_catalog::check::check_partition_growth;
 use streamgauge_cluster::controller::decide::{Placement, Refusal, create_partitions};
 use streamgauge_cluster::controller::image::Image;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::AGGREGATION;
-use streamgauge_engine::check::check_partition_growth;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_replica::topics::is_internal_topic;

@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use streamgauge_catalog::catalogue;
 use streamgauge_client::{Client, ClientOptions};
 use streamgauge_cluster::cluster::node::Node;
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::decide::{NewTopic, Refusal};
 use streamgauge_config::AGGREGATION_RESET;
 use streamgauge_config::topic::job_in;
-use streamgauge_engine::catalogue;
-use streamgauge_engine::declaration::{Dashboard, Declaration};
 use streamgauge_jobs::declaration_files::{Depth, skipped_files};
 use streamgauge_jobs::declared::{HAS_JOB, Resources, configs_of, differing};
+use streamgauge_logical_plan::declaration::{Dashboard, Declaration};
 use streamgauge_node::services::Broker;
 use streamgauge_operations::jobs;
 use streamgauge_process::logging;

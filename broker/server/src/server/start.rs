@@ -97,7 +97,7 @@ fn listen_help(error: &io::Error) -> String {
         }
         _ => "",
     };
-    streamgauge_engine::message::with_help("", help)
+    streamgauge_common::message::with_help("", help)
 }
 
 /// A broker that serves.

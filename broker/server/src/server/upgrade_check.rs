@@ -16,7 +16,7 @@ use streamgauge_cluster::cluster::earlier_peers::{EarlierPeers, way_forward};
 use streamgauge_cluster::cluster::{ClusterAnswer, ClusterRequest, quorum};
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::levels::{LAST_RELEASE, LAST_RELEASE_NAME, METADATA_VERSION};
-use streamgauge_engine::message::with_help;
+use streamgauge_common::message::with_help;
 use streamgauge_protocol::codec::StrBytes;
 use streamgauge_protocol::frame::{decode_response, encode_request};
 use streamgauge_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};

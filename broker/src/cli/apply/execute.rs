@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use streamgauge_client::Client;
-use streamgauge_engine::message::Message;
+use streamgauge_common::message::Message;
 use streamgauge_operations::changes::{create_batch, submit};
 use streamgauge_operations::jobs;
 

@@ -16,12 +16,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use streamgauge_catalog::catalogue::Definition;
+use streamgauge_catalog::documents::Documents;
+use streamgauge_catalog::version::Position;
 use streamgauge_client::Client;
-use streamgauge_engine::catalogue::Definition;
-use streamgauge_engine::declaration::{Declaration, Documents, PlainTopic};
-use streamgauge_engine::version::Position;
 use streamgauge_jobs::declaration_files::Depth;
 use streamgauge_jobs::declared::Resources;
+use streamgauge_logical_plan::declaration::{Declaration, PlainTopic};
 use streamgauge_operations::receivers;
 use streamgauge_operations::reset::position;
 

@@ -2,11 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::json;
+use streamgauge_catalog::version::Position;
 use streamgauge_client::Client;
+use streamgauge_common::message::Message;
 use streamgauge_config::{AGGREGATION, AGGREGATION_RESET};
-use streamgauge_engine::declaration::{Dashboard, Declaration};
-use streamgauge_engine::message::Message;
-use streamgauge_engine::version::Position;
+use streamgauge_logical_plan::declaration::{Dashboard, Declaration};
 use streamgauge_operations::changes::{
     self, Applied, Planned, SAME_FIELDS, TopicChange, in_apply_order,
 };

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use streamgauge_client::Client;
-use streamgauge_engine::declaration::Declaration;
 use streamgauge_jobs::declaration_files::{Depth, read_text};
 use streamgauge_jobs::declared::{Resources, scripts_in_directories};
+use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_operations::ask::names;
 use streamgauge_operations::dependents::Dependents;
 use streamgauge_operations::jobs;

@@ -3,8 +3,8 @@
 //!
 //! All parts talk to the broker over its socket, as any client does: they create topics, apply the
 //! declarations, produce records and consume results. The data stays in the directory, so a second
-//! start continues with it. The first one makes up a past as well, so that the page has something to
-//! show at once.
+//! start continues with it. The first one makes up a past as well, so that the page has something
+//! to show at once.
 
 mod brokers;
 mod events;
@@ -16,13 +16,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use streamgauge_catalog::documents::{Documents, parse_declarations};
 use streamgauge_client::admin::NewTopic;
 use streamgauge_client::{
     Client, ClientError, ClientOptions, Consumer, ConsumerOptions, GroupConsumer, GroupOptions,
     Producer, ProducerOptions, ProducerRecord, StartOffset,
 };
 use streamgauge_config::{BrokerConfig, ConfigLoader};
-use streamgauge_engine::declaration::{Dashboard, Declaration, Documents};
+use streamgauge_logical_plan::declaration::{Dashboard, Declaration};
 use streamgauge_operations::jobs::{Applied, Change};
 use streamgauge_process::clock::system_ms;
 use streamgauge_protocol::error::ErrorCode;
@@ -37,8 +38,8 @@ use brokers::Brokers;
 use events::{EventGenerator, Stream};
 use show::Screen;
 
-/// The examples that a shop needs, by file name: its orders, its visitors and its systems, each with
-/// alerts.
+/// The examples that a shop needs, by file name: its orders, its visitors and its systems, each
+/// with alerts.
 const EXAMPLES: [(&str, &str); 8] = [
     (
         "orders-per-minute.yaml",
@@ -411,7 +412,7 @@ async fn create_if_missing(
 /// The example declarations. A test makes sure that all of them are valid.
 fn declarations() -> Vec<Declaration> {
     let parsed = EXAMPLES.iter().filter_map(|(name, text)| {
-        let parsed = Declaration::parse_all(text, name);
+        let parsed = parse_declarations(text, name);
         parsed.ok()
     });
     parsed.flatten().collect()
@@ -424,7 +425,7 @@ fn dashboards() -> Vec<Dashboard> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::SourceTopic;
+    use streamgauge_catalog::check::SourceTopic;
     use streamgauge_results::panel::{ChartedTopic, Review};
 
     use super::*;
@@ -440,7 +441,7 @@ mod tests {
             }
             let text = std::fs::read_to_string(&path).unwrap();
             let name = path.file_name().unwrap().to_str().unwrap();
-            let parsed = Declaration::parse_all(&text, name).unwrap();
+            let parsed = parse_declarations(&text, name).unwrap();
             assert_eq!(format!("{}.yaml", parsed[0].topic), name);
             if let Some((_, known)) = EXAMPLES.iter().find(|(known, _)| *known == name) {
                 assert_eq!(*known, text, "{name}");

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use streamgauge_engine::message::with_help;
+use streamgauge_common::message::with_help;
 use streamgauge_ingest::text::Encoding;
 use streamgauge_ingest::{detect_archive, detect_codec, detect_container};
 use streamgauge_protocol::compression::Compression;

@@ -5,7 +5,7 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read, Split};
 
-use streamgauge_engine::adhoc::table::{DELIMITERS, cells, is_name};
+use streamgauge_batch::adhoc::table::{DELIMITERS, cells, is_name};
 use streamgauge_ingest::text::{self, Encoding};
 
 const LINE_BYTES_MAX: usize = 64 * 1024 * 1024;

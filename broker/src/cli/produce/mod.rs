@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use indicatif::ProgressBar;
 use streamgauge_client::Acks;
-use streamgauge_engine::message::{Message, Severity, with_help};
+use streamgauge_common::message::{Message, Severity, with_help};
 use streamgauge_ingest::text::{Encoding, encoding_named};
 use streamgauge_protocol::compression::Compression;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use streamgauge_client::Client;
-use streamgauge_engine::message::with_help;
+use streamgauge_common::message::with_help;
 
 use super::super::error::CommandError;
 use super::cluster_state::ClusterState;

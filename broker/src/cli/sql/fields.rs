@@ -1,7 +1,7 @@
 //! `topic fields`.
 
 use clap::Args;
-use streamgauge_engine::message::Message;
+use streamgauge_common::message::Message;
 use streamgauge_operations::query::{inspect, preview};
 
 use super::super::error::CommandError;

@@ -13,23 +13,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use clap::Args;
-pub(super) use fields::{FieldsArgs, fields};
 use indicatif::{ProgressBar, ProgressStyle};
-use streamgauge_engine::adhoc::Watermarks;
-use streamgauge_engine::declaration::DECLARATION_BYTES_MAX;
-use streamgauge_engine::health::message_of;
-use streamgauge_engine::message::{Message, Severity, with_help};
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_batch::adhoc::Watermarks;
+use streamgauge_common::message::{Message, Severity, with_help};
+use streamgauge_diagnostics::message_of;
 use streamgauge_files::output::ParquetFile;
+use streamgauge_logical_plan::declaration::DECLARATION_BYTES_MAX;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::query::inspect::{self, Listing};
 use streamgauge_operations::query::{Limit, Query, QueryOptions, Session, Summary, preview};
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_process::clock;
 use tokio::task::block_in_place;
 
 use super::error::CommandError;
 use super::terminal::{print, printable};
 use crate::cli::report::{report, warn};
+pub(super) use fields::{FieldsArgs, fields};
 use output::{Output, Writer};
 use source::SourceArgs;
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use clap::ValueEnum;
 use indexmap::IndexMap;
-use streamgauge_engine::adhoc::Row;
+use streamgauge_batch::adhoc::Row;
 use streamgauge_files::output::{csv, text_of};
 
 use super::super::terminal::{printable, printable_lines};

@@ -12,7 +12,7 @@ use rustyline::hint::Hinter;
 use rustyline::history::FileHistory;
 use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
-use streamgauge_engine::adhoc::{Environment, Inspection};
+use streamgauge_batch::adhoc::{Environment, Inspection};
 use streamgauge_operations::query::{inspect, preview};
 use tokio::runtime::Handle;
 

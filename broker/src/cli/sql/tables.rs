@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::ValueEnum;
-use streamgauge_engine::adhoc::{AdHoc, Environment, FileTables, Inspection, Needs};
+use streamgauge_batch::adhoc::{AdHoc, Environment, FileTables, Inspection, Needs};
 use streamgauge_files::{Conventions, FileFormat, Options};
 use streamgauge_operations::query::LocalTable;
 use streamgauge_process::clock::now_ms;

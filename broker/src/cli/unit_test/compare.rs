@@ -1,7 +1,7 @@
 //! Pairs expected rows with actual ones, in any order. An expected row names only some columns.
 
 use serde_json::{Map, Value};
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_physical_plan::plan::read_timestamp;
 
 type Expected = Map<String, Value>;
 

@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use streamgauge_catalog::check::{SourceTopic, parse, series_plan};
 use streamgauge_client::ConsumedRecord;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::check::{parse, series_plan};
-use streamgauge_engine::declaration::Declaration;
-use streamgauge_engine::diagnostic::did_you_mean;
-use streamgauge_engine::plan::{Plan, timestamp_text};
+use streamgauge_common::diagnostic::did_you_mean;
+use streamgauge_logical_plan::declaration::Declaration;
 use streamgauge_operations::backtest::Report;
 use streamgauge_operations::sources::Sources;
+use streamgauge_physical_plan::plan::{Plan, timestamp_text};
 
 use super::apply::{FolderArgs, Wanted};
 use super::diagnosis::warn;

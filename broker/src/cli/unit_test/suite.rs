@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use streamgauge_client::ConsumedRecord;
-use streamgauge_engine::declaration::yaml;
+use streamgauge_common::yaml;
 use streamgauge_jobs::declaration_files::read_text;
 
 use super::super::backtest::timestamp;

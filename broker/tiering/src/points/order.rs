@@ -11,13 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use streamgauge_catalog::parallelism::layout_of;
 use streamgauge_cluster::cluster::saved_jobs::{JobTopics, SavedJob};
 use streamgauge_cluster::cluster::tiered_topics::takes_backup;
 use streamgauge_cluster::controller::image::{Image, Topic};
 use streamgauge_config::Tiering;
 use streamgauge_config::remote::BACKUP;
 use streamgauge_config::topic::is_true;
-use streamgauge_engine::parallelism::layout_of;
 
 use super::point::Keeping;
 use crate::internal_topics::{is_always_backed_up, rewrite_of};

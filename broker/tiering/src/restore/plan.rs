@@ -19,7 +19,7 @@ use streamgauge_cluster::controller::mirrors::MirrorState;
 use streamgauge_cluster::controller::record::MetadataRecord;
 use streamgauge_config::StaticSettings;
 use streamgauge_config::remote::{BACKUP, accepts_gaps, backs_up_all};
-use streamgauge_engine::plan::timestamp_text;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_process::ids::to_base64;
 use streamgauge_process::logging;
 use streamgauge_replica::shard::view::PartitionKey;

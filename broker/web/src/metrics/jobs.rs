@@ -1,11 +1,12 @@
 //! The aggregations that this broker runs.
 
-use streamgauge_engine::health::WarningKind;
+use streamgauge_diagnostics::WarningKind;
 use streamgauge_jobs::limits::usages;
 use streamgauge_jobs::status::progress::unreadable_here;
 use streamgauge_jobs::status::{JobState, JobStatus, MergeStatus};
 
-use super::families::{self as f, Family};
+use super::families as f;
+use super::families::Family;
 use super::text::{Text, Value};
 
 /// The states that a job can have on the broker that runs it.

@@ -8,11 +8,11 @@
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
-use streamgauge_engine::catalogue;
+use streamgauge_catalog::catalogue;
 use streamgauge_node::services::Broker;
 use streamgauge_replica::topics::ALERT_STATE_TOPIC;
-use streamgauge_security::Operation::{Alter, Create, Delete, Describe, Read};
-use streamgauge_security::{Caller, Operation, Principal, Resource, Rights};
+use streamgauge_security::Operation::{self, Alter, Create, Delete, Describe, Read};
+use streamgauge_security::{Caller, Principal, Resource, Rights};
 
 use super::workbench::Route;
 use super::{Answer, ApiRequest, Problem, json};

@@ -8,8 +8,8 @@ use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use indexmap::IndexMap;
-use streamgauge_engine::adhoc::skipping::{BoundsIndex, IndexedField, ZoneBuilder};
-use streamgauge_engine::decode::Schemas;
+use streamgauge_batch::adhoc::skipping::{BoundsIndex, IndexedField, ZoneBuilder};
+use streamgauge_formats::decode::Schemas;
 use streamgauge_jobs::log::JobLog;
 use streamgauge_jobs::schemas;
 use streamgauge_node::services::Broker;

@@ -4,22 +4,24 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use streamgauge_catalog::check::SourceTopic;
+use streamgauge_catalog::documents::{Documents, parse_declarations};
 use streamgauge_cluster::controller::command::Command;
-use streamgauge_engine::check::SourceTopic;
-use streamgauge_engine::declaration::{
-    CHARTS_MAX, ChartView, Dashboard, DashboardChart, DashboardRange, Declaration, Documents,
+use streamgauge_common::diagnostic::Diagnostic;
+use streamgauge_common::message::not_found;
+use streamgauge_logical_plan::declaration::{
+    CHARTS_MAX, ChartView, Dashboard, DashboardChart, DashboardRange, Declaration,
 };
-use streamgauge_engine::diagnostic::Diagnostic;
-use streamgauge_engine::message::not_found;
 use streamgauge_node::services::Broker;
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_results::panel::{ChartedTopic, Review};
 use streamgauge_security::{Operation, Resource, Rights};
+use streamgauge_sql::dashboard_view;
 
-use super::derived::DerivedTopic;
+use super::derived::{self, DerivedTopic};
 use super::listing::Wanted;
 use super::workbench::errors_as_json;
-use super::{Answer, ApiRequest, Problem, derived, json, panel};
+use super::{Answer, ApiRequest, Problem, json, panel};
 
 /// Stands for the file in the errors of a dashboard.
 const FILE_NAME: &str = "dashboard";
@@ -195,7 +197,7 @@ fn show(
     let alerts = broker.derived_topics().alerts;
     let alerts = alerts.iter().filter_map(|name| broker.derived(name));
     let alerts: Vec<_> = alerts.collect();
-    let view = dashboard.view();
+    let view = dashboard_view(dashboard);
     json(&ShownDashboard {
         name: &dashboard.name,
         title: dashboard.title.as_deref(),
@@ -222,7 +224,7 @@ fn show(
 pub(super) async fn write(broker: &Arc<Broker>, request: &ApiRequest) -> Result<Answer, Problem> {
     let written = written(request)?;
     let jobs = written.jobs.iter().take(CHARTS_MAX);
-    let jobs = jobs.flat_map(|text| Declaration::parse_all(text, "job").unwrap_or_default());
+    let jobs = jobs.flat_map(|text| parse_declarations(text, "job").unwrap_or_default());
     let jobs: Vec<Declaration> = jobs.collect();
     let checked = read(&written.declaration).and_then(|dashboard| {
         let warnings = check_dashboard(broker, &dashboard, FILE_NAME, &Vec::from_iter(&jobs))?;

@@ -96,9 +96,9 @@ fn unit_in_name(column: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::compile_rules;
-    use streamgauge_engine::declaration::Declaration;
-    use streamgauge_engine::plan::Plan;
+    use streamgauge_catalog::check::compile_rules;
+    use streamgauge_catalog::documents::parse_declarations;
+    use streamgauge_physical_plan::plan::Plan;
 
     use super::*;
 
@@ -107,7 +107,7 @@ mod tests {
         let text = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
                     group_by: [user]\naggregate:\n  pages: count(*)\n  best: top_k(page, 3)\n  \
                     name: max(upper(page))\n  longest: max(seconds)\n  share: longest / pages\n";
-        let declaration = Declaration::parse_all(text, "t").unwrap().remove(0);
+        let declaration = parse_declarations(text, "t").unwrap().remove(0);
         let derived = Derived {
             description: None,
             plan: Plan::compile(&declaration).unwrap(),
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(described.columns, ["pages", "longest", "share"]);
         let text = "topic: a\nfrom: { topic: t }\n\
                     rules: [{ alert: Short, expr: longest < 5 and pages > 1 }]\n";
-        let rules = Declaration::parse_all(text, "a").unwrap().remove(0);
+        let rules = parse_declarations(text, "a").unwrap().remove(0);
         let alerts = Derived {
             description: None,
             plan: compile_rules(&rules, &declaration).unwrap(),
@@ -130,7 +130,7 @@ mod tests {
         let text = "topic: t\nfrom: { topic: s }\ntime: record\nwindow: { tumbling: 1m }\n\
                     aggregate:\n  max_ms: max(a)\n  wait_seconds: avg(a)\n  sent_bytes: sum(a)\n  \
                     error_rate: avg(a)\n  items: sum(b)\n  read_bytes: rate(a)\n";
-        let declaration = Declaration::parse_all(text, "t").unwrap().remove(0);
+        let declaration = parse_declarations(text, "t").unwrap().remove(0);
         let derived = Derived {
             description: None,
             plan: Plan::compile(&declaration).unwrap(),

@@ -5,21 +5,21 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::Serialize;
+use streamgauge_catalog::binding::pattern_warnings;
+use streamgauge_catalog::check::source_warnings;
 use streamgauge_cluster::controller::command::Command;
 use streamgauge_cluster::controller::job_gaps::JobGapChange;
 use streamgauge_cluster::controller::job_producers;
-use streamgauge_engine::binding::pattern_warnings;
-use streamgauge_engine::check::source_warnings;
-use streamgauge_engine::expression::Expression;
-use streamgauge_engine::health::Warning;
-use streamgauge_engine::message::{Message, not_found_or};
-use streamgauge_engine::plan::{EventTime, Plan};
+use streamgauge_common::message::{Message, not_found_or};
+use streamgauge_diagnostics::Warning;
 use streamgauge_jobs::overview;
 use streamgauge_jobs::status::verdict::Verdict;
 use streamgauge_jobs::status::{JobState, JobStatus, JobSummary};
+use streamgauge_logical_plan::expression::Expression;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::records::{self, ShownRecord};
 use streamgauge_operations::receivers::{notified, unknown_receiver};
+use streamgauge_physical_plan::plan::{EventTime, Plan};
 use streamgauge_protocol::error::ErrorCode;
 use streamgauge_security::{Operation, Resource, Rights};
 
@@ -313,7 +313,7 @@ fn schedule(plan: &Plan, watermark_ms: i64, now_ms: i64) -> Schedule {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::check::compile;
+    use streamgauge_catalog::check::compile;
 
     use super::*;
 

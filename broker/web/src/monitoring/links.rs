@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::message::not_found_or;
+use streamgauge_common::message::not_found_or;
 use streamgauge_links::status::{LinkStatus, gather};
 use streamgauge_links::{Promotion, PromotionRequest};
 use streamgauge_node::services::Broker;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use serde::Serialize;
-use streamgauge_engine::declaration::{ChartReduce, ChartType, Dashboard};
+use streamgauge_logical_plan::declaration::{ChartReduce, ChartType, Dashboard};
 use streamgauge_node::services::Broker;
 use streamgauge_results::filter::GroupFilter;
 use streamgauge_results::panel::{Panel, PanelData, PanelOptions, VariableValues};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::Method;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::plan::read_timestamp;
+use streamgauge_physical_plan::plan::read_timestamp;
 
 use super::Problem;
 

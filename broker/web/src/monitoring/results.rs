@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::StatusCode;
 use serde::Serialize;
-use streamgauge_engine::incomplete::Incomplete;
+use streamgauge_aggregates::incomplete::Incomplete;
 use streamgauge_node::services::Broker;
 use streamgauge_process::clock;
 use streamgauge_results::chart::{Chart, ChartQuery, caveat};

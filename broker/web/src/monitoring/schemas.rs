@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use streamgauge_engine::decode::split_schema_id;
+use streamgauge_formats::decode::split_schema_id;
 use streamgauge_jobs::schemas;
 use streamgauge_node::services::Broker;
 

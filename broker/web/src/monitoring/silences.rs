@@ -8,10 +8,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use streamgauge_alerting::matcher::Matcher;
 use streamgauge_alerting::silence::{Matched, Silence};
-use streamgauge_engine::plan::read_timestamp;
-use streamgauge_engine::regexp::RegexBudget;
+use streamgauge_common::regexp::RegexBudget;
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::alerts::NotifierPlace;
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_process::clock;
 
 use super::alerts::{ask, elsewhere, need_notifier};

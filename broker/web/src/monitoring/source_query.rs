@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::source_query::source_queries;
+use streamgauge_batch::source_query::source_queries;
 use streamgauge_node::services::Broker;
+use streamgauge_physical_plan::plan::Plan;
 
 use super::{Answer, ApiRequest, Problem, json};
 

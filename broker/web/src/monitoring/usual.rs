@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::alert::Forecast;
 use streamgauge_node::services::Broker;
+use streamgauge_physical_plan::alert::Forecast;
 use streamgauge_process::clock;
 
 use super::{Answer, ApiRequest, PATIENCE, Problem, Scope, ask_others, json};
@@ -141,7 +141,7 @@ fn starts(list: Option<&str>, now_ms: i64) -> Result<Vec<i64>, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use streamgauge_engine::alert::Band;
+    use streamgauge_physical_plan::alert::Band;
 
     use super::*;
 

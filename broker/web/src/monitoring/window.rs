@@ -7,11 +7,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::adhoc::Row;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::source_query::{Duplicates, Listing, PLACE_COLUMNS, Spelling, listing};
+use streamgauge_batch::adhoc::Row;
+use streamgauge_batch::source_query::{Duplicates, Listing, PLACE_COLUMNS, Spelling, listing};
 use streamgauge_node::services::Broker;
 use streamgauge_node::services::records::{self, ShownRecord};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::blocking;
 use streamgauge_security::Caller;
 

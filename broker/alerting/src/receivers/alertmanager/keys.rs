@@ -1,6 +1,6 @@
 //! The settings of Alertmanager up to 0.34, by what becomes of them.
 
-use streamgauge_engine::declaration::yaml::{Kind, Node, items};
+use streamgauge_common::yaml::{Kind, Node, items};
 
 use crate::receivers::settings::{ConfigError, Notes, Settings, scalar};
 

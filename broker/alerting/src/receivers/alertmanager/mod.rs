@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lettre::message::Mailboxes;
-use streamgauge_engine::declaration::yaml::{Kind, Node, items};
-use streamgauge_engine::template::Library;
+use streamgauge_common::yaml::{Kind, Node, items};
+use streamgauge_physical_plan::template::Library;
 
 use super::file::{Flag, IMPLICIT_TLS_PORT, PAGERDUTY_URL, RECEIVERS_MAX, Span, heartbeat_of};
 use super::files::Files;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use lettre::message::header::HeaderName;
-use streamgauge_engine::declaration::yaml::{Kind, Node};
-use streamgauge_engine::template::{Library, Template};
+use streamgauge_common::yaml::{Kind, Node};
+use streamgauge_physical_plan::template::{Library, Template};
 
 use super::keys::Keys;
 use super::{Reader, Scope};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::catalogue;
+use streamgauge_catalog::catalogue;
 use uuid::Uuid;
 
 use crate::controller::image::Image;

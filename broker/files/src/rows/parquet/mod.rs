@@ -5,16 +5,16 @@ mod values;
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ::parquet::basic::{ConvertedType, Repetition, Type as Physical};
-use ::parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use ::parquet::data_type::{ByteArray, ByteArrayType, DataType};
-use ::parquet::errors::ParquetError;
-use ::parquet::file::reader::{FileReader, RowGroupReader, SerializedFileReader};
-use ::parquet::record::Field;
-use ::parquet::record::reader::RowIter;
-use ::parquet::schema::types::{ColumnDescPtr, Type};
+use parquet::basic::{ConvertedType, Repetition, Type as Physical};
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::data_type::{ByteArray, ByteArrayType, DataType};
+use parquet::errors::ParquetError;
+use parquet::file::reader::{FileReader, RowGroupReader, SerializedFileReader};
+use parquet::record::Field;
+use parquet::record::reader::RowIter;
+use parquet::schema::types::{ColumnDescPtr, Type};
 use serde_json::value::RawValue;
-use streamgauge_engine::value::write_json_string;
+use streamgauge_common::value::write_json_string;
 
 use super::Wanted;
 use super::json::Objects;

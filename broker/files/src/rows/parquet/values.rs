@@ -2,13 +2,13 @@
 
 use core::fmt::NumBuffer;
 
-use ::parquet::basic::{LogicalType, TimeUnit};
-use ::parquet::record::{Field, Row};
-use ::parquet::schema::types::ColumnDescPtr;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use num_bigint::{BigInt, Sign};
-use streamgauge_engine::plan::timestamp_text;
-use streamgauge_engine::value::write_json_string;
+use parquet::basic::{LogicalType, TimeUnit};
+use parquet::record::{Field, Row};
+use parquet::schema::types::ColumnDescPtr;
+use streamgauge_common::value::write_json_string;
+use streamgauge_physical_plan::plan::timestamp_text;
 
 use crate::time::DAY_MS;
 

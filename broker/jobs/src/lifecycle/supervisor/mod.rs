@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::binding::unmatched_pattern;
-use streamgauge_engine::check::CompileFailure;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::Version;
+use streamgauge_catalog::binding::unmatched_pattern;
+use streamgauge_catalog::check::CompileFailure;
+use streamgauge_catalog::version::Version;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::backoff::Backoff;
 use streamgauge_process::logging;
 use streamgauge_replica::topics::{

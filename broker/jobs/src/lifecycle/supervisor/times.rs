@@ -1,10 +1,10 @@
 //! Decides what moves the watermark of each input: its records, a clock, or the job that writes it.
 
+use streamgauge_aggregates::emission::Emission;
+use streamgauge_aggregates::watermark::UNORDERED;
+use streamgauge_catalog::check::CHAIN_JOBS_MAX;
 use streamgauge_cluster::cluster::append_times::{of_mirror, without_append_times};
-use streamgauge_engine::check::CHAIN_JOBS_MAX;
-use streamgauge_engine::emission::Emission;
-use streamgauge_engine::plan::{EventTime, Plan};
-use streamgauge_engine::watermark::UNORDERED;
+use streamgauge_physical_plan::plan::{EventTime, Plan};
 
 use super::Supervisor;
 use crate::lifecycle::prepare::NotYet;

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::parallelism::lay_out_over;
-use streamgauge_engine::version::Begin;
-use streamgauge_engine::version::{HandoverPhase, Migration, Step, Version};
+use streamgauge_catalog::parallelism::lay_out_over;
+use streamgauge_catalog::version::{Begin, HandoverPhase, Migration, Step, Version};
 use streamgauge_process::logging;
 use streamgauge_replica::topics::aggregation_topic;
 use tokio::time::Instant;

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use streamgauge_engine::combine::BadRecord;
-use streamgauge_engine::combine::offset_counts::OffsetCounts;
-use streamgauge_engine::merge::{MergeError, Merger, Outputs};
 use streamgauge_process::logging;
 use streamgauge_protocol::batch::{BatchHeader, BatchIter};
+use streamgauge_stream::combine::BadRecord;
+use streamgauge_stream::combine::offset_counts::OffsetCounts;
+use streamgauge_stream::merge::{MergeError, Merger, Outputs};
 
 use super::Running;
 use crate::error::JobError;

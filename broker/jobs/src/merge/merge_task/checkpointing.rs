@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::merge::Merger;
-use streamgauge_engine::merge::operator::Extent;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::snapshot::SnapshotError;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::blocking;
+use streamgauge_stream::merge::Merger;
+use streamgauge_stream::merge::snapshot::SnapshotError;
+use streamgauge_stream::state::size::Extent;
 use tokio::time::Instant;
 use uuid::Uuid;
 

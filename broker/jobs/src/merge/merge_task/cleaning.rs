@@ -10,8 +10,8 @@
 
 use std::ops::Range;
 
-use streamgauge_engine::runs::RunSource;
 use streamgauge_process::blocking;
+use streamgauge_stream::state::sst::RunSource;
 
 use super::Running;
 use crate::state::scan::run_chunks;

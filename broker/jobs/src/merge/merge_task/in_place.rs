@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use streamgauge_engine::in_place::{earlier_plan, shortens_ttl};
-use streamgauge_engine::plan::Plan;
+use streamgauge_catalog::in_place::{earlier_plan, shortens_ttl};
+use streamgauge_physical_plan::plan::Plan;
 
 use super::{MergeTask, Running};
 use crate::error::JobError;

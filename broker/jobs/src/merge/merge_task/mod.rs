@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use streamgauge_engine::declaration::Limits;
-use streamgauge_engine::merge::{Merger, MergerConfig};
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::version::Version;
+use streamgauge_catalog::version::Version;
+use streamgauge_logical_plan::declaration::Limits;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_stream::merge::{Merger, MergerConfig};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 

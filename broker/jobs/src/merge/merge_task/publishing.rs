@@ -1,7 +1,7 @@
 //! Reports how far the task has come: to combine, to downstream jobs and in the status.
 
-use streamgauge_engine::merge::Lookahead;
 use streamgauge_replica::shard::derived_times::DerivedTime;
+use streamgauge_stream::merge::Lookahead;
 
 use super::{MergeTask, Running};
 use crate::merge::merge_links::MergeState;

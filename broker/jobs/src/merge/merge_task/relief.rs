@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use streamgauge_engine::merge::Lookahead;
-use streamgauge_engine::partial::OffsetRange;
+use streamgauge_aggregates::partial::OffsetRange;
+use streamgauge_stream::merge::Lookahead;
 
 use super::Running;
 use super::applying::read_batches;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::combine::partitioner::partition_for_key;
-use streamgauge_engine::plan::Plan;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_stream::combine::partitioner::partition_for_key;
 
 use super::{MergeTask, Running};
 use crate::error::JobError;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use streamgauge_engine::merge::Merger;
-use streamgauge_engine::runs::{Compaction, CompactionScope, RunChunk, RunId};
 use streamgauge_process::blocking;
+use streamgauge_stream::merge::Merger;
+use streamgauge_stream::state::sst::{Compaction, CompactionScope, RunChunk, RunId};
 use uuid::Uuid;
 
 use super::{MergeTask, Running};

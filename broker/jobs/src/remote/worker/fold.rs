@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::combine::pre_aggregate::{PreAggregateStart, PreAggregator};
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::flow::split_source;
-use streamgauge_engine::plan::Plan;
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_physical_plan::events::split_source;
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::batch::BatchIter;
+use streamgauge_stream::combine::pre_aggregate::{PreAggregateStart, PreAggregator};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::plan::Plan;
+use streamgauge_catalog::parallelism::laid_out;
+use streamgauge_physical_plan::plan::Plan;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -160,7 +161,7 @@ fn start(host: &Host, setup: MergeSetup) -> Result<u64, String> {
         None => plan,
         upserts => {
             let plan = Plan::clone(&plan).with_upserts(upserts);
-            Arc::new(plan.laid_out(&setup.spec.version.declaration)?)
+            Arc::new(laid_out(plan, &setup.spec.version.declaration)?)
         }
     };
     let mut kept = host.merges.lock();

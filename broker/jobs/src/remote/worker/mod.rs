@@ -17,10 +17,11 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
-use streamgauge_engine::catalogue::{Definition, SourceTopic};
-use streamgauge_engine::check::compile;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::plan::Plan;
+use streamgauge_catalog::catalogue::{Definition, SourceTopic};
+use streamgauge_catalog::check::compile;
+use streamgauge_catalog::parallelism::laid_out;
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_physical_plan::plan::Plan;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -131,7 +132,7 @@ impl Host {
                 Arc::ptr_eq(owner, &self.identity) && name == topic
             },
             |_| {
-                let plan = compile(topic, declaration).and_then(|it| it.laid_out(declaration));
+                let plan = compile(topic, declaration).and_then(|it| laid_out(it, declaration));
                 (
                     Arc::clone(&self.identity),
                     topic.to_owned(),

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use streamgauge_engine::combine::broadcast::TableLoader;
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::plan::Plan;
+use streamgauge_logical_plan::declaration::StoredJob;
+use streamgauge_physical_plan::plan::Plan;
+use streamgauge_stream::combine::broadcast::TableLoader;
 use tokio::time::Instant;
 use uuid::Uuid;
 

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use streamgauge_config::registry::RegistryConfig;
-use streamgauge_engine::schema::{
+use streamgauge_formats::schema::{
     Reference, SchemaText, SchemaType, is_of_other_records, subject_of_readers,
 };
 use streamgauge_transport::tls::Trust;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use streamgauge_cluster::cluster::node::Node;
-use streamgauge_engine::schema::SchemaText;
+use streamgauge_formats::schema::SchemaText;
 
 use super::SchemaRegistry;
 

@@ -11,15 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, TryFutureExt};
-use streamgauge_engine::decode::Schemas;
-use streamgauge_engine::encode::AvroResults;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::schema::{SchemaText, SchemaType};
+use streamgauge_formats::decode::Schemas;
+use streamgauge_formats::encode::AvroResults;
+use streamgauge_formats::schema::{SchemaText, SchemaType};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_process::{blocking, logging};
 use streamgauge_registry::Registry;
 
 use crate::status::{JobState, StatusCell};
-
 pub use external::ExternalRegistry;
 pub use mirrors::with_mirror_subjects;
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use streamgauge_catalog::binding::discover;
+use streamgauge_catalog::check::{SourceTopic, compile, parse, reset_clears};
+use streamgauge_catalog::in_place::changed_job;
+use streamgauge_catalog::version::{Begin, Migration, Step, Version, Versions};
 use streamgauge_cluster::controller::job_gaps::{JobGapChange, JobGaps};
-use streamgauge_engine::binding::discover;
-use streamgauge_engine::check::{SourceTopic, compile, parse, reset_clears};
-use streamgauge_engine::declaration::StoredJob;
-use streamgauge_engine::in_place::changed_job;
-use streamgauge_engine::version::{Begin, Migration, Step, Version, Versions};
+use streamgauge_logical_plan::declaration::StoredJob;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use uuid::Uuid;
 
@@ -185,11 +185,15 @@ impl MemoryCluster {
 
     /// Has the newest version of a job take the revisions of its source.
     #[cfg(test)]
-    pub(crate) fn take_upserts(&self, name: &str, upserts: streamgauge_engine::changelog::Upserts) {
+    pub(crate) fn take_upserts(
+        &self,
+        name: &str,
+        upserts: streamgauge_catalog::changelog::Upserts,
+    ) {
         let mut topics = self.lock();
         let topic = topics.get_mut(name).unwrap();
         let mut versions = topic.versions().unwrap();
-        versions.newest_mut().unwrap().revisions = Some(streamgauge_engine::version::Revisions {
+        versions.newest_mut().unwrap().revisions = Some(streamgauge_catalog::version::Revisions {
             upserts,
             origin_version: 1,
         });
@@ -203,7 +207,7 @@ impl MemoryCluster {
             name,
             declaration,
             0,
-            Begin::Reset(streamgauge_engine::version::Position::Earliest)
+            Begin::Reset(streamgauge_catalog::version::Position::Earliest)
         ));
         let mut topics = self.lock();
         let versions = topics.get_mut(name).unwrap().versions.as_mut().unwrap();
@@ -212,7 +216,7 @@ impl MemoryCluster {
             versions.newest_mut().unwrap(),
             compile(name, declaration).unwrap(),
         );
-        let keys = |it: &streamgauge_engine::plan::Plan| {
+        let keys = |it: &streamgauge_physical_plan::plan::Plan| {
             (
                 it.group_by.len(),
                 it.window.reach_ms(),

@@ -8,7 +8,7 @@ mod range;
 mod time;
 mod vector;
 
-use streamgauge_engine::regexp::Regex;
+use streamgauge_common::regexp::Regex;
 
 use super::PromqlError;
 use super::budget::Budget;

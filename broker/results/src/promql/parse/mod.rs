@@ -11,7 +11,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use streamgauge_engine::regexp::{Regex, RegexBudget, from_go};
+use streamgauge_common::regexp::{Regex, RegexBudget, from_go};
 
 use super::binary::{Operator, Precedence};
 use super::selector::Selector;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use streamgauge_engine::plan::timestamp_text;
 use streamgauge_jobs::test_util::Random;
 use streamgauge_jobs::test_util::memory::MemoryCluster;
+use streamgauge_physical_plan::plan::timestamp_text;
 use streamgauge_protocol::batch::BatchBuilder;
 
 use super::*;

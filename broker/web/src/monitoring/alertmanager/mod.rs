@@ -14,14 +14,14 @@ use serde_json::json;
 use streamgauge_alerting::alert::Time;
 use streamgauge_alerting::alertmanager::{outline, parse_matchers};
 use streamgauge_alerting::matcher::Matcher;
-use streamgauge_engine::plan::read_timestamp;
-use streamgauge_engine::regexp::RegexBudget;
+use streamgauge_common::regexp::RegexBudget;
 use streamgauge_node::services::Broker;
+use streamgauge_physical_plan::plan::read_timestamp;
 
-pub(super) use self::posting::post;
 use super::alerts::elsewhere;
 use super::silences::check_size;
 use super::{Answer, ApiRequest, JSON, Problem, json};
+pub(super) use posting::post;
 
 /// amtool warns unless this is its own version.
 const LIKE_VERSION: &str = "0.25.0";

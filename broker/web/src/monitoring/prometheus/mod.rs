@@ -17,9 +17,9 @@ use hyper::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use streamgauge_alerting::topics::alert_topics;
-use streamgauge_engine::plan::read_timestamp;
 use streamgauge_jobs::log::Outage;
 use streamgauge_node::services::Broker;
+use streamgauge_physical_plan::plan::read_timestamp;
 use streamgauge_process::clock;
 use streamgauge_results::ResultsError;
 use streamgauge_results::promql::lookup::{Found, Lookup};
@@ -29,11 +29,11 @@ use streamgauge_results::promql::{
     ALERTS, Labels, METRIC_NAME, PromqlError, QueryPermit, Selector, duration_ms, parse_selectors,
 };
 
-use self::admission::{Admitted, admit};
-use self::query::Kind;
 use super::memory::retry_in_turn;
 use super::reply::{self, Fragments, Reply};
 use super::{Answer, ApiRequest, JSON, PATIENCE, Problem, alertmanager, alerts};
+use admission::{Admitted, admit};
+use query::Kind;
 
 /// Without a `start`, series are looked for in this time.
 const LOOK_BACK_MS: i64 = 3_600_000;

@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use streamgauge_client::{Client, ClientError, ClientOptions};
-use streamgauge_engine::diagnostic::Diagnostic;
+use streamgauge_common::diagnostic::Diagnostic;
 use streamgauge_node::services::Broker;
 use streamgauge_operations::OperationError;
 use streamgauge_process::clock;

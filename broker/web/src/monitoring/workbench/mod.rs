@@ -20,8 +20,8 @@ mod call;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use streamgauge_engine::adhoc::Row;
-use streamgauge_engine::source_query::SourceQuery;
+use streamgauge_batch::adhoc::Row;
+use streamgauge_batch::source_query::SourceQuery;
 use streamgauge_node::services::Broker;
 use streamgauge_security::Caller;
 

@@ -9,13 +9,13 @@ use indexmap::IndexSet;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 use serde_json::value::RawValue;
+use streamgauge_batch::adhoc::Row;
+use streamgauge_batch::source_query::SourceQuery;
 use streamgauge_client::ClientError;
-use streamgauge_engine::adhoc::Row;
-use streamgauge_engine::health::WarningKind;
-use streamgauge_engine::plan::Plan;
-use streamgauge_engine::source_query::SourceQuery;
+use streamgauge_diagnostics::WarningKind;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::query::{Query, QueryOptions, Session, Summary, inspect, preview};
+use streamgauge_physical_plan::plan::Plan;
 use streamgauge_protocol::memory::{attach, check_allocatable};
 
 use super::super::{Answer, JSON, Problem, json};

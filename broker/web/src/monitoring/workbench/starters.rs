@@ -1,7 +1,7 @@
 //! The starter folders, as the web UI shows and applies them.
 
 use serde_json::json;
-use streamgauge_engine::declaration::Documents;
+use streamgauge_catalog::documents::Documents;
 use streamgauge_operations::OperationError;
 use streamgauge_operations::starters::{STARTERS, Starter};
 

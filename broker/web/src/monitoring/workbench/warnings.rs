@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use streamgauge_client::Client;
-use streamgauge_engine::declaration::{Declaration, Format};
-use streamgauge_engine::health::WarningKind;
-use streamgauge_engine::message::not_found_or;
+use streamgauge_common::message::not_found_or;
+use streamgauge_diagnostics::WarningKind;
+use streamgauge_logical_plan::declaration::{Declaration, Format};
 use streamgauge_operations::query::preview;
 use streamgauge_operations::sources::Sources;
 use streamgauge_process::blocking;

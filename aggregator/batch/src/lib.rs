@@ -1,0 +1,14 @@
+//! What commands do with a job besides running it: ad hoc queries, dry runs, explanations, hints,
+//! and the query for the records behind a result.
+
+pub mod source_query;
+
+pub mod adhoc;
+
+pub mod dry_run;
+
+pub mod explain;
+pub mod remedy;
+
+#[cfg(test)]
+test_scale::before_tests!(streamgauge_common::testing::enable);

@@ -1,0 +1,44 @@
+//! The bounds on the text of an expression, its reserved words, and the error in one.
+
+/// The most bytes in the words and signs of an expression, apart from its lists of literals.
+pub const EXPRESSION_BYTES_MAX: usize = 4096;
+/// The most words and signs in an expression. This bounds the parser's tree, which is walked by
+/// recursion.
+pub const EXPRESSION_TOKENS_MAX: usize = 400;
+/// The deepest nesting of an expression; a chain of ANDs or ORs counts as one level.
+pub const EXPRESSION_DEPTH_MAX: usize = 50;
+
+/// SQL's names of the current time.
+pub const CLOCKS: [&str; 5] = [
+    "CURRENT_TIMESTAMP",
+    "CURRENT_DATE",
+    "CURRENT_TIME",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+];
+
+/// Precedes the number in the name of the call that stands for a subquery. No query can write it
+/// without quotes.
+pub const SUBQUERY_CALL: &str = "$select";
+
+/// Why an expression cannot be compiled, and the position in its text, counted from 1.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct CompileError {
+    pub reason: String,
+    pub line: usize,
+    pub column: usize,
+    pub suggestion: Option<String>,
+}
+
+impl CompileError {
+    /// An error about the expression as a whole.
+    pub fn new(reason: impl Into<String>) -> CompileError {
+        CompileError {
+            reason: reason.into(),
+            line: 1,
+            column: 1,
+            suggestion: None,
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! A compiled pattern, and the caches of its searches.
+//!
+//! The library would keep a cache for each pattern, clone and thread, of up to a few megabytes.
+//! Here each thread has one set of caches for all patterns, within one bound.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::hash::BuildHasher;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+use regex_automata::meta::{self, BuildError, Cache};
+use regex_automata::util::interpolate;
+use regex_automata::util::primitives::NonMaxUsize;
+use regex_automata::{Input, PatternID};
+use smallvec::SmallVec;
+
+use crate::testing::Knob;
+
+/// The memory of a thread's caches, beside the one that it has used last.
+const CACHES_BYTES_MAX: Knob<usize> = Knob {
+    production: 32 << 20,
+    test: 1 << 20,
+};
+
+/// Clones share the automata and the caches.
+#[derive(Clone)]
+pub struct Regex(Arc<Automata>);
+
+struct Automata {
+    pattern: Box<str>,
+    regex: meta::Regex,
+}
+
+/// The capture groups of a match.
+pub struct Groups<'t> {
+    text: &'t str,
+    /// The start and the end of each.
+    slots: SmallVec<Option<NonMaxUsize>, 16>,
+}
+
+impl Regex {
+    /// `bytes_max` bounds each of its automata.
+    pub fn build(pattern: &str, bytes_max: usize) -> Result<Regex, Box<BuildError>> {
+        let limits = meta::Config::new()
+            .nfa_size_limit(Some(bytes_max))
+            .onepass_size_limit(Some(bytes_max))
+            .hybrid_cache_capacity(2 * bytes_max);
+        let regex = meta::Builder::new().configure(limits).build(pattern)?;
+        let pattern = pattern.into();
+        Ok(Regex(Arc::new(Automata { pattern, regex })))
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0.pattern
+    }
+
+    /// The number of groups, with the whole match.
+    pub fn captures_len(&self) -> usize {
+        self.0.regex.captures_len()
+    }
+
+    pub fn capture_names(&self) -> impl Iterator<Item = Option<&str>> {
+        self.0.regex.group_info().pattern_names(PatternID::ZERO)
+    }
+
+    pub fn is_match(&self, text: &str) -> bool {
+        self.search(|regex, cache| regex.is_match_with(cache, &Input::new(text).earliest(true)))
+    }
+
+    /// The first match from a position on. Anchors see the whole text.
+    pub fn find_at(&self, text: &str, at: usize) -> Option<Range<usize>> {
+        let input = Input::new(text).range(at..);
+        Some(
+            self.search(|regex, cache| regex.search_with(cache, &input))?
+                .range(),
+        )
+    }
+
+    /// Like [`Regex::find_at`], with the groups.
+    pub fn captures_at<'t>(&self, text: &'t str, at: usize) -> Option<Groups<'t>> {
+        let (input, mut slots) = (Input::new(text).range(at..), SmallVec::new());
+        slots.resize(2 * self.captures_len(), None);
+        self.search(|regex, cache| regex.search_slots_with(cache, &input, &mut slots))?;
+        Some(Groups { text, slots })
+    }
+
+    /// Appends a replacement, in which `$1` and `${name}` stand for groups.
+    pub fn expand(&self, groups: &Groups<'_>, replacement: &str, out: &mut String) {
+        let number = |name: &str| self.0.regex.group_info().to_index(PatternID::ZERO, name);
+        let append = |number, out: &mut String| out.extend(groups.get(number));
+        interpolate::string(replacement, append, number, out);
+    }
+
+    /// Replaces all matches as Go does: an empty one does not count directly after another.
+    pub fn replace_all(&self, text: &str, replacement: &str) -> String {
+        let (mut out, mut last_end, mut next) = (String::new(), None, Some(0));
+        while let Some(groups) = next.and_then(|at| self.captures_at(text, at)) {
+            let found = groups.range();
+            if last_end != Some(found.end) {
+                out.extend(text.get(last_end.unwrap_or(0)..found.start));
+                self.expand(&groups, replacement, &mut out);
+            }
+            (last_end, next) = (Some(found.end), Regex::resume(text, &found));
+        }
+        out.extend(text.get(last_end.unwrap_or(0)..));
+        out
+    }
+
+    /// Where the search goes on after a match.
+    pub fn resume(text: &str, found: &Range<usize>) -> Option<usize> {
+        match found.is_empty() {
+            true => (found.end + 1..=text.len()).find(|at| text.is_char_boundary(*at)),
+            false => Some(found.end),
+        }
+    }
+
+    #[inline]
+    fn search<T>(&self, search: impl FnOnce(&meta::Regex, &mut Cache) -> T) -> T {
+        CACHES.with_borrow_mut(|caches| {
+            let key = Arc::as_ptr(&self.0).addr();
+            let at = (caches.all.get_index_of(&key)).unwrap_or_else(|| caches.add(key, &self.0));
+            let entry = &mut caches.all[at];
+            let found = search(&self.0.regex, &mut entry.cache);
+            let bytes = size_of::<Entry>() + entry.cache.memory_usage();
+            caches.bytes = caches.bytes - std::mem::replace(&mut entry.bytes, bytes) + bytes;
+            if caches.bytes - bytes > CACHES_BYTES_MAX.get() {
+                caches.evict(key, bytes);
+            }
+            found
+        })
+    }
+}
+
+impl<'t> Groups<'t> {
+    /// `None` if the group has taken no part in the match, or does not exist.
+    pub fn get(&self, number: usize) -> Option<&'t str> {
+        self.text.get(self.range_of(number)?)
+    }
+
+    /// The place of the whole match.
+    pub fn range(&self) -> Range<usize> {
+        self.range_of(0).unwrap_or_default()
+    }
+
+    fn range_of(&self, number: usize) -> Option<Range<usize>> {
+        let [start, end] = self.slots.as_chunks::<2>().0.get(number)?;
+        Some((*start)?.get()..(*end)?.get())
+    }
+}
+
+impl PartialEq for Regex {
+    fn eq(&self, other: &Regex) -> bool {
+        self.as_str() == other.as_str()
+    }
+}
+
+impl fmt::Debug for Regex {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_tuple("Regex").field(&self.as_str()).finish()
+    }
+}
+
+thread_local! {
+    static CACHES: RefCell<Caches> = RefCell::default();
+}
+
+#[derive(Default)]
+struct Caches {
+    /// By the address of the automata.
+    all: IndexMap<usize, Entry, RandomState>,
+    bytes: usize,
+}
+
+struct Entry {
+    /// Keeps another pattern from getting the address.
+    owner: Weak<Automata>,
+    cache: Cache,
+    bytes: usize,
+}
+
+impl Caches {
+    /// Also drops the caches of patterns that are gone. Returns the position of the new one.
+    #[cold]
+    fn add(&mut self, key: usize, automata: &Arc<Automata>) -> usize {
+        self.all.retain(|_, it| it.owner.strong_count() > 0);
+        self.bytes = self.all.values().map(|it| it.bytes).sum();
+        let entry = Entry {
+            owner: Arc::downgrade(automata),
+            cache: automata.regex.create_cache(),
+            bytes: 0,
+        };
+        self.all.insert_full(key, entry).0
+    }
+
+    /// Drops other caches at random. By age, patterns that take turns would all lose theirs.
+    #[cold]
+    fn evict(&mut self, kept: usize, kept_bytes: usize) {
+        let (random, mut draws) = (RandomState::default(), 0_usize);
+        while self.bytes - kept_bytes > CACHES_BYTES_MAX.get() {
+            draws += 1;
+            let at = random.hash_one(draws) as usize % self.all.len();
+            if self.all.get_index(at).is_some_and(|(key, _)| *key != kept) {
+                self.bytes -= self.all.swap_remove_index(at).map_or(0, |it| it.1.bytes);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::regexp::RegexBudget;
+
+    #[test]
+    fn the_caches_of_a_thread_stay_within_their_bound() {
+        let (mut budget, text) = (RegexBudget::for_declaration(), "ab".repeat(5_000));
+        let compile = |at| budget.compile(&format!("(.*)(b|x{at}y{{100}})")).unwrap();
+        let patterns = Vec::from_iter((0..20).map(compile));
+        for regex in &patterns {
+            assert_eq!(regex.captures_at(&text, 0).unwrap().get(2), Some("b"));
+        }
+        let each = CACHES.with_borrow(|it| Vec::from_iter(it.all.values().map(|it| it.bytes)));
+        let (sum, largest) = (each.iter().sum::<usize>(), each.iter().max().unwrap());
+        assert!(
+            patterns.len() * largest > 2 * CACHES_BYTES_MAX.get(),
+            "{each:?}"
+        );
+        assert!(sum - largest <= CACHES_BYTES_MAX.get(), "{each:?}");
+    }
+
+    proptest! {
+        #![proptest_config(test_scale::cases(256))]
+
+        #[test]
+        fn searches_find_what_the_library_finds(
+            pattern in r"\^?((a|ü|\.|\(a\)|\(ü\|b\)|\(\?<n>b\)|\\b\(\))[*+?]?){0,3}\$?",
+            text in "[abü ]{0,6}",
+        ) {
+            let (own, theirs) = (Regex::build(&pattern, 1 << 20), regex::Regex::new(&pattern));
+            prop_assert_eq!(own.is_ok(), theirs.is_ok());
+            if let (Ok(own), Ok(theirs)) = (own, theirs) {
+                prop_assert_eq!(own.is_match(&text), theirs.is_match(&text));
+                prop_assert_eq!(own.find_at(&text, 0), theirs.find(&text).map(|it| it.range()));
+                let with = "<$1|${n}|$0|$9$$>";
+                prop_assert_eq!(own.replace_all(&text, with), theirs.replace_all(&text, with));
+            }
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The fields that an expression reads.
+
+use super::{Arithmetic, Expression, Node};
+
+/// The functions with which a query says that a value may be NULL.
+const CONDITIONAL_CALLS: [&str; 2] = ["IF(", "HISTOGRAM_"];
+
+impl Expression {
+    /// The slots of the fields that it reads.
+    pub fn slots(&self) -> Vec<usize> {
+        slots_of(&self.node)
+    }
+
+    /// True if it is written to be NULL for some rows, as by FILTER or CASE.
+    pub fn is_conditional(&self) -> bool {
+        let text = self.text().to_uppercase();
+        let mut found = CONDITIONAL_CALLS.iter().any(|call| text.contains(call));
+        self.node
+            .visit(&mut |node| found |= matches!(node, Node::Case { .. }));
+        found
+    }
+
+    /// The slots of the fields in its divisors. Over results, a divisor of 0 gives NULL.
+    pub fn divisor_slots(&self) -> Vec<usize> {
+        let mut slots = Vec::new();
+        self.node.visit(&mut |node| {
+            if let Node::Arithmetic(Arithmetic::Divide, _, by) = node {
+                slots.extend(slots_of(by));
+            }
+        });
+        slots
+    }
+}
+
+pub fn slots_of(root: &Node) -> Vec<usize> {
+    let mut slots = Vec::new();
+    root.visit(&mut |node| {
+        if let Node::Field { slot, .. } = node {
+            slots.push(*slot);
+        }
+    });
+    slots
+}

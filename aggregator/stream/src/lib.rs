@@ -1,0 +1,18 @@
+//! The state machines that run a compiled job.
+//!
+//! `combine` and `merge` are the runtime. `operators` know no runtime, and `state` knows no
+//! operator.
+
+pub mod loss_meter;
+pub mod merge;
+
+pub mod combine;
+mod operators;
+
+pub mod state;
+
+#[cfg(test)]
+mod tests;
+
+#[cfg(test)]
+test_scale::before_tests!(streamgauge_common::testing::enable);

@@ -1,0 +1,3 @@
+//! Tests of `streamgauge_batch` that need the crates above it.
+
+mod explain_names;

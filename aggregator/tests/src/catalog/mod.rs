@@ -1,0 +1,3 @@
+//! Tests of `streamgauge_catalog` that need the crates above it.
+
+mod version_migration;
