@@ -88,6 +88,9 @@ fn note(found: &WindowRecords) -> String {
     if !found.is_complete {
         note.push_str("; there may be more, since not all of the source was searched");
     }
+    if found.is_approximate {
+        note.push_str("; the job may have counted other copies of a key, from other partitions");
+    }
     note
 }
 
@@ -125,6 +128,7 @@ mod tests {
             end_ms: 60_000,
             count: 3,
             is_complete: false,
+            is_approximate: false,
             records: Vec::new(),
         };
         assert_eq!(

@@ -13,12 +13,13 @@ mod trace;
 use std::ops::Range;
 
 use serde::Serialize;
+use streamgauge_logical_plan::declaration::Declaration;
+use streamgauge_physical_plan::plan::Plan;
 
 use crate::adhoc::{AdHoc, JobSources, Settings};
 pub use duplicates::Duplicates;
+use duplicates::Rule;
 use statement::Reader;
-use streamgauge_logical_plan::declaration::Declaration;
-use streamgauge_physical_plan::plan::Plan;
 use trace::Selection;
 
 /// A query for some of the records behind a value.
@@ -80,9 +81,11 @@ pub fn source_queries(
     queries.collect()
 }
 
-/// Lists the records of the last of the [`source_queries`], in no particular order.
+/// Lists the records of the last of the [`source_queries`], in no particular order. `has_floor` is
+/// that of the plan by which the job runs.
 pub fn listing(
     job: &Declaration,
+    has_floor: bool,
     column: &str,
     (group, spelling): (&[(&str, &str)], Spelling),
     times: Range<i64>,
@@ -92,7 +95,13 @@ pub fn listing(
     let whole = by_filter(selections).pop().unwrap_or_default();
     let duplicates = match &whole[..] {
         [only] if let Some(distinct) = &only.distinct => {
-            Duplicates::within((distinct.within_ms.or(job.forget_after_ms)).unwrap_or(i64::MAX))
+            let within_ms = distinct.within_ms.or(job.forget_after_ms);
+            let rule = match (distinct.is_sorted, has_floor || within_ms.is_none()) {
+                (true, _) => Rule::Sorted,
+                (false, true) => Rule::Near,
+                (false, false) => Rule::NearOrLater,
+            };
+            Duplicates::within(within_ms.unwrap_or(i64::MAX), rule)
         }
         _ => Duplicates::default(),
     };

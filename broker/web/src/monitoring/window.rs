@@ -31,6 +31,8 @@ pub struct WindowRecords {
     pub count: u64,
     /// False if a limit has ended the search, or if a partition is unavailable.
     pub is_complete: bool,
+    /// True if the job may have counted other copies of `distinct` keys, from other partitions.
+    pub is_approximate: bool,
     /// The first of them, by their event time.
     pub records: Vec<ShownRecord>,
 }
@@ -90,9 +92,10 @@ pub(super) async fn find(
         None => Spelling::JsonOrText,
     };
     let column = column.name.clone();
+    let has_floor = running.as_ref().is_some_and(|it| it.plan.has_floor());
     let written = blocking::run(move || {
         let group = Vec::from_iter(group.iter().map(|(name, value)| (&**name, value.get())));
-        listing(&job, &column, (&group, spelling), times)
+        listing(&job, has_floor, &column, (&group, spelling), times)
     });
     let written = (written.await).map_err(|error| Problem::unavailable(error.to_string()))?;
     let Listing {
@@ -121,6 +124,7 @@ pub(super) async fn find(
             break;
         }
         pass.found.window.is_complete = duplicates.is_certain();
+        pass.found.window.is_approximate = duplicates.depends_on_order();
         if best.insert(pass.found).window.is_complete {
             break;
         }

@@ -101,8 +101,10 @@ async function queried(queries, refusal) {
   return [shown.node];
 }
 
-function records({ count, is_complete, records, silent }) {
-  const gap = silent.length ? h('p', { class: 'incomplete' }, incomplete(silent)) : '';
+function records({ count, is_complete, is_approximate, records, silent }) {
+  const doubt = is_approximate && 'Approximate: copies of a key lie in several partitions, and the job may have counted another one.';
+  const reason = silent.length ? incomplete(silent) : doubt;
+  const gap = reason ? h('p', { class: 'incomplete' }, reason) : '';
   if (!count) return [gap, nothing(is_complete ? 'The source topic has no record of this group and window.' : 'None was found in the part of the topic that was searched.')];
   const parts = [
     is_complete ? '' : ', or more',
