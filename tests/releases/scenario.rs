@@ -125,7 +125,7 @@ impl Scenario {
         });
         assert!(
             done.is_some(),
-            "{jobs}\n{} of {} outputs; missing:\n{}\nunexpected:\n{}\nfirst difference: {:?}",
+            "{} of {} outputs; missing:\n{}\nunexpected:\n{}\nfirst difference: {:?}\n{jobs}",
             outputs.lines().count(),
             expected.lines().count(),
             only_in(&expected, &outputs),

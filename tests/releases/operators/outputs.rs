@@ -36,11 +36,21 @@ pub fn read(broker: &Broker, files: &[&str]) -> String {
         let mut records = Vec::from_iter(reader.records(topic).iter().map(Record::of));
         // This alert is about the last hour of the clock, so it depends on the directory's age.
         records.retain(|it| !it.key.contains("ResultsIncomplete"));
+        drop_resolved_stalls(&mut records);
         for line in comparison.lines(records) {
             outputs += &format!("{topic} {line}\n");
         }
     }
     outputs
+}
+
+/// On a starved machine, the last of a hundred jobs can take over 30 s to start, and its rules then
+/// raise `RuleBlind`. Such an alert counts as an output until it has resolved.
+fn drop_resolved_stalls(records: &mut Vec<Record>) {
+    let states = records.iter().map(|it| (it.key.clone(), it.stall_state()));
+    let last_states = BTreeMap::from_iter(states);
+    let resolved = Some(Value::from("resolved"));
+    records.retain(|it| it.stall_state().is_none() || last_states[&it.key] != resolved);
 }
 
 /// The derived topics of a file, and their topics for late records.
@@ -84,6 +94,13 @@ impl Record {
             key: record.key.as_deref().map_or("null".to_owned(), text),
             value: record.value.as_deref().map(text),
         }
+    }
+
+    /// The alert's `state`, if this is `RuleBlind` for a job that is behind.
+    fn stall_state(&self) -> Option<Value> {
+        let value = (self.value.as_ref()).filter(|_| self.key.contains("RuleBlind"))?;
+        let mut change: Value = serde_json::from_str(value).expect("an alert record is JSON");
+        (change["expr"] == "not evaluated up to now").then(|| change["state"].take())
     }
 
     fn line(&self) -> String {
