@@ -178,6 +178,8 @@ const checks = {
     await page.locator('.alert a', { hasText: 'link lost' }).click();
     await until(page, says, ['.answer', /^The link is failing/]);
     await until(page, says, ['.problem', /has no receiver '<b>ops'/]);
+    const causes = await page.locator('.problem, p.quiet').allTextContents();
+    check(new Set(causes.map((text) => text.replace(/^Last error, .*?\d: /, ''))).size === causes.length, `a cause is repeated: ${causes}`);
     await page.goto(`${address}#/links/main`);
     await until(page, says, ['.answer', /^The link is running.*The lag is 0/]);
     await looksWell(page, 'a link');

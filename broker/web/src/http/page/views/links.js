@@ -74,7 +74,7 @@ function detail(node) {
     content(notes, [errors, warnings, last], () => [
       ...errors.map((text) => note('firing', text)),
       ...warnings.map((text) => note('pending', text)),
-      last ? h('p', { class: 'quiet' }, `Last error, ${moment(last.at_ms)}: ${last.message}`) : '',
+      last && !errors.includes(last.message) ? h('p', { class: 'quiet' }, `Last error, ${moment(last.at_ms)}: ${last.message}`) : '',
     ]);
     content(topics, link, () => [
       ...table('Mirrors', link.mirrors),
