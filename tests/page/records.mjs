@@ -21,6 +21,10 @@ export async function records({ address, open, sees, shoot, button, request, che
   await button(page, 'Run').click();
   await sees(page, '.outcome', /^120 rows/);
 
+  await page.goto(`${address}#/jobs/ambiguous?${range}`);
+  await page.getByRole('button', { name: /^all/ }).click();
+  await sees(page, '.drawer .incomplete', /^Approximate: copies of a key lie in several partitions/);
+
   await page.goto(`${address}#/topics/orders?time=${START}`);
   await page.getByLabel('Search records').fill('BIRCH');
   await sees(page, '.sought', /The first 100 records with this text(?!.*amber)/);

@@ -109,7 +109,7 @@ fn the_records_behind_each_value_number_its_count() {
 }
 
 /// Jobs that do more with their records than to count them. `|` separates their fields.
-const UNUSUAL_JOBS: [&str; 12] = [
+const UNUSUAL_JOBS: [&str; 18] = [
     "from: { topic: calls } | distinct: { by: [id], within: 1m } | group_by: [code]",
     "from: { topic: calls } | distinct: { by: [id] } | where: code <> 1 | group_by: [code]",
     "from: { topic: calls } | distinct: { by: [id, code], within: 1h }",
@@ -127,6 +127,14 @@ const UNUSUAL_JOBS: [&str; 12] = [
     // The copy that arrives first is the later one.
     "from: { topic: retries } | distinct: { by: [id], within: 1m } | group_by: [code]",
     "from: { topic: retries } | distinct: { by: [id] }",
+    // A declared lateness also drops a copy that is more than `within` before the first to arrive.
+    "from: { topic: retries } | distinct: { by: [id], within: 10s } | group_by: [code]",
+    "from: { topic: retries } | distinct: { by: [id], within: 10s } | allowed_lateness: 0s \
+     | time: { field: at, max_out_of_orderness: 20s, idle_timeout: 1s }",
+    "from: { topic: calls } | distinct: { by: [code], within: 25s } | allowed_lateness: 1m",
+    "from: { topic: resent } | group_by: [code]",
+    "from: { topic: resent } | distinct: { by: [at], within: 1m } | group_by: [code]",
+    "from: { topic: resent } | distinct: { by: [at] }",
 ];
 
 #[test]
@@ -143,6 +151,14 @@ fn the_records_number_the_count_after_distinct_and_in_lists_and_keys() {
     });
     let calls = String::from_iter(calls);
     on(&broker, "produce calls --key-separator |", &calls).expect_success("produce");
+    // Each call arrives in two of three partitions.
+    on(&broker, "topic create resent --partitions 3", "").expect_success("topic create");
+    for partition in 0..3 {
+        let lines = calls.split_inclusive('\n').enumerate();
+        let own = String::from_iter(lines.filter(|it| it.0 % 3 != partition).map(|it| it.1));
+        let produce = format!("produce resent --key-separator | --partition {partition}");
+        on(&broker, &produce, &own).expect_success("produce");
+    }
     let retries = (0..24_i64).flat_map(|id| {
         let at = |code: i64| START_MS + id * 10_000 + code * 15_000;
         [1, 0].map(|code| {
@@ -181,7 +197,8 @@ fn the_records_number_the_count_after_distinct_and_in_lists_and_keys() {
             }
             let output = on(&broker, &line, "");
             let found: Value = output.stdout.parse().unwrap_or_default();
-            if [&found["count"], &found["is_complete"]] != [&result["n"], &json!(true)] {
+            let is_exact = found["is_complete"] == true && found["is_approximate"] == false;
+            if !is_exact || found["count"] != result["n"] {
                 wrong.push(format!(
                     "{job}: {} for {result} {}",
                     found["count"], output.stderr
@@ -388,5 +405,22 @@ fn follow_records(name: &str, visit: Option<impl Fn(&str, SocketAddr)>) {
     let Some(visit) = visit else { return };
     let broker = with_orders(name);
     send_late_order(broker.http_address(), 2);
+    apply_job_with_ambiguous_copies(&broker);
     visit("records", broker.http_address());
+}
+
+/// The copies of id 1 lie in two partitions and in two windows, so either window may count it.
+fn apply_job_with_ambiguous_copies(broker: &Broker) {
+    on(broker, "topic create copies --partitions 2", "").expect_success("topic create");
+    for (partition, copy_s) in [(0, 59), (1, 61)] {
+        let records = [(0, 30), (1, copy_s), (2, 200)];
+        let lines = records.map(|(id, s)| json!({ "id": id, "at": START_MS + s * 1_000 }));
+        let lines = String::from_iter(lines.map(|it| format!("{it}\n")));
+        let produce = format!("produce copies --partition {partition}");
+        on(broker, &produce, &lines).expect_success("produce");
+    }
+    let job = "topic: ambiguous\nfrom: { topic: copies }\ntime: { field: at, idle_timeout: 1s }\n\
+               distinct: { by: [id], within: 1m }\nwindow: { tumbling: 1m }\n\
+               aggregate: { n: count(*) }\n";
+    on(broker, "apply -f -", job).expect_success("apply");
 }
